@@ -145,7 +145,7 @@ function levelAt(share: number): number {
 }
 
 /** Returns the bytes by which socket buffers may still grow, or Infinity if they do not press on the container's limit. */
-export function socketRoomOf({ limitBytes, usedBytes, socketBytes }: ContainerUsage): number {
+export function socketCapacityOf({ limitBytes, usedBytes, socketBytes }: ContainerUsage): number {
   const isPressing =
     levelAt(usedBytes / limitBytes) >= PRESSURE.SLOW_PUBLISHERS &&
     socketBytes >= limitBytes * SOCKET_SHARE_MIN;

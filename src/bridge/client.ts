@@ -331,7 +331,7 @@ export class Client implements StreamHandler {
       receivedAtMs: expirySeconds < 0 ? 0 : clock.monotonicMs(),
     };
     if (view.qos > 2) this.handler.onMalformed({ ...message, packetId: 0 }, 'the QoS is 3');
-    else if (violation !== null) this.handler.onMalformed(message, violation.why);
+    else if (violation !== null) this.handler.onMalformed(message, violation.reason);
     else if (message.topic.length === 0) this.handler.onMalformed(message, 'a topic alias was not offered');
     else this.handler.onMessage(message);
   }

@@ -5,7 +5,7 @@
  * | file | purpose |
  * | --- | --- |
  * | schemas.ts | the fields of clients, subscriptions and messages |
- * | questions.ts | the questions that threads answer, and the RPC services that carry them to other nodes |
+ * | requests.ts | the questions that threads answer, and the RPC services that carry them to other nodes |
  * | scan.ts | the order of clients, one thread's bounded slice of that order, and the merging of slices |
  * | filters.ts | the conditions of a search that all threads apply alike |
  * | request-context.ts | the rounds of questions for one request, and the nodes that did not answer |
@@ -43,7 +43,7 @@ export interface Clients {
   /** Lists the messages that wait for a client, oldest first. */
   queue(query: ClientName & Paging & Preview): Promise<Page<MessageView>>;
   /** Lists subscriptions, ordered by tenant, client id and filter. */
-  subscriptions(query: SubscriptionFilter & Paging): Promise<Page<Subscription>>;
+  subscriptions(query: SubscriptionFilter & Paging): Promise<Page<SubscriptionView>>;
   /** Returns the clients with the most queued messages. Unlike a page, this visits all connections and queues. */
   largestQueues(query: Ranking): Promise<Page<Client>>;
   /** Returns the connected clients with the highest `delayMs`. Unlike a page, this reads all connections. */
@@ -84,7 +84,7 @@ export interface Clients {
     request: Scope & { readonly id?: string | undefined; readonly filter?: string | undefined },
   ): Promise<number>;
   /** Lists the subscriptions that match a topic and whose clients may read it. */
-  receivers(query: TopicName & Paging): Promise<Page<Subscription>>;
+  receivers(query: TopicName & Paging): Promise<Page<SubscriptionView>>;
   /** Says whether a client would get a message that is published now, and why. */
   explain(question: ExplainRequest): Promise<Explanation>;
 }
@@ -170,7 +170,7 @@ export interface ClientFilter extends Scope {
 }
 
 export type Client = Data<typeof schemas.client>;
-export type Connection = Data<typeof schemas.connection>;
+export type ConnectionView = Data<typeof schemas.connection>;
 export type Traffic = Data<typeof schemas.traffic>;
 export type Disconnect = Data<typeof schemas.disconnect>;
 export type ClientDetails = Data<typeof schemas.clientDetails>;
@@ -195,7 +195,7 @@ export interface SubscriptionFilter extends Scope {
   readonly group?: string | undefined;
 }
 
-export type Subscription = Data<typeof schemas.subscription>;
+export type SubscriptionView = Data<typeof schemas.subscription>;
 export type NewSubscription = Data<typeof schemas.newSubscription>;
 export type FilterResult = Data<typeof schemas.filterResult>;
 

@@ -1,7 +1,7 @@
 /** The conditions of a search that mqtt threads and stores apply alike. */
 import { OPTION, type Subscription as StoredSubscription } from '../contract/subscription.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
-import type { ClientFilter, Subscription, SubscriptionFilter } from './clients.js';
+import type { ClientFilter, SubscriptionFilter, SubscriptionView } from './clients.js';
 import type { Bounds } from './scan.js';
 
 /** A topic with more subscriptions than this is searched by reading all clients, of which many then match. */
@@ -40,9 +40,9 @@ export function needsConnection(filter: ClientFilter): boolean {
 /** Describes a subscription of `client`, or returns undefined if it is not wanted. */
 export function wantedSubscription(
   wanted: SubscriptionFilter,
-  client: Pick<Subscription, 'tenant' | 'clientId' | 'connected' | 'persistent' | 'node'>,
+  client: Pick<SubscriptionView, 'tenant' | 'clientId' | 'connected' | 'persistent' | 'node'>,
   { filter, options, subscriptionId }: StoredSubscription,
-): Subscription | undefined {
+): SubscriptionView | undefined {
   const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
   if (parsed.kind === 'invalid') return undefined;
   const group = parsed.kind === 'shared' ? parsed.group : undefined;

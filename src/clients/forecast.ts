@@ -2,7 +2,7 @@
 import type { QueueLimits } from '../base/queue-limits.js';
 import type { QueueBound } from '../base/queue-policy.js';
 import type { DropReason } from '../contract/drops.js';
-import type { ExplainReason, Forecast, Subscription } from './clients.js';
+import type { ExplainReason, Forecast, SubscriptionView } from './clients.js';
 
 /** A message that is not published, with what the stores know about its receiver. */
 export interface Probe {
@@ -10,7 +10,7 @@ export interface Probe {
   readonly qos: number;
   readonly payloadBytes: number;
   /** The client's subscriptions that match the topic. A thread that has its connection knows them itself. */
-  readonly subscriptions: readonly Pick<Subscription, 'filter' | 'group' | 'qos' | 'subscriptionId'>[];
+  readonly subscriptions: readonly Pick<SubscriptionView, 'filter' | 'group' | 'qos' | 'subscriptionId'>[];
   readonly queue?: StoredQueue | undefined;
 }
 

@@ -2,7 +2,7 @@
 import { bufferOf } from '../base/bytes.js';
 import { Message, remainingSeconds } from '../contract/message.js';
 import type { MessageProperties, MessageView, NewMessage } from './clients.js';
-import { SLICE_BYTES_MAX } from './questions.js';
+import { SLICE_BYTES_MAX } from './requests.js';
 
 /** The identifiers of the properties that are forwarded with a message (MQTT 5, table 2-4). */
 const PROPERTY = {

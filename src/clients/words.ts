@@ -1,5 +1,5 @@
 /** The phrases that errors, explanations and tables share. */
-import type { Subscription } from './clients.js';
+import type { SubscriptionView } from './clients.js';
 
 /** Quotes a name that a client has chosen, so that its ends are clear. */
 export function quote(text: string): string {
@@ -11,7 +11,7 @@ export function counted(count: number, noun: string): string {
 }
 
 /** Names the options that a subscription has set. The text is empty if there are none. */
-export function optionsOf({ noLocal, retainAsPublished, subscriptionId }: Subscription): string {
+export function optionsOf({ noLocal, retainAsPublished, subscriptionId }: SubscriptionView): string {
   const options = [
     noLocal && 'no local',
     retainAsPublished && 'retain as published',

@@ -64,7 +64,7 @@ export function parseControl(
 const UNREADABLE: Violation = {
   reasonCode: REASON.malformedPacket,
   clause: 'MQTT-4.13.1-1',
-  why: 'a packet cannot be read',
+  reason: 'a packet cannot be read',
 };
 
 function parse(type: number, version: ProtocolVersion | 0, reader: FieldReader): ControlPacket | null {
@@ -119,7 +119,7 @@ function parseConnect(reader: FieldReader): ControlPacket | null {
   return {
     kind: 'connect',
     version,
-    isBridge:
+    isRemoteBridge:
       protocolLevel !== version || properties.userProperties.some(([name]) => name === BRIDGE_PROPERTY),
     cleanStart,
     keepAliveSeconds,

@@ -413,8 +413,8 @@ for (const reasonCode of [
 ACK_REASONS[REASON.packetIdentifierNotFound] = (1 << PUBREL) | (1 << PUBCOMP);
 
 function tooLarge(what: string, bytes: number, key: string, bytesMax: number): Violation {
-  const why = `${what} is larger than limits.${key}: it has ${bytes} bytes, and ${bytesMax} are allowed`;
-  return { reasonCode: REASON.packetTooLarge, clause: 'MQTT-3.2.2-15', why };
+  const reason = `${what} is larger than limits.${key}: it has ${bytes} bytes, and ${bytesMax} are allowed`;
+  return { reasonCode: REASON.packetTooLarge, clause: 'MQTT-3.2.2-15', reason };
 }
 
 const LENGTH_TOO_LONG = malformed('MQTT-1.5.5-1', 'the remaining length is too long a number');

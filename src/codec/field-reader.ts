@@ -25,19 +25,19 @@ export class FieldReader {
     return this.at < this.end;
   }
 
-  fail(reasonCode: number, clause: string, why: string): void {
-    this.violation ??= { reasonCode, clause, why };
+  fail(reasonCode: number, clause: string, reason: string): void {
+    this.violation ??= { reasonCode, clause, reason };
     this.end = this.at;
   }
 
   /** Malformed Packet: it cannot be read according to the specification. */
-  malformed(clause: string, why: string): void {
-    this.fail(REASON.malformedPacket, clause, why);
+  malformed(clause: string, reason: string): void {
+    this.fail(REASON.malformedPacket, clause, reason);
   }
 
   /** Protocol Error: it can be read, but says what is not allowed. */
-  illegal(clause: string, why: string): void {
-    this.fail(REASON.protocolError, clause, why);
+  illegal(clause: string, reason: string): void {
+    this.fail(REASON.protocolError, clause, reason);
   }
 
   private take(count: number): number {

@@ -151,7 +151,7 @@ export interface ConnectPacket {
    * Retain As Published on all its subscriptions. MQTT 3.1 and 3.1.1 have no other way to say that.
    * It is also true for a bridge of ShoalMQ in MQTT 5.
    */
-  readonly isBridge: boolean;
+  readonly isRemoteBridge: boolean;
   /** Clean Start, or Clean Session before MQTT 5. */
   readonly cleanStart: boolean;
   /** The Keep Alive in seconds, or 0 for none. */
@@ -253,15 +253,15 @@ export interface Violation {
   /** The clause of MQTT 5, such as 'MQTT-2.1.3-1'; of 3.1.1 where it says so; a section where no clause is named. */
   readonly clause: string;
   /** One line in English for the log and the reason string; never contains the client's bytes. */
-  readonly why: string;
+  readonly reason: string;
 }
 
 /** Malformed Packet: it cannot be read according to the specification (MQTT 5, 1.2). */
-export function malformed(clause: string, why: string): Violation {
-  return { reasonCode: REASON.malformedPacket, clause, why };
+export function malformed(clause: string, reason: string): Violation {
+  return { reasonCode: REASON.malformedPacket, clause, reason };
 }
 
 /** Protocol Error: it can be read, but says what is not allowed (MQTT 5, 1.2). */
-export function illegal(clause: string, why: string): Violation {
-  return { reasonCode: REASON.protocolError, clause, why };
+export function illegal(clause: string, reason: string): Violation {
+  return { reasonCode: REASON.protocolError, clause, reason };
 }

@@ -311,5 +311,5 @@ const CONTENT_TYPE_UTF8 = malformed('MQTT-3.3.2-19', 'the content type is not UT
 const TOPIC_ALIAS_0: Violation = {
   reasonCode: REASON.topicAliasInvalid,
   clause: 'MQTT-3.3.2-8',
-  why: 'the topic alias is 0',
+  reason: 'the topic alias is 0',
 };

@@ -9,7 +9,7 @@ import {
   parser,
 } from 'mqtt-packet';
 import { Fifo } from '../base/fifo.js';
-import type { Accept, Peer, PeerHandler } from '../transport/transport.js';
+import type { Accept, ClientSocket, SocketHandler } from '../transport/transport.js';
 import type { ReceivedMessage, SubscribeOptions } from './broker.js';
 
 const PACKET_IDS = 65_535;
@@ -21,7 +21,7 @@ const REFUSED = 0x80;
 type Answered = (packet: Packet | undefined) => void;
 
 /** The program as a client of its own broker: MQTT 5, without a socket. */
-export class ProgramClient implements Peer {
+export class ProgramClient implements ClientSocket {
   readonly transport = 'tcp';
   /** The address is empty, so that no ban of an address range matches the program. */
   readonly remoteAddress = '';
@@ -30,7 +30,7 @@ export class ProgramClient implements Peer {
   readonly admitted = true;
   readonly isProgram = true;
   readonly pendingBytes = 0;
-  private readonly handler: PeerHandler;
+  private readonly handler: SocketHandler;
   private readonly parser = parser(VERSION);
   /** The callbacks that await an answer, by packet id. Id 0 awaits the CONNACK. */
   private readonly answers = new Map<number, Answered>();

@@ -16,7 +16,7 @@
  * | routing/ | the receivers of a topic, their cache, and shared groups |
  * | peers/ | calls and messages to and from other threads and nodes |
  * | monitor/ | traces, and the events of clients (ops/monitor/monitor.ts) |
- * | operator/ | the answers to an operator's questions about clients and messages (clients/questions.ts) |
+ * | operator/ | the answers to an operator's questions about clients and messages (clients/requests.ts) |
  *
  * **The path of a PUBLISH.** `receivePublish` fills the shard's reusable `Publication` and submits it. If the publisher
  * has nothing pending and the topic is routed, the message is dispatched and acknowledged within that call, and the

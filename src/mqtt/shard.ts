@@ -215,8 +215,8 @@ export class Shard {
   /** Returns the function that accepts the connections of a listener. */
   acceptorOf(access: ListenerAccess): Accept {
     this.listeners.add(access);
-    return peer => {
-      const connection = this.connections.add(peer, access);
+    return socket => {
+      const connection = this.connections.add(socket, access);
       // A TLS or WebSocket handshake may end after its listener has closed.
       if (this.draining || !this.listeners.has(access)) connection.close();
       return connection;
@@ -266,9 +266,9 @@ export class Shard {
     this.outbox.useMeter(this.socketGuard);
   }
 
-  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) => {
-    this.clientLog.notAdmitted(remoteAddress, remotePort, why);
-    this.monitor?.notAdmitted(remoteAddress ?? '', why);
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {
+    this.clientLog.notAdmitted(remoteAddress, remotePort, reason);
+    this.monitor?.notAdmitted(remoteAddress ?? '', reason);
   };
 
   assignClientId(): string {
@@ -493,8 +493,8 @@ export class Shard {
   }
 
   /** Disconnects the `countMax` oldest clients that have a session, or every connection if `countMax` is left out. */
-  sendAway(reasonCode: number, why: string, willPolicy: WillPolicy, countMax?: number): void {
-    this.connections.disconnectOldest(reasonCode, why, willPolicy, countMax);
+  sendAway(reasonCode: number, reason: string, willPolicy: WillPolicy, countMax?: number): void {
+    this.connections.disconnectOldest(reasonCode, reason, willPolicy, countMax);
     this.endTurn();
   }
 

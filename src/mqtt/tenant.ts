@@ -8,7 +8,7 @@ import { type HashKeys, hashBytes } from '../topic/hash.js';
 import { DOLLAR } from '../topic/level-key.js';
 import { isLocal, isReserved, type TopicLimits } from '../topic/topic.js';
 import type { LocalRoute } from './routing/local-routes.js';
-import type { Question } from './routing/route-cache.js';
+import type { RouteRequest } from './routing/route-cache.js';
 import type { LocalGroup, TopicGroup } from './routing/shared-group.js';
 import type { InboxConsumer } from './session/inbox-consumer.js';
 import type { RetainedInserts } from './session/retained-inserts.js';
@@ -165,7 +165,7 @@ export class Topic {
   registered: Pick<Receivers, 'shards' | 'liveShards'> = NO_RECEIVERS;
   filtersVersion = -1;
   /** The last question to the match thread that the topic has waited for. */
-  question: Question | null = null;
+  request: RouteRequest | null = null;
   subscribers = NOBODY;
   subscribersVersion = -1;
 

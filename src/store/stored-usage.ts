@@ -2,12 +2,12 @@ import { InboxCoprocessor } from '../inbox/inbox.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import {
   AMOUNT,
-  areSameFigures,
-  FIGURE,
-  FIGURES_LENGTH,
-  type Figures,
-  NO_FIGURES,
-  trimFigures,
+  areSameStatistics,
+  NO_STATISTICS,
+  STATISTIC,
+  STATISTICS_LENGTH,
+  type Statistics,
+  trimStatistics,
   type UsageReport,
   type UsageRow,
 } from '../tenants/tenants.js';
@@ -18,7 +18,7 @@ const TICKS_PER_REPORT = 3;
 /** Reports the data that each tenant has in the ranges which this store leads. Their sum over a cluster is the usage. */
 export class StoredUsage {
   private readonly report: (report: UsageReport) => void;
-  private reported: ReadonlyMap<string, Figures> | undefined;
+  private reported: ReadonlyMap<string, Statistics> | undefined;
   private ticks = 0;
 
   constructor(report: (report: UsageReport) => void) {
@@ -33,9 +33,9 @@ export class StoredUsage {
     const present = measure(ranges);
     const rows: UsageRow[] = [];
     for (const row of present)
-      if (!areSameFigures(row[1], reported?.get(row[0]) ?? NO_FIGURES))
-        rows.push([row[0], trimFigures(row[1])]);
-    for (const tenant of reported?.keys() ?? []) if (!present.has(tenant)) rows.push([tenant, NO_FIGURES]);
+      if (!areSameStatistics(row[1], reported?.get(row[0]) ?? NO_STATISTICS))
+        rows.push([row[0], trimStatistics(row[1])]);
+    for (const tenant of reported?.keys() ?? []) if (!present.has(tenant)) rows.push([tenant, NO_STATISTICS]);
     this.reported = present;
     if (rows.length > 0 || reported === undefined) this.report({ rows, isFirst: reported === undefined });
   }
@@ -45,7 +45,7 @@ function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {
   const byTenant = new Map<string, number[]>();
   const figuresOf = (tenant: string) => {
     let figures = byTenant.get(tenant);
-    if (figures === undefined) byTenant.set(tenant, (figures = Array(FIGURES_LENGTH).fill(0)));
+    if (figures === undefined) byTenant.set(tenant, (figures = Array(STATISTICS_LENGTH).fill(0)));
     return figures;
   };
   for (const { isLeader, state } of raft.replicas) {
@@ -56,10 +56,10 @@ function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {
         figures[AMOUNT.PERSISTENT_SESSIONS]! += tally.sessions - tally.letterSessions;
         figures[AMOUNT.SUBSCRIPTIONS]! += tally.subscriptions;
         figures[AMOUNT.QUEUED_BYTES]! += tally.bytes;
-        figures[FIGURE.QUEUED_MESSAGES]! += tally.messages;
-        figures[FIGURE.GROWN_CONNECTED]! += tally.grownConnectedBytes;
-        figures[FIGURE.GROWN_OTHERS]! += tally.grownOtherBytes;
-        figures[FIGURE.LETTER_BYTES]! += tally.letterBytes;
+        figures[STATISTIC.QUEUED_MESSAGES]! += tally.messages;
+        figures[STATISTIC.GROWN_CONNECTED]! += tally.grownConnectedBytes;
+        figures[STATISTIC.GROWN_OTHERS]! += tally.grownOtherBytes;
+        figures[STATISTIC.LETTER_BYTES]! += tally.letterBytes;
       }
     else if (coprocessor instanceof RetainCoprocessor)
       for (const [tenant, { messages, bytes }] of coprocessor.tenants.byTenant) {
@@ -70,8 +70,8 @@ function measure({ raft, inbox }: StoreRanges): Map<string, number[]> {
   }
   for (const [tenant, { messages, bytes }] of inbox.ledDelayed) {
     const figures = figuresOf(tenant);
-    figures[FIGURE.DELAYED_MESSAGES] = messages;
-    figures[FIGURE.DELAYED_BYTES] = bytes;
+    figures[STATISTIC.DELAYED_MESSAGES] = messages;
+    figures[STATISTIC.DELAYED_BYTES] = bytes;
   }
   return byTenant;
 }

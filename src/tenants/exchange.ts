@@ -1,10 +1,10 @@
 import { HELD_AMOUNTS } from './admissions.js';
 import {
-  addFigures,
-  FIGURES_LENGTH,
-  type Figures,
-  NO_FIGURES,
-  trimFigures,
+  addStatistics,
+  NO_STATISTICS,
+  STATISTICS_LENGTH,
+  type Statistics,
+  trimStatistics,
   type UsageReport,
   type UsageRow,
 } from './tenants.js';
@@ -26,50 +26,50 @@ const REPORT_LENGTH_MAX = 64 * 1024;
 
 /** The figures of several sources, and their sum for each tenant. */
 class Ledger<Source> {
-  readonly sums = new Map<string, Figures>();
+  readonly sums = new Map<string, Statistics>();
   /** The sum over all tenants. */
-  total = NO_FIGURES;
+  total = NO_STATISTICS;
   /** The tenants whose sums have changed since this set was last cleared. */
   readonly changed = new Set<string>();
-  private readonly sources = new Map<Source, Map<string, Figures>>();
+  private readonly sources = new Map<Source, Map<string, Statistics>>();
 
-  sumOf(tenant: string): Figures {
-    return this.sums.get(tenant) ?? NO_FIGURES;
+  sumOf(tenant: string): Statistics {
+    return this.sums.get(tenant) ?? NO_STATISTICS;
   }
 
-  figuresOf(source: Source, tenant: string): Figures {
-    return this.sources.get(source)?.get(tenant) ?? NO_FIGURES;
+  figuresOf(source: Source, tenant: string): Statistics {
+    return this.sources.get(source)?.get(tenant) ?? NO_STATISTICS;
   }
 
   take(source: Source, { rows, isFirst }: UsageReport): void {
     if (isFirst) this.drop(source);
-    const known = this.sources.get(source) ?? new Map<string, Figures>();
+    const known = this.sources.get(source) ?? new Map<string, Statistics>();
     this.sources.set(source, known);
-    for (const [tenant, figures] of rows) {
-      this.add(tenant, addFigures(figures, known.get(tenant) ?? NO_FIGURES, -1), 1);
-      put(known, tenant, figures);
+    for (const [tenant, statistics] of rows) {
+      this.add(tenant, addStatistics(statistics, known.get(tenant) ?? NO_STATISTICS, -1), 1);
+      put(known, tenant, statistics);
     }
   }
 
   drop(source: Source): void {
-    for (const [tenant, figures] of this.sources.get(source) ?? []) this.add(tenant, figures, -1);
+    for (const [tenant, statistics] of this.sources.get(source) ?? []) this.add(tenant, statistics, -1);
     this.sources.delete(source);
   }
 
-  private add(tenant: string, figures: Figures, factor: number): void {
-    put(this.sums, tenant, addFigures(this.sumOf(tenant), figures, factor));
-    this.total = addFigures(this.total, figures, factor);
+  private add(tenant: string, statistics: Statistics, factor: number): void {
+    put(this.sums, tenant, addStatistics(this.sumOf(tenant), statistics, factor));
+    this.total = addStatistics(this.total, statistics, factor);
     this.changed.add(tenant);
   }
 }
 
-function put(map: Map<string, Figures>, tenant: string, figures: Figures): void {
-  if (figures.length === 0) map.delete(tenant);
-  else map.set(tenant, figures);
+function put(map: Map<string, Statistics>, tenant: string, statistics: Statistics): void {
+  if (statistics.length === 0) map.delete(tenant);
+  else map.set(tenant, statistics);
 }
 
-function heldPartOf(figures: Figures): Figures {
-  return trimFigures(figures.map((figure, at) => (HELD_AMOUNTS.includes(at) ? figure : 0)));
+function heldPartOf(statistics: Statistics): Statistics {
+  return trimStatistics(statistics.map((figure, at) => (HELD_AMOUNTS.includes(at) ? figure : 0)));
 }
 
 /** Sums the reports of a node's threads and of the other nodes, and passes the changes on at each `flush`. */
@@ -89,7 +89,7 @@ export class UsageExchange {
   }
 
   /** The usage of this node, by tenant. */
-  get ofNode(): ReadonlyMap<string, Figures> {
+  get ofNode(): ReadonlyMap<string, Statistics> {
     return this.local.sums;
   }
 
@@ -99,26 +99,30 @@ export class UsageExchange {
   }
 
   /** The usage of all tenants together, on the whole cluster. */
-  get total(): Figures {
-    return addFigures(this.local.total, this.remote.total);
+  get total(): Statistics {
+    return addStatistics(this.local.total, this.remote.total);
   }
 
-  ofCluster(tenant: string): Figures {
-    return addFigures(this.local.sumOf(tenant), this.remote.sumOf(tenant));
+  ofCluster(tenant: string): Statistics {
+    return addStatistics(this.local.sumOf(tenant), this.remote.sumOf(tenant));
   }
 
   fromThread(thread: string, report: UsageReport, isMqtt: boolean): void {
     this.local.take(thread, report);
     if (!isMqtt) return;
-    const rows = report.rows.map(([tenant, figures]): UsageRow => [tenant, heldPartOf(figures)]);
+    const rows = report.rows.map(([tenant, statistics]): UsageRow => [tenant, heldPartOf(statistics)]);
     this.held.take(thread, { ...report, rows });
     if (report.isFirst) this.threads.set(thread, true);
   }
 
-  private elsewhere(thread: string, tenant: string): Figures {
+  private elsewhere(thread: string, tenant: string): Statistics {
     const { local, held } = this;
-    const heldByOthers = addFigures(held.sumOf(tenant), held.figuresOf(thread, tenant), -1);
-    return addFigures(this.ofCluster(tenant), addFigures(local.figuresOf(thread, tenant), heldByOthers), -1);
+    const heldByOthers = addStatistics(held.sumOf(tenant), held.figuresOf(thread, tenant), -1);
+    return addStatistics(
+      this.ofCluster(tenant),
+      addStatistics(local.figuresOf(thread, tenant), heldByOthers),
+      -1,
+    );
   }
 
   /** Begins the exchange with a node. It is asked for all figures, because it may not have noticed a partition. */
@@ -182,7 +186,7 @@ export class UsageExchange {
         length = 0;
       }
       parts.at(-1)!.push([tenant, this.local.sumOf(tenant)]);
-      length += tenant.length + FIGURES_LENGTH;
+      length += tenant.length + STATISTICS_LENGTH;
     }
     return parts;
   }

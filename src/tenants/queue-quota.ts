@@ -4,52 +4,55 @@
  * other queues. They have bounds of their own instead.
  */
 import { NO_ROOM } from '../contract/message.js';
-import { AMOUNT, FIGURE, type Figures } from './tenants.js';
+import { AMOUNT, STATISTIC, type Statistics } from './tenants.js';
 
 /** The bytes that do not count are at most this multiple of the quota, besides those of `extraBytesOf`. */
 const UNCOUNTED_SHARE = 2;
 /** The dead letters of one sink or queue may take this share of the quota. */
 const SOURCE_SHARE = 1 / 4;
 
-function uncountedBytesOf(figures: Figures): number {
-  const grownBytes = (figures[FIGURE.GROWN_CONNECTED] ?? 0) + (figures[FIGURE.GROWN_OTHERS] ?? 0);
-  return grownBytes + (figures[FIGURE.LETTER_BYTES] ?? 0);
+function uncountedBytesOf(statistics: Statistics): number {
+  const grownBytes = (statistics[STATISTIC.GROWN_CONNECTED] ?? 0) + (statistics[STATISTIC.GROWN_OTHERS] ?? 0);
+  return grownBytes + (statistics[STATISTIC.LETTER_BYTES] ?? 0);
 }
 
 /** Returns the queued bytes that count against the quota. */
-export function countedBytesOf(figures: Figures): number {
-  return (figures[AMOUNT.QUEUED_BYTES] ?? 0) - uncountedBytesOf(figures);
+export function countedBytesOf(statistics: Statistics): number {
+  return (statistics[AMOUNT.QUEUED_BYTES] ?? 0) - uncountedBytesOf(statistics);
 }
 
 /**
  * The queues of absent clients and the broker's own may fill the whole quota. Returns their growth within its second half,
  * which takes no room from connected clients or from dead letters.
  */
-function extraBytesOf(figures: Figures, quota: number): number {
-  const grownBytes = Math.min(figures[FIGURE.GROWN_OTHERS] ?? 0, quota);
+function extraBytesOf(statistics: Statistics, quota: number): number {
+  const grownBytes = Math.min(statistics[STATISTIC.GROWN_OTHERS] ?? 0, quota);
   return Math.max(0, grownBytes - Math.ceil(quota / 2));
 }
 
 /** Returns the bytes by which the queues that a flag of NO_ROOM names may still grow. */
-export function roomBytesOf(figures: Figures, quota: number | undefined, flag: number): number {
+export function roomBytesOf(statistics: Statistics, quota: number | undefined, flag: number): number {
   if (quota === undefined) return Number.POSITIVE_INFINITY;
-  if (flag === NO_ROOM.OTHERS) return quota - (figures[AMOUNT.QUEUED_BYTES] ?? 0);
-  const extraBytes = extraBytesOf(figures, quota);
-  const leftBytes = quota * UNCOUNTED_SHARE + extraBytes - uncountedBytesOf(figures);
+  if (flag === NO_ROOM.OTHERS) return quota - (statistics[AMOUNT.QUEUED_BYTES] ?? 0);
+  const extraBytes = extraBytesOf(statistics, quota);
+  const leftBytes = quota * UNCOUNTED_SHARE + extraBytes - uncountedBytesOf(statistics);
   // Connected clients may use the unused quota, whatever the others hold beyond it.
   if (flag === NO_ROOM.CONNECTED)
-    return Math.min(leftBytes, quota - countedBytesOf(figures) - (figures[FIGURE.GROWN_CONNECTED] ?? 0));
-  const othersBytes = (figures[FIGURE.GROWN_OTHERS] ?? 0) - extraBytes;
-  return Math.min(leftBytes, quota - othersBytes - (figures[FIGURE.LETTER_BYTES] ?? 0));
+    return Math.min(
+      leftBytes,
+      quota - countedBytesOf(statistics) - (statistics[STATISTIC.GROWN_CONNECTED] ?? 0),
+    );
+  const othersBytes = (statistics[STATISTIC.GROWN_OTHERS] ?? 0) - extraBytes;
+  return Math.min(leftBytes, quota - othersBytes - (statistics[STATISTIC.LETTER_BYTES] ?? 0));
 }
 
 const FLAGS = Object.values(NO_ROOM);
 
 /** Returns the flags of NO_ROOM. */
-export function noRoomOf(figures: Figures, quota: number | undefined): number {
+export function noCapacityOf(statistics: Statistics, quota: number | undefined): number {
   if (quota === undefined) return 0;
   let flags = 0;
-  for (const flag of FLAGS) if (roomBytesOf(figures, quota, flag) <= 0) flags |= flag;
+  for (const flag of FLAGS) if (roomBytesOf(statistics, quota, flag) <= 0) flags |= flag;
   return flags;
 }
 

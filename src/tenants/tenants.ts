@@ -49,7 +49,7 @@ export const RESOURCES = [...AMOUNTS, ...RATES] as const;
 export type Resource = (typeof RESOURCES)[number];
 export type Usage = Readonly<Record<Resource, number>>;
 
-/** The positions in {@link AMOUNTS}, and in {@link Figures}. */
+/** The positions in {@link AMOUNTS}, and in {@link Statistics}. */
 export const AMOUNT = {
   CONNECTIONS: 0,
   PERSISTENT_SESSIONS: 1,
@@ -62,8 +62,8 @@ export const AMOUNT = {
 /** The positions in {@link RATES}. */
 export const RATE = { CONNECTS: 0, MESSAGES_IN: 1, BYTES_IN: 2, MESSAGES_OUT: 3, BYTES_OUT: 4 } as const;
 
-/** The positions in {@link Figures} after the amounts. Five of them begin a block with one figure for each rate. */
-export const FIGURE = {
+/** The positions in {@link Statistics} after the amounts. Five of them begin a block with one figure for each rate. */
+export const STATISTIC = {
   /** The usage in the last second. */
   PER_SECOND: 6,
   /** The usage since the thread started. */
@@ -86,12 +86,12 @@ export const FIGURE = {
   DELAYED_BYTES: 37,
 } as const;
 
-export const FIGURES_LENGTH = 38;
+export const STATISTICS_LENGTH = 38;
 
 /** The usage of one tenant by one source, or a sum of sources. Zeros at the end are left out. */
-export type Figures = readonly number[];
+export type Statistics = readonly number[];
 
-export type UsageRow = readonly [tenant: string, figures: Figures];
+export type UsageRow = readonly [tenant: string, figures: Statistics];
 
 export interface UsageReport {
   /** The tenants whose figures have changed. */
@@ -103,30 +103,30 @@ export interface UsageReport {
 /** A thread reports the totals of the tenants that it has forgotten under this name, which no tenant has. */
 export const OTHER_TENANTS = '';
 
-export const NO_FIGURES: Figures = [];
+export const NO_STATISTICS: Statistics = [];
 
 /** Returns `one + factor × other`. */
-export function addFigures(one: Figures, other: Figures, factor = 1): Figures {
+export function addStatistics(one: Statistics, other: Statistics, factor = 1): Statistics {
   const sum: number[] = [];
   for (let at = 0; at < one.length || at < other.length; at++)
     sum.push((one[at] ?? 0) + factor * (other[at] ?? 0));
-  return trimFigures(sum);
+  return trimStatistics(sum);
 }
 
 /** Returns a copy without the zeros at the end. */
-export function trimFigures(figures: Figures): Figures {
-  return figures.slice(0, figures.findLastIndex(figure => figure !== 0) + 1);
+export function trimStatistics(statistics: Statistics): Statistics {
+  return statistics.slice(0, statistics.findLastIndex(figure => figure !== 0) + 1);
 }
 
-export function areSameFigures(one: Figures, other: Figures): boolean {
+export function areSameStatistics(one: Statistics, other: Statistics): boolean {
   return one.length === other.length && one.every((figure, at) => figure === other[at]);
 }
 
-export function usageOf(figures: Figures): Usage {
-  return Object.fromEntries(RESOURCES.map((resource, at) => [resource, figures[at] ?? 0])) as Usage;
+export function usageOf(statistics: Statistics): Usage {
+  return Object.fromEntries(RESOURCES.map((resource, at) => [resource, statistics[at] ?? 0])) as Usage;
 }
 
 /** Returns whether a tenant has a connection or stored data. */
-export function holdsAnything(figures: Figures): boolean {
-  return figures.some((figure, at) => at < AMOUNTS.length && figure > 0);
+export function holdsAnything(statistics: Statistics): boolean {
+  return statistics.some((figure, at) => at < AMOUNTS.length && figure > 0);
 }

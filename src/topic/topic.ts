@@ -72,7 +72,7 @@ export const PROTOCOL_TOPIC_LIMITS: TopicLimits = {
 const PROTOCOL_BYTES_MAX = 65_535;
 
 /** The faults of a name or filter, where 0 means none. They are numbers because names are checked on the data path. */
-export const TOPIC_FAULT = {
+export const TOPIC_ERROR = {
   none: 0,
   empty: 1,
   illFormed: 2,
@@ -86,10 +86,10 @@ export const TOPIC_FAULT = {
   shareFilter: 10,
 } as const;
 
-export type TopicFault = (typeof TOPIC_FAULT)[keyof typeof TOPIC_FAULT];
+export type TopicError = (typeof TOPIC_ERROR)[keyof typeof TOPIC_ERROR];
 
 /** A readable description of each fault. */
-export const TOPIC_FAULT_TEXT: readonly string[] = [
+export const TOPIC_ERROR_TEXT: readonly string[] = [
   'valid',
   'is empty [MQTT-4.7.3-1]',
   'is not valid UTF-8 or holds U+0000 [MQTT-1.5.4-1] [MQTT-1.5.4-2]',
@@ -107,31 +107,31 @@ export const TOPIC_FAULT_TEXT: readonly string[] = [
  * Faults above the protocol's own rules: the name or filter is well-formed, but this broker's settings refuse it
  * (0x90 or 0x8F without closing the connection).
  */
-export function isLimitFault(fault: TopicFault): boolean {
-  return fault >= TOPIC_FAULT.tooLong && fault <= TOPIC_FAULT.levelTooLong;
+export function isLimitError(error: TopicError): boolean {
+  return error >= TOPIC_ERROR.tooLong && error <= TOPIC_ERROR.levelTooLong;
 }
 
 export type TopicCheck =
   | { readonly kind: 'ok' }
-  | { readonly kind: 'invalid'; readonly fault: TopicFault; readonly why: string };
+  | { readonly kind: 'invalid'; readonly fault: TopicError; readonly why: string };
 
 const OK: TopicCheck = { kind: 'ok' };
 
 /** Checks the topic name of a PUBLISH or will in UTF-8 at `bytes[start, end)`; allocates nothing. */
-export function topicNameFault(
+export function topicNameError(
   bytes: Uint8Array,
   start: number,
   end: number,
   limits: TopicLimits,
-): TopicFault {
-  if (start >= end) return TOPIC_FAULT.empty;
-  if (isSimpleName(bytes, start, end, limits)) return TOPIC_FAULT.none;
-  if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_FAULT.illFormed;
+): TopicError {
+  if (start >= end) return TOPIC_ERROR.empty;
+  if (isSimpleName(bytes, start, end, limits)) return TOPIC_ERROR.none;
+  if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_ERROR.illFormed;
   for (let at = start; at < end; at++) {
     const code = bytes[at];
-    if (code === PLUS || code === POUND) return TOPIC_FAULT.wildcard;
+    if (code === PLUS || code === POUND) return TOPIC_ERROR.wildcard;
   }
-  return limitFault(bytes, start, end, limits);
+  return limitError(bytes, start, end, limits);
 }
 
 /** Accepts in one pass the usual name, which is ASCII and too short to have a level that is too long. */
@@ -148,64 +148,64 @@ function isSimpleName(bytes: Uint8Array, start: number, end: number, limits: Top
 }
 
 /** Checks a plain topic filter (no share prefix) in UTF-8 at `bytes[start, end)`; allocates nothing. */
-function topicFilterFault(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): TopicFault {
-  if (start >= end) return TOPIC_FAULT.empty;
-  if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_FAULT.illFormed;
+function topicFilterError(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): TopicError {
+  if (start >= end) return TOPIC_ERROR.empty;
+  if (!isValidMqttUtf8(bytes, start, end)) return TOPIC_ERROR.illFormed;
   for (let at = start; at < end; at++) {
     const code = bytes[at];
     if (code !== PLUS && code !== POUND) continue;
     const opens = at === start || bytes[at - 1] === SEPARATOR;
     if (code === POUND) {
-      if (!opens || at + 1 !== end) return TOPIC_FAULT.poundMisplaced;
-    } else if (!opens || (at + 1 < end && bytes[at + 1] !== SEPARATOR)) return TOPIC_FAULT.plusMisplaced;
+      if (!opens || at + 1 !== end) return TOPIC_ERROR.poundMisplaced;
+    } else if (!opens || (at + 1 < end && bytes[at + 1] !== SEPARATOR)) return TOPIC_ERROR.plusMisplaced;
   }
-  return limitFault(bytes, start, end, limits);
+  return limitError(bytes, start, end, limits);
 }
 
-function limitFault(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): TopicFault {
-  if (end - start > limits.topicBytesMax || end - start > PROTOCOL_BYTES_MAX) return TOPIC_FAULT.tooLong;
+function limitError(bytes: Uint8Array, start: number, end: number, limits: TopicLimits): TopicError {
+  if (end - start > limits.topicBytesMax || end - start > PROTOCOL_BYTES_MAX) return TOPIC_ERROR.tooLong;
   let levels = 1;
   let levelStart = start;
   for (let at = start; at < end; at++) {
     if (bytes[at] !== SEPARATOR) continue;
-    if (at - levelStart > limits.levelBytesMax) return TOPIC_FAULT.levelTooLong;
+    if (at - levelStart > limits.levelBytesMax) return TOPIC_ERROR.levelTooLong;
     levelStart = at + 1;
     levels++;
   }
-  if (end - levelStart > limits.levelBytesMax) return TOPIC_FAULT.levelTooLong;
-  return levels > limits.levelsMax ? TOPIC_FAULT.tooManyLevels : TOPIC_FAULT.none;
+  if (end - levelStart > limits.levelBytesMax) return TOPIC_ERROR.levelTooLong;
+  return levels > limits.levelsMax ? TOPIC_ERROR.tooManyLevels : TOPIC_ERROR.none;
 }
 
-/** Checks a topic name that is given as a string, like {@link topicNameFault}. */
+/** Checks a topic name that is given as a string, like {@link topicNameError}. */
 export function checkTopicName(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): TopicCheck {
-  return checkText(text, limits, topicNameFault);
+  return checkText(text, limits, topicNameError);
 }
 
 /** Checks a filter without a share prefix that is given as a string. */
 function checkTopicFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LIMITS): TopicCheck {
-  return checkText(text, limits, topicFilterFault);
+  return checkText(text, limits, topicFilterError);
 }
 
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** This scratch memory is used within one synchronous call only. */
 const TEXT = new TextScratch();
 
-function checkText(text: string, limits: TopicLimits, faultOf: typeof topicNameFault): TopicCheck {
-  if (text.length > PROTOCOL_BYTES_MAX) return invalid(TOPIC_FAULT.tooLong);
-  if (LONE_SURROGATE.test(text)) return invalid(TOPIC_FAULT.illFormed);
+function checkText(text: string, limits: TopicLimits, faultOf: typeof topicNameError): TopicCheck {
+  if (text.length > PROTOCOL_BYTES_MAX) return invalid(TOPIC_ERROR.tooLong);
+  if (LONE_SURROGATE.test(text)) return invalid(TOPIC_ERROR.illFormed);
   const end = TEXT.encode(text);
-  const fault = faultOf(TEXT.bytes, 0, end, limits);
-  return fault === TOPIC_FAULT.none ? OK : invalid(fault);
+  const error = faultOf(TEXT.bytes, 0, end, limits);
+  return error === TOPIC_ERROR.none ? OK : invalid(error);
 }
 
-function invalid(fault: TopicFault): Extract<TopicCheck, { kind: 'invalid' }> {
-  return { kind: 'invalid', fault, why: TOPIC_FAULT_TEXT[fault]! };
+function invalid(error: TopicError): Extract<TopicCheck, { kind: 'invalid' }> {
+  return { kind: 'invalid', fault: error, why: TOPIC_ERROR_TEXT[error]! };
 }
 
 export type ParsedFilter =
   | { readonly kind: 'plain'; readonly filter: string }
   | { readonly kind: 'shared'; readonly group: string; readonly ordered: boolean; readonly filter: string }
-  | { readonly kind: 'invalid'; readonly fault: TopicFault; readonly why: string };
+  | { readonly kind: 'invalid'; readonly fault: TopicError; readonly why: string };
 
 const SHARE = '$share/';
 const ORDERED_SHARE = '$oshare/';
@@ -226,16 +226,16 @@ export function parseFilter(text: string, limits: TopicLimits = DEFAULT_TOPIC_LI
   const group = text.slice(groupStart, groupEnd < 0 ? text.length : groupEnd);
   const groupCheck = checkTopicName(group, limits);
   if (groupCheck.kind === 'invalid') {
-    const { fault } = groupCheck;
-    return fault === TOPIC_FAULT.empty || fault === TOPIC_FAULT.wildcard
-      ? invalid(TOPIC_FAULT.shareGroup)
+    const { fault: error } = groupCheck;
+    return error === TOPIC_ERROR.empty || error === TOPIC_ERROR.wildcard
+      ? invalid(TOPIC_ERROR.shareGroup)
       : groupCheck;
   }
-  if (groupEnd < 0) return invalid(TOPIC_FAULT.shareFilter);
+  if (groupEnd < 0) return invalid(TOPIC_ERROR.shareFilter);
   const filter = text.slice(groupEnd + 1);
   const check = checkTopicFilter(filter, limits);
   if (check.kind === 'ok') return { kind: 'shared', group, ordered, filter };
-  return check.fault === TOPIC_FAULT.empty ? invalid(TOPIC_FAULT.shareFilter) : check;
+  return check.fault === TOPIC_ERROR.empty ? invalid(TOPIC_ERROR.shareFilter) : check;
 }
 
 /** Names a shared group: `filter` without its prefix. */

@@ -3,20 +3,20 @@
  * `io/`, and one contract suite (`test/transport/transport.contract.ts`) tests them all against these rules.
  *
  * Everything on the data path is a plain synchronous call, without events, promises or closures per packet. An accepted
- * socket is one `Peer`, the acceptor returns one `PeerHandler` for it, and each calls the other's methods.
+ * connection is one `ClientSocket`, the acceptor returns one `SocketHandler` for it, and each calls the other's methods.
  *
  * - **Ownership of bytes.** Bytes given to `onData` belong to the receiver: the transport has copied them into the
  *   receiver's memory, or will never write into that buffer again. The buffer may hold other bytes as well. Bytes given
- *   to `write` must not change until they are written; one buffer may be shared between any number of peers.
+ *   to `write` must not change until they are written; one buffer may be shared between any number of sockets.
  * - **Re-entrancy.** `write`, `pause`, `resume`, `end`, `destroy` and `reset` may be called from within any of the handler's
  *   methods. `onData`, `onDrain` and `onClose` are never called from within those six or from within the acceptor:
  *   they come in a later microtask or event of the loop. Only `end(true)` may call `onClose` at once.
- * - **Closing.** `onClose` is called exactly once for each accepted peer, whichever side closed and for whatever
- *   reason. Afterwards nothing more is called, and every method of the peer does nothing.
+ * - **Closing.** `onClose` is called exactly once for each accepted socket, whichever side closed and for whatever
+ *   reason. Afterwards nothing more is called, and every method of the socket does nothing.
  * - **Half-close.** A client that shuts down its sending side is treated as gone: pending output is still flushed
  *   (within the time limit of `end`), and then the socket is closed. MQTT has no half-open state.
- * - **Bounds.** A peer never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
- *   limit. An ended or half-closed peer is closed after `endTimeoutMs`, even if output is pending.
+ * - **Bounds.** A socket never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
+ *   limit. An ended or half-closed socket is closed after `endTimeoutMs`, even if output is pending.
  */
 import type { Forecast } from '../clients/clients.js';
 import type { QueueLimits } from '../contract/inbox.js';
@@ -28,7 +28,7 @@ import type { ReceiveMemory } from './receive-memory.js';
 export type TransportName = 'tcp' | 'tls' | 'ws' | 'wss';
 
 /** The fields of a client's TLS certificate, which was verified against the listener's authorities. */
-export interface PeerCertificate {
+export interface ClientCertificate {
   /** Subject common name; empty when the certificate has none. */
   readonly commonName: string;
   /** SHA-256 over the DER form, as upper-case hex pairs with colons. */
@@ -38,7 +38,7 @@ export interface PeerCertificate {
 }
 
 /** Returns the stand-in for a certificate whose name a pre-shared key has proved, or a trusted proxy has verified. */
-export function certificateNaming(commonName: string): PeerCertificate {
+export function certificateNaming(commonName: string): ClientCertificate {
   return { commonName, fingerprint256: '', serialNumber: '' };
 }
 
@@ -57,14 +57,14 @@ export interface SocketTable {
 }
 
 /** The socket of one accepted connection. */
-export interface Peer {
+export interface ClientSocket {
   readonly transport: TransportName;
   /** The client's address, from the PROXY header if there is one. An IPv4-mapped IPv6 address is shown as IPv4. */
   readonly remoteAddress: string;
   /** The client's port, or 0 where the transport does not tell (WS and WSS). */
   readonly remotePort: number;
   /** Present if the listener asked for a client certificate and a valid one came, or as {@link certificateNaming} says. */
-  readonly certificate: PeerCertificate | undefined;
+  readonly certificate: ClientCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
   /** Set only for the local end of one of this broker's bridges. */
@@ -103,7 +103,7 @@ export interface Peer {
    */
   pause(): void;
   resume(): void;
-  /** True if the input that a paused peer has buffered fills half of its limit. */
+  /** True if the input that a paused socket has buffered fills half of its limit. */
   readonly isNearlyFull?: boolean;
   /** True if the client has closed, and the buffered input is lost unless it is read within `endTimeoutMs`. */
   readonly holdsClose?: boolean;
@@ -119,11 +119,11 @@ export interface Peer {
    * uWebSockets.js cannot do that.
    */
   reset?(): void;
-  /** Returns the queues of this peer's socket, or undefined if they are empty. */
+  /** Returns the queues of this socket's socket, or undefined if they are empty. */
   queuesIn?(sockets: SocketTable): SocketQueues | undefined;
 }
 
-/** Why a peer is gone, for logs and counters; `undefined` in `onClose` means an orderly close by either side. */
+/** Why a socket is gone, for logs and counters; `undefined` in `onClose` means an orderly close by either side. */
 export type CloseCause =
   /** The socket failed: ECONNRESET, EPIPE, ETIMEDOUT … in `code`. */
   | { readonly kind: 'error'; readonly code: string }
@@ -137,8 +137,8 @@ export interface Gatherer {
   deliverGathered(): void;
 }
 
-/** Receives the events of one peer. The acceptor returns one for each peer. */
-export interface PeerHandler {
+/** Receives the events of one socket. The acceptor returns one for each socket. */
+export interface SocketHandler {
   /** The memory into which the transport copies input if it cannot give its own buffer away. */
   readonly memory: ReceiveMemory;
   /**
@@ -153,12 +153,12 @@ export interface PeerHandler {
   onDrain(): void;
   /** Called by a transport whose `queuesIn` can only guess, when the client has read the output before that call. */
   onCaughtUp?(): void;
-  /** Called exactly once, as the last call, when the peer is closed. */
+  /** Called exactly once, as the last call, when the socket is closed. */
   onClose(cause: CloseCause | undefined): void;
 }
 
 /** Called for each connection that is ready for MQTT bytes (after TLS and WebSocket handshakes). */
-export type Accept = (peer: Peer) => PeerHandler;
+export type Accept = (socket: ClientSocket) => SocketHandler;
 
 /** Accepts connections in the thread that opened it. */
 export interface Listener {
@@ -233,14 +233,14 @@ export interface ListenerOptions {
   readonly backlog: number;
   /** How long `end` may take to flush. */
   readonly endTimeoutMs: number;
-  /** Called with the reason for each connection that is rejected before it becomes a peer. */
+  /** Called with the reason for each connection that is rejected before it becomes a `ClientSocket`. */
   readonly onRejected?: OnRejected | undefined;
 }
 
 export type OnRejected = (
   remoteAddress: string | undefined,
   remotePort: number | undefined,
-  why: string,
+  reason: string,
 ) => void;
 
 /** A bridge joins its tenant without a login, and its queue has limits of its own. */

@@ -205,7 +205,7 @@ describe('what is refused', () => {
     // A legal packet behind it must not be looked at.
     const events = decodeAll(version, Buffer.concat([input, Buffer.from('c000', 'hex')]));
     expect(events).toEqual([
-      { kind: 'violation', violation: { reasonCode: reason, clause, why: expect.any(String) } },
+      { kind: 'violation', violation: { reasonCode: reason, clause, reason: expect.any(String) } },
     ]);
   });
 
@@ -243,7 +243,7 @@ describe('CONNECT', () => {
       expect(decoder.version).toBe(version);
       const expected: ConnectPacket = {
         kind: 'connect',
-        isBridge: false,
+        isRemoteBridge: false,
         version,
         cleanStart: true,
         keepAliveSeconds: 0,

@@ -51,7 +51,7 @@ function expectedConnect(version: Version, packet: AnyPacket): unknown {
   const expiryOfOld = packet.clean ? 0 : 0xffff_ffff;
   return {
     kind: 'connect',
-    isBridge: false,
+    isRemoteBridge: false,
     version,
     cleanStart: packet.clean,
     keepAliveSeconds: packet.keepalive,

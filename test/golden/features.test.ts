@@ -10,7 +10,7 @@ import { FEATURES } from '../../src/ops/ops.js';
 import { recordsFeature } from '../../src/ops/records/feature.js';
 import { ticketsFeature } from '../../src/ops/tickets/feature.js';
 import type { Codec } from '../../src/rpc/service.js';
-import { AMOUNT, FIGURE, RATE, RESOURCES } from '../../src/tenants/tenants.js';
+import { AMOUNT, RATE, RESOURCES, STATISTIC } from '../../src/tenants/tenants.js';
 import { Golden } from './golden.js';
 import { NOW_MS, utf8 } from './values.js';
 
@@ -114,5 +114,5 @@ for (const [name, { request }] of Object.entries(tickets.methods))
 
 golden.codes("position of a tenant's amount", AMOUNT);
 golden.codes("position of a tenant's rate", RATE);
-golden.codes("position of a tenant's figure", FIGURE);
+golden.codes("position of a tenant's figure", STATISTIC);
 for (const [at, name] of RESOURCES.entries()) golden.value(`position of the resource ${name}`, () => at);

@@ -15,8 +15,8 @@ import {
   backlogUsageMemory,
   exchangeUsage,
 } from '../../src/inbox/backlog/backlog-usage.js';
-import { countedBytesOf, noRoomOf, roomBytesOf } from '../../src/tenants/queue-quota.js';
-import { AMOUNT, FIGURE, FIGURES_LENGTH } from '../../src/tenants/tenants.js';
+import { countedBytesOf, noCapacityOf, roomBytesOf } from '../../src/tenants/queue-quota.js';
+import { AMOUNT, STATISTIC, STATISTICS_LENGTH } from '../../src/tenants/tenants.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 
@@ -145,11 +145,11 @@ forAll(
   'growth and dead letters refuse nothing that the quota alone would take, and stay within 2.5 times the quota',
   random => {
     const quota = 4 + random.below(40);
-    const figures: number[] = new Array(FIGURES_LENGTH).fill(0);
+    const figures: number[] = new Array(STATISTICS_LENGTH).fill(0);
     const parts = [
-      [FIGURE.GROWN_CONNECTED, NO_ROOM.CONNECTED],
-      [FIGURE.GROWN_OTHERS, NO_ROOM.OTHERS],
-      [FIGURE.LETTER_BYTES, NO_ROOM.LETTERS],
+      [STATISTIC.GROWN_CONNECTED, NO_ROOM.CONNECTED],
+      [STATISTIC.GROWN_OTHERS, NO_ROOM.OTHERS],
+      [STATISTIC.LETTER_BYTES, NO_ROOM.LETTERS],
     ] as const;
     const clientsLeave = random.chance(0.5);
     let withinLimits = 0;
@@ -157,19 +157,19 @@ forAll(
       const part = random.pick([...parts, undefined]);
       for (let left = random.below(quota); left > 0 && countedBytesOf(figures) < quota; left--) {
         if (part === undefined) withinLimits++;
-        else if (noRoomOf(figures, quota) & part[1]) break;
+        else if (noCapacityOf(figures, quota) & part[1]) break;
         else figures[part[0]]++;
         figures[AMOUNT.QUEUED_BYTES]++;
       }
-      const connected = figures[FIGURE.GROWN_CONNECTED];
+      const connected = figures[STATISTIC.GROWN_CONNECTED];
       expect(countedBytesOf(figures)).toBe(withinLimits);
       expect(figures[AMOUNT.QUEUED_BYTES] - withinLimits).toBeLessThanOrEqual(Math.ceil(2.5 * quota));
-      if (figures[AMOUNT.QUEUED_BYTES] < quota) expect(noRoomOf(figures, quota)).toBe(0);
+      if (figures[AMOUNT.QUEUED_BYTES] < quota) expect(noCapacityOf(figures, quota)).toBe(0);
       if (!clientsLeave)
         expect(roomBytesOf(figures, quota, NO_ROOM.CONNECTED)).toBe(quota - withinLimits - connected);
       else if (random.chance(0.5)) {
-        figures[FIGURE.GROWN_OTHERS] += connected;
-        figures[FIGURE.GROWN_CONNECTED] = 0;
+        figures[STATISTIC.GROWN_OTHERS] += connected;
+        figures[STATISTIC.GROWN_CONNECTED] = 0;
       }
     }
   },

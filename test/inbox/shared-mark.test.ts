@@ -39,7 +39,7 @@ describe('a QoS 2 message of a persistent publisher to a persistent member of a 
       const { broker, publisher } = opened(memberStays);
       publisher.sendPublish('t', 'x', { qos: 2, id: 5 });
       for (let i = 0; i < turns; i++) broker.turn(broker.peers[i % broker.peers.length]!);
-      const acknowledged = publisher.peer.packets.some(({ cmd }) => cmd === 'pubrec');
+      const acknowledged = publisher.socket.packets.some(({ cmd }) => cmd === 'pubrec');
       repeated.push(!acknowledged);
       const successor = broker.crashed();
       const again = successor.connect(PUBLISHER);

@@ -120,7 +120,7 @@ describe('a subscription that is replaced', () => {
       }
       broker.pump();
       const received: string[] = [];
-      for (const packet of client.peer.packets.splice(0)) {
+      for (const packet of client.socket.packets.splice(0)) {
         if (packet.cmd === 'publish') received.push(String(packet.payload));
         else expect(packet.cmd).toBe('suback');
       }

@@ -3,7 +3,7 @@
 import { expect } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { HOST_PEER } from '../../src/contract/hosts.js';
-import { FakePeer } from './fake-peer.js';
+import { FakeSocket } from './fake-socket.js';
 import { InlineNode } from './inline-node.js';
 import { type ConnectOptions, TestClient } from './test-client.js';
 
@@ -15,7 +15,7 @@ export class Broker extends InlineNode {
 
   override kill(peer: number): void {
     super.kill(peer);
-    for (const client of this.open) if (client.shard === peer - 1) client.peer.handler = null;
+    for (const client of this.open) if (client.shard === peer - 1) client.socket.handler = null;
   }
 
   /** Simulates a crash of the process, and returns a new broker on the same database. */
@@ -27,8 +27,8 @@ export class Broker extends InlineNode {
 
   /** A socket to a shard; nothing is sent yet. */
   socket(shard = 0): TestClient {
-    const peer = this.accept(shard, later => new FakePeer(later));
-    const client = new TestClient(this, peer, shard);
+    const socket = this.accept(shard, later => new FakeSocket(later));
+    const client = new TestClient(this, socket, shard);
     this.open.push(client);
     return client;
   }
@@ -46,7 +46,7 @@ export class Broker extends InlineNode {
 
   /** Cuts all clients and expects that nothing of them is left anywhere. */
   close(): void {
-    for (const client of this.open) client.peer.cut();
+    for (const client of this.open) client.socket.cut();
     this.pump();
     // Nothing carries frames to the other node any more, so its flushes stay unanswered. The second round follows the first.
     for (let round = 0; round < 2 && this.options.remote !== undefined; round++) {

@@ -51,7 +51,7 @@ import { UsageExchange } from '../../src/tenants/exchange.js';
 import { type HashKeys, hashKeys } from '../../src/topic/hash.js';
 import type { ReceiveMemory } from '../../src/transport/receive-memory.js';
 import { InlineMesh } from '../rings/inline-mesh.js';
-import type { FakePeer } from './fake-peer.js';
+import type { FakeSocket } from './fake-socket.js';
 
 const DEFAULTS = configSchema.parse({});
 const NODE = 'node-a';
@@ -481,13 +481,13 @@ export class InlineNode {
   }
 
   /** Opens a socket to a shard. */
-  accept<P extends FakePeer>(shard: number, make: (later: (call: () => void) => void) => P): P {
-    const peer = make(call => {
+  accept<P extends FakeSocket>(shard: number, make: (later: (call: () => void) => void) => P): P {
+    const socket = make(call => {
       this.later.push(call);
       this.mesh.schedule(shard + 1);
     });
-    peer.handler = this.shards[shard]!.accept(peer);
-    return peer;
+    socket.handler = this.shards[shard]!.accept(socket);
+    return socket;
   }
 
   counter(index: number): number {

@@ -36,7 +36,7 @@ describe('time', () => {
     const dripping = broker.socket();
     const connect = Buffer.from([0x10, 0x20, 0, 4, 0x4d, 0x51, 0x54, 0x54, 5, 2, 0, 0, 0]);
     for (const byte of connect) {
-      dripping.peer.send(Buffer.from([byte]));
+      dripping.socket.send(Buffer.from([byte]));
       broker.advance(1000);
     }
     expect([idle.closed, dripping.closed]).toEqual([true, true]);
@@ -61,12 +61,12 @@ describe('a client that does not read', () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const [slow, quick] = [broker.connect(), broker.connect()];
     for (const client of [slow, quick]) client.subscribe('t');
-    slow.peer.stalled = true;
+    slow.socket.stalled = true;
     const publisher = broker.connect();
     for (let i = 0; i < 100; i++) publisher.publish('t', 'x'.repeat(1000));
     expect(quick.messages()).toHaveLength(100);
     expect(broker.counter(DROPS + DROP.SLOW_CONSUMER)).toBeGreaterThan(80);
-    slow.peer.drain();
+    slow.socket.drain();
     expect(slow.messages().length).toBeLessThan(20);
     publisher.publish('t', 'again');
     expect(slow.payloads()).toEqual(['again']);
@@ -75,38 +75,38 @@ describe('a client that does not read', () => {
   it('is not read from either when its own packets fill the way back', { tags: 'long' }, () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect();
-    client.peer.stalled = true;
+    client.socket.stalled = true;
     const pings = Buffer.alloc(8192);
     for (let i = 0; i < pings.length; i += 2) pings[i] = 0xc0;
     for (let i = 0; i < 100; i++) {
-      client.peer.send(pings);
+      client.socket.send(pings);
       broker.pump();
     }
-    expect(client.peer.paused).toBe(true);
-    expect(client.peer.unsentBytes).toBeLessThan(64 * 1024);
-    const before = client.peer.packets.length;
-    for (let i = 0; i < 200 && client.peer.pendingBytes > 0; i++) {
-      client.peer.drain();
+    expect(client.socket.paused).toBe(true);
+    expect(client.socket.unsentBytes).toBeLessThan(64 * 1024);
+    const before = client.socket.packets.length;
+    for (let i = 0; i < 200 && client.socket.pendingBytes > 0; i++) {
+      client.socket.drain();
       broker.pump();
-      client.peer.stalled = true;
+      client.socket.stalled = true;
     }
-    client.peer.stalled = false;
-    client.peer.drain();
+    client.socket.stalled = false;
+    client.socket.drain();
     broker.pump();
-    expect(client.peer.paused).toBe(false);
-    expect(client.peer.packets.length).toBeGreaterThan(before);
-    expect(client.peer.packets.splice(0)).toHaveLength((100 * 8192) / 2);
+    expect(client.socket.paused).toBe(false);
+    expect(client.socket.packets.length).toBeGreaterThan(before);
+    expect(client.socket.packets.splice(0)).toHaveLength((100 * 8192) / 2);
   });
 
   it('and never reads again is ended by its keep-alive', { tags: 'long' }, () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const client = broker.connect({ keepalive: 10 });
-    client.peer.stalled = true;
+    client.socket.stalled = true;
     const pings = Buffer.alloc(64 * 1024);
     for (let i = 0; i < pings.length; i += 2) pings[i] = 0xc0;
-    client.peer.send(pings);
+    client.socket.send(pings);
     broker.pump();
-    expect(client.peer.paused).toBe(true);
+    expect(client.socket.paused).toBe(true);
     broker.advance(20_000);
     expect(client.closed).toBe(true);
   });
@@ -123,9 +123,9 @@ describe('a full ring', () => {
     publisher.publish('t', 'warm', { qos: 1 });
     const sent = Array.from({ length: 200 }, (_, i) => `${i}:${'x'.repeat(500)}`);
     for (const [i, payload] of sent.entries()) publisher.sendPublish('t', payload, { qos: 1, id: i + 1 });
-    expect(publisher.peer.paused).toBe(true);
+    expect(publisher.socket.paused).toBe(true);
     broker.pump();
-    expect(publisher.peer.packets.splice(0)).toHaveLength(200);
+    expect(publisher.socket.packets.splice(0)).toHaveLength(200);
     expect(subscriber.receive().slice(1)).toEqual(sent);
     expect(live.receive().slice(1)).toEqual(sent);
   });
@@ -141,8 +141,8 @@ describe('a full ring', () => {
     const packets = sent.map(payload =>
       generate({ cmd: 'publish', topic: 't', payload, qos: 0, dup: false, retain: false }),
     );
-    publisher.peer.send(Buffer.concat(packets));
-    expect(publisher.peer.paused).toBe(true);
+    publisher.socket.send(Buffer.concat(packets));
+    expect(publisher.socket.paused).toBe(true);
     for (let turn = 0; turn < 5; turn++) {
       broker.turn(1);
       other.sendPublish('elsewhere', 'y'.repeat(20_000), { qos: 0 });
@@ -160,12 +160,12 @@ describe('a client that asks for one thing over and over', () => {
     broker.pump();
     client.take('pubrec');
     const pubrels = Buffer.concat(Array.from({ length: 500 }, () => Buffer.from([0x62, 2, 0, 1])));
-    for (let i = 0; i < 20; i++) client.peer.send(pubrels);
-    expect(client.peer.paused).toBe(true);
-    expect(client.peer.unreadBytes).toBeGreaterThan(0);
+    for (let i = 0; i < 20; i++) client.socket.send(pubrels);
+    expect(client.socket.paused).toBe(true);
+    expect(client.socket.unreadBytes).toBeGreaterThan(0);
     broker.pump();
-    expect(client.peer.paused).toBe(false);
-    expect(client.peer.packets.splice(0)).toHaveLength(10_000);
+    expect(client.socket.paused).toBe(false);
+    expect(client.socket.packets.splice(0)).toHaveLength(10_000);
   });
 });
 
@@ -251,7 +251,7 @@ describe('settings of a session', () => {
   ] as const)('tell a client above limits.connectionsMax so, level %i [MQTT-3.1.4-2]', (version, want) => {
     open();
     const socket = broker.socket();
-    socket.peer.admitted = false;
+    socket.socket.admitted = false;
     socket.sendConnect({ clientId: 'one too many', version });
     broker.pump();
     expect(socket.take('connack')).toMatchObject(want);
@@ -283,7 +283,7 @@ describe('what a client sends before its session is open', () => {
     client.sendSubscribe('t');
     client.sendPublish('t', 'x');
     broker.pump();
-    const [first, ...others] = client.peer.packets.splice(0).map(({ cmd }) => cmd);
+    const [first, ...others] = client.socket.packets.splice(0).map(({ cmd }) => cmd);
     expect(first).toBe('connack');
     expect(others.sort()).toEqual(['publish', 'suback']); // in either order (3.8.4)
     expect(receiver.payloads()).toEqual(['x']);

@@ -112,7 +112,7 @@ describe('when the store has no quorum', () => {
       const cmd = qos === 1 ? 'puback' : 'pubrec';
       const publishers = [broker.connect(), broker.connect({ version: 4 }), broker.connect({ version: 3 })];
       for (const publisher of publishers)
-        publisher.sendPublish(topic, `v${publisher.peer.version}`, { qos, retain, id: 7 });
+        publisher.sendPublish(topic, `v${publisher.socket.version}`, { qos, retain, id: 7 });
       broker.advance(WITHHELD_MS - 1_000);
       for (const publisher of publishers) publisher.expectNothing();
       broker.advance(2_000);
@@ -126,7 +126,7 @@ describe('when the store has no quorum', () => {
       // A retried message may be stored twice, which QoS 1 allows. A refused message is not stored.
       const received = new Set(persistent.receive());
       if (!retain) expect([...received].sort()).toEqual(['v3', 'v4']);
-      for (const publisher of publishers) publisher.peer.packets.length = 0;
+      for (const publisher of publishers) publisher.socket.packets.length = 0;
     },
   );
 
@@ -352,11 +352,11 @@ describe('when an mqtt thread dies', () => {
     broker.pump();
     broker.replace(2);
     expect(heir.receive().sort()).toEqual(['1', '2', '3', '4']);
-    expect(publisher.peer.packets.splice(0).map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4, 5]);
+    expect(publisher.socket.packets.splice(0).map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4, 5]);
     const again = broker.connect({ ...KEEP, shard: 1 });
     expect(again.connack.sessionPresent).toBe(true);
     expect(again.receive()).toEqual(['kept']);
-    persistent.peer.closed = lost.peer.closed = true;
+    persistent.socket.closed = lost.socket.closed = true;
   });
 
   it('answers that it is owed do not reach its successor', () => {
@@ -377,7 +377,7 @@ describe('when an mqtt thread dies', () => {
     broker.release(broker.storePeer);
     broker.pump();
     client.take('connack', { reasonCode: 0 });
-    publisher.peer.closed = true;
+    publisher.socket.closed = true;
     expect(member.receive().length).toBe(6);
   });
 });

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
 import { describePacket, matches } from '../e2e/client/match.js';
-import type { AnyPacket, FakePeer, Version } from './fake-peer.js';
+import type { AnyPacket, FakeSocket, Version } from './fake-socket.js';
 import type { Broker } from './harness.js';
 
 export interface ConnectOptions {
@@ -33,28 +33,28 @@ export interface SubscribeOptions {
   readonly id?: number;
 }
 
-/** The client's side of a {@link FakePeer}: it acknowledges nothing by itself. */
+/** The client's side of a {@link FakeSocket}: it acknowledges nothing by itself. */
 export class TestClient {
-  readonly peer: FakePeer;
+  readonly socket: FakeSocket;
   readonly shard: number;
   readonly broker: Broker;
   clientId = '';
   connack: AnyPacket = undefined;
   private nextId = 0;
 
-  constructor(broker: Broker, peer: FakePeer, shard: number) {
+  constructor(broker: Broker, socket: FakeSocket, shard: number) {
     this.broker = broker;
-    this.peer = peer;
+    this.socket = socket;
     this.shard = shard;
   }
 
   get closed(): boolean {
-    return this.peer.closed;
+    return this.socket.closed;
   }
 
   /** Sends; the broker works only when it is pumped. */
   send(packet: AnyPacket): void {
-    this.peer.sendPacket(packet);
+    this.socket.sendPacket(packet);
   }
 
   sendConnect(options: ConnectOptions): void {
@@ -69,7 +69,7 @@ export class TestClient {
       username,
       password,
     } = options;
-    this.peer.version = version;
+    this.socket.version = version;
     this.clientId = clientId;
     this.send({
       cmd: 'connect',
@@ -97,7 +97,7 @@ export class TestClient {
     const messageId = this.id();
     const topics = typeof filters === 'string' ? [filters] : filters;
     const properties = id === undefined ? undefined : { subscriptionIdentifier: id };
-    const isV5 = this.peer.version === 5;
+    const isV5 = this.socket.version === 5;
     const subscriptions = topics.map(topic => (isV5 ? { topic, qos, nl, rap, rh } : { topic, qos }));
     this.send({ cmd: 'subscribe', messageId, subscriptions, properties });
     return messageId;
@@ -147,7 +147,7 @@ export class TestClient {
   }
 
   cut(): void {
-    this.peer.cut();
+    this.socket.cut();
     this.broker.pump();
   }
 
@@ -155,7 +155,7 @@ export class TestClient {
 
   /** Takes the first packet of a kind; fails when there is none, or when it is not as wanted. */
   take(cmd: string, want: object = {}): AnyPacket {
-    const { packets } = this.peer;
+    const { packets } = this.socket;
     const at = packets.findIndex(packet => packet.cmd === cmd);
     const found = packets[at];
     if (found === undefined || !matches(found, want)) {
@@ -169,8 +169,8 @@ export class TestClient {
 
   /** Takes all messages that came and are not taken yet. */
   messages(): AnyPacket[] {
-    const found = this.peer.packets.filter(packet => packet.cmd === 'publish');
-    for (const packet of found) this.peer.packets.splice(this.peer.packets.indexOf(packet), 1);
+    const found = this.socket.packets.filter(packet => packet.cmd === 'publish');
+    for (const packet of found) this.socket.packets.splice(this.socket.packets.indexOf(packet), 1);
     return found;
   }
 
@@ -183,7 +183,7 @@ export class TestClient {
   receive(): string[] {
     const received: string[] = [];
     for (;;) {
-      const { packets } = this.peer;
+      const { packets } = this.socket;
       if (packets.length === 0) return received;
       for (const packet of packets.splice(0)) {
         const { cmd, messageId } = packet;
@@ -199,6 +199,6 @@ export class TestClient {
 
   /** Nothing is left that a test has not looked at. */
   expectNothing(): void {
-    expect(this.peer.packets.map(describePacket), `packets of ${this.clientId}`).toEqual([]);
+    expect(this.socket.packets.map(describePacket), `packets of ${this.clientId}`).toEqual([]);
   }
 }

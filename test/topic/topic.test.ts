@@ -2,40 +2,40 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import {
   checkTopicName,
-  isLimitFault,
+  isLimitError,
   matches,
   overlaps,
   PROTOCOL_TOPIC_LIMITS,
   parseFilter,
-  TOPIC_FAULT,
-  TOPIC_FAULT_TEXT,
-  topicNameFault,
+  TOPIC_ERROR,
+  TOPIC_ERROR_TEXT,
+  topicNameError,
 } from '../../src/topic/topic.js';
 import { ADVERSARIAL_FILTERS, ADVERSARIAL_TOPICS } from './arbitrary.js';
 
 const limits = { levelsMax: 4, levelBytesMax: 6, topicBytesMax: 12 };
 
 function faultOf(check: ReturnType<typeof checkTopicName | typeof parseFilter>): number {
-  return check.kind === 'invalid' ? check.fault : TOPIC_FAULT.none;
+  return check.kind === 'invalid' ? check.fault : TOPIC_ERROR.none;
 }
 
 describe('topic names', () => {
   test.each([
-    ['', TOPIC_FAULT.empty],
-    ['a\0', TOPIC_FAULT.illFormed],
-    ['a\ud800', TOPIC_FAULT.illFormed],
-    ['\udc00\ud800', TOPIC_FAULT.illFormed],
-    ['a/+', TOPIC_FAULT.wildcard],
-    ['#', TOPIC_FAULT.wildcard],
-    ['a#b', TOPIC_FAULT.wildcard],
-    ['a/b/c/d', TOPIC_FAULT.none],
-    ['////', TOPIC_FAULT.tooManyLevels],
-    ['///', TOPIC_FAULT.none],
-    ['1234567', TOPIC_FAULT.levelTooLong],
-    ['1234567/a', TOPIC_FAULT.levelTooLong],
-    ['éééé', TOPIC_FAULT.levelTooLong],
-    ['123456/12345', TOPIC_FAULT.none],
-    ['123456/123456', TOPIC_FAULT.tooLong],
+    ['', TOPIC_ERROR.empty],
+    ['a\0', TOPIC_ERROR.illFormed],
+    ['a\ud800', TOPIC_ERROR.illFormed],
+    ['\udc00\ud800', TOPIC_ERROR.illFormed],
+    ['a/+', TOPIC_ERROR.wildcard],
+    ['#', TOPIC_ERROR.wildcard],
+    ['a#b', TOPIC_ERROR.wildcard],
+    ['a/b/c/d', TOPIC_ERROR.none],
+    ['////', TOPIC_ERROR.tooManyLevels],
+    ['///', TOPIC_ERROR.none],
+    ['1234567', TOPIC_ERROR.levelTooLong],
+    ['1234567/a', TOPIC_ERROR.levelTooLong],
+    ['éééé', TOPIC_ERROR.levelTooLong],
+    ['123456/12345', TOPIC_ERROR.none],
+    ['123456/123456', TOPIC_ERROR.tooLong],
   ])('%j is fault %i', (name, fault) => {
     expect(faultOf(checkTopicName(name, limits))).toBe(fault);
   });
@@ -44,23 +44,23 @@ describe('topic names', () => {
     const endless = { levelsMax: 1e9, levelBytesMax: 1e9, topicBytesMax: 1e9 };
     expect(checkTopicName('x'.repeat(65_535), PROTOCOL_TOPIC_LIMITS).kind).toBe('ok');
     expect(checkTopicName('/'.repeat(65_535), PROTOCOL_TOPIC_LIMITS).kind).toBe('ok');
-    expect(faultOf(checkTopicName('x'.repeat(65_536), endless))).toBe(TOPIC_FAULT.tooLong);
-    expect(faultOf(checkTopicName('é'.repeat(32_768), endless))).toBe(TOPIC_FAULT.tooLong);
-    expect(faultOf(parseFilter('é'.repeat(32_768), endless))).toBe(TOPIC_FAULT.tooLong);
+    expect(faultOf(checkTopicName('x'.repeat(65_536), endless))).toBe(TOPIC_ERROR.tooLong);
+    expect(faultOf(checkTopicName('é'.repeat(32_768), endless))).toBe(TOPIC_ERROR.tooLong);
+    expect(faultOf(parseFilter('é'.repeat(32_768), endless))).toBe(TOPIC_ERROR.tooLong);
   });
 
   test('only the named range of the bytes is looked at', () => {
     const bytes = Buffer.from('#\0ab+');
-    expect(topicNameFault(bytes, 2, 4, limits)).toBe(TOPIC_FAULT.none);
-    expect(topicNameFault(bytes, 2, 5, limits)).toBe(TOPIC_FAULT.wildcard);
-    expect(topicNameFault(bytes, 2, 2, limits)).toBe(TOPIC_FAULT.empty);
-    expect(faultOf(parseFilter(bytes.toString('utf8', 1, 4), limits))).toBe(TOPIC_FAULT.illFormed);
+    expect(topicNameError(bytes, 2, 4, limits)).toBe(TOPIC_ERROR.none);
+    expect(topicNameError(bytes, 2, 5, limits)).toBe(TOPIC_ERROR.wildcard);
+    expect(topicNameError(bytes, 2, 2, limits)).toBe(TOPIC_ERROR.empty);
+    expect(faultOf(parseFilter(bytes.toString('utf8', 1, 4), limits))).toBe(TOPIC_ERROR.illFormed);
   });
 
   test('every fault has its text, and says whether it is a limit', () => {
-    expect(TOPIC_FAULT_TEXT).toHaveLength(Object.keys(TOPIC_FAULT).length);
-    const limited = Object.entries(TOPIC_FAULT)
-      .filter(([, fault]) => isLimitFault(fault))
+    expect(TOPIC_ERROR_TEXT).toHaveLength(Object.keys(TOPIC_ERROR).length);
+    const limited = Object.entries(TOPIC_ERROR)
+      .filter(([, fault]) => isLimitError(fault))
       .map(([name]) => name);
     expect(limited).toEqual(['tooLong', 'tooManyLevels', 'levelTooLong']);
     expect(checkTopicName('a/#')).toMatchObject({
@@ -72,18 +72,18 @@ describe('topic names', () => {
 
 describe('topic filters', () => {
   test.each(['a#', '#/', '#/a', 'a/#/b', 'a/b#', '##', '/##'])('%j misplaces # [MQTT-4.7.1-1]', filter => {
-    expect(faultOf(parseFilter(filter))).toBe(TOPIC_FAULT.poundMisplaced);
+    expect(faultOf(parseFilter(filter))).toBe(TOPIC_ERROR.poundMisplaced);
   });
 
   test.each(['a+', '+a', 'a/+b', 'a/b+', '++', 'a/++/b', '+#'])('%j misplaces + [MQTT-4.7.1-2]', filter => {
-    expect(faultOf(parseFilter(filter))).toBe(TOPIC_FAULT.plusMisplaced);
+    expect(faultOf(parseFilter(filter))).toBe(TOPIC_ERROR.plusMisplaced);
   });
 
   test('all awkward filters are valid, and all awkward topics', () => {
     for (const filter of ADVERSARIAL_FILTERS)
-      expect(faultOf(parseFilter(filter)), filter).toBe(TOPIC_FAULT.none);
+      expect(faultOf(parseFilter(filter)), filter).toBe(TOPIC_ERROR.none);
     for (const topic of ADVERSARIAL_TOPICS)
-      expect(faultOf(checkTopicName(topic)), topic).toBe(TOPIC_FAULT.none);
+      expect(faultOf(checkTopicName(topic)), topic).toBe(TOPIC_ERROR.none);
   });
 
   test('a filter is valid if and only if the specification in words says so', () => {
@@ -128,19 +128,19 @@ describe('shared subscriptions', () => {
   });
 
   test.each([
-    ['$share/', TOPIC_FAULT.shareGroup],
-    ['$share//a', TOPIC_FAULT.shareGroup],
-    ['$share/+/a', TOPIC_FAULT.shareGroup],
-    ['$share/g#/a', TOPIC_FAULT.shareGroup],
-    ['$oshare//a', TOPIC_FAULT.shareGroup],
-    ['$share/g', TOPIC_FAULT.shareFilter],
-    ['$share/g/', TOPIC_FAULT.shareFilter],
-    ['$oshare/g/', TOPIC_FAULT.shareFilter],
-    ['$share/g/a#', TOPIC_FAULT.poundMisplaced],
-    ['$share/g\0/a', TOPIC_FAULT.illFormed],
-    ['$share/1234567/a', TOPIC_FAULT.levelTooLong],
-    ['', TOPIC_FAULT.empty],
-    ['a+', TOPIC_FAULT.plusMisplaced],
+    ['$share/', TOPIC_ERROR.shareGroup],
+    ['$share//a', TOPIC_ERROR.shareGroup],
+    ['$share/+/a', TOPIC_ERROR.shareGroup],
+    ['$share/g#/a', TOPIC_ERROR.shareGroup],
+    ['$oshare//a', TOPIC_ERROR.shareGroup],
+    ['$share/g', TOPIC_ERROR.shareFilter],
+    ['$share/g/', TOPIC_ERROR.shareFilter],
+    ['$oshare/g/', TOPIC_ERROR.shareFilter],
+    ['$share/g/a#', TOPIC_ERROR.poundMisplaced],
+    ['$share/g\0/a', TOPIC_ERROR.illFormed],
+    ['$share/1234567/a', TOPIC_ERROR.levelTooLong],
+    ['', TOPIC_ERROR.empty],
+    ['a+', TOPIC_ERROR.plusMisplaced],
   ])('%j is refused with fault %i [MQTT-4.8.2-1] [MQTT-4.8.2-2]', (text, fault) => {
     expect(parseFilter(text, limits)).toMatchObject({ kind: 'invalid', fault });
   });
@@ -153,7 +153,7 @@ describe('shared subscriptions', () => {
 
   test('limits hold for the filter without its prefix', () => {
     expect(parseFilter('$share/g/a/b/c/d', limits).kind).toBe('shared');
-    expect(parseFilter('$share/g/a/b/c/d/e', limits)).toMatchObject({ fault: TOPIC_FAULT.tooManyLevels });
+    expect(parseFilter('$share/g/a/b/c/d/e', limits)).toMatchObject({ fault: TOPIC_ERROR.tooManyLevels });
   });
 });
 

@@ -4,11 +4,11 @@ import { openSharedPort } from '../../src/transport/io/shared-port.js';
 import { ReceiveMemory } from '../../src/transport/receive-memory.js';
 import type {
   Accept,
+  ClientSocket,
   CloseCause,
   Gatherer,
   Listener,
-  Peer,
-  PeerHandler,
+  SocketHandler,
   TransportName,
 } from '../../src/transport/transport.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
@@ -48,8 +48,8 @@ const MIB = 1024 * KIB;
 export const NEVER_MS = 2 * DEADLINE_MS;
 
 /** A peer with everything that happened to it, checked as it happens. */
-export class Recorder implements PeerHandler {
-  readonly peer: Peer;
+export class Recorder implements SocketHandler {
+  readonly socket: ClientSocket;
   received: Buffer[] = [];
   receivedBytes = 0;
   drains = 0;
@@ -62,14 +62,14 @@ export class Recorder implements PeerHandler {
   onBytes: ((chunk: Buffer) => void) | undefined = undefined;
   onDrained: (() => void) | undefined = undefined;
 
-  constructor(peer: Peer) {
-    this.peer = peer;
+  constructor(socket: ClientSocket) {
+    this.socket = socket;
   }
 
-  call<T>(action: (peer: Peer) => T): T {
+  call<T>(action: (socket: ClientSocket) => T): T {
     this.inCall = true;
     try {
-      return action(this.peer);
+      return action(this.socket);
     } finally {
       this.inCall = false;
     }
@@ -93,7 +93,7 @@ export class Recorder implements PeerHandler {
   onDrain(): void {
     this.#check();
     this.drains++;
-    expect(this.peer.pendingBytes).toBe(0);
+    expect(this.socket.pendingBytes).toBe(0);
     this.onDrained?.();
   }
 
@@ -142,8 +142,8 @@ export function transportContract(name: string, harness: TransportHarness): void
     const clients: ByteClient[] = [];
     let recorders: Recorder[] = [];
 
-    const record: Accept = peer => {
-      const recorder = new Recorder(peer);
+    const record: Accept = socket => {
+      const recorder = new Recorder(socket);
       recorders.push(recorder);
       return recorder;
     };
@@ -177,12 +177,12 @@ export function transportContract(name: string, harness: TransportHarness): void
         expect(recorder.closes, 'onClose exactly once').toBe(1);
         expect(recorder.reentered, 'calls from within calls').toBe(0);
         expect(recorder.afterClose, 'calls after onClose').toBe(0);
-        recorder.peer.write(Buffer.from('late'));
-        recorder.peer.pause();
-        recorder.peer.resume();
-        recorder.peer.end();
-        recorder.peer.destroy();
-        expect(recorder.peer.pendingBytes).toBe(0);
+        recorder.socket.write(Buffer.from('late'));
+        recorder.socket.pause();
+        recorder.socket.resume();
+        recorder.socket.end();
+        recorder.socket.destroy();
+        expect(recorder.socket.pendingBytes).toBe(0);
       }
       await until(() => sockets() === 0, 'sockets to go');
     });
@@ -191,10 +191,10 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('names the transport and the client', async () => {
       const { client, server, listener } = await pair();
-      expect(server.peer.transport).toBe(harness.transport);
+      expect(server.socket.transport).toBe(harness.transport);
       expect(listener.transport).toBe(harness.transport);
-      expect(server.peer.remoteAddress).toBe('127.0.0.1');
-      if (server.peer.remotePort !== 0) expect(server.peer.remotePort).toBe(client.socket.localPort);
+      expect(server.socket.remoteAddress).toBe('127.0.0.1');
+      if (server.socket.remotePort !== 0) expect(server.socket.remotePort).toBe(client.socket.localPort);
       expect(listener.port).toBeGreaterThan(0);
       expect(listener.connections).toBe(1);
       expect(listener.counters.accepted).toBe(1);
@@ -212,7 +212,7 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('echoes bytes in pieces of every size, intact and in order', async () => {
       const { client, server } = await pair();
-      server.onBytes = chunk => server.call(peer => peer.write(chunk));
+      server.onBytes = chunk => server.call(socket => socket.write(chunk));
       const sizes = [1, 2, 3, 31, 32, 33, 125, 126, 127, 1000, 65535, 65536, 65537, 300 * KIB];
       const sent = Buffer.concat(sizes.map((size, i) => pattern(size, i)));
       let at = 0;
@@ -232,21 +232,21 @@ export function transportContract(name: string, harness: TransportHarness): void
       client.countOnly = true;
       client.socket.pause();
       let pending = 0;
-      for (let i = 0; i < 24; i++) pending = server.call(peer => peer.write(BLOCK));
+      for (let i = 0; i < 24; i++) pending = server.call(socket => socket.write(BLOCK));
       expect(pending).toBeGreaterThan(8 * MIB);
-      expect(server.peer.pendingBytes).toBe(pending);
+      expect(server.socket.pendingBytes).toBe(pending);
       await pause(50);
-      expect(server.peer.pendingBytes).toBeGreaterThan(8 * MIB);
+      expect(server.socket.pendingBytes).toBeGreaterThan(8 * MIB);
       expect(server.drains).toBe(0);
       client.socket.resume();
       await client.untilReceived(24 * MIB);
       await until(() => server.drains > 0, 'onDrain');
       await pause(20);
       expect(server.drains).toBe(1);
-      expect(server.peer.pendingBytes).toBe(0);
+      expect(server.socket.pendingBytes).toBe(0);
       // And again: once per fall.
       client.socket.pause();
-      for (let i = 0; i < 24; i++) server.call(peer => peer.write(BLOCK));
+      for (let i = 0; i < 24; i++) server.call(socket => socket.write(BLOCK));
       client.socket.resume();
       await until(() => server.drains === 2, 'the second onDrain');
     });
@@ -258,7 +258,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       for (let i = 0; i < 300; i++) {
         const part = pattern(1 + ((i * 7919) % (64 * KIB)), i);
         parts.push(part);
-        server.call(peer => peer.write(part));
+        server.call(socket => socket.write(part));
         if (i === 150) client.socket.resume();
         if (i % 50 === 0) await pause(1);
       }
@@ -270,12 +270,12 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('delivers nothing while paused, and everything after', async () => {
       const { client, server } = await pair();
-      server.call(peer => peer.pause());
+      server.call(socket => socket.pause());
       const bytes = pattern(Math.min(512 * KIB, harness.heldBytesMax));
       for (let at = 0; at < bytes.length; at += 10_000) client.send(bytes.subarray(at, at + 10_000));
       await pause(60);
       expect(server.receivedBytes).toBe(0);
-      server.call(peer => peer.resume());
+      server.call(socket => socket.resume());
       await until(() => server.receivedBytes === bytes.length, 'what was sent');
       expect(server.bytes().equals(bytes)).toBe(true);
     });
@@ -284,9 +284,9 @@ export function transportContract(name: string, harness: TransportHarness): void
       const { client, server } = await pair();
       let calls = 0;
       server.onBytes = () => {
-        server.call(peer => peer.pause());
+        server.call(socket => socket.pause());
         calls++;
-        setTimeout(() => server.call(peer => peer.resume()), 1);
+        setTimeout(() => server.call(socket => socket.resume()), 1);
       };
       const bytes = pattern(100 * KIB);
       for (let at = 0; at < bytes.length; at += 5_000) {
@@ -302,7 +302,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       'calls onClose for a paused peer only after it has resumed',
       async () => {
         const { client, server } = await pair();
-        server.onBytes = () => server.call(peer => peer.pause());
+        server.onBytes = () => server.call(socket => socket.pause());
         client.socket.cork();
         client.send(pattern(100));
         client.socket.end();
@@ -310,7 +310,7 @@ export function transportContract(name: string, harness: TransportHarness): void
         await until(() => server.receivedBytes === 100, 'what was sent');
         await pause(60);
         expect(server.closes).toBe(0);
-        server.call(peer => peer.resume());
+        server.call(socket => socket.resume());
         await until(() => server.closes === 1, 'onClose');
       },
     );
@@ -319,10 +319,10 @@ export function transportContract(name: string, harness: TransportHarness): void
       const { client, server } = await pair();
       const bytes = Buffer.alloc(12 * MIB);
       client.socket.pause();
-      server.call(peer => {
-        peer.write(bytes);
-        peer.end();
-        peer.write(Buffer.from('after the end'));
+      server.call(socket => {
+        socket.write(bytes);
+        socket.end();
+        socket.write(Buffer.from('after the end'));
       });
       await pause(20);
       client.countOnly = true;
@@ -337,9 +337,9 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('delivers the final output to a client that is still sending', async () => {
       const { client, server } = await pair();
       server.onBytes = () => {
-        server.call(peer => {
-          peer.write(Buffer.from('refused'));
-          peer.end();
+        server.call(socket => {
+          socket.write(Buffer.from('refused'));
+          socket.end();
         });
         server.onBytes = undefined;
       };
@@ -355,9 +355,9 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('gives up ending when the client does not read', async () => {
       const { client, server } = await pair({ endTimeoutMs: 80 });
       client.socket.pause();
-      server.call(peer => {
-        peer.write(Buffer.alloc(24 * MIB));
-        peer.end();
+      server.call(socket => {
+        socket.write(Buffer.alloc(24 * MIB));
+        socket.end();
       });
       await until(() => server.closes === 1, 'onClose');
       expect(server.cause?.kind).toBe('limit');
@@ -367,7 +367,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('closes a client that never closes its side', { tags }, async () => {
       const { client, server, listener } = await pair({ endTimeoutMs: 80 });
       client.socket.pause();
-      server.call(peer => peer.end());
+      server.call(socket => socket.end());
       await until(() => server.closes === 1 && listener.connections === 0, 'onClose');
       expect(server.cause).toBeUndefined();
     });
@@ -375,8 +375,8 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('closes once for a client that has left', async () => {
       const { client, server, listener } = await pair();
       server.onBytes = () => {
-        server.peer.end(true);
-        server.peer.destroy();
+        server.socket.end(true);
+        server.socket.destroy();
       };
       client.send(pattern(2));
       await until(() => server.closes > 0 && listener.connections === 0, 'onClose');
@@ -386,11 +386,11 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('destroys at once', async () => {
       const { client, server, listener } = await pair();
-      server.call(peer => {
-        peer.write(pattern(100));
-        peer.destroy();
-        peer.destroy();
-        expect(peer.write(pattern(10))).toBe(0);
+      server.call(socket => {
+        socket.write(pattern(100));
+        socket.destroy();
+        socket.destroy();
+        expect(socket.write(pattern(10))).toBe(0);
       });
       await until(() => server.closes === 1, 'onClose');
       expect(server.cause).toBeUndefined();
@@ -401,7 +401,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it("carries an outbox's shared payload and own packet ids to a slow client, and ends after them", async () => {
       const { client, server } = await pair();
       const outbox = new Outbox(() => {});
-      const sink = Object.assign(new Sink(), { peer: server.peer as Peer | null });
+      const sink = Object.assign(new Sink(), { peer: server.socket as ClientSocket | null });
       const payload = pattern(100_000);
       const expected = Buffer.concat(Array.from({ length: 80 }, () => payload));
       server.onDrained = () => outbox.onDrain(sink);
@@ -411,11 +411,11 @@ export function transportContract(name: string, harness: TransportHarness): void
         expected.writeUInt16BE(id, id * payload.length + 10);
       }
       outbox.flushOne(sink);
-      expect(server.peer.pendingBytes).toBeLessThan(
+      expect(server.socket.pendingBytes).toBeLessThan(
         ['tls', 'wss'].includes(harness.transport) ? 64 * KIB : MIB,
       );
-      sink.peer = null;
-      outbox.end(sink, server.peer, false);
+      sink.openSocket = null;
+      outbox.end(sink, server.socket, false);
       await client.untilReceived(expected.length);
       expect(client.received.equals(expected)).toBe(true);
       await until(() => client.socket.readableEnded || server.closes === 1, 'the end');
@@ -424,9 +424,9 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('destroys with much pending', async () => {
       const { client, server } = await pair();
       client.socket.pause();
-      server.call(peer => {
-        for (let i = 0; i < 8; i++) peer.write(BLOCK);
-        peer.destroy();
+      server.call(socket => {
+        for (let i = 0; i < 8; i++) socket.write(BLOCK);
+        socket.destroy();
       });
       await until(() => server.closes === 1, 'onClose');
       expect(server.drains).toBe(0);
@@ -434,28 +434,28 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('can be closed from within onData and onDrain', async () => {
       const first = await pair();
-      first.server.onBytes = () => first.server.call(peer => peer.destroy());
+      first.server.onBytes = () => first.server.call(socket => socket.destroy());
       first.client.send(pattern(10));
       await until(() => first.server.closes === 1, 'onClose');
       const second = await pair();
-      second.server.onDrained = () => second.server.call(peer => peer.destroy());
+      second.server.onDrained = () => second.server.call(socket => socket.destroy());
       second.client.countOnly = true;
-      second.server.call(peer => peer.write(Buffer.alloc(24 * MIB)));
+      second.server.call(socket => socket.write(Buffer.alloc(24 * MIB)));
       await until(() => second.server.closes === 1, 'onClose');
     });
 
     it('can be written to, paused, ended and destroyed from within the acceptor', async () => {
-      const actions: ((peer: Peer) => void)[] = [
-        peer => peer.write(Buffer.from('hello')),
-        peer => peer.pause(),
-        peer => {
-          peer.write(Buffer.from('hello'));
-          peer.end();
+      const actions: ((socket: ClientSocket) => void)[] = [
+        socket => socket.write(Buffer.from('hello')),
+        socket => socket.pause(),
+        socket => {
+          socket.write(Buffer.from('hello'));
+          socket.end();
         },
-        peer => peer.destroy(),
+        socket => socket.destroy(),
       ];
-      const listener = await listen({}, peer => {
-        const recorder = new Recorder(peer);
+      const listener = await listen({}, socket => {
+        const recorder = new Recorder(socket);
         const action = actions[recorders.length]!;
         recorders.push(recorder);
         recorder.call(action);
@@ -467,7 +467,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       held.send(pattern(100));
       await pause(30);
       expect(recorders[1]!.receivedBytes).toBe(0);
-      recorders[1]!.call(peer => peer.resume());
+      recorders[1]!.call(socket => socket.resume());
       await until(() => recorders[1]!.receivedBytes === 100, 'what was held');
       const refused = await connect(listener.port);
       await refused.until(() => refused.ended, 'the end');
@@ -496,7 +496,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it('survives a reset while much is pending', async () => {
       const { client, server } = await pair();
       client.socket.pause();
-      for (let i = 0; i < 16; i++) server.call(peer => peer.write(BLOCK));
+      for (let i = 0; i < 16; i++) server.call(socket => socket.write(BLOCK));
       resetConnection(client);
       await until(() => server.closes === 1, 'onClose');
       expect(server.cause?.kind).toBe('error');
@@ -506,7 +506,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it.runIf(harness.halfClose)('sends what is pending to a client that has closed its side', async () => {
       const { client, server } = await pair();
       client.socket.pause();
-      for (let i = 0; i < 12; i++) server.call(peer => peer.write(BLOCK));
+      for (let i = 0; i < 12; i++) server.call(socket => socket.write(BLOCK));
       client.finish();
       await pause(20);
       client.countOnly = true;
@@ -518,8 +518,8 @@ export function transportContract(name: string, harness: TransportHarness): void
 
     it('serves many connections at once', async () => {
       const count = Math.min(cases(20), 200);
-      const listener = await listen({}, peer => {
-        const recorder = new Recorder(peer);
+      const listener = await listen({}, socket => {
+        const recorder = new Recorder(socket);
         recorder.onBytes = chunk => recorder.call(to => to.write(chunk));
         recorders.push(recorder);
         return recorder;
@@ -546,13 +546,13 @@ export function transportContract(name: string, harness: TransportHarness): void
       await fourth?.until(() => fourth.ended || fourth.socket.destroyed, 'the refusal');
       fourth?.socket.destroy();
       await until(() => listener.counters.refusedAtLimit === 1, 'the count');
-      expect(recorders.map(({ peer }) => peer.admitted)).toEqual([true, true, false]);
+      expect(recorders.map(({ socket }) => socket.admitted)).toEqual([true, true, false]);
       first.finish();
       third.finish();
       await until(() => listener.connections === 1, 'two to go');
       await connect(listener.port);
       await until(() => recorders.length === 4, 'a fourth peer');
-      expect(recorders[3]!.peer.admitted).toBe(true);
+      expect(recorders[3]!.socket.admitted).toBe(true);
     });
 
     it('stops accepting on close, and leaves what is connected alone', async () => {
@@ -562,7 +562,7 @@ export function transportContract(name: string, harness: TransportHarness): void
       await expect(harness.connect(listener.port)).rejects.toThrow();
       client.send(Buffer.from('still here'));
       await until(() => server.receivedBytes === 10, 'bytes after close');
-      server.call(peer => peer.write(Buffer.from('yes')));
+      server.call(socket => socket.write(Buffer.from('yes')));
       await client.untilReceived(3);
     });
 

@@ -5,7 +5,7 @@ import {
   ClientsError,
   type FilterResult,
   PAGE_ITEMS_MAX,
-  type Subscription,
+  type SubscriptionView,
 } from '../../clients/clients.js';
 import { ok } from '../../control/answer.js';
 import { NO_CONTENT, route } from '../../control/route.js';
@@ -185,7 +185,15 @@ function throwIfRefused(results: readonly FilterResult[]): void {
 }
 
 /** Retain Handling only affects the moment of subscribing, and is not stored. */
-function rowOf({ node, clientId, filter, qos, noLocal, retainAsPublished, persistent }: Subscription): Row {
+function rowOf({
+  node,
+  clientId,
+  filter,
+  qos,
+  noLocal,
+  retainAsPublished,
+  persistent,
+}: SubscriptionView): Row {
   const options = { qos, nl: Number(noLocal), rap: Number(retainAsPublished), rh: 0 };
   return { node, clientid: clientId, topic: filter, ...options, durable: persistent };
 }

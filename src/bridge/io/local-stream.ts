@@ -1,4 +1,4 @@
-import type { Accept, LocalBridge, Peer } from '../../transport/transport.js';
+import type { Accept, ClientSocket, LocalBridge } from '../../transport/transport.js';
 import type { Stream, StreamHandler } from '../client.js';
 import { Batch } from './batch.js';
 
@@ -20,7 +20,7 @@ export function openLocalStream(accept: Accept, bridge: LocalBridge, handler: St
       handler.onClose('the broker closed it');
     });
   };
-  const peer: Peer = {
+  const socket: ClientSocket = {
     transport: 'tcp',
     // The address is empty, so that no ban of an address range matches it.
     remoteAddress: '',
@@ -44,7 +44,7 @@ export function openLocalStream(accept: Accept, bridge: LocalBridge, handler: St
     end: close,
     destroy: close,
   };
-  const connection = accept(peer);
+  const connection = accept(socket);
   setImmediate(() => handler.onOpen());
   return {
     get pendingBytes() {

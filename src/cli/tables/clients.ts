@@ -3,12 +3,12 @@ import { duration } from '../../base/duration.js';
 import type {
   Client,
   ClientDetails,
-  Connection,
+  ConnectionView,
   DelayedView,
   Explanation,
   MessageView,
   Page,
-  Subscription,
+  SubscriptionView,
   Traffic,
 } from '../../clients/clients.js';
 import { counted, optionsOf } from '../../clients/words.js';
@@ -97,7 +97,7 @@ export function detailsText(client: ClientDetails): string {
   return `${alignedTable(rows, new Set(), Number.POSITIVE_INFINITY)}\n\n${subscriptionsText(client)}`;
 }
 
-function connectionRows(connection: Connection): string[][] {
+function connectionRows(connection: ConnectionView): string[][] {
   const { address, port, transport, keepAliveSeconds, packetBytesMax, willTopic, delayMs, unsentBytes } =
     connection;
   const protocol = [
@@ -144,7 +144,7 @@ function subscriptionsText({ subscriptions, subscriptionCount }: ClientDetails):
   );
 }
 
-export function receiversText({ items }: Page<Subscription>): string {
+export function receiversText({ items }: Page<SubscriptionView>): string {
   if (items.length === 0) return 'No client would receive the topic.';
   const rows = items.map(one => [
     one.clientId,

@@ -1,6 +1,6 @@
 import type { DelayedView } from '../../clients/clients.js';
 import { viewOf } from '../../clients/message-view.js';
-import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/questions.js';
+import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/requests.js';
 import type { Slice } from '../../clients/scan.js';
 import { idOfText, idText, readDelayed } from '../../contract/delayed.js';
 import type { KvReader } from '../../kv/engine/engine.js';

@@ -1,7 +1,7 @@
 import { ByteReader } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
-import type { DelayedView, Subscription } from '../../clients/clients.js';
+import type { DelayedView, SubscriptionView } from '../../clients/clients.js';
 import {
   boundsOfClients,
   boundsOfSubscriptions,
@@ -11,8 +11,8 @@ import {
 } from '../../clients/filters.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { MessageViews } from '../../clients/message-view.js';
+import { newEntry, type RawEntry } from '../../clients/raw-entries.js';
 import {
-  type AnswerOf,
   type ClientScan,
   type Described,
   type DescribeRequest,
@@ -21,12 +21,12 @@ import {
   mergeSubscriptions,
   type RequestOf,
   type Responder,
+  type ResponseOf,
   SLICE_BYTES_MAX,
   type StoredSession,
   type StoreKind,
   type SubscriptionScan,
-} from '../../clients/questions.js';
-import { newEntry, type RawEntry } from '../../clients/raw-entries.js';
+} from '../../clients/requests.js';
 import { type ClientKey, type ClientSource, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { EntryHead } from '../../contract/queue-entry.js';
@@ -112,7 +112,7 @@ export class SessionReader implements Responder<StoreKind> {
     );
   }
 
-  findSubscriptions(scan: SubscriptionScan): Slice<Subscription> {
+  findSubscriptions(scan: SubscriptionScan): Slice<SubscriptionView> {
     const { filter: wanted } = scan;
     const { clock, nowMs, memory } = this.options;
     if (wanted.node !== undefined) return { items: [] };
@@ -124,7 +124,7 @@ export class SessionReader implements Responder<StoreKind> {
     const itemsOf = (session: Session, fromFilter: string, count: number) => {
       const { tenant, clientId, isAttached: connected } = session;
       const client = { tenant, clientId, connected, persistent: true };
-      const found: Subscription[] = [];
+      const found: SubscriptionView[] = [];
       if (session.isExpired(nowMs())) return found;
       const { start, end } = this.dataOf(session, DATA.FILTER);
       this.options.engine.scan(copyOf(this.keys.filter(session, fromFilter)), end, (key, value) => {
@@ -169,7 +169,7 @@ export class SessionReader implements Responder<StoreKind> {
   }
 
   /** Reads the queue of a stored session, including the messages in flight. A position is a sequence number. */
-  queue(request: RequestOf<'queue'>): AnswerOf<'queue'> {
+  queue(request: RequestOf<'queue'>): ResponseOf<'queue'> {
     const session = this.load(request, this.spans);
     if (session === undefined) return null;
     const from = Number(request.from);
@@ -190,7 +190,7 @@ export class SessionReader implements Responder<StoreKind> {
     session: Session,
     fromSeq: number,
     { limit, payloadBytesMax }: RequestOf<'queue'>,
-  ): AnswerOf<'queue'> {
+  ): ResponseOf<'queue'> {
     const { journal, engine } = this.options;
     const entries: RawEntry[] = [];
     let next: string | undefined;

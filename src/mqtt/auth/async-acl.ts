@@ -47,15 +47,15 @@ export function confirm(
   return decisionOf(context.shard.log, () => authorizer.confirm!(identity, filter, qos));
 }
 
-function decisionOf(log: Log, ask: () => boolean | Promise<boolean>): Decision | Promise<Decision> {
+function decisionOf(log: Log, callHook: () => boolean | Promise<boolean>): Decision | Promise<Decision> {
   const refuse = (error: unknown) => {
     if (error instanceof UnavailableError) return null;
     log.error({ err: error }, 'the authorizer failed');
     return false;
   };
   try {
-    const answer = ask();
-    return typeof answer === 'boolean' ? answer : answer.catch(refuse);
+    const response = callHook();
+    return typeof response === 'boolean' ? response : response.catch(refuse);
   } catch (error) {
     return refuse(error);
   }
@@ -73,15 +73,15 @@ export function decideFilters(
 ): readonly Decision[] | Promise<readonly Decision[]> {
   const { shard, access, policy } = connection;
   if (!access.hasAsyncAcl) return [];
-  const answers = requests.map(({ filter: text, qos }) => {
+  const responses = requests.map(({ filter: text, qos }) => {
     const parsed = parseFilter(text, shard.topicLimits);
     if (parsed.kind === 'invalid') return true;
     return kind === 'existing'
       ? confirm(connection, identity, parsed.filter, qos)
       : decide(connection, identity, 'subscribe', parsed.filter, Math.min(qos, policy.limits.qosMax));
   });
-  const isOpen = answers.some(answer => answer instanceof Promise);
-  return isOpen ? Promise.all(answers) : (answers as Decision[]);
+  const isOpen = responses.some(response => response instanceof Promise);
+  return isOpen ? Promise.all(responses) : (responses as Decision[]);
 }
 
 /** Disconnects a client whose messages can be neither sent nor dropped, because a server has not answered. */
@@ -100,11 +100,11 @@ export function pruneDecisions({ shard, connection, identity, subscriptions }: S
  * Calls `proceed` with the answer: at once if it is available, otherwise in a turn of its own when the promise
  * resolves.
  */
-export function whenDecided<T>(shard: Shard, answer: T | Promise<T>, proceed: (answer: T) => void): void {
-  if (!(answer instanceof Promise)) return proceed(answer);
-  answer.then(decided => {
+export function whenDecided<T>(shard: Shard, response: T | Promise<T>, proceed: (response: T) => void): void {
+  if (!(response instanceof Promise)) return proceed(response);
+  response.then(decided => {
     shard.beginTurn();
-    shard.input.handle(answer, () => proceed(decided));
+    shard.input.handle(response, () => proceed(decided));
     shard.endTurn();
   });
 }

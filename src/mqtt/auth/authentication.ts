@@ -56,17 +56,17 @@ export function continueAuthentication(handshake: AuthHandshake, packet: AuthPac
 }
 
 function requestOf({ connection, waiter }: AuthHandshake, packet: ConnectPacket): QueuedRequest {
-  const { remote, access } = connection;
+  const { socket, access } = connection;
   return {
     clientId: packet.clientId,
     userName: packet.userName ?? undefined,
     password: packet.password ?? undefined,
     protocolVersion: packet.version,
-    transport: remote.transport,
+    transport: socket.transport,
     listener: access.name,
-    remoteAddress: remote.remoteAddress,
-    remotePort: remote.remotePort,
-    certificate: remote.certificate,
+    remoteAddress: socket.remoteAddress,
+    remotePort: socket.remotePort,
+    certificate: socket.certificate,
     userProperties: packet.userProperties,
     authMethod: packet.authenticationMethod ?? undefined,
     authData: packet.authenticationData ?? undefined,
@@ -81,8 +81,8 @@ function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | 
     const decision = hook();
     if (!(decision instanceof Promise)) return onDecision(handshake, decision);
     decision.then(
-      answer => {
-        shard.input.handle(decision, () => onDecision(handshake, answer));
+      response => {
+        shard.input.handle(decision, () => onDecision(handshake, response));
         shard.endTurn();
       },
       error => {

@@ -34,24 +34,24 @@ export class BanCheck {
     if (this.bans.isEmpty) return false;
     const client = connection.session?.identity ?? connection.connect?.banCandidate;
     if (client === undefined) return false;
-    const { shard, remote, session, connect } = connection;
+    const { shard, socket, session, connect } = connection;
     // A tenant's own key can add the tenant's bans, so only the bans for all tenants apply to the operator's bridges.
-    const tenant = remote.bridge === undefined ? client.tenant : undefined;
-    const ban = this.bans.find({ ...client, tenant, address: remote.remoteAddress }, shard.wallMs());
+    const tenant = socket.bridge === undefined ? client.tenant : undefined;
+    const ban = this.bans.find({ ...client, tenant, address: socket.remoteAddress }, shard.wallMs());
     if (ban === undefined) return false;
-    const why = whyBanned(ban);
-    if (session === null) connect?.refuse(REASON.banned, why);
+    const reason = banReason(ban);
+    if (session === null) connect?.refuse(REASON.banned, reason);
     else {
       // DISCONNECT has no reason code for a ban (3.14.2.1).
       const reasonCode = REASON.administrativeAction;
-      shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${why}`);
-      connection.disconnect(reasonCode, why, 'drop-will');
+      shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
+      connection.disconnect(reasonCode, reason, 'drop-will');
     }
     return true;
   }
 }
 
 /** The operator's reason is left out, because the client reads this text. */
-function whyBanned({ kind }: Ban): string {
+function banReason({ kind }: Ban): string {
   return `the ${BANNED_THING[kind]} is banned`;
 }

@@ -101,10 +101,10 @@ export class ReadAcl {
       if (decision === null) failUndecided(connection);
       else known.set(key, decision && connection.access.authorizer.maySubscribe(identity, topic, qos));
     };
-    const answer = confirm(connection, identity, topic, qos);
-    if (typeof answer === 'boolean') settle(answer);
+    const response = confirm(connection, identity, topic, qos);
+    if (typeof response === 'boolean') settle(response);
     else
-      whenDecided(shard, Promise.resolve(answer), decision => {
+      whenDecided(shard, Promise.resolve(response), decision => {
         if (!session.ended) settle(decision);
         session.onReadDecided();
       });

@@ -30,7 +30,7 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
       'AUTH names a different method than CONNECT did',
     );
   const data = packet.authenticationData ?? undefined;
-  const { remote } = connection;
+  const { socket } = connection;
   if (packet.reasonCode === REASON.reAuthenticate) {
     exchanges.delete(session);
     const request = {
@@ -38,11 +38,11 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
       userName: session.identity.user,
       password: undefined,
       protocolVersion: 5,
-      transport: remote.transport,
+      transport: socket.transport,
       listener: connection.access.name,
-      remoteAddress: remote.remoteAddress,
-      remotePort: remote.remotePort,
-      certificate: remote.certificate,
+      remoteAddress: socket.remoteAddress,
+      remotePort: socket.remotePort,
+      certificate: socket.certificate,
       userProperties: packet.userProperties,
       authMethod,
       authData: data,
@@ -58,7 +58,11 @@ export function reauthenticate(session: Session, packet: AuthPacket): void {
   decide(session, () => pending.hooks.authenticator.continue(pending.exchange, data), pending);
 }
 
-function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision>, attempt: Attempt): void {
+function decide(
+  session: Session,
+  callHook: () => AuthDecision | Promise<AuthDecision>,
+  attempt: Attempt,
+): void {
   const { connection, shard } = session;
   const failed = (error: unknown) => {
     shard.log.error({ err: error }, 'the authenticator failed');
@@ -67,7 +71,7 @@ function decide(session: Session, ask: () => AuthDecision | Promise<AuthDecision
   connection.controlBegan();
   // The hook always runs inside a promise, so that a throw and a rejection take the same path.
   Promise.resolve()
-    .then(ask)
+    .then(callHook)
     .then(decision => onDecision(session, decision, attempt))
     .catch(failed)
     .finally(() => {

@@ -28,12 +28,12 @@ export function recheck(session: Session, now: AuthVersions): void {
     recheckRights(session);
 }
 
-function disconnect({ connection }: Session, why: string): void {
-  connection.fail(REASON.notAuthorized, 'rights', why);
+function disconnect({ connection }: Session, reason: string): void {
+  connection.fail(REASON.notAuthorized, 'rights', reason);
 }
 
 function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): boolean {
-  const { remoteAddress, certificate } = session.connection.remote;
+  const { remoteAddress, certificate } = session.connection.socket;
   const peer = { remoteAddress, commonName: certificate?.commonName ?? '' };
   const identity = identityAfterReload(session.identity, peer, before.hooks, now.hooks);
   if (identity !== undefined) session.identity = identity;
@@ -52,8 +52,8 @@ export function recheckRights(session: Session, policy?: 'drop-refused'): void {
   (session.readAcl ??= new ReadAcl(session)).forget();
   for (const text of subscriptions.filters()) {
     const subscription = subscriptions.get(text)!;
-    const answer = confirm(connection, identity, subscription.group?.filter ?? text, subscription.qos);
-    whenDecided(shard, answer, decision => {
+    const response = confirm(connection, identity, subscription.group?.filter ?? text, subscription.qos);
+    whenDecided(shard, response, decision => {
       if (session.rightsChanges !== round || subscriptions.get(text) !== subscription) return;
       // A subscription must not be dropped because a server is down, and cannot stay unchecked.
       if (decision === null) failUndecided(connection);

@@ -14,17 +14,17 @@ import { type Decision, decide, whenDecided } from './async-acl.js';
 type Hooks = Pick<Access, 'authenticator' | 'authorizer'>;
 
 export function originOf(
-  { remote, access, shard }: Connection,
+  { socket, access, shard }: Connection,
   identity: Identity,
   { topic, qos, retain }: DueWill,
 ): WillOrigin {
   const { tenant, clientId, user } = identity;
   const due = { topic: finalTopicOf(shard, tenant, topic), qos, retain };
   // No rules apply to a bridge, not even those of a listener that has the name of its access.
-  const listener = remote.bridge === undefined ? access.name : '';
-  const permit = remote.bridge === undefined ? shard.willRights.permitIssuer()?.(identity, due) : undefined;
+  const listener = socket.bridge === undefined ? access.name : '';
+  const permit = socket.bridge === undefined ? shard.willRights.permitIssuer()?.(identity, due) : undefined;
   const login = saveLogin(identity, due, permit);
-  return { clientId, user, address: remote.remoteAddress, listener, login };
+  return { clientId, user, address: socket.remoteAddress, listener, login };
 }
 
 /**
@@ -51,7 +51,7 @@ export class WillRights {
     const { identity, connection } = session;
     const { tenant, clientId, user } = identity;
     const isAllowed =
-      this.admits(tenant, { clientId, user, address: connection.remote.remoteAddress }) &&
+      this.admits(tenant, { clientId, user, address: connection.socket.remoteAddress }) &&
       this.mayPublish(connection.access, identity, will);
     this.whenJudged(isAllowed, decision =>
       // The answer at CONNECT holds through an outage of the server, unless the rights have changed since.
@@ -102,8 +102,8 @@ export class WillRights {
     if (!tenants.isActive(tenant)) return false;
     if (client === undefined) return true;
     // A tenant's own bans do not apply to the operator's bridges.
-    const isBridge = client.clientId.startsWith(BRIDGE_ID_PREFIX);
-    return !bans.isBanned({ ...client, tenant: isBridge ? undefined : tenant }, this.shard.wallMs());
+    const isLocalBridge = client.clientId.startsWith(BRIDGE_ID_PREFIX);
+    return !bans.isBanned({ ...client, tenant: isLocalBridge ? undefined : tenant }, this.shard.wallMs());
   }
 
   private mayPublish(
@@ -116,9 +116,9 @@ export class WillRights {
     return decide({ access, shard: this.shard }, identity, 'publish', topic, qos, retain);
   }
 
-  private whenJudged(answer: Decision | Promise<Decision>, proceed: (decision: Decision) => void): void {
+  private whenJudged(response: Decision | Promise<Decision>, proceed: (decision: Decision) => void): void {
     this.pendingCount++;
-    whenDecided(this.shard, answer, decision => {
+    whenDecided(this.shard, response, decision => {
       this.pendingCount--;
       proceed(decision);
     });

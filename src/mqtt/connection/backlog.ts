@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import type { Peer } from '../../transport/transport.js';
+import type { ClientSocket } from '../../transport/transport.js';
 import { copyRange, Extent, join, Piece } from './extent.js';
 import { type OutputMemory, SHARED_BYTES_MIN } from './output-memory.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
@@ -26,7 +26,7 @@ const steps: number[] = [];
  * which holds one write buffer and one slab at most.
  */
 export class Backlog {
-  readonly peer: Peer;
+  readonly socket: ClientSocket;
   /** True from an unfinished write until the transport has drained. */
   isBlocked = false;
   /** True while nothing is written, because the kernel's buffers must not grow (socket-guard.ts). */
@@ -55,8 +55,8 @@ export class Backlog {
   /** The slab to which the planned write refers. */
   private slab: Buffer | null = null;
 
-  constructor(peer: Peer, memory: OutputMemory) {
-    this.peer = peer;
+  constructor(socket: ClientSocket, memory: OutputMemory) {
+    this.socket = socket;
     this.memory = memory;
   }
 
@@ -72,7 +72,7 @@ export class Backlog {
   /** The memory that counts against the connection's limit. Output that is due counts as written. */
   get heldBytes(): number {
     if (this.isDue) return this.endPosition - this.duePosition;
-    return this.bytes + this.overheadBytes + (this.isBlocked ? this.peer.pendingBytes : 0);
+    return this.bytes + this.overheadBytes + (this.isBlocked ? this.socket.pendingBytes : 0);
   }
 
   /** True if the next bytes must not wait for other connections. */
@@ -156,7 +156,7 @@ export class Backlog {
 
   /** Gives the transport one write, and returns its length. The backlog must not be empty. */
   write(): number {
-    const { peer, memory, position } = this;
+    const { socket, memory, position } = this;
     const copiedBytes = this.plan();
     const copied = copiedBytes > 0 ? memory.buffers.take(copiedBytes) : null;
     const parts: Buffer[] = [];
@@ -168,7 +168,7 @@ export class Backlog {
         at -= step;
       }
     }
-    const pending = parts.length === 1 ? peer.write(parts[0]!) : peer.writev!(parts);
+    const pending = parts.length === 1 ? socket.write(parts[0]!) : socket.writev!(parts);
     if (pending > 0) {
       this.block(copied);
       if (this.slab !== null && memory.received.contains(this.slab)) memory.received.keep();
@@ -179,9 +179,9 @@ export class Backlog {
 
   /** Fills `steps`, which a 0 ends, and returns the number of bytes to copy. */
   private plan(): number {
-    const { ranges, ids, peer } = this;
-    const { sliceBytes } = peer;
-    const hasParts = sliceBytes === undefined && peer.writev !== undefined;
+    const { ranges, ids, socket } = this;
+    const { sliceBytes } = socket;
+    const hasParts = sliceBytes === undefined && socket.writev !== undefined;
     const viewBytesMin = hasParts ? PART_BYTES_MIN : WRITE_BYTES_MIN;
     const limit = Math.min(this.endPosition, this.position + (sliceBytes ?? WRITE_BYTES_MAX));
     let { position, head, idHead } = this;

@@ -40,13 +40,13 @@ export class ClientLog {
   }
 
   /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
-  rejected(connection: Connection, fields: object, why: string): void {
-    this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), why);
+  rejected(connection: Connection, fields: object, reason: string): void {
+    this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), reason);
   }
 
   /** Logs a connection that a listener rejected before any MQTT packet was read. */
-  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, why) =>
-    this.refusals.write(() => ({ remoteAddress, remotePort }), why);
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) =>
+    this.refusals.write(() => ({ remoteAddress, remotePort }), reason);
 
   /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */
   denied(
@@ -102,7 +102,7 @@ export function shownUserName(userName: string): string {
 }
 
 function nameOf(connection: Connection): object {
-  const { remoteAddress, remotePort, transport } = connection.remote;
+  const { remoteAddress, remotePort, transport } = connection.socket;
   const { clientId, user } = connection.client;
   const login = connection.session?.identity.grant?.link;
   return {

@@ -1,6 +1,6 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import { renewedMap } from '../../base/renewed-map.js';
-import type { Peer } from '../../transport/transport.js';
+import type { ClientSocket } from '../../transport/transport.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { closeIfExpired, recheck } from '../auth/recheck.js';
 import type { WillPolicy } from '../session/disconnect.js';
@@ -61,12 +61,12 @@ export class ConnectionTable {
   }
 
   /** Creates the connection for an accepted socket. */
-  add(peer: Peer, access: ListenerAccess): Connection {
-    const connection = new Connection(this.shard, peer, this.nextId(), access);
+  add(socket: ClientSocket, access: ListenerAccess): Connection {
+    const connection = new Connection(this.shard, socket, this.nextId(), access);
     connection.index = this.parts[connection.id % TICKS_PER_ROUND]!.push(connection) - 1;
     this.byId = renewedMap(this.byId, connection.id);
     this.byId.set(connection.id, connection);
-    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[peer.transport]]! += 1;
+    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[socket.transport]]! += 1;
     return connection;
   }
 
@@ -78,7 +78,7 @@ export class ConnectionTable {
       last.index = connection.index;
     }
     this.byId.delete(connection.id);
-    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.remote.transport]]! -= 1;
+    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! -= 1;
   }
 
   /** True if so many connections of the current part are unchecked that the next tick would be a noticeable pause. */
@@ -151,12 +151,12 @@ export class ConnectionTable {
    * Disconnects up to `countMax` clients that have a session, or every connection if `countMax` is left out. The oldest
    * go first, so that a client that has just reconnected is not sent away again.
    */
-  disconnectOldest(reasonCode: number, why: string, willPolicy: WillPolicy, countMax?: number): void {
+  disconnectOldest(reasonCode: number, reason: string, willPolicy: WillPolicy, countMax?: number): void {
     let left = countMax ?? Number.POSITIVE_INFINITY;
     for (const connection of this.byId.values()) {
       if (countMax !== undefined && connection.session === null) continue;
       if (left-- <= 0) break;
-      connection.disconnect(reasonCode, why, willPolicy);
+      connection.disconnect(reasonCode, reason, willPolicy);
     }
   }
 

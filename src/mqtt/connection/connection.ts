@@ -36,14 +36,14 @@ import {
 import type { PublishView } from '../../codec/publish-view.js';
 import type { DisconnectReason } from '../../plugin/plugin.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
-import type { CloseCause, Gatherer, Peer, PeerHandler } from '../../transport/transport.js';
+import type { ClientSocket, CloseCause, Gatherer, SocketHandler } from '../../transport/transport.js';
 import { continueAuthentication } from '../auth/authentication.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { reauthenticate } from '../auth/reauthentication.js';
 import type { Publication } from '../publish/publication.js';
 import { Connect } from '../session/connect.js';
 import { endSession, onDisconnect, type WillPolicy } from '../session/disconnect.js';
-import { answerInOrder } from '../session/output-order.js';
+import { respondInOrder } from '../session/output-order.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
 import { receiveAck, resumeSending } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
@@ -89,11 +89,11 @@ const UNEXPLAINED: DisconnectReason = Object.freeze({
  * One client's connection: input passes through the decoder, and output through the outbox. It enforces the order of
  * packets (CONNECT first) and records activity for the time-outs, but does not interpret messages.
  */
-export class Connection extends ConnectionStats implements PeerHandler, PacketSink, Receiver, Resumed {
+export class Connection extends ConnectionStats implements SocketHandler, PacketSink, Receiver, Resumed {
   readonly shard: Shard;
   readonly access: ListenerAccess;
-  peer: Peer | null;
-  readonly remote: Peer;
+  openSocket: ClientSocket | null;
+  readonly socket: ClientSocket;
   /** Identifies this connection to other threads. It is unique within the shard. */
   readonly id: number;
   tail: Extent | null = null;
@@ -132,11 +132,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True once the client has sent DISCONNECT. */
   sentDisconnect = false;
 
-  constructor(shard: Shard, peer: Peer, id: number, access: ListenerAccess) {
+  constructor(shard: Shard, socket: ClientSocket, id: number, access: ListenerAccess) {
     super();
     this.shard = shard;
     this.access = access;
-    this.peer = this.remote = peer;
+    this.openSocket = this.socket = socket;
     this.id = id;
     this.policy = shard.tenants.nodePolicy;
     this.decoder = new Decoder(shard.limits);
@@ -171,14 +171,14 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   onData(bytes: Buffer, start: number, end: number, mayEndTurn = false): void {
-    if (this.peer === null) return;
+    if (this.openSocket === null) return;
     const reads = mayEndTurn ? this.shard.reads : undefined;
     const isShort = end - start < BURST_BYTES_MIN;
     if (isShort) reads?.begin();
     const nowMs = this.shard.beginTurn();
     // Before CONNACK the time-out counts from the acceptance, however much the client sends.
     if (this.session !== null) this.lastReceivedMs = nowMs;
-    else if (this.stopped) this.peer.pause(); // `watchForClose` has resumed the socket.
+    else if (this.stopped) this.openSocket.pause(); // `watchForClose` has resumed the socket.
     this.receivedBytes += end - start;
     const { input } = this.shard;
     input.begin(this);
@@ -244,7 +244,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
       return this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
     this.shard.monitor?.ping(this);
     if (this.session.outputOrder === null) this.sendPingresp();
-    else answerInOrder(this.session, () => this.sendPingresp());
+    else respondInOrder(this.session, () => this.sendPingresp());
   }
 
   private sendPingresp(): void {
@@ -281,7 +281,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
       this.version = version;
       this.connect = new Connect(this);
     }
-    this.fail(violation.reasonCode, violation.clause, violation.why);
+    this.fail(violation.reasonCode, violation.clause, violation.reason);
   }
 
   private countReceived(type: number): void {
@@ -303,11 +303,11 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   // -- pausing and resuming input ----------------------------------------------------------------------------
 
   private pause(reason: number): void {
-    if (this.peer === null) return;
+    if (this.openSocket === null) return;
     if (this.pauseReasons === 0) {
       this.shard.counters.values[READ_PAUSES]! += reason === PAUSE.CONNECTING ? 0 : 1;
       this.stopped = true;
-      if (this.readAhead === null) this.peer.pause();
+      if (this.readAhead === null) this.openSocket.pause();
     }
     this.pauseReasons |= reason;
   }
@@ -316,7 +316,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   private resume(reason: number): void {
     if ((this.pauseReasons & reason) === 0) return;
     this.pauseReasons &= ~reason;
-    if (this.pauseReasons !== 0 || this.peer === null) return;
+    if (this.pauseReasons !== 0 || this.openSocket === null) return;
     this.stopped = false;
     // The socket stays paused until the kept input is handled, so that its close cannot overtake that input.
     if (this.readAhead !== null || this.decoder.holds) this.shard.input.markResumed(this);
@@ -327,7 +327,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   handleKeptInput(): void {
     if (this.stopped) return;
     if (this.readAhead === null) {
-      this.peer!.resume();
+      this.openSocket!.resume();
       this.decoder.resume(this);
     } else this.readAhead.advance();
     this.afterInput();
@@ -384,13 +384,13 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Pauses reading because a ring or link is full. Returns false if it is already paused for that, or closed. */
   pauseForBackpressure(): boolean {
-    if (this.peer === null || (this.pauseReasons & PAUSE.RING) !== 0) return false;
+    if (this.openSocket === null || (this.pauseReasons & PAUSE.RING) !== 0) return false;
     this.pause(PAUSE.RING);
     return true;
   }
 
   pauseForMemory(): boolean {
-    if (this.peer === null || (this.pauseReasons & PAUSE.MEMORY) !== 0) return false;
+    if (this.openSocket === null || (this.pauseReasons & PAUSE.MEMORY) !== 0) return false;
     this.pause(PAUSE.MEMORY);
     return true;
   }
@@ -440,7 +440,9 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** True if the connection is closed, its buffered output has reached the limit, or its tenant is over a rate. */
   get isFull(): boolean {
     return (
-      this.peer === null || this.waitingBytes >= this.bufferBytesMax || this.throttle?.holdsOutput === true
+      this.openSocket === null ||
+      this.waitingBytes >= this.bufferBytesMax ||
+      this.throttle?.holdsOutput === true
     );
   }
 
@@ -452,7 +454,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
     const { sender } = this.shard;
     const waitingMax = this.bufferBytesMax - (burst.passEnd - burst.passStart);
     if (this.backlog !== null && this.waitingBytes > waitingMax) this.shard.outbox.hurry(this);
-    const hasCapacity = this.peer !== null && this.waitingBytes <= waitingMax;
+    const hasCapacity = this.openSocket !== null && this.waitingBytes <= waitingMax;
     // The rates of a QoS 1 burst were checked before it got its packet ids.
     if (this.throttle !== null && burst.qos === 0 && !this.throttle.allowsBurst(burst)) return false;
     return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
@@ -462,7 +464,10 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
-      this.peer !== null && bytes <= capacity && passIsV5 === (this.version === 5) && this.aliases === null
+      this.openSocket !== null &&
+      bytes <= capacity &&
+      passIsV5 === (this.version === 5) &&
+      this.aliases === null
     );
   }
 
@@ -479,7 +484,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** The bytes of earlier turns that the kernel has not taken. */
   get unsentBytes(): number {
-    return this.backlog === null ? 0 : this.backlog.bytes + this.remote.pendingBytes;
+    return this.backlog === null ? 0 : this.backlog.bytes + this.socket.pendingBytes;
   }
 
   /** The bytes that the kernel has taken, before any encryption and framing. */
@@ -509,7 +514,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   sendAck(type: number, packetId: number, reasonCode: number): void {
-    if (this.peer === null) return;
+    if (this.openSocket === null) return;
     const { acks } = this.shard.sender;
     const { version } = this;
     const at = acks.reserve(ACK_BYTES_MAX);
@@ -522,7 +527,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Sends a PUBACK without a reason code for each message of a burst. */
   acknowledgeBurst({ count, packetId, laterPacketIds }: Publication): void {
-    if (this.peer === null) return;
+    if (this.openSocket === null) return;
     const { acks } = this.shard.sender;
     const start = acks.reserve(count * ACK_BYTES_MIN);
     const { buffer } = acks;
@@ -535,7 +540,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */
   sendPacket(type: number, bytes: Buffer | null): void {
-    if (bytes === null || this.peer === null) return;
+    if (bytes === null || this.openSocket === null) return;
     this.shard.outbox.append(this, bytes, 0, bytes.length);
     this.countSent(type, bytes.length);
     this.shard.monitor?.packetSent(this, type, bytes);
@@ -544,8 +549,8 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   /** Sends AUTH, or closes the connection if the packet exceeds the client's Maximum Packet Size [MQTT-3.1.2-24]. */
   sendAuth(auth: Auth): void {
     const bytes = encodeAuth(auth, this.packetBytesMax);
-    const why = 'the AUTH packet exceeds the Maximum Packet Size of the client';
-    if (bytes === null) this.fail(REASON.packetTooLarge, 'MQTT-3.1.2-24', why);
+    const reason = 'the AUTH packet exceeds the Maximum Packet Size of the client';
+    if (bytes === null) this.fail(REASON.packetTooLarge, 'MQTT-3.1.2-24', reason);
     else this.sendPacket(AUTH, bytes);
   }
 
@@ -555,26 +560,27 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
    * Closes the connection after a violation or a failure of the broker. The client is told the reason if its version
    * allows.
    */
-  fail(reasonCode: number, clause: string, why: string, willPolicy: WillPolicy = 'keep-will'): void {
-    if (this.peer === null) return;
+  fail(reasonCode: number, clause: string, reason: string, willPolicy: WillPolicy = 'keep-will'): void {
+    if (this.openSocket === null) return;
     this.shard.counters.values[VIOLATIONS + violationOf(reasonCode)]! += 1;
-    if (this.session === null && this.connect !== null) return this.connect.refuse(reasonCode, why, clause);
-    this.shard.clientLog.rejected(this, { reasonCode, clause }, why);
-    this.disconnect(reasonCode, why, willPolicy);
+    if (this.session === null && this.connect !== null)
+      return this.connect.refuse(reasonCode, reason, clause);
+    this.shard.clientLog.rejected(this, { reasonCode, clause }, reason);
+    this.disconnect(reasonCode, reason, willPolicy);
   }
 
   /** Sends DISCONNECT to an MQTT 5 client that has a session, and closes the connection. */
   disconnect(
     reasonCode: number,
-    why: string,
+    reason: string,
     willPolicy: WillPolicy,
     by: number = ENDED_BY.SERVER,
     otherServer = this.shard.serverReference,
   ): void {
-    if (this.peer === null) return;
-    this.shard.disconnects.ended(this, by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, why);
+    if (this.openSocket === null) return;
+    this.shard.disconnects.ended(this, by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, reason);
     if (this.version === 5 && this.session !== null) {
-      const reasonString = this.wantsProblems ? why : undefined;
+      const reasonString = this.wantsProblems ? reason : undefined;
       const serverReference = pointsElsewhere(reasonCode) ? otherServer : undefined;
       const disconnect = { reasonCode, reasonString, serverReference };
       this.sendPacket(14, encodeDisconnect(5, disconnect, this.packetBytesMax));
@@ -585,20 +591,20 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
 
   /** Flushes the output and closes. With `afterDetach`, the socket stays open until the session has left the shard. */
   close(willPolicy: WillPolicy = 'keep-will', afterDetach = false): void {
-    const { peer } = this;
-    if (peer === null) return;
+    const { openSocket: socket } = this;
+    if (socket === null) return;
     const { outbox, closingSessions } = this.shard;
     outbox.flushOne(this);
     this.onClosed(willPolicy);
-    if (afterDetach) closingSessions.whenGone(this.id, () => outbox.end(this, peer, this.sentDisconnect));
-    else outbox.end(this, peer, this.sentDisconnect);
+    if (afterDetach) closingSessions.whenGone(this.id, () => outbox.end(this, socket, this.sentDisconnect));
+    else outbox.end(this, socket, this.sentDisconnect);
   }
 
   /** Disconnects the client because another connection has claimed its client id [MQTT-3.1.4-3]. */
   takenOver(): void {
-    const why = 'another connection has this client identifier';
-    this.shard.clientLog.rejected(this, { reasonCode: REASON.sessionTakenOver }, why);
-    this.disconnect(REASON.sessionTakenOver, why, 'keep-will', ENDED_BY.TAKEOVER);
+    const reason = 'another connection has this client identifier';
+    this.shard.clientLog.rejected(this, { reasonCode: REASON.sessionTakenOver }, reason);
+    this.disconnect(REASON.sessionTakenOver, reason, 'keep-will', ENDED_BY.TAKEOVER);
   }
 
   /**
@@ -610,15 +616,15 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   /** Disconnects the client at an operator's request, and refers it to `otherServer` if that is given. */
-  kick(why = 'the connection is ended by the operator', otherServer?: string): void {
+  kick(reason = 'the connection is ended by the operator', otherServer?: string): void {
     const reasonCode = otherServer === undefined ? REASON.administrativeAction : REASON.useAnotherServer;
-    this.disconnect(reasonCode, why, 'keep-will', ENDED_BY.SERVER, otherServer);
+    this.disconnect(reasonCode, reason, 'keep-will', ENDED_BY.SERVER, otherServer);
     this.shard.endTurn();
   }
 
   /** Refers the client to another server, through no fault of its own. */
-  redirect(reasonCode: number, why: string, otherServer: string): void {
-    this.disconnect(reasonCode, why, 'defer-will', ENDED_BY.SERVER, otherServer);
+  redirect(reasonCode: number, reason: string, otherServer: string): void {
+    this.disconnect(reasonCode, reason, 'defer-will', ENDED_BY.SERVER, otherServer);
   }
 
   /**
@@ -627,34 +633,34 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
    */
   watchForClose(): boolean {
     if (this.decoder.bufferedBytes > 0) return false;
-    this.peer?.resume();
+    this.openSocket?.resume();
     return true;
   }
 
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */
   onConnectTimeout(): void {
     this.shard.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
-    const why = 'no session was opened within limits.connectTimeoutMs';
-    this.shard.clientLog.rejected(this, {}, why);
-    this.shard.disconnects.ended(this, 'server', undefined, why);
+    const reason = 'no session was opened within limits.connectTimeoutMs';
+    this.shard.clientLog.rejected(this, {}, reason);
+    this.shard.disconnects.ended(this, 'server', undefined, reason);
     this.close();
   }
 
   onKeepAliveTimeout(): void {
-    const why = 'no packet arrived within one and a half times the keep-alive';
-    this.fail(REASON.keepAliveTimeout, 'MQTT-3.1.2-22', why);
+    const reason = 'no packet arrived within one and a half times the keep-alive';
+    this.fail(REASON.keepAliveTimeout, 'MQTT-3.1.2-22', reason);
   }
 
   /** Ignores all further events of the socket, because the shard has failed. */
   halt(): void {
     this.shard.outbox.discard(this);
-    this.peer = this.readAhead = null;
+    this.openSocket = this.readAhead = null;
     this.stopped = true;
   }
 
   onClose(cause: CloseCause | undefined): void {
     this.shard.outbox.discard(this);
-    if (this.peer === null) return;
+    if (this.openSocket === null) return;
     // A failed write reports the close of a socket that is not being read.
     if (this.waitsOnlyForRate && this.decoder.holds)
       this.readAhead ??= new ReadAhead(this.session!, this.decoder);
@@ -666,7 +672,7 @@ export class Connection extends ConnectionStats implements PeerHandler, PacketSi
   }
 
   private onClosed(willPolicy: WillPolicy): void {
-    this.peer = null;
+    this.openSocket = null;
     this.stopped = true;
     this.decoder.close();
     const discardsWill = this.readAhead?.discardsWill === true;

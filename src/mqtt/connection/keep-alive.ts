@@ -10,10 +10,10 @@ export class KeepAlive {
 
   /** Must be called about once a second for a connection that has a session and is being read. */
   hasExpired(connection: Connection, nowMs: number, probeSeconds: number): boolean {
-    const { silenceMsMax, remote } = connection;
+    const { silenceMsMax, socket } = connection;
     const silentMs = nowMs - connection.lastReceivedMs;
     const isIdle = probeSeconds > 0 && silentMs >= probeSeconds * 1000;
-    if (isIdle && (silenceMsMax === 0 || connection.access.probesAllClients)) remote.probe?.(probeSeconds);
+    if (isIdle && (silenceMsMax === 0 || connection.access.probesAllClients)) socket.probe?.(probeSeconds);
     if (silenceMsMax === 0) return false;
     const isOverdue = silentMs > silenceMsMax / 1.5;
     return isOverdue && !this.mayBeReceiving(connection, nowMs) && silentMs > silenceMsMax;
@@ -21,7 +21,7 @@ export class KeepAlive {
 
   /** Counts part of a TLS record or WebSocket message as activity. Only the second call in a silence can rule that out. */
   private mayBeReceiving(connection: Connection, nowMs: number): boolean {
-    const bytes = connection.remote.arrivedBytes;
+    const bytes = connection.socket.arrivedBytes;
     if (bytes === undefined) return false;
     const before = this.overdue.get(connection);
     const isFirst = before?.lastReceivedMs !== connection.lastReceivedMs;

@@ -8,7 +8,7 @@
  * otherwise overflow, which slows the thread's input down to the speed of its output.
  */
 import { Fifo } from '../../base/fifo.js';
-import { type Peer, SLICE_BYTES_MIN } from '../../transport/transport.js';
+import { type ClientSocket, SLICE_BYTES_MIN } from '../../transport/transport.js';
 import { Backlog, PART_BYTES_MIN, WRITE_BYTES_MIN } from './backlog.js';
 import { Extent, join } from './extent.js';
 import { OutputMemory } from './output-memory.js';
@@ -35,7 +35,7 @@ const ENDING_TICKS = 50;
 
 /** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
-  peer: Peer | null;
+  openSocket: ClientSocket | null;
   /** Output of this turn; null when there is none. */
   tail: Extent | null;
   /** The list of `IdPatches` for that output. */
@@ -102,7 +102,7 @@ export class Outbox {
   }
 
   /** Writes the output so far if it has reached its bound. That begins a new page of `memory`. */
-  makeRoom(): void {
+  freeCapacity(): void {
     if (this.isFull) this.writeAll();
   }
 
@@ -191,27 +191,27 @@ export class Outbox {
   }
 
   private writeOne(writer: Writer): void {
-    const { peer, lastPatch } = writer;
+    const { openSocket: socket, lastPatch } = writer;
     const tail = writer.tail!;
     writer.lastPatch = 0;
-    if (peer === null) return;
+    if (socket === null) return;
     if (tail === this.root) {
       if (writer.backlog !== null) this.resume(writer, writer.backlog);
-    } else if (writer.backlog === null && this.isSmall(peer, tail, lastPatch))
-      this.writeJoined(writer, peer, tail, lastPatch);
-    else this.writeThroughBacklog(writer, peer, tail, lastPatch);
+    } else if (writer.backlog === null && this.isSmall(socket, tail, lastPatch))
+      this.writeJoined(writer, socket, tail, lastPatch);
+    else this.writeThroughBacklog(writer, socket, tail, lastPatch);
   }
 
   /** Returns whether one copy of the output costs less than references to its parts. */
-  private isSmall(peer: Peer, { total, depth, shared }: Extent, lastPatch: number): boolean {
+  private isSmall(socket: ClientSocket, { total, depth, shared }: Extent, lastPatch: number): boolean {
     if (total <= SLICE_BYTES_MIN) return true;
-    if (total > COPIED_BYTES_MAX || total > (peer.sliceBytes ?? total)) return false;
+    if (total > COPIED_BYTES_MAX || total > (socket.sliceBytes ?? total)) return false;
     if (total <= WRITE_BYTES_MIN) return true;
     if (shared && this.backlogCount < COPYING_BACKLOGS_MAX) return true;
     return total * 2 < Math.max(depth, this.memory.patches.count(lastPatch)) * PART_BYTES_MIN;
   }
 
-  private writeJoined(writer: Writer, peer: Peer, tail: Extent, lastPatch: number): void {
+  private writeJoined(writer: Writer, socket: ClientSocket, tail: Extent, lastPatch: number): void {
     const { buffers, patches } = this.memory;
     if (this.joinedTail !== tail) {
       if (this.joined !== null) buffers.give(this.joined);
@@ -223,8 +223,8 @@ export class Outbox {
     if (lastPatch !== 0) patches.swap(lastPatch, bytes);
     this.writes++;
     this.bytes += bytes.length;
-    if (peer.write(bytes) > 0) {
-      this.openBacklog(writer, peer).block(this.joined);
+    if (socket.write(bytes) > 0) {
+      this.openBacklog(writer, socket).block(this.joined);
       this.joined = this.joinedTail = null;
       return;
     }
@@ -232,9 +232,9 @@ export class Outbox {
     if (writer.starved) this.writable.push(writer);
   }
 
-  private writeThroughBacklog(writer: Writer, peer: Peer, tail: Extent, lastPatch: number): void {
+  private writeThroughBacklog(writer: Writer, socket: ClientSocket, tail: Extent, lastPatch: number): void {
     const { keptBytes } = this.memory;
-    const backlog = writer.backlog ?? this.openBacklog(writer, peer);
+    const backlog = writer.backlog ?? this.openBacklog(writer, socket);
     const count = backlog.add(tail, lastPatch);
     this.resume(writer, backlog);
     backlog.keep(count);
@@ -242,10 +242,10 @@ export class Outbox {
     if (!backlog.isStopped) this.budgetBytes += 8 * (this.memory.keptBytes - keptBytes);
   }
 
-  private openBacklog(writer: Writer, peer: Peer): Backlog {
+  private openBacklog(writer: Writer, socket: ClientSocket): Backlog {
     writer.onBlocked();
     this.backlogCount++;
-    return (writer.backlog = new Backlog(peer, this.memory));
+    return (writer.backlog = new Backlog(socket, this.memory));
   }
 
   private dropBacklog(writer: Writer): void {
@@ -288,8 +288,8 @@ export class Outbox {
 
   private closeBacklog(writer: Writer, backlog: Backlog): void {
     this.dropBacklog(writer);
-    if (writer.peer === null) {
-      if (this.ending.delete(writer)) backlog.peer.end();
+    if (writer.openSocket === null) {
+      if (this.ending.delete(writer)) backlog.socket.end();
     } else if (writer.starved) this.writable.push(writer);
   }
 
@@ -325,7 +325,7 @@ export class Outbox {
 
   /** Keeps an open writer's output in its backlog until `unsuspend`. If it is closed meanwhile, its socket is reset. */
   suspend(writer: Writer): void {
-    (writer.backlog ?? this.openBacklog(writer, writer.peer!)).isSuspended = true;
+    (writer.backlog ?? this.openBacklog(writer, writer.openSocket!)).isSuspended = true;
   }
 
   /** Lets a suspended writer's output go on at the end of the turn. */
@@ -353,22 +353,22 @@ export class Outbox {
   }
 
   /** Ends the peer of a closed writer after its backlog. A transport that copies still gets that in slices. */
-  end(writer: Writer, peer: Peer, hasLeft: boolean): void {
+  end(writer: Writer, socket: ClientSocket, hasLeft: boolean): void {
     const { backlog } = writer;
     if (backlog?.isSuspended) {
       this.dropBacklog(writer);
-      if (peer.reset === undefined) peer.destroy();
-      else peer.reset();
+      if (socket.reset === undefined) socket.destroy();
+      else socket.reset();
       return;
     }
-    if (backlog !== null && backlog.bytes > 0 && peer.sliceBytes !== undefined) {
-      peer.pause();
+    if (backlog !== null && backlog.bytes > 0 && socket.sliceBytes !== undefined) {
+      socket.pause();
       this.ending.set(writer, ENDING_TICKS);
       return;
     }
     while (backlog !== null && backlog.bytes > 0) this.write(backlog);
     if (backlog !== null) this.dropBacklog(writer);
-    peer.end(hasLeft);
+    socket.end(hasLeft);
   }
 
   /** Drops the backlog of a writer whose socket is gone. */
@@ -384,7 +384,7 @@ export class Outbox {
     for (const [writer, ticks] of this.ending) {
       this.ending.set(writer, ticks - 1);
       if (ticks > 0) continue;
-      writer.backlog!.peer.destroy();
+      writer.backlog!.socket.destroy();
       this.discard(writer);
     }
   }

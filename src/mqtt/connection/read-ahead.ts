@@ -101,7 +101,7 @@ export class ReadAhead {
 
   private get isFull(): boolean {
     // The transport would soon discard the input that it holds for a closed socket, and has bounded it already.
-    if (this.connection.remote.holdsClose) return false;
+    if (this.connection.socket.holdsClose) return false;
     const bytes = this.isShortOfMemory ? this.bytes : this.scanned - this.head;
     return bytes >= (this.isStalled ? this.bytesMax : this.bytesMax / 2);
   }
@@ -118,7 +118,7 @@ export class ReadAhead {
   /** Only `check` reads again, so a client that advances quickly uses up its kept packets and returns to the decoder. */
   stopReading(): void {
     this.isReading = false;
-    this.connection.peer?.pause();
+    this.connection.openSocket?.pause();
   }
 
   /** Handles the kept packets until the connection is paused again. */
@@ -141,7 +141,7 @@ export class ReadAhead {
     if (this.hasLeft) return this.endConnection();
     connection.readAhead = null;
     decoder.receive(this.buffer, connection, this.head, this.end);
-    connection.peer?.resume();
+    connection.openSocket?.resume();
   }
 
   /** Records the close of the socket, which takes effect after the packets before it. */
@@ -176,10 +176,10 @@ export class ReadAhead {
   private mustReadOn(nowMs: number): boolean {
     const { connection, session } = this;
     if (!connection.stopped || connection.waitsOnlyForRate) return false;
-    if (this.hasLeft || connection.remote.holdsClose) return false;
+    if (this.hasLeft || connection.socket.holdsClose) return false;
     const behindMs = nowMs - this.caughtUpMs;
     // A transport that cannot stop reading disconnects the client when it is full.
-    if (behindMs >= this.patienceMs || connection.remote.isNearlyFull) return true;
+    if (behindMs >= this.patienceMs || connection.socket.isNearlyFull) return true;
     // Other waits end without the client's acknowledgements.
     return behindMs >= GATE_WAIT_MS && owesAcks(session) && session.router.gates.holds(session);
   }
@@ -193,7 +193,7 @@ export class ReadAhead {
     } else if (!this.isFull && !connection.ignoresOutput) {
       this.isReading = true;
       this.heardMs = nowMs;
-      connection.peer!.resume();
+      connection.openSocket!.resume();
     } else if (this.isStalled && nowMs - this.advancedMs > (silenceMsMax || this.probeMs)) {
       // The client would send again what a full queue has stored already.
       session.router.gates.settle(session);

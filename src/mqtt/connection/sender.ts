@@ -92,7 +92,7 @@ export class Sender {
     const subscriptions = isV5 ? ids : null;
     const expiry = isV5 ? publication.remainingSeconds(this.nowMs) : -1;
     const { outbox } = this;
-    outbox.makeRoom();
+    outbox.freeCapacity();
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
     const encoding = (publication.encoding ??= new Encoding());
     if (
@@ -175,7 +175,7 @@ export class Sender {
     if (isV5 && (ids !== null || receiver.aliases !== null)) return false;
     const { passStart, passEnd } = publication;
     if (passEnd - passStart > receiver.packetBytesMax) return false;
-    this.outbox.makeRoom();
+    this.outbox.freeCapacity();
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
     this.count(receiver, publication.qos, passEnd - passStart, publication);
     this.monitor?.publishSent(receiver, publication, publication.qos, 0, 0, retain);

@@ -11,7 +11,7 @@
  * otherwise at intervals that get longer while it finds nobody new.
  */
 import type { ContainerUsage } from '../../base/cgroup.js';
-import { excessSocketBytesOf, type MemoryGauge, socketRoomOf } from '../../base/memory-pressure.js';
+import { excessSocketBytesOf, type MemoryGauge, socketCapacityOf } from '../../base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
 import { REASON } from '../../codec/packet.js';
 import type { SocketTable } from '../../transport/transport.js';
@@ -34,7 +34,7 @@ const URGENT_TIME_SHARE = 1 / 2;
 export const GRACE_MS = 300;
 /** A thread closes nobody unless its queues could free this share of its part of the excess. */
 const FREED_SHARE_MIN = 1 / 4;
-const WHY_CLOSED =
+const CLOSE_REASONS =
   'the socket buffers of this client take memory that the node lacks; make the client read faster or publish slower, or give the node more memory';
 
 /** The facts about a connection's socket at one inspection. */
@@ -87,7 +87,7 @@ export class SocketGuard implements OutputMeter {
     this.usage = usage;
     if (usage !== undefined) this.setStep(usage.limitBytes);
     const isDue = this.shard.monotonicMs() >= this.dueAtMs;
-    if (usage === undefined || socketRoomOf(usage) === Number.POSITIVE_INFINITY) {
+    if (usage === undefined || socketCapacityOf(usage) === Number.POSITIVE_INFINITY) {
       this.gauge.queuedBytes = 0;
       if (isDue && this.progress.size > 0) this.resumeAll();
       return;
@@ -125,12 +125,12 @@ export class SocketGuard implements OutputMeter {
   }
 
   private close(connection: Connection, socketBytes: number): void {
-    if (connection.peer === null) return;
+    if (connection.openSocket === null) return;
     const { counters, clientLog, outbox } = this.shard;
     counters.values[MEMORY_DISCONNECTS]! += 1;
-    clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded, socketBytes }, WHY_CLOSED);
+    clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded, socketBytes }, CLOSE_REASONS);
     outbox.suspend(connection);
-    connection.disconnect(REASON.quotaExceeded, WHY_CLOSED, 'keep-will');
+    connection.disconnect(REASON.quotaExceeded, CLOSE_REASONS, 'keep-will');
   }
 
   /** Decides for each connection whether its output goes on. Returns the connections that have a queue. */
@@ -140,13 +140,13 @@ export class SocketGuard implements OutputMeter {
     const readings = this.read();
     this.gauge.queuedBytes = readings.reduce((sum, one) => sum + one.sendBytes + one.receiveBytes, 0);
     const sendBytes = new Map(readings.map(reading => [reading.connection, reading.sendBytes]));
-    const fairBytes = socketRoomOf(usage) / (readings.length * shard.links.shards.length || 1);
+    const fairBytes = socketCapacityOf(usage) / (readings.length * shard.links.shards.length || 1);
     const allowedBytes = Math.max(QUEUE_BYTES_MIN, fairBytes);
     let suspended = 0;
     let hasNew = false;
     for (const connection of new Set([...sendBytes.keys(), ...progress.keys()])) {
       const wasSuspended = connection.backlog?.isSuspended === true;
-      if (connection.peer === null) progress.delete(connection);
+      if (connection.openSocket === null) progress.delete(connection);
       else if (this.judge(connection, sendBytes.get(connection) ?? 0, allowedBytes, beganMs)) {
         suspended++;
         hasNew ||= !wasSuspended;
@@ -165,7 +165,7 @@ export class SocketGuard implements OutputMeter {
     const sockets = this.readSockets();
     const readings: Reading[] = [];
     for (const connection of this.shard.connections.all()) {
-      const queues = connection.remote.queuesIn?.(sockets);
+      const queues = connection.socket.queuesIn?.(sockets);
       if (queues === undefined) continue;
       const sendBytes = Math.min(queues.sendBytes, connection.writtenBytes);
       readings.push({ connection, sendBytes, receiveBytes: queues.receiveBytes });

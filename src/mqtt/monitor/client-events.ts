@@ -82,9 +82,9 @@ export class ClientEvents {
     }));
   }
 
-  private connectionFields({ connection: { remote, access, version, connectedAtMs } }: Session): object {
+  private connectionFields({ connection: { socket, access, version, connectedAtMs } }: Session): object {
     return {
-      ipaddress: remote.remoteAddress,
+      ipaddress: socket.remoteAddress,
       sockport: access.port,
       proto_name: version === 3 ? 'MQIsdp' : 'MQTT',
       proto_ver: version,

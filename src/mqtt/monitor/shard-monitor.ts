@@ -15,7 +15,7 @@ import type { Shard } from '../shard.js';
 import type { Subscription, Topic } from '../tenant.js';
 import { type ClientEventOptions, ClientEvents } from './client-events.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
-import type { Client, EventFields, Remote } from './trace.js';
+import type { Client, EventFields, TracedSocket } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
 
 const ORIGIN_TEXTS = {
@@ -96,7 +96,7 @@ export class ShardMonitor {
   }
 
   authenticated(connection: Connection, packet: ConnectPacket): void {
-    this.tracer.authenticated(clientOf(connection), connection.remote, packet);
+    this.tracer.authenticated(clientOf(connection), connection.socket, packet);
   }
 
   refused(connection: Connection, reasonCode: number, reason: string): void {
@@ -119,7 +119,7 @@ export class ShardMonitor {
   }
 
   private trace(connection: Connection, fieldsOf: () => EventFields): void {
-    this.tracer.event(clientOf(connection), connection.remote, undefined, fieldsOf);
+    this.tracer.event(clientOf(connection), connection.socket, undefined, fieldsOf);
   }
 
   // -- Subscriptions -----------------------------------------------------------------------------------------
@@ -128,13 +128,13 @@ export class ShardMonitor {
     { identity, connection, shard }: Session,
     topic: string,
     reasonCode: number,
-    why?: string,
+    reason?: string,
   ): void {
     const parsed = parseFilter(topic, shard.topicLimits);
     const isDenied = this.hasTraces && reasonCode === REASON.notAuthorized && parsed.kind !== 'invalid';
     const rule = isDenied ? denialOf(connection.access.authorizer, identity, parsed.filter) : undefined;
-    const detail = why ?? because(explainRefusals([reasonCode])!, rule);
-    this.tracer.filterEvent(identity, connection.remote, {
+    const detail = reason ?? because(explainRefusals([reasonCode])!, rule);
+    this.tracer.filterEvent(identity, connection.socket, {
       kind: 'denied',
       packet: 'SUBSCRIBE',
       topic,
@@ -145,7 +145,7 @@ export class ShardMonitor {
   /** Reports that a subscription matches a topic which its client may not read. */
   readDenied(denied: Subscription, topic: Buffer): void {
     const { identity, connection } = denied.session;
-    this.tracer.event(identity, connection.remote, topic, () => ({
+    this.tracer.event(identity, connection.socket, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),
       reason: 'read_denied',
@@ -210,7 +210,7 @@ export class ShardMonitor {
   ): void {
     const name = topic?.topicBytes ?? view.buffer.subarray(view.topicStart, view.topicEnd);
     const kind = reason === 'not_authorized' ? 'denied' : 'dropped';
-    this.tracer.event(identity, connection.remote, name, () => ({
+    this.tracer.event(identity, connection.socket, name, () => ({
       ...messageFields(kind, name, view, because(DROP_TEXTS[reason], causeOf?.())),
       reason,
     }));
@@ -220,14 +220,14 @@ export class ShardMonitor {
   /** Reports a drop that concerns no single receiver, under the name of the publisher. */
   droppedFrom(publisher: Source, message: Publication, reason: DropReason): void {
     if (publisher instanceof Session)
-      this.dropped(publisher.identity, publisher.connection.remote, message, reason);
+      this.dropped(publisher.identity, publisher.connection.socket, message, reason);
     else this.droppedForStored(publisher.clientId || undefined, message, reason);
   }
 
   /** Reports that a connected client does not get a message. */
   droppedFor(receiver: Receiver, message: Publication, reason: DropReason): void {
     const connection = receiver as Connection;
-    this.dropped(clientOf(connection), connection.remote, message, reason);
+    this.dropped(clientOf(connection), connection.socket, message, reason);
   }
 
   /** Reports a drop that concerns a stored session, whose client may be connected anywhere. */
@@ -237,11 +237,11 @@ export class ShardMonitor {
 
   private dropped(
     client: Client,
-    remote: Remote | undefined,
+    socket: TracedSocket | undefined,
     message: Publication,
     reason: DropReason,
   ): void {
-    this.tracer.dropped(client, remote, message, reason);
+    this.tracer.dropped(client, socket, message, reason);
     this.reportDrop(client, message.topicBytes, message.count, reason);
   }
 

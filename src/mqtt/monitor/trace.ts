@@ -9,7 +9,7 @@ export interface Client {
 }
 
 /** The client's end of its connection. */
-export interface Remote {
+export interface TracedSocket {
   readonly remoteAddress: string;
 }
 
@@ -24,7 +24,7 @@ export class Trace {
   readonly spec: ThreadTrace;
   private readonly filterBytes: Buffer | undefined;
   private readonly range: AddressRange | undefined;
-  private readonly inRange = new WeakMap<Remote, boolean>();
+  private readonly inRange = new WeakMap<TracedSocket, boolean>();
   private events: ThreadEvent[] = [];
   /** The tokens of the rate limit. The bucket holds those of one second. */
   private tokens: number;
@@ -45,33 +45,33 @@ export class Trace {
   }
 
   /** Returns whether the trace selects an event. `topic` is undefined if the event concerns no message. */
-  selects(client: Client, remote: Remote | undefined, topic: Buffer | undefined): boolean {
+  selects(client: Client, socket: TracedSocket | undefined, topic: Buffer | undefined): boolean {
     const { filterBytes } = this;
-    if (!this.selectsClient(client, remote)) return false;
+    if (!this.selectsClient(client, socket)) return false;
     return filterBytes === undefined || (topic !== undefined && matchesBytes(filterBytes, topic));
   }
 
   /** Returns whether the trace selects an event about a subscription, whose filter may be invalid. */
-  selectsFilter(client: Client, remote: Remote, filter: string): boolean {
+  selectsFilter(client: Client, socket: TracedSocket, filter: string): boolean {
     const { topic } = this.spec;
-    if (!this.selectsClient(client, remote)) return false;
+    if (!this.selectsClient(client, socket)) return false;
     if (topic === undefined) return true;
     const parsed = parseFilter(filter, PROTOCOL_TOPIC_LIMITS);
     return parsed.kind !== 'invalid' && overlaps(topic, parsed.filter);
   }
 
-  private selectsClient({ tenant, clientId }: Client, remote: Remote | undefined): boolean {
+  private selectsClient({ tenant, clientId }: Client, socket: TracedSocket | undefined): boolean {
     const { spec } = this;
     if (this.isThrottled || (spec.clientId !== undefined && spec.clientId !== clientId)) return false;
     const isVisible = tenant === undefined ? spec.seesAllTenants : (spec.tenant ?? tenant) === tenant;
-    return isVisible && (this.range === undefined || (remote !== undefined && this.isInRange(remote)));
+    return isVisible && (this.range === undefined || (socket !== undefined && this.isInRange(socket)));
   }
 
-  private isInRange(remote: Remote): boolean {
-    let isIn = this.inRange.get(remote);
+  private isInRange(socket: TracedSocket): boolean {
+    let isIn = this.inRange.get(socket);
     if (isIn === undefined) {
-      isIn = rangeContains(this.range!, remote.remoteAddress);
-      this.inRange.set(remote, isIn);
+      isIn = rangeContains(this.range!, socket.remoteAddress);
+      this.inRange.set(socket, isIn);
     }
     return isIn;
   }
@@ -102,12 +102,17 @@ export class Trace {
     return true;
   }
 
-  add(atMs: number, { tenant, clientId }: Client, remote: Remote | undefined, fields: EventFields): void {
+  add(
+    atMs: number,
+    { tenant, clientId }: Client,
+    socket: TracedSocket | undefined,
+    fields: EventFields,
+  ): void {
     this.events.push({
       atMs: Math.floor(atMs),
       tenant,
       clientId: clientId?.slice(0, TEXT_LENGTH_MAX),
-      address: remote?.remoteAddress,
+      address: socket?.remoteAddress,
       ...fields,
       topic: fields.topic?.slice(0, TEXT_LENGTH_MAX),
       detail: fields.detail.slice(0, TEXT_LENGTH_MAX),

@@ -9,7 +9,7 @@ import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import type { Topic } from '../tenant.js';
 import { PACKET_NAMES, publishText, receivedText, subscriptionText } from './packet-text.js';
-import { type Client, type EventFields, type Remote, Trace } from './trace.js';
+import { type Client, type EventFields, Trace, type TracedSocket } from './trace.js';
 
 const PAYLOAD_BYTES_MAX = 1_024;
 
@@ -58,17 +58,17 @@ export class Tracer {
    * only when it is accepted, and any other as soon as it is received.
    */
   publish(
-    { identity, connection: { remote } }: Session,
+    { identity, connection: { socket } }: Session,
     view: PublishView,
     topic: Topic,
     stage: 'received' | 'accepted',
   ): boolean {
     let isTraced = false;
     for (const trace of stage === 'received' ? this.whole : this.others) {
-      if (!trace.selects(identity, remote, topic.topicBytes) || !trace.takeFor(topic.name)) continue;
+      if (!trace.selects(identity, socket, topic.topicBytes) || !trace.takeFor(topic.name)) continue;
       const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
       const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
-      this.add(trace, identity, remote, messageFields('in', topic.topicBytes, view, detail));
+      this.add(trace, identity, socket, messageFields('in', topic.topicBytes, view, detail));
       isTraced = true;
     }
     return isTraced;
@@ -83,7 +83,7 @@ export class Tracer {
   }
 
   publishSent(
-    { session, remote }: Connection,
+    { session, socket }: Connection,
     message: Publication,
     qos: number,
     packetId: number,
@@ -92,24 +92,24 @@ export class Tracer {
   ): void {
     if (session === null) return;
     for (const trace of this.whole) {
-      if (!trace.selects(session.identity, remote, message.topicBytes)) continue;
+      if (!trace.selects(session.identity, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
         if (!trace.take()) break;
         const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
         const expiry = part.remainingSeconds(this.shard.wallMs());
         const detail = publishText(part === message ? packetId : part.packetId, dup, expiry, properties);
         const fields = messageFields('out', part.topicBytes, part, detail);
-        this.add(trace, session.identity, remote, { ...fields, qos, retain: retain === 1 });
+        this.add(trace, session.identity, socket, { ...fields, qos, retain: retain === 1 });
       }
     }
   }
 
-  dropped(client: Client, remote: Remote | undefined, message: Publication, reason: DropReason): void {
+  dropped(client: Client, socket: TracedSocket | undefined, message: Publication, reason: DropReason): void {
     for (const trace of this.whole) {
-      if (!trace.selects(client, remote, message.topicBytes)) continue;
+      if (!trace.selects(client, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
         if (!trace.take()) break;
-        this.add(trace, client, remote, {
+        this.add(trace, client, socket, {
           ...messageFields('dropped', part.topicBytes, part, DROP_TEXTS[reason]),
           reason,
         });
@@ -124,22 +124,22 @@ export class Tracer {
 
   packetReceived(connection: Connection, client: Client, packet: ControlPacket): void {
     if (this.whole.length === 0) return;
-    const { remote } = connection;
+    const { socket } = connection;
     if (packet.kind === 'subscribe')
       for (const request of packet.subscriptions) {
         const detail = subscriptionText(packet.packetId, packet.subscriptionId, request);
         const { filter: topic, qos } = request;
-        this.filterEvent(client, remote, { kind: 'in', packet: 'SUBSCRIBE', topic, qos, detail });
+        this.filterEvent(client, socket, { kind: 'in', packet: 'SUBSCRIBE', topic, qos, detail });
       }
     else if (packet.kind === 'unsubscribe')
       for (const topic of packet.filters) {
         const detail = `packet id ${packet.packetId}`;
-        this.filterEvent(client, remote, { kind: 'in', packet: 'UNSUBSCRIBE', topic, detail });
+        this.filterEvent(client, socket, { kind: 'in', packet: 'UNSUBSCRIBE', topic, detail });
       }
     else {
       const name = packet.kind === 'unsupported-version' ? 'CONNECT' : packet.kind.toUpperCase();
       const sender = packet.kind === 'connect' ? { tenant: undefined, clientId: packet.clientId } : client;
-      this.event(sender, remote, undefined, () => ({
+      this.event(sender, socket, undefined, () => ({
         kind: 'in',
         packet: name,
         detail: receivedText(packet),
@@ -148,10 +148,10 @@ export class Tracer {
   }
 
   /** Shows the CONNECT to the traces that could not see it while its tenant was unknown. */
-  authenticated(client: Client, remote: Remote, packet: ConnectPacket): void {
+  authenticated(client: Client, socket: TracedSocket, packet: ConnectPacket): void {
     for (const trace of this.whole)
-      if (!trace.spec.seesAllTenants && trace.selects(client, remote, undefined) && trace.take())
-        this.add(trace, client, remote, {
+      if (!trace.spec.seesAllTenants && trace.selects(client, socket, undefined) && trace.take())
+        this.add(trace, client, socket, {
           kind: 'in',
           packet: PACKET_NAMES[CONNECT],
           detail: receivedText(packet),
@@ -159,20 +159,20 @@ export class Tracer {
   }
 
   /** Traces any other event. `topic` is undefined if it concerns no message. */
-  event(client: Client, remote: Remote, topic: Buffer | undefined, fieldsOf: () => EventFields): void {
+  event(client: Client, socket: TracedSocket, topic: Buffer | undefined, fieldsOf: () => EventFields): void {
     for (const trace of this.whole)
-      if (trace.selects(client, remote, topic) && trace.take()) this.add(trace, client, remote, fieldsOf());
+      if (trace.selects(client, socket, topic) && trace.take()) this.add(trace, client, socket, fieldsOf());
   }
 
   /** Traces an event whose `topic` is the filter of a subscription. */
-  filterEvent(client: Client, remote: Remote, fields: EventFields & { readonly topic: string }): void {
+  filterEvent(client: Client, socket: TracedSocket, fields: EventFields & { readonly topic: string }): void {
     for (const trace of this.whole)
-      if (trace.selectsFilter(client, remote, fields.topic) && trace.take())
-        this.add(trace, client, remote, fields);
+      if (trace.selectsFilter(client, socket, fields.topic) && trace.take())
+        this.add(trace, client, socket, fields);
   }
 
-  private add(trace: Trace, client: Client, remote: Remote | undefined, fields: EventFields): void {
-    trace.add(this.shard.wallMs(), client, remote, fields);
+  private add(trace: Trace, client: Client, socket: TracedSocket | undefined, fields: EventFields): void {
+    trace.add(this.shard.wallMs(), client, socket, fields);
   }
 }
 

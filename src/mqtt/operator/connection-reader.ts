@@ -1,10 +1,10 @@
 import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
 import type {
   ClientFilter,
-  Connection as ConnectionView,
+  ConnectionView,
   InflightMessage,
   MessageView,
-  Subscription,
+  SubscriptionView,
 } from '../../clients/clients.js';
 import {
   boundsOfClients,
@@ -22,7 +22,7 @@ import type {
   LiveSession,
   RequestOf,
   SubscriptionScan,
-} from '../../clients/questions.js';
+} from '../../clients/requests.js';
 import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
 import { REASON } from '../../codec/packet.js';
 import { Message } from '../../contract/message.js';
@@ -78,7 +78,7 @@ export class ConnectionReader {
     );
   }
 
-  findSubscriptions(scan: SubscriptionScan): Slice<Subscription> {
+  findSubscriptions(scan: SubscriptionScan): Slice<SubscriptionView> {
     const { filter: wanted } = scan;
     if (!this.isMeant(wanted.node)) return { items: [] };
     const bounds = boundsOfSubscriptions(wanted, (tenant, topic) => this.subscribersOf(tenant, topic));
@@ -93,7 +93,7 @@ export class ConnectionReader {
         const filters = session.subscriptions
           .filters()
           .filter(filter => compareText(filter, fromFilter) >= 0);
-        const found: Subscription[] = [];
+        const found: SubscriptionView[] = [];
         for (const filter of filters.sort(compareText)) {
           const own = session.subscriptions.get(filter)!;
           const { options, ids } = own;
@@ -213,7 +213,7 @@ function meets(
     connectedFromMs = 0,
     connectedToMs = Number.POSITIVE_INFINITY,
   } = filter;
-  const { remoteAddress } = connection.remote;
+  const { remoteAddress } = connection.socket;
   const is = <T>(wanted: T | undefined, actual: T) => wanted === undefined || wanted === actual;
   return (
     clientId.includes(contains) &&
@@ -252,13 +252,13 @@ function liveSessionOf(session: Session): LiveSession {
 
 function connectionViewOf(session: Session): ConnectionView {
   const { shard, connection } = session;
-  const { remote, sentQos0, sentQos1, sentQos2, receivedQos0, receivedQos1, receivedQos2 } = connection;
+  const { socket, sentQos0, sentQos1, sentQos2, receivedQos0, receivedQos1, receivedQos2 } = connection;
   return {
     node: shard.links.node,
     user: shortened(session.identity.user),
-    address: remote.remoteAddress,
-    port: remote.remotePort,
-    transport: remote.transport,
+    address: socket.remoteAddress,
+    port: socket.remotePort,
+    transport: socket.transport,
     listener: connection.access.name,
     protocolVersion: connection.version,
     cleanStart: connection.cleanStart,

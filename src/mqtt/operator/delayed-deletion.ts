@@ -1,5 +1,5 @@
 import type { ByteWriter } from '../../base/bytes.js';
-import type { Outcome, RequestOf } from '../../clients/questions.js';
+import type { Outcome, RequestOf } from '../../clients/requests.js';
 import { OP } from '../../contract/contract.js';
 import { idOfText, writeDelayedDeletion } from '../../contract/delayed.js';
 import type { Shard } from '../shard.js';

@@ -38,7 +38,7 @@ export class DisconnectLog {
     connection.ending = { by, reasonCode, reason };
     if (connection.session === null) return;
     const { identity } = connection.session;
-    const { remoteAddress: address } = connection.remote;
+    const { remoteAddress: address } = connection.socket;
     const atMs = connection.shard.wallMs();
     this.disconnects.set(identity, {
       atMs,
@@ -64,7 +64,7 @@ export class DisconnectLog {
   }
 
   refused(connection: Connection, tenant: string | undefined, reasonCode: number, reason: string): void {
-    const { shard, client, remote } = connection;
+    const { shard, client, socket } = connection;
     shard.monitor?.refused(connection, reasonCode, reason);
     const { clientId = '', user = '' } = client;
     if (clientId === '' || clientId.length > shard.limits.clientIdBytesMax) return;
@@ -76,7 +76,7 @@ export class DisconnectLog {
         reasonCode,
         reason,
         user: user.length > REFUSED_USER_LENGTH_MAX ? '' : user,
-        address: remote.remoteAddress,
+        address: socket.remoteAddress,
       },
     );
   }

@@ -179,7 +179,7 @@ export class Forecaster {
     const violation = topicViolation(this.topicBytes, 0, this.topicBytes.length, topicLimits);
     return violation === null
       ? undefined
-      : dropped('topic_limit', violation.why, 'Use a shorter topic, or raise limits.topic*.');
+      : dropped('topic_limit', violation.reason, 'Use a shorter topic, or raise limits.topic*.');
   }
 
   private delay(): Forecast | undefined {
@@ -198,9 +198,9 @@ export class Forecaster {
   private denial(): Forecast | undefined {
     const { login } = this.recipient;
     if (login === undefined || this.matches.some(({ isReadable }) => isReadable)) return undefined;
-    const why = denialOf(login.access.authorizer, login.identity, this.probe.topic, this.matches[0]);
-    if (why === undefined) return undefined;
-    const cause = `${DROP_TEXTS.read_denied}, because ${why}`;
+    const reason = denialOf(login.access.authorizer, login.identity, this.probe.topic, this.matches[0]);
+    if (reason === undefined) return undefined;
+    const cause = `${DROP_TEXTS.read_denied}, because ${reason}`;
     return this.matches.length > 0
       ? dropped('read_denied', cause, 'Allow its user to read the topic.')
       : refused('denied', cause, 'Allow its user to read the topic, and let the client subscribe again.');
@@ -246,7 +246,7 @@ export class Forecaster {
   /** Returns undefined if the queue of a persistent session would simply take the copy. */
   private inStore(copy: Copy, rivals: number): Forecast | undefined {
     const { queue, payloadBytes } = this.probe;
-    if (!this.account.hasRoomFor(AMOUNT.QUEUED_BYTES))
+    if (!this.account.hasCapacityFor(AMOUNT.QUEUED_BYTES))
       return dropped(
         'queue_quota',
         DROP_TEXTS.queue_quota,
@@ -294,7 +294,7 @@ export class Forecaster {
   private passedOn(qos: number): Forecast {
     const { topic, payloadBytes } = this.probe;
     return (
-      this.recipient.session?.connection.remote.bridge?.forecast(topic, qos, payloadBytes) ?? {
+      this.recipient.session?.connection.socket.bridge?.forecast(topic, qos, payloadBytes) ?? {
         verdict: 'yes',
         reason: 'delivered',
         summary: `Yes: the client would get the message at QoS ${qos}.`,

@@ -2,7 +2,7 @@ import { Fifo } from '../../base/fifo.js';
 import { DROP, DROPS, PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
 import type { PublishResult } from '../../clients/clients.js';
 import { messageOf } from '../../clients/message-view.js';
-import type { Outcome, RequestOf } from '../../clients/questions.js';
+import type { Outcome, RequestOf } from '../../clients/requests.js';
 import { REASON } from '../../codec/packet.js';
 import type { Message } from '../../contract/message.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';

@@ -117,7 +117,7 @@ export class QueueForecast {
     const { session } = this;
     if (session === undefined) return 'Let the client connect';
     if (session.clientId.startsWith(QUEUE_ID_PREFIX)) return 'Start more workers';
-    return session.connection.remote.bridge === undefined
+    return session.connection.socket.bridge === undefined
       ? 'Make the client acknowledge faster'
       : "Restore the bridge's connection";
   }

@@ -1,4 +1,4 @@
-import type { Kind, Responder } from '../../clients/questions.js';
+import type { Kind, Responder } from '../../clients/requests.js';
 import type { Shard } from '../shard.js';
 import { ConnectionReader } from './connection-reader.js';
 import { deleteDelayed } from './delayed-deletion.js';
@@ -7,16 +7,16 @@ import { deleteRetained, readChildren, readRetained } from './retained-reader.js
 import { changeConnected, changeStored, kick } from './session-changes.js';
 import { appendEntries, editQueue } from './stored-queues.js';
 
-/** Returns a shard's handlers for the questions of operators (clients/questions.ts). Each runs as a turn of its own. */
+/** Returns a shard's handlers for the questions of operators (clients/requests.ts). Each runs as a turn of its own. */
 export function shardResponder(shard: Shard): Responder<Kind> {
   const reader = new ConnectionReader(shard);
   const inTurn =
-    <Request, Answer>(handle: (request: Request) => Answer) =>
-    (request: Request): Answer => {
+    <Request, Response>(handle: (request: Request) => Response) =>
+    (request: Request): Response => {
       shard.beginTurn();
-      const answer = handle(request);
+      const response = handle(request);
       shard.endTurn();
-      return answer;
+      return response;
     };
   return {
     findClients: inTurn(request => reader.findClients(request)),

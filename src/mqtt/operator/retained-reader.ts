@@ -7,7 +7,7 @@ import {
   type Outcome,
   type RetainedScan,
   SLICE_BYTES_MAX,
-} from '../../clients/questions.js';
+} from '../../clients/requests.js';
 import type { Slice } from '../../clients/scan.js';
 import { OP } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';

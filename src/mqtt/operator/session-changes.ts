@@ -1,7 +1,7 @@
 /** Carries out an operator's changes to sessions: through the connection if there is one, and otherwise in the store. */
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
-import type { Outcome, RequestOf, SessionChange } from '../../clients/questions.js';
+import type { Outcome, RequestOf, SessionChange } from '../../clients/requests.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { REASON } from '../../codec/packet.js';
 import { OP, type Op } from '../../contract/contract.js';
@@ -166,9 +166,9 @@ function subscribing(
   const codes = requests.map(({ filter, qos = 0, noLocal, retainAsPublished }) => {
     const refusal = unsupported(features, parseFilter(filter, topicLimits));
     if (refusal !== 0) return refusal;
-    const hasRoom = () =>
+    const hasCapacity = () =>
       filters.size < limits.subscriptionsPerSessionMax && account.admitStored(AMOUNT.SUBSCRIPTIONS);
-    if (!filters.has(filter) && !hasRoom()) return REASON.quotaExceeded;
+    if (!filters.has(filter) && !hasCapacity()) return REASON.quotaExceeded;
     const code = Math.min(qos, limits.qosMax);
     const options =
       code | (noLocal ? OPTION.NO_LOCAL : 0) | (retainAsPublished ? OPTION.RETAIN_AS_PUBLISHED : 0);

@@ -1,8 +1,8 @@
 /** Adds entries to the queues of the broker's own sessions, and removes entries from those that have no connection. */
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import type { Outcome, RequestOf } from '../../clients/questions.js';
 import { type Appended, messageIn } from '../../clients/raw-entries.js';
+import type { Outcome, RequestOf } from '../../clients/requests.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { OP, type Op } from '../../contract/contract.js';
 import {
@@ -44,9 +44,9 @@ export async function append(
   ids: readonly number[],
 ): Promise<Appended> {
   const { tenant, clientId } = client;
-  const noRoom = shard.tenants.accountOf(tenant).noRoom & NO_ROOM.LETTERS;
+  const noCapacity = shard.tenants.accountOf(tenant).noCapacity & NO_ROOM.LETTERS;
   const write = (frame: ByteWriter) => {
-    writeInsert(frame, tenant, 0, 0, '', false, message, noRoom);
+    writeInsert(frame, tenant, 0, 0, '', false, message, noCapacity);
     writeAddressees(frame, [addressee({ clientId, qos: 1, ids })]);
   };
   const result = await call(shard, shard.router.storeOf(tenant), OP.INBOX_INSERT, write, readAppended);

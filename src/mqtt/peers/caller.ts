@@ -25,7 +25,7 @@ export interface Call {
    * Called if the peer died, so that it is unknown whether it carried out the request. `why` applies if the
    * peer is a store.
    */
-  onLost(why: StoreLoss): void;
+  onLost(reason: StoreLoss): void;
 }
 
 interface Waiting {
@@ -35,7 +35,7 @@ interface Waiting {
   readonly call: Call;
 }
 
-/** The calls that one use of `Caller.whenAnswered` still waits for. */
+/** The calls that one use of `Caller.whenResponded` still waits for. */
 interface Watch {
   readonly calls: Set<Waiting>;
   readonly done: () => void;
@@ -165,7 +165,7 @@ export class Caller {
   }
 
   /** Calls `done`, possibly at once, when the calls with these ops that are pending now have ended. */
-  whenAnswered(ops: ReadonlySet<number>, done: () => void): void {
+  whenResponded(ops: ReadonlySet<number>, done: () => void): void {
     const calls = this.waiting.size === 0 ? [] : this.waiting.all().filter(({ op }) => ops.has(op));
     if (calls.length === 0) done();
     else this.watches = [...this.watches, { calls: new Set(calls), done }];
@@ -191,7 +191,7 @@ export class Caller {
   }
 
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
-  giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, why: StoreLoss): void {
+  giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, reason: StoreLoss): void {
     const lost: Waiting[] = [];
     for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
@@ -199,7 +199,7 @@ export class Caller {
       lost.push(waiting);
     }
     for (const waiting of lost) {
-      waiting.call.onLost(why);
+      waiting.call.onLost(reason);
       this.unwatch(waiting);
     }
   }

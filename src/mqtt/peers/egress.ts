@@ -177,12 +177,12 @@ export class Egress {
     _peer: number,
     offer: Offer | null,
     call: Call | null,
-    asksName = false,
+    requestsName = false,
   ): void {
     const writer = this.caller.begin(OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
-    const group = asksName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
+    const group = requestsName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
     const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
     writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, deduplicationId, isStamped);
@@ -232,16 +232,16 @@ export class Egress {
     peer: number,
     offer: Offer,
     call: FrameCall | null,
-    asksName: boolean,
+    requestsName: boolean,
   ): void {
-    this.write(publication, source, peer, offer, call, asksName);
-    if (call !== null) this.awaitAnswer(call);
+    this.write(publication, source, peer, offer, call, requestsName);
+    if (call !== null) this.awaitResponse(call);
     this.send(publication, source, peer, offer, call);
-    if (asksName) this.frames.get(peer)!.topic = null;
+    if (requestsName) this.frames.get(peer)!.topic = null;
   }
 
   /** Starts the reply time-out, after which `call.expire` is called. */
-  awaitAnswer(call: FrameCall): void {
+  awaitResponse(call: FrameCall): void {
     call.dueMs = this.monotonicMs() + REPLY_TIMEOUT_MS;
     this.timedCalls.push(call);
   }

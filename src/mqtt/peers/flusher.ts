@@ -30,7 +30,7 @@ export class Flusher {
   /** The counts of messages to other threads and to stores at the last flush. A flush skips what has not been used. */
   private flushedHops = 0;
   private flushedStoreCalls = 0;
-  private unanswered = 0;
+  private pending = 0;
 
   constructor(router: Router, remote: Remote | undefined, ingress: Ingress | null, nowMs: () => number) {
     this.router = router;
@@ -67,7 +67,7 @@ export class Flusher {
 
   /** Returns the number of unanswered requests for which no closed connection waits any more. */
   get abandonedCalls(): number {
-    return this.threadRounds.isRunning ? 0 : this.unanswered;
+    return this.threadRounds.isRunning ? 0 : this.pending;
   }
 
   /** Releases the callers that have waited too long. */
@@ -86,7 +86,7 @@ export class Flusher {
   private flushRings(done: Done): void {
     const hops = this.router.counters.values[SHARD_HOPS]!;
     const all = new WaitGroup(done);
-    if (hops !== this.flushedHops) this.askThreads(FLUSH.RING, all);
+    if (hops !== this.flushedHops) this.requestFromThreads(FLUSH.RING, all);
     this.flushedHops = hops;
     all.close();
   }
@@ -103,7 +103,7 @@ export class Flusher {
   private flushDispatched(done: Done): void {
     // The stores are flushed a second time for the inserts that had to wait for a reply (`Publication.deferredInsert`).
     const all = new WaitGroup(() => this.flushStores(done));
-    this.askNodes(this.router.egress?.takeUsedLinks() ?? [], FLUSH.LINK, all);
+    this.requestFromNodes(this.router.egress?.takeUsedLinks() ?? [], FLUSH.LINK, all);
     this.ringRounds.after(all.add());
     this.flushStores(all.add());
     all.close();
@@ -113,39 +113,39 @@ export class Flusher {
     const { caller, storeCalls } = this.router;
     if (storeCalls === this.flushedStoreCalls) return done();
     this.flushedStoreCalls = storeCalls;
-    caller.whenAnswered(STORING, done);
+    caller.whenResponded(STORING, done);
   }
 
   private flushNode(done: Done): void {
     const all = new WaitGroup(done);
-    this.askThreads(FLUSH.THREAD, all);
+    this.requestFromThreads(FLUSH.THREAD, all);
     this.thread(all.add());
     all.close();
   }
 
   private flushCluster(done: Done): void {
     const all = new WaitGroup(done);
-    this.askNodes(this.remote?.mqttPeers() ?? [], FLUSH.NODE, all);
+    this.requestFromNodes(this.remote?.mqttPeers() ?? [], FLUSH.NODE, all);
     this.flushNode(all.add());
     all.close();
   }
 
-  private askThreads(scope: number, all: WaitGroup): void {
+  private requestFromThreads(scope: number, all: WaitGroup): void {
     const { shards, shard } = this.router.links;
-    for (const peer of shards) if (peer !== shards[shard]) this.ask(peer, scope, all.add());
+    for (const peer of shards) if (peer !== shards[shard]) this.request(peer, scope, all.add());
   }
 
-  private askNodes(peers: readonly number[], scope: number, all: WaitGroup): void {
-    for (const peer of peers) this.ask(peer, scope, all.add());
+  private requestFromNodes(peers: readonly number[], scope: number, all: WaitGroup): void {
+    for (const peer of peers) this.request(peer, scope, all.add());
   }
 
-  private ask(peer: number, scope: number, done: Done): void {
+  private request(peer: number, scope: number, done: Done): void {
     const { caller } = this.router;
     const ended = () => {
-      this.unanswered--;
+      this.pending--;
       done();
     };
-    this.unanswered++;
+    this.pending++;
     caller.begin(OP.SHARD_FLUSH, callback(ended, ended)).u8(scope);
     caller.send(peer);
   }

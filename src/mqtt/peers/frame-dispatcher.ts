@@ -9,7 +9,7 @@ import { isOf } from '../../contract/store-proxy.js';
 import { publishStoredWill } from '../publish/broker-publisher.js';
 import { publishDue } from '../publish/due-messages.js';
 import { Publication } from '../publish/publication.js';
-import { answerHasMember, publishReturned } from '../publish/returned-messages.js';
+import { publishReturned, respondHasMember } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
 import type { Caller } from './caller.js';
@@ -78,7 +78,7 @@ export class FrameDispatcher {
       case OP.INBOX_RETURNED:
         return publishReturned(this.router, peer, callId, reader);
       case OP.INBOX_HAS_MEMBER:
-        return answerHasMember(this.router, peer, callId, reader);
+        return respondHasMember(this.router, peer, callId, reader);
       case OP.INBOX_DELAYED_DUE:
         return publishDue(this.shard, peer, callId, reader);
       case OP.QUEUE:
@@ -96,14 +96,14 @@ export class FrameDispatcher {
 
   private onKick(peer: number, callId: number, reader: ByteReader): void {
     const id = reader.u32();
-    const why = reader.u8();
+    const reason = reader.u8();
     const incarnation = this.caller.incarnationOf(peer);
     const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
     const connection = this.shard.connections.get(id);
     if (connection === undefined) return this.shard.closingSessions.whenGone(id, done);
     this.shard.closingSessions.begin(id);
     this.shard.closingSessions.whenGone(id, done);
-    if (why === KICK.HELD_FOR_DEAD) return connection.declaredDead();
+    if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
     this.shard.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();
   }

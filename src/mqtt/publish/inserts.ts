@@ -47,7 +47,7 @@ export class Inserts {
   }
 
   send(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, spans, targets, sourceName, noRoom, waits, route, tenant } = call;
+    const { mark, source: attachment, spans, targets, sourceName, noCapacity, waits, route, tenant } = call;
     const store = (call.store = this.stores.forInsert(tenant, route, spans));
     if (route !== undefined) {
       route.store = store;
@@ -56,7 +56,7 @@ export class Inserts {
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
     const message = this.messageOf(publication);
-    writeInsert(writer, tenant.name, attachment, packetId, sourceName, spans !== null, message, noRoom);
+    writeInsert(writer, tenant.name, attachment, packetId, sourceName, spans !== null, message, noCapacity);
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!waits || hasSpans || targets.length > 0)
       writeAddressees(writer, targets, publication.deduplicationId, hasSpans);

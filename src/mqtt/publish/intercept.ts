@@ -14,11 +14,11 @@ import { isUtf8Payload } from './publish-checks.js';
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
 export class Stopped {
   readonly reason: Extract<DropReason, 'plugin_refused' | 'plugin_failed'>;
-  readonly why: string;
+  readonly detail: string;
 
-  constructor({ shard }: Connection, reason: Stopped['reason'], why: string) {
+  constructor({ shard }: Connection, reason: Stopped['reason'], detail: string) {
     this.reason = reason;
-    this.why = why;
+    this.detail = detail;
     shard.counters.values[
       DROPS + (reason === 'plugin_refused' ? DROP.PLUGIN_REFUSED : DROP.PLUGIN_FAILED)
     ]! += 1;
@@ -94,14 +94,14 @@ function changeOf(
   const seen = finalTopicOf(connection.shard, identity.tenant, message.topic);
   const delayPrefix = message.topic.slice(0, -seen.length);
   // A bridge keeps its own state under `$`.
-  if (connection.remote.bridge !== undefined && (message.isWill || seen.startsWith('$'))) return undefined;
-  const answer = intercept!(identity, { ...message, topic: seen, payload: Buffer.from(message.payload) });
-  if (answer === undefined) return undefined;
-  if (answer instanceof Error)
+  if (connection.socket.bridge !== undefined && (message.isWill || seen.startsWith('$'))) return undefined;
+  const response = intercept!(identity, { ...message, topic: seen, payload: Buffer.from(message.payload) });
+  if (response === undefined) return undefined;
+  if (response instanceof Error)
     return new Stopped(connection, 'plugin_failed', 'the hook has thrown an error, which is in the log');
-  if (answer.refuse !== undefined) return new Stopped(connection, 'plugin_refused', answer.refuse);
-  const topic = delayPrefix + (answer.topic ?? seen);
-  const payload = Buffer.from(answer.payload ?? message.payload);
+  if (response.refuse !== undefined) return new Stopped(connection, 'plugin_refused', response.refuse);
+  const topic = delayPrefix + (response.topic ?? seen);
+  const payload = Buffer.from(response.payload ?? message.payload);
   if (checkTopicName(topic, tenants.policyOf(identity.tenant).topicLimits).kind === 'invalid')
     return invalid(connection, 'its topic is not valid, or exceeds limits.topic*');
   if (payloadFormat === 1 && !isUtf8Payload({ buffer: payload, payloadStart: 0, payloadEnd: payload.length }))
@@ -109,8 +109,8 @@ function changeOf(
   return { topic, payload };
 }
 
-function invalid(connection: Connection, fault: string): Stopped {
-  const why = `the hook has changed the message so that ${fault}`;
-  connection.shard.intercept!.report(new Error(why));
-  return new Stopped(connection, 'plugin_failed', why);
+function invalid(connection: Connection, error: string): Stopped {
+  const detail = `the hook has changed the message so that ${error}`;
+  connection.shard.intercept!.report(new Error(detail));
+  return new Stopped(connection, 'plugin_failed', detail);
 }

@@ -2,11 +2,11 @@ import { isValidMqttUtf8 } from '../../base/utf8.js';
 import { REASON, type Violation } from '../../codec/packet.js';
 import { canPassThrough, type PublishView } from '../../codec/publish-view.js';
 import {
-  isLimitFault,
-  TOPIC_FAULT,
-  TOPIC_FAULT_TEXT,
+  isLimitError,
+  TOPIC_ERROR,
+  TOPIC_ERROR_TEXT,
   type TopicLimits,
-  topicNameFault,
+  topicNameError,
 } from '../../topic/topic.js';
 
 /** Returns the violation in a topic name, or null if it is valid [MQTT-3.3.2-1], [MQTT-3.3.2-2], [MQTT-4.7.3-1]. */
@@ -16,15 +16,15 @@ export function topicViolation(
   end: number,
   limits: TopicLimits,
 ): Violation | null {
-  const fault = topicNameFault(bytes, start, end, limits);
-  if (fault === TOPIC_FAULT.none) return null;
-  const why = `the topic name ${TOPIC_FAULT_TEXT[fault]}`;
-  if (fault === TOPIC_FAULT.illFormed)
-    return { reasonCode: REASON.malformedPacket, clause: 'MQTT-3.3.2-1', why };
+  const error = topicNameError(bytes, start, end, limits);
+  if (error === TOPIC_ERROR.none) return null;
+  const reason = `the topic name ${TOPIC_ERROR_TEXT[error]}`;
+  if (error === TOPIC_ERROR.illFormed)
+    return { reasonCode: REASON.malformedPacket, clause: 'MQTT-3.3.2-1', reason };
   return {
     reasonCode: REASON.topicNameInvalid,
-    clause: isLimitFault(fault) ? BY_LIMIT : 'MQTT-3.3.2-2',
-    why,
+    clause: isLimitError(error) ? BY_LIMIT : 'MQTT-3.3.2-2',
+    reason,
   };
 }
 

@@ -40,8 +40,8 @@ export class PublishedTopics {
     }
     if (topicAlias !== 0) {
       if (topicAlias > this.connection.policy.limits.topicAliasMax) {
-        const why = 'the topic alias is above the maximum';
-        this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', why);
+        const reason = 'the topic alias is above the maximum';
+        this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', reason);
         return null;
       }
       this.incomingAliases ??= [];
@@ -70,7 +70,7 @@ export class PublishedTopics {
       return topic;
     }
     this.beyondLimits = violation.clause === BY_LIMIT;
-    if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.why);
+    if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.reason);
     return null;
   }
 }

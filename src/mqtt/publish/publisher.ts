@@ -26,7 +26,7 @@ export interface Source {
   /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */
   settle(publication: Publication): void;
   /** Called when a store died with a message of this source, so that it is unknown whether the message was stored. */
-  onStoreLost(why: StoreLoss): void;
+  onStoreLost(reason: StoreLoss): void;
   /**
    * True if a store's refusal must close the connection and fail all messages that the store has not been given yet.
    */
@@ -78,7 +78,7 @@ export abstract class Publisher implements Source {
   private head = 0;
   private next = 0;
   /** The receivers of the queued messages before this position have been looked up or asked for. */
-  private asked = 0;
+  private requested = 0;
   private heldCount = 0;
   private heldBytes = 0;
   private advancing = false;
@@ -268,12 +268,16 @@ export abstract class Publisher implements Source {
   /** Waits for the receivers of the next message, and asks for those of all later ones meanwhile. */
   private awaitReceivers(next: Topic): void {
     const { cache } = this.router;
-    cache.ask(next).waiting.add(this);
+    cache.request(next).waiting.add(this);
     // Without the table each message would be a question of its own, and they would delay its loading.
     if (!cache.isLoaded) return;
-    for (this.asked = Math.max(this.asked, this.next + 1); this.asked < this.queue.length; this.asked++) {
-      const topic = this.messageAt(this.asked)?.topic ?? null;
-      if (topic !== null && !cache.isRouted(topic)) cache.ask(topic);
+    for (
+      this.requested = Math.max(this.requested, this.next + 1);
+      this.requested < this.queue.length;
+      this.requested++
+    ) {
+      const topic = this.messageAt(this.requested)?.topic ?? null;
+      if (topic !== null && !cache.isRouted(topic)) cache.request(topic);
     }
   }
 
@@ -344,11 +348,11 @@ export abstract class Publisher implements Source {
     }
     if (this.head === before) return;
     if (this.head === queue.length) {
-      queue.length = this.head = this.next = this.asked = 0;
+      queue.length = this.head = this.next = this.requested = 0;
     } else if (this.head > 256 && this.head * 2 > queue.length) {
       queue.splice(0, this.head);
       this.next -= this.head;
-      this.asked -= this.head;
+      this.requested -= this.head;
       this.head = 0;
     }
     this.onPendingDecreased();
@@ -363,7 +367,7 @@ export abstract class Publisher implements Source {
   /** Called when the number of pending messages has decreased. */
   protected abstract onPendingDecreased(): void;
 
-  abstract onStoreLost(why: StoreLoss): void;
+  abstract onStoreLost(reason: StoreLoss): void;
 }
 
 function isFinished({ waits, deferredInsert }: Publication): boolean {

@@ -13,7 +13,7 @@ export class Gate {
   readonly held = new Set<Publisher>();
   /** The messages that the queue has stored beyond its bound, and that are not acknowledged yet. */
   readonly withheld = new Map<Source, Publication[]>();
-  isAsking = false;
+  isRequesting = false;
 
   constructor(tenant: string, clientId: string) {
     this.tenant = tenant;
@@ -110,20 +110,20 @@ export class QueueGates {
   tick(): void {
     for (const gate of this.closed)
       if (!this.has(gate.tenant, gate.clientId)) this.open(gate);
-      else if (!gate.isAsking) this.ask(gate);
+      else if (!gate.isRequesting) this.request(gate);
   }
 
-  private ask(gate: Gate): void {
+  private request(gate: Gate): void {
     const { caller } = this.router;
-    const answered = (status?: number) => {
-      gate.isAsking = false;
+    const onResponse = (status?: number) => {
+      gate.isRequesting = false;
       if (status === STATUS.OK) this.open(gate);
     };
-    gate.isAsking = true;
+    gate.isRequesting = true;
     caller
       .begin(
         OP.INBOX_HAS_ROOM,
-        callback(answered, () => answered()),
+        callback(onResponse, () => onResponse()),
       )
       .text(gate.tenant)
       .text(gate.clientId);

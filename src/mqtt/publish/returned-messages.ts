@@ -35,8 +35,8 @@ export function publishReturned(router: Router, peer: number, callId: number, re
   }
   const publish = () => publishAll(router, tenant, all, reply);
   if (all.reduce((sum, { costBytes }) => sum + costBytes, 0) < BACKLOG_BYTES) return publish();
-  probeGroup(router, tenant, key, TAKE.PROBE_ROOM, hasRoom => {
-    if (hasRoom) publish();
+  probeGroup(router, tenant, key, TAKE.PROBE_ROOM, hasCapacity => {
+    if (hasCapacity) publish();
     else hasConnectedMember(router, tenant, key, has => (has ? reply(STATUS.UNAVAILABLE) : publish()));
   });
 }
@@ -106,7 +106,7 @@ export function probeGroup(
 }
 
 /** Handles INBOX_HAS_MEMBER. */
-export function answerHasMember(router: Router, peer: number, callId: number, reader: ByteReader): void {
+export function respondHasMember(router: Router, peer: number, callId: number, reader: ByteReader): void {
   const { caller } = router;
   const incarnation = caller.incarnationOf(peer);
   hasConnectedMember(router, router.tenant(reader.text()), reader.text(), has =>

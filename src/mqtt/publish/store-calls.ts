@@ -102,18 +102,18 @@ export abstract class AckCall implements Call {
     publication.refuse(isPassedOn ? status : failureOf(status));
   }
 
-  onLost(why: StoreLoss): void {
+  onLost(reason: StoreLoss): void {
     const { qos, deduplicationId } = this.publication;
     // QoS 1 may arrive twice, so a client without a stored session need not notice that another node has failed.
     const mayRepeat = qos === 1 && deduplicationId === 0 && this.publisher.attachment === 0;
-    if (why !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(why);
+    if (reason !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(reason);
     this.hasChangedBackend = true;
     this.send();
   }
 
-  protected fail(why: StoreLoss): void {
+  protected fail(reason: StoreLoss): void {
     this.refuse(this.publication.deduplicationId === 0 ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
-    this.publisher.onStoreLost(why);
+    this.publisher.onStoreLost(reason);
     this.publisher.settle(this.publication);
   }
 
@@ -231,14 +231,14 @@ export class InsertCall extends AckCall {
   }
 
   /** Returns the flags of NO_ROOM. */
-  get noRoom(): number {
-    const noRoom = this.tenant.account?.noRoom ?? 0;
-    return noRoom === 0 || this.isCounted ? 0 : noRoom;
+  get noCapacity(): number {
+    const noCapacity = this.tenant.account?.noCapacity ?? 0;
+    return noCapacity === 0 || this.isCounted ? 0 : noCapacity;
   }
 
   send(): void {
     const hasReceivers = this.spans !== null || this.targets.length > 0;
-    if (hasReceivers && !this.isCounted && this.tenant.account?.hasRoomFor(AMOUNT.QUEUED_BYTES) === false)
+    if (hasReceivers && !this.isCounted && this.tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
       this.dropReceivers();
     this.router.sendInsert(this.publication, this);
   }
@@ -268,9 +268,9 @@ export class InsertCall extends AckCall {
     this.releasePendingShared();
   }
 
-  protected override fail(why: StoreLoss): void {
+  protected override fail(reason: StoreLoss): void {
     this.releasePendingShared();
-    super.fail(why);
+    super.fail(reason);
   }
 
   override onReply(status: Status, body: ByteReader): void {
@@ -301,7 +301,7 @@ export class InsertCall extends AckCall {
     let overflowed = 0;
     for (const { clientId, result } of named) {
       if (result !== INSERT_RESULT.GONE && router.gates.has(this.tenant.name, clientId))
-        this.awaitRoom(clientId, result);
+        this.awaitCapacity(clientId, result);
       if (result === INSERT_RESULT.OVERFLOWED) {
         overflowed++;
         continue;
@@ -322,7 +322,7 @@ export class InsertCall extends AckCall {
   }
 
   /** Keeps a client from being acknowledged while a sink or a queue with `whenFull: wait` is full. */
-  private awaitRoom(clientId: string, result: InsertResult): void {
+  private awaitCapacity(clientId: string, result: InsertResult): void {
     const { router, publication, publisher } = this;
     // A range below version 9 gives other results, and cannot be asked for room.
     const closesGate = result === INSERT_RESULT.OVERFLOWED || result === INSERT_RESULT.OVER_BUDGET;

@@ -100,8 +100,8 @@ export class RouteChange {
       route.wants |= wants;
       route.active = false;
     }
-    const asks = isMore || (!route.active && route.pendingCalls === 0);
-    if (asks) {
+    const needsResponse = isMore || (!route.active && route.pendingCalls === 0);
+    if (needsResponse) {
       route.pendingCalls++;
       this.first.push(route);
     }
@@ -109,7 +109,7 @@ export class RouteChange {
       (route.waiting ??= []).push(this);
       this.waits++;
     }
-    if (asks || hasMembers) this.added.push(this.routes.shardRoute(route));
+    if (needsResponse || hasMembers) this.added.push(this.routes.shardRoute(route));
   }
 
   /** Sends the added routes to the match thread. */

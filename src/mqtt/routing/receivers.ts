@@ -8,7 +8,7 @@ import { HostTarget, NONE, type Receivers } from '../tenant.js';
 import { TopicGroup } from './shared-group.js';
 
 // Estimated sizes in bytes. test/mqtt/routing/route-cache.test.ts compares their sum with the heap.
-const ANSWER_BYTES = 350;
+const RESPONSE_BYTES = 350;
 const HOST_BYTES = 50;
 const GROUP_BYTES = 1100;
 const SPANS_BYTES = 200;
@@ -57,7 +57,7 @@ export function receiversOf(
 
 /** Returns the approximate memory of a remembered answer with these receivers. */
 export function bytesOf({ hosts, spans, groups }: Receivers): number {
-  let bytes = ANSWER_BYTES + hosts.length * HOST_BYTES + bytesOfSpans(spans);
+  let bytes = RESPONSE_BYTES + hosts.length * HOST_BYTES + bytesOfSpans(spans);
   for (const group of groups) bytes += GROUP_BYTES + group.key.length * 3 + bytesOfSpans(group.spans);
   return bytes;
 }

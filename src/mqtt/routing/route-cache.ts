@@ -23,7 +23,7 @@ const WALK_NODES_MAX = 256; // @tiny 1 4
 const NO_KEY = -1;
 
 /** The receivers of all topics of one tenant that have the same signature and scope. */
-interface Answer {
+interface CachedResponse {
   readonly tenant: string;
   readonly scope: number;
   readonly signature: readonly number[];
@@ -32,7 +32,7 @@ interface Answer {
 }
 
 /** A ROUTES_MATCH. All topics with the same signature wait for one. */
-export class Question {
+export class RouteRequest {
   isOpen = true;
   readonly waiting = new Set<Waiter>();
 }
@@ -71,20 +71,20 @@ export class RouteCache {
   private readonly threadFilters: ThreadFilters | null;
   /** Null until the first question to the present match thread. */
   private table: FilterTable | null = null;
-  private readonly answers: AgingCache<number, Answer>;
-  private readonly questions = new Map<number, Question>();
+  private readonly responses: AgingCache<number, CachedResponse>;
+  private readonly requests = new Map<number, RouteRequest>();
   private readonly signature = new ValueList();
   private groupsMade = 0;
 
   constructor(options: RouteCacheOptions) {
     this.options = options;
     this.threadFilters = options.threadFilters;
-    this.answers = new AgingCache(options.entriesMax, options.bytesMax);
+    this.responses = new AgingCache(options.entriesMax, options.bytesMax);
   }
 
   /** The number of remembered answers. */
   get size(): number {
-    return this.answers.size;
+    return this.responses.size;
   }
 
   get isLoaded(): boolean {
@@ -99,13 +99,13 @@ export class RouteCache {
   }
 
   private lookUp(topic: Topic): boolean {
-    if (topic.question?.isOpen) return false;
+    if (topic.request?.isOpen) return false;
     const key = this.keyOf(topic);
-    const answer = key === NO_KEY ? undefined : this.answers.get(key);
-    if (answer === undefined || !this.signature.equals(answer.signature)) return false;
-    if (answer.tenant !== topic.tenant.name || answer.scope !== scopeOf(topic)) return false;
+    const response = key === NO_KEY ? undefined : this.responses.get(key);
+    if (response === undefined || !this.signature.equals(response.signature)) return false;
+    if (response.tenant !== topic.tenant.name || response.scope !== scopeOf(topic)) return false;
     this.hits++;
-    this.assign(topic, answer.receivers);
+    this.assign(topic, response.receivers);
     return true;
   }
 
@@ -125,7 +125,7 @@ export class RouteCache {
   private assign(topic: Topic, receivers: Receivers): void {
     if (topic.routesVersion >= 0) this.repeats++;
     topic.routesVersion = this.version;
-    topic.question = null;
+    topic.request = null;
     topic.registered = receivers;
     topic.filtersVersion = -1;
     topic.receivers = receivers.groups.length === 0 ? receivers : withMatchingGroups(receivers, topic);
@@ -134,25 +134,25 @@ export class RouteCache {
   // -- Questions -----------------------------------------------------------------------------------------------
 
   /** Asks for the receivers of a topic that is not routed, unless a question for them is open already. */
-  ask(topic: Topic): Question {
-    if (topic.question?.isOpen) return topic.question;
+  request(topic: Topic): RouteRequest {
+    if (topic.request?.isOpen) return topic.request;
     if (this.table === null) this.load((this.table = FilterTable.toLoad(this.options.keys)));
     const key = this.keyOf(topic);
-    return (topic.question = this.questions.get(key) ?? this.send(topic, key));
+    return (topic.request = this.requests.get(key) ?? this.send(topic, key));
   }
 
-  private send(topic: Topic, key: number): Question {
+  private send(topic: Topic, key: number): RouteRequest {
     const { caller, links } = this.options;
-    const question = new Question();
-    if (key !== NO_KEY) this.questions.set(key, question);
+    const request = new RouteRequest();
+    if (key !== NO_KEY) this.requests.set(key, request);
     this.misses++;
     // The waiters look up their topics again, and ask anew if the answer was lost or is not theirs.
     const end = (body?: ByteReader) => {
-      question.isOpen = false;
-      if (key !== NO_KEY) this.questions.delete(key);
-      if (body !== undefined) this.onAnswer(topic, body);
-      for (const waiter of question.waiting) waiter.advance();
-      question.waiting.clear();
+      request.isOpen = false;
+      if (key !== NO_KEY) this.requests.delete(key);
+      if (body !== undefined) this.onResponse(topic, body);
+      for (const waiter of request.waiting) waiter.advance();
+      request.waiting.clear();
     };
     const call = callback(
       (_, body) => end(body),
@@ -160,10 +160,10 @@ export class RouteCache {
     );
     writeMatch(caller.begin(OP.ROUTES_MATCH, call), topic.tenant.name, topic.name);
     caller.send(links.routesPeer);
-    return question;
+    return request;
   }
 
-  private onAnswer(topic: Topic, body: ByteReader): void {
+  private onResponse(topic: Topic, body: ByteReader): void {
     const matched = readMatched(body);
     const { signature } = matched;
     const receivers = receiversOf(matched, this.options.links, () => this.groupsMade++);
@@ -172,7 +172,13 @@ export class RouteCache {
     if (key === NO_KEY) return;
     assert(this.signature.equals(signature), "the table is equal to the match thread's");
     const bytes = bytesOf(receivers) + signature.length * 8;
-    this.answers.set(key, { tenant: topic.tenant.name, scope: scopeOf(topic), signature, receivers, bytes });
+    this.responses.set(key, {
+      tenant: topic.tenant.name,
+      scope: scopeOf(topic),
+      signature,
+      receivers,
+      bytes,
+    });
   }
 
   // -- The table -----------------------------------------------------------------------------------------------
@@ -195,7 +201,7 @@ export class RouteCache {
     const { caller, links } = this.options;
     assert(this.table !== null, 'only a thread that has asked for the table gets its changes');
     if (body.remaining > 0) this.version++;
-    if (readTableChanges(body, this.table)) this.answers.clear();
+    if (readTableChanges(body, this.table)) this.responses.clear();
     if (callId === 0) return;
     caller.beginReply(callId, STATUS.OK);
     caller.send(links.routesPeer);
@@ -204,7 +210,7 @@ export class RouteCache {
   /** Drops the table and the answers of a match thread that has died. */
   reset(): void {
     this.table = null;
-    this.answers.clear();
+    this.responses.clear();
     this.version++;
   }
 }

@@ -5,7 +5,7 @@ import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import type { Source } from '../publish/publisher.js';
-import { canDeliverNow, hasSpareRoom } from '../session/publish-out.js';
+import { canDeliverNow, hasSpareCapacity } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Subscription } from '../tenant.js';
 
@@ -96,7 +96,7 @@ export class LocalGroup {
     }
     for (const [member, credit] of credits) {
       credits.delete(member);
-      if (nowMs > credit.untilMs || !hasSpareRoom(member.session, costBytes)) continue;
+      if (nowMs > credit.untilMs || !hasSpareCapacity(member.session, costBytes)) continue;
       if (--credit.left > 0) credits.set(member, credit);
       return member;
     }
@@ -110,11 +110,11 @@ export class LocalGroup {
     return this.members[at];
   }
 
-  findWithRoom(): Subscription | undefined {
+  findWithCapacity(): Subscription | undefined {
     return this.members.find(
       ({ session }) =>
         session.queuedCount === 0 ||
-        (session.sendQueue!.bytes < SHORT_QUEUE_BYTES && hasSpareRoom(session, 0)),
+        (session.sendQueue!.bytes < SHORT_QUEUE_BYTES && hasSpareCapacity(session, 0)),
     );
   }
 

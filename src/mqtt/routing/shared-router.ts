@@ -74,8 +74,8 @@ export class SharedRouter {
       else this.offer(publication, group.offer(TAKE.FOR_SOURCE), publisher, peer);
       return;
     }
-    const asked = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
-    const peer = group.pick(asked, isRemote) ?? group.pick(null, isRemote);
+    const requested = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
+    const peer = group.pick(requested, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
     else this.offer(publication, group.offer(firstTakeOf(publication)), publisher, peer);
   }
@@ -88,8 +88,8 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      const asked = asksName(publication, group) ? take + ASKS_NAME : take;
-      this.sendOffer(publication, group.key, source, peer, asked, call);
+      const requested = requestsName(publication, group) ? take + ASKS_NAME : take;
+      this.sendOffer(publication, group.key, source, peer, requested, call);
       publication.waits++;
       return;
     }
@@ -103,11 +103,11 @@ export class SharedRouter {
     const egress = this.router.egress!;
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
     if (!egress.admits(peer, mayExceed)) return this.refused(publication, offer.without(peer), publisher);
-    const asks = publication.qos > 0;
-    if (asks) publication.waits++;
-    const names = asksName(publication, offer.group);
-    if (!names && egress.appendToFrame(publication, publisher, peer, offer, asks)) return;
-    const call = asks ? new HostOffer(this, publication, offer, publisher, peer) : null;
+    const needsResponse = publication.qos > 0;
+    if (needsResponse) publication.waits++;
+    const names = requestsName(publication, offer.group);
+    if (!names && egress.appendToFrame(publication, publisher, peer, offer, needsResponse)) return;
+    const call = needsResponse ? new HostOffer(this, publication, offer, publisher, peer) : null;
     egress.offer(publication, publisher, peer, offer, call, names);
   }
 
@@ -128,7 +128,7 @@ export class SharedRouter {
   }
 
   /** Handles the reply to an offer. If no member took the message, it is offered again with `others`. */
-  answered(publication: Publication, others: Offer, publisher: Source, status: Status): void {
+  onResponse(publication: Publication, others: Offer, publisher: Source, status: Status): void {
     // A member took the message but could not queue or store it. That is reported, not retried on another member.
     if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
     else if (status === STATUS.NO_QUORUM) this.onNoQuorum(publication, others.group, publisher);
@@ -236,7 +236,7 @@ export class SharedRouter {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
     if (take === TAKE.IDLE)
       return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
-    if (take === TAKE.PROBE_ROOM) return group.findWithRoom();
+    if (take === TAKE.PROBE_ROOM) return group.findWithCapacity();
     return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
   }
 
@@ -275,8 +275,8 @@ export class SharedRouter {
     const bytes = publication.topicBytes;
     publication.take = take;
     publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    const answer = new OfferAnswer(this, publication, peer, incarnation, callId, sourceKey);
-    this.deliverToMember(publication, answer, member);
+    const response = new OfferResponse(this, publication, peer, incarnation, callId, sourceKey);
+    this.deliverToMember(publication, response, member);
     if (publication.waits > 0) return;
     const writer = this.router.caller.beginReply(callId, statusOf(publication));
     if (publication.member !== null) writeTarget(writer, publication.member);
@@ -326,7 +326,10 @@ const ACKNOWLEDGED_SOURCE: Source = {
   onStoreLost: () => undefined,
 };
 
-function asksName({ isRemote, take, qos, deduplicationId }: Publication, { isStored }: TopicGroup): boolean {
+function requestsName(
+  { isRemote, take, qos, deduplicationId }: Publication,
+  { isStored }: TopicGroup,
+): boolean {
   if (take >= ASKS_NAME) return true;
   return !isRemote && isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
 }
@@ -373,7 +376,7 @@ class OfferCall implements Call {
     if (status === STATUS.NAMED)
       return this.shared.named(this.publication, this.offer.group, this.publisher, body!);
     const others = status === STATUS.OK ? this.offer : this.offer.without(this.peer);
-    this.shared.answered(this.publication, others, this.publisher, status);
+    this.shared.onResponse(this.publication, others, this.publisher, status);
   }
 
   /** Treats the offer as refused, because the shard's members died with it. */
@@ -436,7 +439,7 @@ class HostOffer implements FrameCall {
     const others = this.offer.without(this.peer);
     for (const [at, publication] of this.publications.splice(0).entries()) {
       const status = statuses[at]!;
-      if (!isExpired) shared.answered(publication, others, source, status);
+      if (!isExpired) shared.onResponse(publication, others, source, status);
       else if (status !== STATUS.OK && status !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
     }
   }
@@ -453,16 +456,16 @@ class HostOffer implements FrameCall {
 
   private extendWait(): void {
     const { shared, offer, source } = this;
-    if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitAnswer(this);
+    if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitResponse(this);
     this.isDone = true;
     const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
     for (const publication of this.publications.splice(0))
-      shared.answered(publication, others, source, STATUS.GONE);
+      shared.onResponse(publication, others, source, STATUS.GONE);
   }
 }
 
 /** Stands in for the source while an offered message is inserted into an inbox, and then answers the offering shard. */
-class OfferAnswer implements Source {
+class OfferResponse implements Source {
   readonly clientId = '';
   readonly attachment = 0;
   readonly supportsReasonCodes = true;

@@ -93,7 +93,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     connection.packetBytesMax = packet.packetBytesMax;
     connection.wantsProblems = packet.requestProblemInformation;
     // MQTT 5 has a reason code for an imposed limit (3.2.2.2). MQTT 3 clients get "server unavailable".
-    if (!connection.remote.admitted)
+    if (!connection.socket.admitted)
       return this.refuse(
         REASON.quotaExceeded,
         connection.access.isLimited
@@ -102,12 +102,12 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       );
     if (shard.redirectReason > 0)
       return this.refuse(shard.redirectReason, 'this node takes no new clients now');
-    if (shard.memoryPressure === PRESSURE.NO_CONNECTIONS && !this.isBridge)
+    if (shard.memoryPressure === PRESSURE.NO_CONNECTIONS && !this.isLocalBridge)
       return this.refuse(REASON.quotaExceeded, 'this node is short of memory');
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     this.connectedMs = shard.wallMs();
-    const unreadMs = this.isBridge ? 0 : (shard.router.fence?.unreadMs() ?? 0);
+    const unreadMs = this.isLocalBridge ? 0 : (shard.router.fence?.unreadMs() ?? 0);
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
   }
@@ -143,13 +143,13 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     const refusal = this.refusalBy(connection.policy);
     if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
     this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
-    const tenant = connection.remote.bridge?.tenant;
+    const tenant = connection.socket.bridge?.tenant;
     if (tenant !== undefined) this.onAuthenticated({ kind: 'accept', tenant, user: '' });
     else if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
   }
 
   onAuthenticated(accepted: Accepted): void {
-    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && !this.isBridge)
+    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && !this.isLocalBridge)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
     const plain = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
@@ -174,18 +174,18 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     else if (account.isUnsettled)
       this.refuse(REASON.serverUnavailable, "the tenant's settings are unavailable");
     else if (refusal !== null) this.refuse(refusal[0], refusal[1]);
-    else if (!this.isBridge && !this.isRedirected(identity) && !account.takeConnect())
+    else if (!this.isLocalBridge && !this.isRedirected(identity) && !account.takeConnect())
       this.refuse(REASON.quotaExceeded, quotaReached('connectsPerSecond'));
     return !this.isOver;
   }
 
   /** True for the local session of a bridge. The operator has configured it, so the rules for admitting clients spare it. */
-  private get isBridge(): boolean {
-    return this.connection.remote.bridge !== undefined;
+  private get isLocalBridge(): boolean {
+    return this.connection.socket.bridge !== undefined;
   }
 
   private refusalBy(policy: Policy): ReturnType<typeof checkConnect> {
-    return this.isBridge ? null : checkConnect(this.packet!, policy);
+    return this.isLocalBridge ? null : checkConnect(this.packet!, policy);
   }
 
   private isRedirected(identity: Identity): boolean {
@@ -197,7 +197,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   }
 
   /** Makes the session visible to routing and sends CONNACK. */
-  onSessionReady(session: Session, present: boolean, owed: readonly number[]): void {
+  onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
     const { connection, packet } = this;
     const { shard } = connection;
     this.isOver = true;
@@ -216,11 +216,11 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     }
     const agreed = negotiateKeepAlive(packet!, limits);
     connection.silenceMsMax = agreed === KEEP_ALIVE_NEVER ? 0 : agreed * 1500; // [MQTT-3.1.2-22]
-    shard.counters.values[CONNECTS + 4 * (version - 3) + TRANSPORT_INDEX[connection.remote.transport]]! += 1;
+    shard.counters.values[CONNECTS + 4 * (version - 3) + TRANSPORT_INDEX[connection.socket.transport]]! += 1;
     connection.lastReceivedMs = shard.monotonicMs();
     session.opened = true;
     shard.counters.values[SESSIONS + (session.inboxConsumer === null ? 0 : 1)]! += 1;
-    if (this.connection.remote.bridge !== undefined) shard.counters.values[OWN_SESSIONS]! += 1;
+    if (this.connection.socket.bridge !== undefined) shard.counters.values[OWN_SESSIONS]! += 1;
     if (session.inboxConsumer !== null) shard.inboxConsumers.add(session.inboxConsumer);
     shard.clientLog.lifecycle(connection, 'a client is connected');
     shard.observer?.connected?.(session.identity);
@@ -230,7 +230,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     // Null means that the CONNACK exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].
     if (connack === null) return connection.close('drop-will');
     connection.sendPacket(CONNACK, connack);
-    session.inboxConsumer?.start(owed);
+    session.inboxConsumer?.start(pendingPubrels);
     // A reload during the handshake must apply before the packets that wait behind CONNECT.
     if (this.authVersions.hooks !== connection.access.versions.hooks)
       recheck(session, connection.access.versions);
@@ -250,9 +250,9 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (this.isOver) return;
     const { connection } = this;
     const { shard } = connection;
-    const why = detail === undefined ? reason : `${reason} (${detail})`;
-    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${why}`);
-    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, why);
+    const reasonText = detail === undefined ? reason : `${reason} (${detail})`;
+    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reasonText}`);
+    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reasonText);
     shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode)

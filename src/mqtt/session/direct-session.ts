@@ -31,7 +31,7 @@ export class DirectSession extends Session {
 
   constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
     super(shard, connection, tenant, identity, receiveMax);
-    this.receiver = connection.remote.bridge!.receiver!;
+    this.receiver = connection.socket.bridge!.receiver!;
     this.inflightOutMax = receiveMax;
   }
 

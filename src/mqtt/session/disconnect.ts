@@ -77,7 +77,7 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { shard, inboxConsumer, tenant, clientId, connection } = session;
   if (inboxConsumer !== null) shard.inboxConsumers.remove(inboxConsumer);
   if (session.opened) shard.counters.values[SESSIONS + (inboxConsumer === null ? 0 : 1)]! -= 1;
-  if (session.opened && session.connection.remote.bridge !== undefined)
+  if (session.opened && session.connection.socket.bridge !== undefined)
     shard.counters.values[OWN_SESSIONS]! -= 1;
   let isReleased = false;
   const defersWill =

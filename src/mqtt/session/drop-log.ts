@@ -18,7 +18,7 @@ const NAMED_MAX = 20;
 /** A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. */
 type DropBound = Extract<QueueBound, 'limits' | 'budget'>;
 
-type Account = Pick<TenantAccount, 'policy' | 'noRoom'>;
+type Account = Pick<TenantAccount, 'policy' | 'noCapacity'>;
 
 /** Counts and reports a message that the queue of a transient session has dropped. */
 export function countQueueDrop(session: Session, publication: Publication, bound: DropBound): void {
@@ -74,12 +74,12 @@ export class DropLog {
 }
 
 /** This thread does not know whether the queue of a bridge or of jobs may grow. */
-function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noRoom }: Account): string {
+function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
   const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
   if (!clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
-    return `${lift('limits')}, or ${lift(noRoom & NO_ROOM.OTHERS ? 'quota' : 'disk')} if neither is set`;
+    return `${lift('limits')}, or ${lift(noCapacity & NO_ROOM.OTHERS ? 'quota' : 'disk')} if neither is set`;
   const isByQuota =
-    (noRoom & NO_ROOM.LETTERS) !== 0 ||
+    (noCapacity & NO_ROOM.LETTERS) !== 0 ||
     letterBytesMaxOf(limits.deadLetterBytesMax, quotas.queuedBytesMax) < limits.deadLetterBytesMax;
   return `send the dead letters again, or ${lift(isByQuota ? 'quota' : 'limits')}`;
 }
@@ -87,7 +87,7 @@ function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noRoom }: 
 /** A store's refusal does not say for how long a client has been away. */
 function clientRemedyFor(
   clientId: string,
-  { policy, noRoom }: Account,
+  { policy, noCapacity }: Account,
   dropBound: DropBound,
   isRefusal: boolean,
 ): string {
@@ -98,8 +98,8 @@ function clientRemedyFor(
   const isConnected = dropBound === 'budget';
   const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
   if (bound === 'limits') return lift(bound);
-  const room = lift(noRoom & (isConnected ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS) ? 'quota' : bound);
+  const remedy = lift(noCapacity & (isConnected ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS) ? 'quota' : bound);
   return isConnected
-    ? room
-    : `${lift('absence')} if its client has been away for longer, and otherwise ${room}`;
+    ? remedy
+    : `${lift('absence')} if its client has been away for longer, and otherwise ${remedy}`;
 }

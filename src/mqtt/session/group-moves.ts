@@ -56,12 +56,12 @@ export class GroupMoves {
     if (messages.length === 0) return done();
     const refused: QueuedMessage[] = [];
     const failed: QueuedMessage[] = [];
-    let answered = 0;
+    let responded = 0;
     const publisher = new MovePublisher(session.router, publication => {
-      const message = messages[answered++]!;
+      const message = messages[responded++]!;
       if (publication.failure === STATUS.LIMIT) refused.push(message);
       else if (mustBeRepeated(publication)) failed.push(toRepeat(message, publication));
-      if (answered < messages.length) return;
+      if (responded < messages.length) return;
       this.offeredCount -= messages.length;
       this.move(session, failed);
       if (session.ended) this.move(session, refused);
@@ -97,7 +97,7 @@ export class GroupMoves {
 
 class Move {
   private readonly unsent: SendQueue;
-  private readonly unanswered: QueuedMessage[] = [];
+  private readonly pending: QueuedMessage[] = [];
   /** The messages whose store or link has failed. Nothing else is sent until they are repeated. */
   private readonly failed: QueuedMessage[] = [];
   private readonly publisher: MovePublisher;
@@ -105,7 +105,7 @@ class Move {
   private isAdvancing = false;
 
   constructor(session: Session, messages: readonly QueuedMessage[]) {
-    this.publisher = new MovePublisher(session.router, publication => this.onAnswer(publication));
+    this.publisher = new MovePublisher(session.router, publication => this.onResponse(publication));
     this.unsent = new SendQueue(session);
     if (session.connection.policy.limits.connectedQueuesBytesMax > 0)
       this.unsent.useBudget(session.shard.queueBudget);
@@ -113,37 +113,37 @@ class Move {
   }
 
   get count(): number {
-    return this.unsent.count + this.unanswered.length + this.failed.length;
+    return this.unsent.count + this.pending.length + this.failed.length;
   }
 
   advance(): void {
     if (this.isAdvancing) return;
     this.isAdvancing = true;
-    const { unsent, unanswered, failed, publisher } = this;
+    const { unsent, pending, failed, publisher } = this;
     const { tenant } = unsent.session;
     while (unsent.count > 0 && failed.length === 0) {
-      if (unanswered.length >= WINDOW_MESSAGES || publisher.pendingBytes > WINDOW_BYTES) break;
+      if (pending.length >= WINDOW_MESSAGES || publisher.pendingBytes > WINDOW_BYTES) break;
       const message = unsent.shift();
       const publication = returnedCopy(message);
       // The id would exempt the message from a quota that has not counted it yet.
-      if (tenant.account?.hasRoomFor(AMOUNT.QUEUED_BYTES) === false)
+      if (tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
         publication.deduplicationId = message.publication.deduplicationId;
-      unanswered.push(message);
+      pending.push(message);
       publisher.publish(tenant, publication);
     }
     this.isAdvancing = false;
   }
 
-  private onAnswer(publication: Publication): void {
-    const message = this.unanswered.shift()!;
+  private onResponse(publication: Publication): void {
+    const message = this.pending.shift()!;
     if (mustBeRepeated(publication)) this.failed.push(toRepeat(message, publication));
     else this.ticksSinceSuccess = 0;
     this.advance();
   }
 
   tick(): void {
-    const { unsent, unanswered, failed } = this;
-    if (++this.ticksSinceSuccess % REPEAT_TICKS !== 0 || failed.length === 0 || unanswered.length > 0) return;
+    const { unsent, pending, failed } = this;
+    if (++this.ticksSinceSuccess % REPEAT_TICKS !== 0 || failed.length === 0 || pending.length > 0) return;
     unsent.putBack(failed.splice(0));
     if (this.ticksSinceSuccess < FAILING_TICKS_MAX) return this.advance();
     const { shard, tenant, clientId } = unsent.session;

@@ -178,7 +178,7 @@ export function needsHandover(
   { subscriptions, inboxConsumer, connection }: Session,
   replaced: Replaced,
 ): boolean {
-  if (inboxConsumer === null || connection.peer === null) return false;
+  if (inboxConsumer === null || connection.openSocket === null) return false;
   const storedNow: string[] = [];
   const storedBefore: string[] = [];
   for (const [filter, old] of replaced) {

@@ -4,7 +4,7 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import { matches } from '../../topic/topic.js';
 import type { Publication } from '../publish/publication.js';
 import type { Subscription } from '../tenant.js';
-import { deliverOrQueue, hasSpareRoom, sendHeldQos0 } from './publish-out.js';
+import { deliverOrQueue, hasSpareCapacity, sendHeldQos0 } from './publish-out.js';
 import type { RetainedRequest, Start } from './retained-request.js';
 import type { Session } from './session.js';
 import type { StoredDelivery } from './stored-delivery.js';
@@ -69,7 +69,7 @@ export class HeldMessages {
     const isBehind = this.messages.length > 0 || (qos > 0 && this.behindWindow.length > 0);
     if (!isBehind && !(qos === 0 ? holdsAll(request) : holdsAcknowledged(request))) return false;
     const bytes = publication.costBytes;
-    const mayQueue = qos === 0 || hasSpareRoom(this.session, this.bytes + bytes, this.queuedCount);
+    const mayQueue = qos === 0 || hasSpareCapacity(this.session, this.bytes + bytes, this.queuedCount);
     if (!mayQueue || !this.fits(this.bytes + bytes)) {
       this.expire(Number.POSITIVE_INFINITY);
       this.sendDue();

@@ -156,8 +156,8 @@ export class InboxConsumer {
   }
 
   /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */
-  start(owed: readonly number[]): void {
-    for (const seq of owed) {
+  start(pendingPubrels: readonly number[]): void {
+    for (const seq of pendingPubrels) {
       this.take(seq, AWAITING.PUBCOMP);
       this.session.sendAck(PUBREL, idOf(seq), 0);
     }
@@ -382,7 +382,7 @@ export class InboxConsumer {
    * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
    */
   private takeOtherId(seq: number, qos: number): number {
-    if (qos !== 1 || this.session.connection.remote.bridge?.receiver === undefined) return 0;
+    if (qos !== 1 || this.session.connection.socket.bridge?.receiver === undefined) return 0;
     const id = this.takeSpareId(0);
     (this.otherSeqs ??= new Map()).set(id, seq);
     return id;
@@ -425,7 +425,7 @@ export class InboxConsumer {
     const { router } = this.session.shard;
     const call = callback(
       status => this.onPubrecStored(id, status),
-      why => this.session.onStoreLost(why),
+      reason => this.session.onStoreLost(reason),
     );
     writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
     router.caller.send(this.store);

@@ -89,9 +89,9 @@ export class InboxConsumers {
   }
 
   /** Disconnects the clients whose store is lost. They reconnect and find their sessions at the new store. */
-  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean, why: StoreLoss): void {
+  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean, reason: StoreLoss): void {
     for (const inboxConsumer of this.byStore.flatMap(consumers => [...(consumers?.values() ?? [])]))
-      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost(why);
+      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost(reason);
   }
 
   /** Watches a consumer whose messages wait, until it has sent them all. */

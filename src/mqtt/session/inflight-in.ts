@@ -59,7 +59,7 @@ export class InflightIn {
    * Records that PUBACK or PUBREC is sent. A PUBACK, or a PUBREC with an error code, finishes the message (MQTT 5,
    * 4.9).
    */
-  answer(qos: number, packetId: number, reasonCode: number): void {
+  respond(qos: number, packetId: number, reasonCode: number): void {
     if (qos === 2) this.pending?.delete(packetId);
     if (qos === 1) this.close();
     else if (reasonCode >= 0x80) this.release(packetId);

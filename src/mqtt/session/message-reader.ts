@@ -62,14 +62,14 @@ export class MessageReader {
     const { period } = this;
     const { session, store, attachment } = request.consumers[0]!;
     const { caller } = session.shard;
-    const end = (status: Status, body?: ByteReader, why = lossOf(status)) => {
+    const end = (status: Status, body?: ByteReader, reason = lossOf(status)) => {
       if (period === this.period) this.underWayBytes -= request.bytes;
       if (status === STATUS.OK) this.fill(request, body!);
       // Without a majority the consumer asks again, as it would go on waiting for a push.
-      else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost(why);
+      else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost(reason);
       this.finish(request);
     };
-    const call = callback(end, why => end(STATUS.UNAVAILABLE, undefined, why));
+    const call = callback(end, reason => end(STATUS.UNAVAILABLE, undefined, reason));
     const seqs = request.deliveries.map(({ seq }) => seq);
     this.underWayBytes += request.bytes;
     writeSeqs(caller.begin(OP.INBOX_READ, call), attachment, seqs);

@@ -19,7 +19,7 @@ export abstract class OrderedStep extends Step {
   isOrdered = false;
   /** The monotonic time at which it stops waiting, and stops holding others up. */
   dueMs = 0;
-  isAnswered = false;
+  hasResponded = false;
   protected isReady = false;
 
   constructor(session: Session) {
@@ -32,7 +32,7 @@ export abstract class OrderedStep extends Step {
     return false;
   }
 
-  protected abstract answer(): void;
+  protected abstract respond(): void;
 
   /** Sends the messages that follow the answer. Returns true if none is left that could be sent without an acknowledgement. */
   protected sendMessages(): boolean {
@@ -42,14 +42,14 @@ export abstract class OrderedStep extends Step {
   /** Takes the step's turn. Returns true if the turn is over. */
   send(): boolean {
     if (!this.isReady) return false;
-    this.answerOnce();
+    this.respondOnce();
     return this.sendMessages();
   }
 
-  private answerOnce(): void {
-    if (this.isAnswered) return;
-    this.isAnswered = true;
-    if (!this.session.ended) this.answer();
+  private respondOnce(): void {
+    if (this.hasResponded) return;
+    this.hasResponded = true;
+    if (!this.session.ended) this.respond();
   }
 
   /** Is called when the step has left the order, because its turn is over or it is overdue. */
@@ -58,7 +58,7 @@ export abstract class OrderedStep extends Step {
   /** Ends the step if it has begun, is ready and has left the order. */
   endIfDone(): void {
     if (this.isOrdered || !this.isReady || this.state !== 'running') return;
-    this.answerOnce();
+    this.respondOnce();
     this.end();
   }
 
@@ -68,12 +68,12 @@ export abstract class OrderedStep extends Step {
 }
 
 /** An answer that needs no work, such as PINGRESP. It does not wait for the client's earlier messages. */
-class PlainAnswer extends OrderedStep {
-  protected readonly answer: () => void;
+class PlainResponse extends OrderedStep {
+  protected readonly respond: () => void;
 
-  constructor(session: Session, answer: () => void) {
+  constructor(session: Session, respond: () => void) {
     super(session);
-    this.answer = answer;
+    this.respond = respond;
     this.isReady = true;
   }
 
@@ -83,9 +83,9 @@ class PlainAnswer extends OrderedStep {
 }
 
 /** Calls `answer` when the messages that must precede it are sent, which is nearly always at once. */
-export function answerInOrder(session: Session, answer: () => void): void {
-  if (session.outputOrder?.isBusy) session.onControl(new PlainAnswer(session, answer));
-  else answer();
+export function respondInOrder(session: Session, respond: () => void): void {
+  if (session.outputOrder?.isBusy) session.onControl(new PlainResponse(session, respond));
+  else respond();
 }
 
 /** Follows the CONNACK of a resumed session with the first window of its queue. */
@@ -96,7 +96,7 @@ export class Resuming extends OrderedStep {
     this.endIfDone();
   }
 
-  protected answer(): void {}
+  protected respond(): void {}
 
   protected override sendMessages(): boolean {
     return this.session.inboxConsumer!.hasResumed || isWindowFull(this.session);
@@ -159,9 +159,9 @@ export class OutputOrder {
     if (publication.retain || delivery.entry.head.retain === 0)
       return this.held.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.
-    const isEarly = retainedFeed?.requestOf(publication)?.step.isAnswered === false;
+    const isEarly = retainedFeed?.requestOf(publication)?.step.hasResponded === false;
     const first = this.steps.at(0);
-    return isEarly && first !== undefined && !(first.isAnswered && first.awaitsInbox) ? 'wait' : 'send';
+    return isEarly && first !== undefined && !(first.hasResponded && first.awaitsInbox) ? 'wait' : 'send';
   }
 
   private readonly tick = (): void => {

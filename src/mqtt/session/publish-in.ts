@@ -16,7 +16,7 @@ import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import type { Topic } from '../tenant.js';
 import { InflightIn } from './inflight-in.js';
-import { answerInOrder } from './output-order.js';
+import { respondInOrder } from './output-order.js';
 import type { Session } from './session.js';
 
 /**
@@ -102,7 +102,7 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
   const { connection, shard, identity } = session;
   const view = interceptPublish(connection, identity, received, receivedTopic.name);
   if (view instanceof Stopped) {
-    shard.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.why);
+    shard.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.detail);
     return refusePublish(session, received, REASON.implementationSpecificError);
   }
   if (view === received) return route(session, view, receivedTopic, false);
@@ -111,12 +111,12 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
   const retain = view.retain === 1;
   if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
   if (!mayPublish(session, topic, view.qos, retain)) return deny(session, view, topic);
-  const answer = decide(connection, identity, 'publish', finalNameOf(session, topic), view.qos, retain);
-  if (answer instanceof Promise) {
+  const response = decide(connection, identity, 'publish', finalNameOf(session, topic), view.qos, retain);
+  if (response instanceof Promise) {
     connection.memory.keep();
     connection.pauseForChangedTopic();
   }
-  whenDecided(shard, answer, isAllowed => {
+  whenDecided(shard, response, isAllowed => {
     if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
     if (isAllowed) route(session, view, topic, false);
     else deny(session, view, topic);
@@ -174,23 +174,24 @@ export function decidePublish(session: Session, view: PublishView): void {
   const name = finalNameOf(session, topic);
   if (acl.isDecided(authorizer, name, qos, retain, connection.lastReceivedMs))
     return receivePublish(session, view, true);
-  const answer = decide(connection, identity, 'publish', name, qos, retain);
-  if (answer === true) return receivePublish(session, view, acl.keepDecision(authorizer, name, qos, retain));
-  awaitDecision(session, view, topic, answer);
+  const response = decide(connection, identity, 'publish', name, qos, retain);
+  if (response === true)
+    return receivePublish(session, view, acl.keepDecision(authorizer, name, qos, retain));
+  awaitDecision(session, view, topic, response);
 }
 
 function awaitDecision(
   session: Session,
   view: PublishView,
   topic: Topic,
-  answer: Decision | Promise<Decision>,
+  response: Decision | Promise<Decision>,
 ): void {
   const { connection, shard } = session;
-  if (answer instanceof Promise) {
+  if (response instanceof Promise) {
     connection.memory.keep();
     connection.pauseForAuthorizer();
   }
-  whenDecided(shard, answer, isAllowed => {
+  whenDecided(shard, response, isAllowed => {
     if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
     session.isRefused = !isAllowed;
     receivePublish(session, view, false);
@@ -226,8 +227,8 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
     session.connection.version === 5 &&
     inflightIn.open >= session.connection.policy.limits.inflightInboundMax
   ) {
-    const why = 'more unacknowledged messages than the Receive Maximum allows';
-    session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', why);
+    const reason = 'more unacknowledged messages than the Receive Maximum allows';
+    session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', reason);
     return false;
   }
   inflightIn.begin(qos, packetId);
@@ -318,15 +319,15 @@ export function acknowledgePublish(session: Session, publication: Publication): 
   }
   for (let at = 0; at < publication.count; at++) {
     const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
-    answer(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
+    respond(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
   }
 }
 
-function answer(session: Session, publication: Publication, packetId: number, reasonCode: number): void {
+function respond(session: Session, publication: Publication, packetId: number, reasonCode: number): void {
   const { qos } = publication;
   const { connection } = session;
   const type = qos === 1 ? PUBACK : PUBREC;
-  session.inflightIn!.answer(qos, packetId, reasonCode);
+  session.inflightIn!.respond(qos, packetId, reasonCode);
   if (reasonCode !== REASON.quotaExceeded || publication.quotaReason === null || !connection.wantsProblems)
     return session.sendAck(type, packetId, reasonCode);
   const explanation = { reasonCode, reasonString: publication.quotaReason };
@@ -336,7 +337,7 @@ function answer(session: Session, publication: Publication, packetId: number, re
 /** Sends an acknowledgement that does not wait for the client's earlier messages, but for retained and resumed ones. */
 function sendAckInOrder(session: Session, type: number, packetId: number, reasonCode: number): void {
   if (session.outputOrder === null) session.sendAck(type, packetId, reasonCode);
-  else answerInOrder(session, () => session.sendAck(type, packetId, reasonCode));
+  else respondInOrder(session, () => session.sendAck(type, packetId, reasonCode));
 }
 
 export function receivePubrel(session: Session, packetId: number): void {

@@ -141,14 +141,14 @@ export function deliverRetained(
 }
 
 /** Returns whether a message could wait for a session, and leave half of the limits of its queue to new messages. */
-export function hasSpareRoom(
+export function hasSpareCapacity(
   { connection, shard, sendQueue, inboxConsumer }: Session,
   costBytes: number,
   heldCount = 0,
 ): boolean {
   if (inboxConsumer !== null) return true;
   const { limits } = connection.policy;
-  if (limits.connectedQueuesBytesMax > 0) return shard.queueBudget.hasSpareRoom(costBytes);
+  if (limits.connectedQueuesBytesMax > 0) return shard.queueBudget.hasSpareCapacity(costBytes);
   return (
     admissionOf(
       limits,
@@ -248,8 +248,8 @@ function onTransientAck(session: Session, type: number, packetId: number, reason
  */
 export function onStrayAck(session: Session, state: number): void {
   if (state === AWAITING.NOTHING) return;
-  const why = 'the acknowledgement has the wrong type for its packet identifier';
-  session.connection.fail(REASON.protocolError, 'MQTT-4.13.1-1', why);
+  const reason = 'the acknowledgement has the wrong type for its packet identifier';
+  session.connection.fail(REASON.protocolError, 'MQTT-4.13.1-1', reason);
 }
 
 function sendUnknownPubrel(session: Session, packetId: number, reasonCode: number): void {

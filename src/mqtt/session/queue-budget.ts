@@ -101,7 +101,7 @@ export class QueueBudget {
   }
 
   /** Returns whether every queue may take a message of `costBytes`, so that none loses any for it. */
-  hasSpareRoom(costBytes: number): boolean {
+  hasSpareCapacity(costBytes: number): boolean {
     return this.usedBytes + ENTRY_BYTES + COPY_BYTES + costBytes <= this.bytesMax() * LAGGING_SHARE;
   }
 

@@ -3,7 +3,7 @@ import { REASON } from '../../codec/packet.js';
 /** The most failures that one Reason String lists. A SUBSCRIBE may have thousands of filters. */
 const LISTED_MAX = 5;
 
-const WHY = new Map<number, string>([
+const REASON_TEXTS = new Map<number, string>([
   [REASON.topicFilterInvalid, 'the filter is malformed, too long or too deep'],
   [REASON.notAuthorized, 'not authorized to subscribe to this filter'],
   [REASON.quotaExceeded, 'too many subscriptions in the session, or members in the group'],
@@ -27,8 +27,8 @@ export function explainRefusals(
     if (reasonCodes[i]! < 0x80 && !reasons?.has(i)) continue;
     refused++;
     if (refused > LISTED_MAX) continue;
-    const why = reasons?.get(i) ?? WHY.get(reasonCodes[i]!) ?? 'refused';
-    listed.push(reasonCodes.length === 1 ? why : `filter ${i + 1}: ${why}`);
+    const reason = reasons?.get(i) ?? REASON_TEXTS.get(reasonCodes[i]!) ?? 'refused';
+    listed.push(reasonCodes.length === 1 ? reason : `filter ${i + 1}: ${reason}`);
   }
   if (refused > LISTED_MAX) listed.push(`and ${refused - LISTED_MAX} more`);
   return refused === 0 ? undefined : listed.join('; ');

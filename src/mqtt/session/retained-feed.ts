@@ -157,7 +157,7 @@ export class RetainedFeed implements PageReader {
       if (marked.mark.lastSeq >= 0) this.forgetDropped();
       return this.takePage(marked.page);
     }
-    this.sendAnswered();
+    this.sendResponded();
     if (session.outputOrder === null) this.requestPage();
     else session.outputOrder.advance();
   }
@@ -310,9 +310,9 @@ export class RetainedFeed implements PageReader {
   }
 
   /** Sends the messages whose SUBACK has been sent. */
-  sendAnswered(): void {
+  sendResponded(): void {
     const { unsent, session } = this;
-    while (unsent.at(0)?.start.request.step.isAnswered) {
+    while (unsent.at(0)?.start.request.step.hasResponded) {
       const found = unsent.shift()!;
       const { publication, start } = found;
       const qos = qosOf(found);

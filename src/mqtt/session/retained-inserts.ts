@@ -8,7 +8,7 @@ import type { Shard } from '../shard.js';
 import { assertSameTenant, type Tenant, Topic } from '../tenant.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
-const UNANSWERED_BYTES_MAX = 2 * 1024 * 1024; // @tiny 256 4096
+const PENDING_BYTES_MAX = 2 * 1024 * 1024; // @tiny 256 4096
 const TARGETS_MAX = 256; // @tiny 1 2
 /** A message of this size that was inserted before waits while further sessions join it, for some ticks of 100 ms. */
 const GATHERED_BYTES_MIN = 64 * 1024; // @tiny 2048 4096
@@ -49,8 +49,8 @@ export class RetainedInserts implements Source {
   private readonly inserted = new WeakSet<Buffer>();
   /** The latest unsent insert for each buffer. Equal large messages have the same buffer (retained-lookups.ts). */
   private readonly latest = new Map<Buffer, Insert>();
-  private readonly unanswered = new Map<Publication, readonly Recipient[]>();
-  private unansweredBytes = 0;
+  private readonly pending = new Map<Publication, readonly Recipient[]>();
+  private pendingBytes = 0;
 
   constructor(shard: Shard, tenant: Tenant) {
     this.shard = shard;
@@ -86,8 +86,7 @@ export class RetainedInserts implements Source {
   }
 
   private sendWaiting(): void {
-    while (this.waiting.length > 0 && this.unansweredBytes < UNANSWERED_BYTES_MAX)
-      this.send(this.waiting.shift()!);
+    while (this.waiting.length > 0 && this.pendingBytes < PENDING_BYTES_MAX) this.send(this.waiting.shift()!);
   }
 
   private send(insert: Insert): void {
@@ -97,16 +96,16 @@ export class RetainedInserts implements Source {
     const targets = recipients.filter(({ feed }) => !feed.isEnded).map(({ target }) => target);
     if (targets.length === 0) return;
     publication.topic = this.topic;
-    this.unanswered.set(publication, recipients);
-    this.unansweredBytes += publication.costBytes;
+    this.pending.set(publication, recipients);
+    this.pendingBytes += publication.costBytes;
     this.shard.router.insertFor(publication, this, targets, recipients[0]!.route);
   }
 
   settle(publication: Publication): void {
-    const recipients = this.unanswered.get(publication)!;
+    const recipients = this.pending.get(publication)!;
     publication.waits--;
-    this.unanswered.delete(publication);
-    this.unansweredBytes -= publication.costBytes;
+    this.pending.delete(publication);
+    this.pendingBytes -= publication.costBytes;
     this.sendWaiting();
     for (const { feed } of recipients) feed.onInserted(publication.failure !== 0);
   }

@@ -53,7 +53,7 @@ export interface OpeningHandshake {
   /** The cluster time at which the CONNECT arrived. */
   readonly connectedMs: number;
   /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
-  onSessionReady(session: Session, present: boolean, owed: readonly number[]): void;
+  onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
 }
 
@@ -104,7 +104,12 @@ export class SessionOpener implements Claimant {
     if (handshake.isOver) return;
     const will = interceptWill(connection, identity, packet.will!);
     if (will instanceof Stopped)
-      return handshake.refuse(REASON.implementationSpecificError, 'the will is refused', undefined, will.why);
+      return handshake.refuse(
+        REASON.implementationSpecificError,
+        'the will is refused',
+        undefined,
+        will.detail,
+      );
     this.packet = { ...packet, will };
     if (will.topic === packet.will!.topic) this.claimId();
     else this.whenWillIsAllowed(() => this.claimId());
@@ -193,9 +198,9 @@ export class SessionOpener implements Claimant {
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
-    const { policy, remote } = this.connection;
+    const { policy, socket } = this.connection;
     // The session of a bridge or a queue stays until the operator ends it.
-    if (remote.bridge !== undefined) return SESSION_EXPIRY_NEVER;
+    if (socket.bridge !== undefined) return SESSION_EXPIRY_NEVER;
     return clampExpiry(this.packet.sessionExpirySeconds, policy.limits.sessionExpirySecondsMax);
   }
 
@@ -219,7 +224,7 @@ export class SessionOpener implements Claimant {
         else if (status === STATUS.GONE) this.onSuperseded();
         else this.onRefused(status);
       },
-      why => this.onStoreLost(why),
+      reason => this.onStoreLost(reason),
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
@@ -243,32 +248,39 @@ export class SessionOpener implements Claimant {
   }
 
   private onRefused(status: Status): void {
-    const why = 'the session cannot be stored now';
+    const reason = 'the session cannot be stored now';
     const { shard } = this.connection;
     shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
     if (status === STATUS.NO_QUORUM)
       shard.router.tenant(this.identity.tenant).noQuorumMs = shard.monotonicMs();
-    this.onStoreLost(status === STATUS.NO_QUORUM ? `${why}: ${STORE_LOSS.NO_QUORUM}` : why);
+    this.onStoreLost(status === STATUS.NO_QUORUM ? `${reason}: ${STORE_LOSS.NO_QUORUM}` : reason);
   }
 
   /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */
-  private onStoreLost(why: string): void {
+  private onStoreLost(reason: string): void {
     if (this.handshake.isOver) return this.releaseClaim();
     this.isAwaitingReply = false;
-    this.handshake.refuse(REASON.serverUnavailable, why);
+    this.handshake.refuse(REASON.serverUnavailable, reason);
   }
 
   private onAttached(store: number, attached: AttachReply): void {
     const { connection, packet, identity } = this;
     const { shard } = connection;
-    const { attachment, sessionPresent: present, subscriptions, received, sentSeq, owed } = attached;
+    const {
+      attachment,
+      sessionPresent: present,
+      subscriptions,
+      received,
+      sentSeq,
+      owed: pendingPubrels,
+    } = attached;
     for (const stored of subscriptions) {
       const filter = parseFilter(stored.filter, shard.topicLimits);
       if (filter.kind !== 'invalid') this.stored.push({ ...stored, parsed: filter });
     }
 
     const tenant = shard.router.tenant(identity.tenant);
-    const { bridge } = connection.remote;
+    const { bridge } = connection.socket;
     const Kind =
       bridge === undefined ? Session : bridge.receiver === undefined ? BridgeSession : DirectSession;
     const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
@@ -276,7 +288,7 @@ export class SessionOpener implements Claimant {
     session.will = this.will ?? packet.will;
     session.stamp = this.stamp;
     session.authMethod = packet.authenticationMethod;
-    session.isBridge = packet.isBridge;
+    session.isRemoteBridge = packet.isRemoteBridge;
     session.hasAssignedId = packet.clientId === '';
     restoreReceived(session, received);
     if (attachment !== 0) {
@@ -288,8 +300,8 @@ export class SessionOpener implements Claimant {
     if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);
     session.mayHaveOrphans = (present && permitsAll) || this.stored.length < subscriptions.length;
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
-    const needsRoom = attachment !== 0 && !present && connection.remote.bridge === undefined;
-    if (needsRoom && !this.handshake.isOver && !this.admitNewSession()) {
+    const needsCapacity = attachment !== 0 && !present && connection.socket.bridge === undefined;
+    if (needsCapacity && !this.handshake.isOver && !this.admitNewSession()) {
       this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
       return this.undoAttach(store, attachment, false, 0);
     }
@@ -297,7 +309,7 @@ export class SessionOpener implements Claimant {
     if (attached.hasQueueLimits || ownQueueLimits(session) !== undefined) storeQueueLimits(session);
     this.isAwaitingReply = false;
     this.session = session;
-    if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, owed);
+    if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
     whenDecided(shard, decideFilters(connection, identity, requests, 'existing'), decided => {
       if (this.handshake.isOver) return;
@@ -305,7 +317,7 @@ export class SessionOpener implements Claimant {
       const open = requests[decided.lastIndexOf(null)];
       if (open !== undefined) return this.refuseFor(null, 'subscribe', open.filter, open.qos);
       this.refused = this.stored.filter((_, i) => decided[i] === false);
-      this.addStored(session, present, owed);
+      this.addStored(session, present, pendingPubrels);
     });
   }
 
@@ -317,10 +329,10 @@ export class SessionOpener implements Claimant {
     return account.admitStored(AMOUNT.PERSISTENT_SESSIONS, others);
   }
 
-  private addStored(session: Session, present: boolean, owed: readonly number[]): void {
+  private addStored(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
     const change = session.router.routes.change(session.tenant, () => {
       if (this.handshake.isOver) return;
-      this.handshake.onSessionReady(session, present, owed);
+      this.handshake.onSessionReady(session, present, pendingPubrels);
     });
     for (const { parsed, options } of this.stored)
       addShardRoute(change, parsed, true, wantsOf(session.inboxConsumer !== null, options & 3));

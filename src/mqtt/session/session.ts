@@ -46,8 +46,8 @@ export class Session extends Publisher {
   identity: Identity;
   /** The authentication method of CONNECT; null when there was none. */
   authMethod: string | null = null;
-  /** True if the client has announced itself as a bridge (`ConnectPacket.isBridge`). */
-  isBridge = false;
+  /** True if the client has announced itself as a bridge (`ConnectPacket.isRemoteBridge`). */
+  isRemoteBridge = false;
   /** True if CONNECT had no client id, so that the broker has chosen one. */
   hasAssignedId = false;
   will: Will | null = null;
@@ -114,7 +114,7 @@ export class Session extends Publisher {
 
   /** Queues a step in order with the client's messages. The answers to a bridge, a sink or a queue need no order. */
   onControl(step: OrderedStep): void {
-    if (this.connection.remote.bridge === undefined) (this.outputOrder ??= new OutputOrder(this)).add(step);
+    if (this.connection.socket.bridge === undefined) (this.outputOrder ??= new OutputOrder(this)).add(step);
     this.submitStep(step);
     this.outputOrder?.watch();
     if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.pausePublishing();
@@ -226,7 +226,7 @@ export class Session extends Publisher {
 
   get closesOnRefusal(): boolean {
     // A bridge would take a refusal for final, but resends the message after a reconnect.
-    if (this.isBridge && this.supportsReasonCodes) return true;
+    if (this.isRemoteBridge && this.supportsReasonCodes) return true;
     return this.inboxConsumer !== null && (this.ended || this.hasUnstored);
   }
 
@@ -280,12 +280,12 @@ export class Session extends Publisher {
    * Disconnects the client, because a message that may not be stored must not be acknowledged. The client reconnects
    * and resends.
    */
-  onStoreLost(why: StoreLoss): void {
+  onStoreLost(reason: StoreLoss): void {
     if (this.inboxConsumer !== null) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
     const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'defer-will';
     if (!this.ended)
-      this.connection.fail(REASON.serverBusy, '4.13', `${why}; reconnect and resend`, willPolicy);
+      this.connection.fail(REASON.serverBusy, '4.13', `${reason}; reconnect and resend`, willPolicy);
   }
 
   // -- messages to the client --------------------------------------------------------------------------------
@@ -308,7 +308,7 @@ export class Session extends Publisher {
     const { connection } = this;
     if (!connection.isFull) return connection.readAhead?.hasLeft !== true;
     connection.starved = true;
-    if (connection.peer !== null && connection.throttle?.holdsOutput) connection.throttle.awaitOutput();
+    if (connection.openSocket !== null && connection.throttle?.holdsOutput) connection.throttle.awaitOutput();
     return false;
   }
 

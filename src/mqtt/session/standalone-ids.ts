@@ -88,27 +88,27 @@ export class StandaloneIds implements ClientIds {
     const isShared = presence.enter(bucket);
     if (!isShared && claim.next === undefined) return claim.decide(true);
     const all = new WaitGroup(() => claim.decide(true));
-    const answer = () => {
+    const respond = () => {
       const agreed = all.add();
       return (isAgreed: boolean) => (isAgreed ? agreed() : claim.decide(false));
     };
-    if (claim.next !== undefined) this.askSelf(claim, answer());
+    if (claim.next !== undefined) this.requestFromSelf(claim, respond());
     for (let shard = 0; isShared && shard < links.shards.length; shard++)
-      if (shard !== links.shard) this.ask(shard, bucket, claim, answer());
+      if (shard !== links.shard) this.request(shard, bucket, claim, respond());
     all.close();
   }
 
-  private askSelf(claim: Claim, done: (isAgreed: boolean) => void): void {
+  private requestFromSelf(claim: Claim, done: (isAgreed: boolean) => void): void {
     this.defer(() => this.evict(claim, isAgreed => this.defer(() => done(isAgreed))));
   }
 
-  private ask(shard: number, bucket: number, claim: Claim, done: (isAgreed: boolean) => void): void {
+  private request(shard: number, bucket: number, claim: Claim, done: (isAgreed: boolean) => void): void {
     const { presence, caller, links } = this.options;
     if (!presence.has(bucket, shard)) return done(true);
     const call = callback(
       status => done(status === STATUS.OK),
       // The successor of a dead thread may have granted the id before this thread has heard of the death.
-      () => this.ask(shard, bucket, claim, done),
+      () => this.request(shard, bucket, claim, done),
     );
     writeEviction(caller.begin(OP.SHARD_EVICT, call), claim);
     caller.send(links.shards[shard]!);

@@ -5,7 +5,7 @@ import { parseFilter } from '../../topic/topic.js';
 import { pruneDecisions } from '../auth/async-acl.js';
 import { isForQueue } from './queue-subscriptions.js';
 import type { Session } from './session.js';
-import { answer, attach, detach, flagsOf, mayFindRetained, unsupported } from './subscribe.js';
+import { attach, detach, flagsOf, mayFindRetained, respond, unsupported } from './subscribe.js';
 
 const NOT_AT_ONCE = -1;
 
@@ -26,7 +26,7 @@ export function subscribeAtOnce(session: Session, packet: SubscribePacket): bool
     for (const { filter } of subscriptions.slice(0, index)) detach(session, filter);
     return false;
   }
-  answer(session, SUBACK, encodeSuback(connection.version, packetId, codes, connection.packetBytesMax));
+  respond(session, SUBACK, encodeSuback(connection.version, packetId, codes, connection.packetBytesMax));
   shard.endTurn();
   return true;
 }
@@ -61,7 +61,7 @@ function grant(session: Session, request: SubscriptionRequest, id: number): numb
     router.routes.registers(tenant, text) ||
     mayFindRetained(session, text) ||
     session.subscriptions.get(text) !== undefined ||
-    !connection.account!.hasRoomFor(AMOUNT.SUBSCRIPTIONS) ||
+    !connection.account!.hasCapacityFor(AMOUNT.SUBSCRIPTIONS) ||
     !connection.access.authorizer.maySubscribe(identity, text, qos)
   )
     return NOT_AT_ONCE;

@@ -156,8 +156,8 @@ export class Subscribing extends Control {
     this.retained = (session.retainedFeed ??= new RetainedFeed(session)).begin(this);
     pruneDecisions(session);
     this.rightsChanges = session.rightsChanges;
-    const answers = decideFilters(session.connection, session.identity, packet.subscriptions, 'requested');
-    whenDecided(session.shard, answers, decided => {
+    const responses = decideFilters(session.connection, session.identity, packet.subscriptions, 'requested');
+    whenDecided(session.shard, responses, decided => {
       this.decided = decided;
       super.begin();
     });
@@ -235,8 +235,8 @@ export class Subscribing extends Control {
   private reportMissingQueue(filter: string, index: number, code: number): void {
     const { shard, connection, tenant } = this.session;
     if (code < 0x80) (this.reasons ??= new Map()).set(index, NO_QUEUES);
-    const why = this.reasons?.get(index);
-    if (why !== undefined) shard.clientLog.missingQueue(connection, tenant.name, filter, why);
+    const reason = this.reasons?.get(index);
+    if (reason !== undefined) shard.clientLog.missingQueue(connection, tenant.name, filter, reason);
   }
 
   private makeEffective(granted: readonly Granted[], replaced: Replaced | null): void {
@@ -310,7 +310,7 @@ export class Subscribing extends Control {
     );
   }
 
-  protected answer(): void {
+  protected respond(): void {
     const { session } = this;
     const { connection } = session;
     const { version, packetBytesMax } = connection;
@@ -318,9 +318,9 @@ export class Subscribing extends Control {
     // MQTT 3.1 has no code for a refusal, so its SUBACK repeats the requested QoS for a refused filter (3.1, 3.8).
     const codes =
       version > 3 ? this.codes : this.codes.map((code, i) => (code < 0x80 ? code : subscriptions[i]!.qos));
-    const why = explanation(connection, codes, this.reasons);
+    const reason = explanation(connection, codes, this.reasons);
     if (this.onFinished === null)
-      answer(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, why));
+      respond(session, SUBACK, encodeSuback(version, packetId, codes, packetBytesMax, reason));
     if (session.shard.queueMembers === null) return;
     for (const { start } of this.granted)
       if (session.subscriptions.get(start.subscription.filter) === start.subscription)
@@ -335,7 +335,7 @@ export class Subscribing extends Control {
     const { retainedFeed, inboxConsumer, ended } = this.session;
     const retained = this.retained!;
     if (ended || retainedFeed === null) return true;
-    retainedFeed.sendAnswered();
+    retainedFeed.sendResponded();
     if (retained.stored > 0) inboxConsumer!.pump();
     if (retainedFeed.lacksMajority) retained.holdsLive = false;
     else if (!retained.isDone) return retainedFeed.awaitsAcknowledgement(retained);
@@ -386,15 +386,15 @@ function requestOf(subscription: NewSubscription): SubscriptionRequest {
 
 /** Returns the options of a granted subscription, apart from its QoS. */
 export function flagsOf(
-  { isBridge, connection }: Session,
+  { isRemoteBridge, connection }: Session,
   request: SubscriptionRequest,
   filter: Filter,
   id: number,
 ): number {
   const isOrdinary = filter.kind !== 'shared';
   return (
-    (request.noLocal || (isBridge && isOrdinary) ? OPTION.NO_LOCAL : 0) |
-    (request.retainAsPublished || isBridge ? OPTION.RETAIN_AS_PUBLISHED : 0) |
+    (request.noLocal || (isRemoteBridge && isOrdinary) ? OPTION.NO_LOCAL : 0) |
+    (request.retainAsPublished || isRemoteBridge ? OPTION.RETAIN_AS_PUBLISHED : 0) |
     (id !== 0 && isOrdinary && connection.policy.features.copyPerSubscription ? OPTION.OWN_COPY : 0)
   );
 }
@@ -438,7 +438,7 @@ function refusal(
 
 /** Returns whether the tenant's quota of subscriptions allows a filter. The store counts those of stored sessions. */
 function isWithinQuota({ subscriptions, inboxConsumer, connection }: Session, text: string): boolean {
-  if (subscriptions.get(text) !== undefined || connection.remote.bridge !== undefined) return true;
+  if (subscriptions.get(text) !== undefined || connection.socket.bridge !== undefined) return true;
   const account = connection.account!;
   return inboxConsumer === null
     ? account.admits(AMOUNT.SUBSCRIPTIONS)
@@ -563,7 +563,7 @@ function subscribeInInbox(
 
 /** Returns the queue limits of a session's bridge or tenant, or undefined if those of the node apply. */
 export function ownQueueLimits({ connection }: Session): QueueLimits | undefined {
-  return connection.remote.bridge ?? connection.policy.queueLimits;
+  return connection.socket.bridge ?? connection.policy.queueLimits;
 }
 
 /** Gives a stored session its own queue limits, or takes them away if it has none, and says whether it is stalled. */
@@ -584,8 +584,8 @@ export function storeQueueLimits(session: Session): void {
 
 /** Returns a call that runs `done` when the inbox has replied. If the inbox fails, the client is disconnected first. */
 function storeCall(session: Session, done: (body?: ByteReader) => void): Call {
-  const lost = (why: StoreLoss) => {
-    session.onStoreLost(why);
+  const lost = (reason: StoreLoss) => {
+    session.onStoreLost(reason);
     done();
   };
   return callback((status, body) => (status === STATUS.OK ? done(body) : lost(lossOf(status))), lost);
@@ -649,13 +649,17 @@ export class Unsubscribing extends Control {
     return true;
   }
 
-  protected answer(): void {
+  protected respond(): void {
     const { session, codes } = this;
     const { connection } = session;
     const { version, packetBytesMax } = connection;
-    const why = explanation(connection, codes);
+    const reason = explanation(connection, codes);
     if (this.onFinished === null)
-      answer(session, UNSUBACK, encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, why));
+      respond(
+        session,
+        UNSUBACK,
+        encodeUnsuback(version, this.packet.packetId, codes, packetBytesMax, reason),
+      );
   }
 
   protected conclude(): void {
@@ -682,7 +686,7 @@ function explanation(
  * Sends SUBACK or UNSUBACK, or closes the connection if the packet exceeds the client's Maximum Packet Size
  * [MQTT-3.1.2-24].
  */
-export function answer(session: Session, type: number, bytes: Buffer | null): void {
+export function respond(session: Session, type: number, bytes: Buffer | null): void {
   const { connection } = session;
   if (bytes === null)
     connection.fail(

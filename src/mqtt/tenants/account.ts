@@ -1,20 +1,20 @@
 import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
-import { countedBytesOf, noRoomOf } from '../../tenants/queue-quota.js';
+import { countedBytesOf, noCapacityOf } from '../../tenants/queue-quota.js';
 import { NO_SETTINGS, quotaKey, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
   AMOUNT,
   AMOUNTS,
-  areSameFigures,
-  FIGURE,
-  FIGURES_LENGTH,
-  type Figures,
+  areSameStatistics,
   holdsAnything,
-  NO_FIGURES,
+  NO_STATISTICS,
   RATE,
   RATES,
   type Resource,
-  trimFigures,
+  STATISTIC,
+  STATISTICS_LENGTH,
+  type Statistics,
+  trimStatistics,
 } from '../../tenants/tenants.js';
 import type { Policy } from './policy.js';
 import type { Throttle } from './throttle.js';
@@ -47,11 +47,11 @@ export class TenantAccount {
   /** The clients that wait to be read, and those that wait to be written to, longest first. */
   waiting: { readonly readers: Set<Throttle>; readonly writers: Set<Throttle> } | null = null;
   /** The sum of the figures of all other threads, stores and nodes, without the amounts that `admissions` has. */
-  others = NO_FIGURES;
+  others = NO_STATISTICS;
   /** The figures of this shard's last report. */
-  reported = NO_FIGURES;
+  reported = NO_STATISTICS;
   private readonly owner: AccountOwner;
-  private readonly own: number[] = new Array(FIGURES_LENGTH).fill(0);
+  private readonly own: number[] = new Array(STATISTICS_LENGTH).fill(0);
   /** The usage of each rate in the present period. */
   private readonly used = RATES.map(() => 0);
   /** True if other threads should learn of a change before the period ends. */
@@ -84,7 +84,7 @@ export class TenantAccount {
   }
 
   /** Takes the sum of the figures of all other threads, stores and nodes. */
-  setOthers(others: Figures): void {
+  setOthers(others: Statistics): void {
     this.others = others;
     for (const [rate, bucket] of this.rates.entries())
       bucket?.share(this.demandFor(rate), this.owner.nowMs());
@@ -93,9 +93,9 @@ export class TenantAccount {
   private demandFor(rate: number): Demand {
     const { others } = this;
     return {
-      active: others[FIGURE.ACTIVE + rate] ?? 0,
-      throttled: others[FIGURE.THROTTLED + rate] ?? 0,
-      unthrottledUsage: others[FIGURE.UNTHROTTLED_USAGE + rate] ?? 0,
+      active: others[STATISTIC.ACTIVE + rate] ?? 0,
+      throttled: others[STATISTIC.THROTTLED + rate] ?? 0,
+      unthrottledUsage: others[STATISTIC.UNTHROTTLED_USAGE + rate] ?? 0,
     };
   }
 
@@ -107,21 +107,21 @@ export class TenantAccount {
   }
 
   /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_ROOM. */
-  get noRoom(): number {
-    return noRoomOf(this.others, this.policy.quotas.queuedBytesMax);
+  get noCapacity(): number {
+    return noCapacityOf(this.others, this.policy.quotas.queuedBytesMax);
   }
 
   /** Returns whether the tenant may have one more of an amount. */
-  hasRoomFor(amount: number, given?: number): boolean {
+  hasCapacityFor(amount: number, given?: number): boolean {
     const quota = this.policy.quotas[AMOUNT_QUOTAS[amount]!];
     if (quota === undefined) return true;
     const reported = given ?? this.ofOthers(amount);
     return (this.admissions?.total(amount, reported, this.owner.nowMs()) ?? reported) < quota;
   }
 
-  /** Like `hasRoomFor`, and counts a refusal. */
+  /** Like `hasCapacityFor`, and counts a refusal. */
   admits(amount: number, reported?: number): boolean {
-    if (this.hasRoomFor(amount, reported)) return true;
+    if (this.hasCapacityFor(amount, reported)) return true;
     this.countRefusal();
     return false;
   }
@@ -143,7 +143,7 @@ export class TenantAccount {
   }
 
   countRefusal(): void {
-    this.own[FIGURE.REFUSALS]! += 1;
+    this.own[STATISTIC.REFUSALS]! += 1;
     this.owner.active.add(this);
   }
 
@@ -220,8 +220,8 @@ export class TenantAccount {
   endPeriod(periodMs: number): void {
     const { own, used } = this;
     for (let rate = 0; rate < RATES.length; rate++) {
-      own[FIGURE.PER_SECOND + rate] = Math.round((used[rate]! * 1000) / periodMs);
-      own[FIGURE.TOTAL + rate]! += used[rate]!;
+      own[STATISTIC.PER_SECOND + rate] = Math.round((used[rate]! * 1000) / periodMs);
+      own[STATISTIC.TOTAL + rate]! += used[rate]!;
       used[rate] = 0;
       this.rates[rate]?.endPeriod(periodMs, this.owner.nowMs());
     }
@@ -229,27 +229,27 @@ export class TenantAccount {
   }
 
   /** Returns the figures if they are due and have changed. */
-  takeReport(): Figures | undefined {
+  takeReport(): Statistics | undefined {
     const { own, rates } = this;
     const isNewlyThrottled = rates.some(
-      (one, rate) => one?.throttled === 1 && own[FIGURE.THROTTLED + rate] === 0,
+      (one, rate) => one?.throttled === 1 && own[STATISTIC.THROTTLED + rate] === 0,
     );
     if (!this.isUrgent && !isNewlyThrottled) return undefined;
     this.isUrgent = false;
     for (const [rate, bucket] of rates.entries()) {
-      own[FIGURE.ACTIVE + rate] = bucket?.active ?? 0;
-      own[FIGURE.THROTTLED + rate] = bucket?.throttled ?? 0;
-      own[FIGURE.UNTHROTTLED_USAGE + rate] = bucket?.unthrottledUsage ?? 0;
+      own[STATISTIC.ACTIVE + rate] = bucket?.active ?? 0;
+      own[STATISTIC.THROTTLED + rate] = bucket?.throttled ?? 0;
+      own[STATISTIC.UNTHROTTLED_USAGE + rate] = bucket?.unthrottledUsage ?? 0;
     }
-    const figures = trimFigures(own);
-    return areSameFigures(figures, this.reported) ? undefined : (this.reported = figures);
+    const statistics = trimStatistics(own);
+    return areSameStatistics(statistics, this.reported) ? undefined : (this.reported = statistics);
   }
 
   /** True at the end of a period if further periods would change nothing. */
   get isIdle(): boolean {
     const { own } = this;
     const isUnused = (_: unknown, rate: number) =>
-      own[FIGURE.PER_SECOND + rate]! + own[FIGURE.ACTIVE + rate]! === 0;
+      own[STATISTIC.PER_SECOND + rate]! + own[STATISTIC.ACTIVE + rate]! === 0;
     return this.waiting === null && RATES.every(isUnused);
   }
 
@@ -260,7 +260,7 @@ export class TenantAccount {
 
   /** Forgets the totals, because the tenant was deleted. */
   resetTotals(): void {
-    this.own.fill(0, FIGURE.TOTAL, FIGURE.REFUSALS + 1);
+    this.own.fill(0, STATISTIC.TOTAL, STATISTIC.REFUSALS + 1);
     this.owner.active.add(this);
   }
 }

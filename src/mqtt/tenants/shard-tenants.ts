@@ -7,11 +7,11 @@ import { AdmissionTables, admissionTablesMemory } from '../../tenants/admissions
 import { changeSettings, NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import {
   AMOUNT,
-  addFigures,
-  type Figures,
-  NO_FIGURES,
+  addStatistics,
+  NO_STATISTICS,
   OTHER_TENANTS,
   RATE,
+  type Statistics,
   type UsageReport,
   type UsageRow,
 } from '../../tenants/tenants.js';
@@ -59,11 +59,11 @@ export class ShardTenants implements AccountOwner {
   private readonly shard: Shard;
   report: TenantOptions['report'];
   private hooks: TenantHooks;
-  private readonly faults: LimitedLog;
+  private readonly errors: LimitedLog;
   private readonly records = new Map<string, TenantRecord>();
   private readonly accounts = new Map<string, TenantAccount>();
   /** The usage elsewhere of the tenants that have no account here yet. */
-  private readonly unclaimed = new Map<string, Figures>();
+  private readonly unclaimed = new Map<string, Statistics>();
   private settingsVersion: number | undefined;
   private balancerVersion: number | undefined;
   /** True during a round of sweeps in which the balancer is asked about every client. */
@@ -71,7 +71,7 @@ export class ShardTenants implements AccountOwner {
   private periodStartMs: number;
   private idleSearchAtMs: number;
   /** The totals of the accounts that were released. They keep the sums over all tenants from falling. */
-  private releasedTotals = NO_FIGURES;
+  private releasedTotals = NO_STATISTICS;
   private hasReported = false;
 
   constructor(
@@ -83,7 +83,7 @@ export class ShardTenants implements AccountOwner {
     this.tables = new AdmissionTables(memory, shard.links.shard, keys);
     this.hooks = hooks;
     this.report = report;
-    this.faults = new LimitedLog(
+    this.errors = new LimitedLog(
       (fields, message) => shard.log.error(fields, message),
       1,
       () => shard.monotonicMs(),
@@ -166,32 +166,32 @@ export class ShardTenants implements AccountOwner {
 
   /** Returns the settings that the plugin gives a tenant, or undefined if it fails to. */
   private providedFor(tenant: string): Settings | undefined {
-    let fault: string;
+    let problem: string;
     try {
-      const answer = this.hooks.tenants?.settingsOf(tenant);
-      const settings = answer === undefined ? NO_SETTINGS : changeSettings(NO_SETTINGS, answer);
+      const response = this.hooks.tenants?.settingsOf(tenant);
+      const settings = response === undefined ? NO_SETTINGS : changeSettings(NO_SETTINGS, response);
       if (typeof settings !== 'string') return settings;
-      fault = settings;
+      problem = settings;
     } catch (error) {
-      fault = (error as Error).message;
+      problem = (error as Error).message;
     }
-    this.faults.write(
-      () => ({ tenant, fault }),
+    this.errors.write(
+      () => ({ tenant, fault: problem }),
       "the plugin gives no valid settings, so the tenant's new clients are refused",
     );
     return undefined;
   }
 
   /** The local session of a bridge is never redirected, because it cannot follow. */
-  redirectionOf({ remote }: Connection, identity: Identity): Redirection | undefined {
-    return remote.bridge === undefined ? this.hooks.balancer?.redirect(identity) : undefined;
+  redirectionOf({ socket }: Connection, identity: Identity): Redirection | undefined {
+    return socket.bridge === undefined ? this.hooks.balancer?.redirect(identity) : undefined;
   }
 
   // -- Connections -------------------------------------------------------------------------------------------
 
   /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. A bridge always gets in. */
   admit(connection: Connection, account: TenantAccount): boolean {
-    if (connection.remote.bridge === undefined && !account.admits(AMOUNT.CONNECTIONS)) return false;
+    if (connection.socket.bridge === undefined && !account.admits(AMOUNT.CONNECTIONS)) return false;
     account.add(AMOUNT.CONNECTIONS, 1);
     connection.account = account;
     connection.throttle = Throttle.of(connection, account);
@@ -213,24 +213,24 @@ export class ShardTenants implements AccountOwner {
     meter(connection, account);
     if (connection.policy !== account.policy) this.renew(session, account);
     const redirection =
-      this.isRebalancing && connection.peer !== null && this.redirectionOf(connection, identity);
+      this.isRebalancing && connection.openSocket !== null && this.redirectionOf(connection, identity);
     if (redirection)
       connection.redirect(redirectionCode(redirection), REDIRECTED, redirection.serverReference);
-    return connection.peer === null;
+    return connection.openSocket === null;
   }
 
   private renew(session: Session, account: TenantAccount): void {
     const { connection } = session;
     const { policy } = account;
     const mustReconnect = revokesAgreement(connection.policy, policy, connection.version);
-    const why =
+    const reason =
       policy.refusal ?? (mustReconnect ? "the tenant's settings have changed; reconnect" : undefined);
-    if (why !== undefined) {
+    if (reason !== undefined) {
       const reasonCode = REASON.administrativeAction;
-      this.shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${why}`);
+      this.shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
       return connection.disconnect(
         reasonCode,
-        why,
+        reason,
         policy.refusal === undefined ? 'defer-will' : 'drop-will',
       );
     }
@@ -246,11 +246,11 @@ export class ShardTenants implements AccountOwner {
 
   /** Takes the usage of all other threads and nodes. */
   setOthers(rows: readonly UsageRow[]): void {
-    for (const [name, figures] of rows) {
+    for (const [name, statistics] of rows) {
       const account = this.accounts.get(name);
-      if (account !== undefined) account.setOthers(figures);
-      else if (figures.length === 0) this.unclaimed.delete(name);
-      else this.unclaimed.set(name, figures);
+      if (account !== undefined) account.setOthers(statistics);
+      else if (statistics.length === 0) this.unclaimed.delete(name);
+      else this.unclaimed.set(name, statistics);
     }
   }
 
@@ -261,8 +261,8 @@ export class ShardTenants implements AccountOwner {
     for (const account of this.active) {
       account.serveWaiting();
       if (endsRound) account.endPeriod(Math.max(1, nowMs - this.periodStartMs));
-      const figures = account.takeReport();
-      if (figures !== undefined) rows.push([account.name, figures]);
+      const statistics = account.takeReport();
+      if (statistics !== undefined) rows.push([account.name, statistics]);
       if (endsRound && account.isIdle) this.active.delete(account);
     }
     if (rows.length > 0 || !this.hasReported) this.report?.({ rows, isFirst: !this.hasReported });
@@ -288,8 +288,8 @@ export class ShardTenants implements AccountOwner {
       account.release();
       this.accounts.delete(name);
       this.setOthers([[name, account.others]]);
-      this.releasedTotals = addFigures(this.releasedTotals, account.reported);
-      rows.push([name, NO_FIGURES]);
+      this.releasedTotals = addStatistics(this.releasedTotals, account.reported);
+      rows.push([name, NO_STATISTICS]);
     }
     if (rows.length > 0) rows.push([OTHER_TENANTS, this.releasedTotals]);
   }

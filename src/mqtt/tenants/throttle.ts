@@ -15,7 +15,7 @@ export class Throttle {
   /** Returns a throttle for the account's present policy, or null if it has no rate of messages or bytes. */
   static of(connection: Connection, account: TenantAccount): Throttle | null {
     // The session of a queue or a sink sends nothing to a client.
-    if (connection.remote.bridge?.receiver !== undefined) return null;
+    if (connection.socket.bridge?.receiver !== undefined) return null;
     const { clientMessagesPerSecondMax, clientBytesPerSecondMax } = account.policy.limits;
     const hasRates =
       clientMessagesPerSecondMax > 0 ||

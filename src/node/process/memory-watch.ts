@@ -19,7 +19,7 @@ import {
   type MemoryLimit,
   type MemoryUsage,
   PRESSURE,
-  socketRoomOf,
+  socketCapacityOf,
   tightestOf,
   verdictOf,
 } from '../../base/memory-pressure.js';
@@ -173,7 +173,7 @@ export class MemoryWatch implements MemoryGauge, Closable {
   /** The threads measure their queues only while socket buffers press on the limit. Until then all buffers count as theirs. */
   private shareIn(group: GroupUsage, usage: MemoryUsage): MemoryShare {
     const share = this.shareWithAllSockets(group, usage);
-    if (socketRoomOf(share) === Number.POSITIVE_INFINITY) return share;
+    if (socketCapacityOf(share) === Number.POSITIVE_INFINITY) return share;
     const { residentBytes } = usage;
     return shareOf(group, {
       residentBytes,

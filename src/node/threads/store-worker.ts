@@ -6,7 +6,7 @@ import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
 import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from '../../base/metrics.js';
 import { Scope } from '../../base/scope.js';
-import type { Question, StoreKind } from '../../clients/questions.js';
+import type { StoreKind, ThreadRequest } from '../../clients/requests.js';
 import { isClustered } from '../../config/cluster.js';
 import { usableMemoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
@@ -400,7 +400,7 @@ class StoreWorker {
     this.turnSoon();
   }
 
-  private async answer({ kind, request, isFirst }: Question): Promise<unknown> {
+  private async answer({ kind, request, isFirst }: ThreadRequest): Promise<unknown> {
     const reader = this.ranges.sessionReader;
     if (isFirst) {
       this.turnSoon();

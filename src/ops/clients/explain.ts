@@ -1,7 +1,13 @@
 import { duration } from '../../base/duration.js';
-import type { Client, ExplainRequest, Explanation, Forecast, Subscription } from '../../clients/clients.js';
+import type {
+  Client,
+  ExplainRequest,
+  Explanation,
+  Forecast,
+  SubscriptionView,
+} from '../../clients/clients.js';
 import { type CopyForecast, maybe, refused } from '../../clients/forecast.js';
-import type { Described, Inspection } from '../../clients/questions.js';
+import type { Described, Inspection } from '../../clients/requests.js';
 import { counted, quote, silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
@@ -207,7 +213,7 @@ async function inGroup(
   return maybe('shared-group', `one member of ${group} gets the message, and connected members come first`);
 }
 
-function named(subscriptions: readonly Subscription[], count = subscriptions.length): string {
+function named(subscriptions: readonly SubscriptionView[], count = subscriptions.length): string {
   const names = subscriptions
     .slice(0, FILTERS_NAMED_MAX)
     .map(({ filter, qos }) => `${quote(filter)} at QoS ${qos}`);
@@ -215,7 +221,7 @@ function named(subscriptions: readonly Subscription[], count = subscriptions.len
 }
 
 function explainMismatch(
-  all: readonly Subscription[],
+  all: readonly SubscriptionView[],
   topic: string,
   { refused: last }: Inspection,
 ): Forecast {

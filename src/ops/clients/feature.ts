@@ -1,7 +1,13 @@
 /** Carries the questions of `Clients` (clients/clients.ts) to the threads of all nodes. */
 import { z } from 'zod';
 import { ClientsError } from '../../clients/clients.js';
-import { ANSWER_MS_MAX, condense, isForStores, type Question, timeoutMsOf } from '../../clients/questions.js';
+import {
+  ANSWER_MS_MAX,
+  condense,
+  isForStores,
+  type ThreadRequest,
+  timeoutMsOf,
+} from '../../clients/requests.js';
 import type { Config } from '../../config/config.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { objectOf, question } from '../../control/nodes.js';
@@ -30,13 +36,13 @@ const ASKING = {
     kind: z.string(),
     request: objectOf(),
     isFirst: z.boolean(),
-  }) as z.ZodType as z.ZodType<Question>,
+  }) as z.ZodType as z.ZodType<ThreadRequest>,
   answer: z.array(z.unknown()).readonly(),
   isOnce: true,
 };
 
 function connect({ config, env, nodes, threads, groups }: FeatureContext): ClusterAccess {
-  const ofAllThreads = async (asked: Question) => {
+  const ofAllThreads = async (asked: ThreadRequest) => {
     const answers = await askThreads(
       threads,
       [...threads.mqtt, ...(isForStores(asked) ? threads.stores : [])],
@@ -45,7 +51,7 @@ function connect({ config, env, nodes, threads, groups }: FeatureContext): Clust
     return answers && condense(asked, answers);
   };
   // All messages of operators pass through the first mqtt thread, which keeps them in order.
-  const ofOneThread = (asked: Question) => askThreads(threads, threads.mqtt.slice(0, 1), asked);
+  const ofOneThread = (asked: ThreadRequest) => askThreads(threads, threads.mqtt.slice(0, 1), asked);
   const hasMqtt = config.services.mqtt.enabled;
   const all = nodes.serve('clients', { ask: question({ ...ASKING, handle: ofAllThreads }) });
   const any = nodes.serve(
@@ -81,7 +87,7 @@ function connect({ config, env, nodes, threads, groups }: FeatureContext): Clust
 function askThreads(
   threads: Threads,
   asked: readonly WorkerThread[],
-  what: Question,
+  what: ThreadRequest,
 ): Promise<unknown[] | undefined> {
   const answers = asked.map(thread => threads.ask(thread, CLIENTS_QUESTION, what, ANSWER_MS_MAX));
   return Promise.all(answers).catch(() => undefined);

@@ -9,8 +9,8 @@ import type {
   Page,
   Paging,
   Ranking,
-  Subscription,
   SubscriptionFilter,
+  SubscriptionView,
 } from '../../clients/clients.js';
 import {
   type ClientScan,
@@ -20,7 +20,7 @@ import {
   mergeFound,
   mergeSubscriptions,
   type RequestOf,
-} from '../../clients/questions.js';
+} from '../../clients/requests.js';
 import {
   type ClientKey,
   compareClients,
@@ -55,8 +55,8 @@ export async function findClients(context: RequestContext, scan: ClientScan): Pr
 export async function listSubscriptions(
   context: RequestContext,
   query: SubscriptionFilter & Paging,
-  isWanted: (subscription: Subscription) => boolean = () => true,
-): Promise<Page<Subscription>> {
+  isWanted: (subscription: SubscriptionView) => boolean = () => true,
+): Promise<Page<SubscriptionView>> {
   const page = await context.page(query, async scan => {
     const slices = await context.askAll('findSubscriptions', { ...scan, filter: query });
     const { items, next } = mergeSubscriptions(slices, scan.limit);

@@ -12,7 +12,7 @@ import {
   type TopicLevel,
   type TopicName,
 } from '../../clients/clients.js';
-import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/questions.js';
+import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/requests.js';
 import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { idOfText } from '../../contract/delayed.js';

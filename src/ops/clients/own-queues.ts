@@ -1,6 +1,5 @@
 /** Reads the queues of the broker's own sessions, and moves their entries. */
 import { ClientsError } from '../../clients/clients.js';
-import type { StoredSession } from '../../clients/questions.js';
 import {
   type Appended,
   isQueued,
@@ -8,6 +7,7 @@ import {
   type RawEntries,
   type RawEntry,
 } from '../../clients/raw-entries.js';
+import type { StoredSession } from '../../clients/requests.js';
 import { type ClientKey, SLICE_ITEMS_MAX } from '../../clients/scan.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { describe, findClients } from './listing.js';

@@ -6,7 +6,14 @@ import {
   type Paging,
   type Scope,
 } from '../../clients/clients.js';
-import type { AnswerOf, AnyThreadKind, Kind, Outcome, Question, RequestOf } from '../../clients/questions.js';
+import type {
+  AnyThreadKind,
+  Kind,
+  Outcome,
+  RequestOf,
+  ResponseOf,
+  ThreadRequest,
+} from '../../clients/requests.js';
 import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import type { Answers, NodeName } from '../../control/nodes.js';
@@ -19,7 +26,7 @@ export interface ClusterAccess {
   readonly limits: ClientLimits;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
   askAll(
-    question: Question,
+    question: ThreadRequest,
     among: (node: NodeName) => boolean,
   ): Promise<Pick<Answers<readonly unknown[]>, 'answers' | 'silent'>>;
   nodes(): readonly NodeName[];
@@ -28,7 +35,7 @@ export interface ClusterAccess {
   /** Returns the names of the nodes that have the only replicas of some range of sessions, and are all down. */
   absentHolders?(): readonly string[];
   /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
-  askAny(question: Question, tenant: string): Promise<unknown>;
+  askAny(question: ThreadRequest, tenant: string): Promise<unknown>;
 }
 
 /** A search that finds little returns a short page after this time. */
@@ -56,7 +63,7 @@ export class RequestContext {
   }
 
   /** Returns the answers of the threads of all nodes, or of the named node only. */
-  async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<AnswerOf<K>[]> {
+  async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<ResponseOf<K>[]> {
     const question = { kind, request, isFirst: this.isFirst };
     this.isFirst = false;
     const { answers, silent } = await this.access.askAll(
@@ -67,11 +74,11 @@ export class RequestContext {
       if (!this.silentIds.has(id)) this.silent.push(name);
       this.silentIds.add(id);
     }
-    return answers.flatMap(({ value }) => value) as AnswerOf<K>[];
+    return answers.flatMap(({ value }) => value) as ResponseOf<K>[];
   }
 
-  async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<AnswerOf<K>> {
-    return (await this.access.askAny({ kind, request, isFirst: true }, request.tenant)) as AnswerOf<K>;
+  async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<ResponseOf<K>> {
+    return (await this.access.askAny({ kind, request, isFirst: true }, request.tenant)) as ResponseOf<K>;
   }
 
   /** Reads slice after slice until the page is full, the list ends, or a search has taken too long. */

@@ -6,7 +6,7 @@ import {
   type Kicked,
   type KickOptions,
 } from '../../clients/clients.js';
-import type { Found, SessionChange } from '../../clients/questions.js';
+import type { Found, SessionChange } from '../../clients/requests.js';
 import type { Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';

@@ -1,5 +1,5 @@
-import type { Question } from '../../clients/questions.js';
+import type { ThreadRequest } from '../../clients/requests.js';
 import { threadMessage } from '../../control/worker.js';
 
 /** An operator's question to an mqtt thread or a store. */
-export const CLIENTS_QUESTION = threadMessage<Question, unknown>('clients-question');
+export const CLIENTS_QUESTION = threadMessage<ThreadRequest, unknown>('clients-question');

@@ -2,7 +2,7 @@
 import { clean, list } from '../../control/finding.js';
 import { countedBytesOf } from '../../tenants/queue-quota.js';
 import { quotaKey, type Settings } from '../../tenants/settings.js';
-import { AMOUNT, AMOUNTS, FIGURE, type Figures } from '../../tenants/tenants.js';
+import { AMOUNT, AMOUNTS, STATISTIC, type Statistics } from '../../tenants/tenants.js';
 import type { Alarm } from './reports.js';
 
 type Problem = Pick<Alarm, 'what' | 'remedy'>;
@@ -29,13 +29,13 @@ export function isNearlyFull({ used, max }: LimitReading): boolean {
 export interface TenantReading {
   readonly tenant: string;
   readonly settings: Settings | undefined;
-  readonly ofNode: Figures;
-  readonly ofCluster: Figures;
+  readonly ofNode: Statistics;
+  readonly ofCluster: Statistics;
 }
 
 const DELAYED_LIMITS = [
-  ['delayedMessagesMax', FIGURE.DELAYED_MESSAGES],
-  ['delayedBytesMax', FIGURE.DELAYED_BYTES],
+  ['delayedMessagesMax', STATISTIC.DELAYED_MESSAGES],
+  ['delayedBytesMax', STATISTIC.DELAYED_BYTES],
 ] as const;
 
 /** Returns the tenant's cumulative limits against which this node holds something, so that not every node reports them. */

@@ -34,7 +34,7 @@ import { isClustered } from '../../config/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
 import { fullDiskHazard } from '../../kv/io/lmdb-lock.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
-import { AMOUNT, FIGURE, type Figures as UsageFigures } from '../../tenants/tenants.js';
+import { AMOUNT, STATISTIC, type Statistics as UsageFigures } from '../../tenants/tenants.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { History } from './history.js';
@@ -125,7 +125,7 @@ export class Sampler {
     const figures = this.usage();
     const blocks = threads.all.map(thread => thread.block);
     const rest = (gauge: number, at: number) => Math.max(0, (figures[at] ?? 0) - total(blocks, gauge));
-    block.values[QUEUED] = rest(QUEUED, FIGURE.QUEUED_MESSAGES);
+    block.values[QUEUED] = rest(QUEUED, STATISTIC.QUEUED_MESSAGES);
     block.values[QUEUED_BYTES] = rest(QUEUED_BYTES, AMOUNT.QUEUED_BYTES);
   }
 

@@ -5,12 +5,12 @@ import { TENANT } from '../../records/tenants.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
 import {
   AMOUNT,
-  addFigures,
-  FIGURE,
-  type Figures,
-  NO_FIGURES,
+  addStatistics,
+  NO_STATISTICS,
   OTHER_TENANTS,
   RATE,
+  STATISTIC,
+  type Statistics,
 } from '../../tenants/tenants.js';
 
 const GAUGES = [
@@ -27,12 +27,16 @@ const GAUGES = [
 ] as const;
 
 const COUNTERS = [
-  ['connects_total', FIGURE.TOTAL + RATE.CONNECTS, 'Logins'],
-  ['messages_received_total', FIGURE.TOTAL + RATE.MESSAGES_IN, 'Messages from clients and from the API'],
-  ['received_bytes_total', FIGURE.TOTAL + RATE.BYTES_IN, 'Bytes from clients and from the API'],
-  ['messages_sent_total', FIGURE.TOTAL + RATE.MESSAGES_OUT, 'Messages to clients'],
-  ['sent_bytes_total', FIGURE.TOTAL + RATE.BYTES_OUT, 'Bytes to clients'],
-  ['quota_refusals_total', FIGURE.REFUSALS, 'Connections, subscriptions and messages that a quota refused'],
+  ['connects_total', STATISTIC.TOTAL + RATE.CONNECTS, 'Logins'],
+  ['messages_received_total', STATISTIC.TOTAL + RATE.MESSAGES_IN, 'Messages from clients and from the API'],
+  ['received_bytes_total', STATISTIC.TOTAL + RATE.BYTES_IN, 'Bytes from clients and from the API'],
+  ['messages_sent_total', STATISTIC.TOTAL + RATE.MESSAGES_OUT, 'Messages to clients'],
+  ['sent_bytes_total', STATISTIC.TOTAL + RATE.BYTES_OUT, 'Bytes to clients'],
+  [
+    'quota_refusals_total',
+    STATISTIC.REFUSALS,
+    'Connections, subscriptions and messages that a quota refused',
+  ],
 ] as const;
 
 /** Returns this node's part of the usage of each tenant. Only `tenantsMax` tenants get series of their own. */
@@ -42,7 +46,7 @@ export function tenantMetrics(
   tenantsMax: number,
 ): CollectedMetric[] {
   let shown = new Set<string>();
-  let rows: Map<string, Figures> | undefined;
+  let rows: Map<string, Statistics> | undefined;
   // The families of one scrape are read in the same turn, and share one choice of tenants.
   const read = () => {
     if (rows !== undefined) return rows;
@@ -71,7 +75,7 @@ export function tenantMetrics(
 
 /** Prefers tenants with a record, then those that have series already, and then those with the most connections. */
 function chooseTenants(
-  usage: ReadonlyMap<string, Figures>,
+  usage: ReadonlyMap<string, Statistics>,
   { stored }: Records,
   before: ReadonlySet<string>,
   countMax: number,
@@ -85,10 +89,10 @@ function chooseTenants(
   return new Set(ranked.slice(0, countMax).map(({ tenant }) => tenant));
 }
 
-function rowsOf(usage: ReadonlyMap<string, Figures>, shown: ReadonlySet<string>): Map<string, Figures> {
-  const rows = new Map<string, Figures>();
+function rowsOf(usage: ReadonlyMap<string, Statistics>, shown: ReadonlySet<string>): Map<string, Statistics> {
+  const rows = new Map<string, Statistics>();
   for (const [tenant, figures] of usage)
     if (shown.has(tenant)) rows.set(tenant, figures);
-    else rows.set(OTHER_TENANTS, addFigures(rows.get(OTHER_TENANTS) ?? NO_FIGURES, figures));
+    else rows.set(OTHER_TENANTS, addStatistics(rows.get(OTHER_TENANTS) ?? NO_STATISTICS, figures));
   return rows;
 }

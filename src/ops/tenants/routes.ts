@@ -11,7 +11,7 @@ import { prefixOf, RecordsError } from '../../records/records.js';
 import { TENANT, TENANT_STATES, type TenantRecord } from '../../records/tenants.js';
 import type { UsageExchange } from '../../tenants/exchange.js';
 import { changeSettings, type Domain, NO_SETTINGS, SETTINGS, type Section } from '../../tenants/settings.js';
-import { FIGURE, holdsAnything, RESOURCES, usageOf } from '../../tenants/tenants.js';
+import { holdsAnything, RESOURCES, STATISTIC, usageOf } from '../../tenants/tenants.js';
 import { type DeletionSources, deleteTenant } from './deletion.js';
 
 /** The routes for tenants. A key that is bound to a tenant may read that tenant, and change none. */
@@ -183,5 +183,5 @@ function isKnown(sources: TenantSources, name: string): boolean {
 function rowOf({ records, usage }: TenantSources, name: string): TenantRow {
   const figures = usage.ofCluster(name);
   const record = records.get(TENANT, name) ?? { ...NO_SETTINGS, state: 'active' };
-  return { ...record, name, usage: usageOf(figures), refusals: figures[FIGURE.REFUSALS] ?? 0 };
+  return { ...record, name, usage: usageOf(figures), refusals: figures[STATISTIC.REFUSALS] ?? 0 };
 }

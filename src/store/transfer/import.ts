@@ -43,7 +43,7 @@ import {
   RETURNS_VERSION,
   ROOM_VERSION,
 } from '../../kv/replicated/records.js';
-import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_FAULT, topicNameFault } from '../../topic/topic.js';
+import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
 
 /**
@@ -269,7 +269,7 @@ function isName(text: string): boolean {
 }
 
 function isTopic(topic: Uint8Array): boolean {
-  return topicNameFault(topic, 0, topic.length, PROTOCOL_TOPIC_LIMITS) === TOPIC_FAULT.none;
+  return topicNameError(topic, 0, topic.length, PROTOCOL_TOPIC_LIMITS) === TOPIC_ERROR.none;
 }
 
 /** The address in an empty import step. No session has an empty tenant or client id. */

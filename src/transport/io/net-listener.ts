@@ -4,42 +4,42 @@ import { createServer, type Server, type Socket } from 'node:net';
 import { plainAddress } from '../../base/ip.js';
 import { listenError } from '../../base/listen-error.js';
 import {
+  type ClientCertificate,
   type Listener,
   type ListenerCounters,
-  type PeerCertificate,
   SLOT,
   type TransportName,
 } from '../transport.js';
 import type { ListeningHandle } from './accept-batcher.js';
 import { AcceptPacer } from './accept-pacer.js';
 import { newCounters, resolveHost } from './listening.js';
-import type { NetPeer, NetPeerOwner } from './net-peer.js';
+import type { NetSocket, NetSocketOwner } from './net-socket.js';
 import { type ProxiedTls, ProxyHeaderParser, type ProxySource, proxiedTls } from './proxy-protocol.js';
 import { listenOnFile } from './socket-file.js';
 import type { TcpListenOptions } from './tcp/tcp.js';
 
-/** The facts about a connection that are known before it becomes a peer. */
+/** The facts about a connection that are known before it becomes a `ClientSocket`. */
 export interface Origin {
   /** The accepted socket, which lies under a TLS socket. */
   readonly raw: Socket;
   /** The client's address from the PROXY header, if there was one. */
   readonly source: ProxySource | undefined;
-  readonly certificate: PeerCertificate | undefined;
+  readonly certificate: ClientCertificate | undefined;
   /** Present if a trusted proxy has stated the client's certificate, or that there is none. */
   readonly proxied?: ProxiedTls | undefined;
-  /** False if the connection is above the limit, like `Peer.admitted`. */
+  /** False if the connection is above the limit, like `ClientSocket.admitted`. */
   readonly admitted: boolean;
 }
 
 /** Takes over an accepted socket. The function must listen for the socket's errors. */
 export type TakeSocket = (socket: Socket, origin: Origin, listener: NetListener) => void;
 
-export class NetListener implements Listener, NetPeerOwner {
+export class NetListener implements Listener, NetSocketOwner {
   readonly transport: TransportName;
   readonly host: string;
   readonly counters: ListenerCounters = newCounters();
   readonly endTimeoutMs: number;
-  readonly closeHeld = new Set<NetPeer>();
+  readonly closeHeld = new Set<NetSocket>();
   destroying = false;
   readonly #options: TcpListenOptions;
   readonly #server: Server;
@@ -125,8 +125,8 @@ export class NetListener implements Listener, NetPeerOwner {
 
   async #destroyAll(): Promise<void> {
     this.destroying = true;
-    for (const peer of this.closeHeld) peer.destroy();
-    // `close` resolves after the immediates in which the peers above notify their handlers.
+    for (const socket of this.closeHeld) socket.destroy();
+    // `close` resolves after the immediates in which the sockets above notify their handlers.
     await this.close();
     for (const socket of this.#sockets) socket.destroy();
     if (this.#sockets.size === 0) return;
@@ -160,17 +160,17 @@ export class NetListener implements Listener, NetPeerOwner {
     else take(socket, { raw: socket, source: undefined, certificate: undefined, admitted }, this);
   }
 
-  /** Counts, reports and closes a connection that failed before it became a peer. */
-  reject(socket: Socket, why: string, origin: Pick<Origin, 'raw' | 'source'>): void {
-    this.report(why, origin);
+  /** Counts, reports and closes a connection that failed before it became a `ClientSocket`. */
+  reject(socket: Socket, reason: string, origin: Pick<Origin, 'raw' | 'source'>): void {
+    this.report(reason, origin);
     socket.destroy();
   }
 
   /** Counts and reports such a connection, which the caller closes. */
-  report(why: string, { raw, source }: Pick<Origin, 'raw' | 'source'>): void {
+  report(reason: string, { raw, source }: Pick<Origin, 'raw' | 'source'>): void {
     const address = source?.address ?? raw.remoteAddress;
     this.counters.handshakeFailed++;
-    this.#options.onRejected?.(address && plainAddress(address), source?.port ?? raw.remotePort, why);
+    this.#options.onRejected?.(address && plainAddress(address), source?.port ?? raw.remotePort, reason);
   }
 
   #readProxyHeader(socket: Socket, admitted: boolean, take: TakeSocket): void {

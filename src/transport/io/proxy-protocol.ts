@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { type AddressRange, rangeContains } from '../../base/address.js';
 import { NO_BYTES } from '../../base/bytes.js';
-import { certificateNaming, type PeerCertificate } from '../transport.js';
+import { type ClientCertificate, certificateNaming } from '../transport.js';
 
 /**
  * Parses the header of the PROXY protocol, versions 1 and 2, which a load balancer sends before the client's own bytes
@@ -57,7 +57,7 @@ export type ProxyHeader =
 
 /** A trusted proxy's statement about a client. It replaces the certificate of the connection, which is the proxy's own. */
 export interface ProxiedTls {
-  readonly certificate: PeerCertificate | undefined;
+  readonly certificate: ClientCertificate | undefined;
 }
 
 const MORE: ProxyHeader = { kind: 'more' };

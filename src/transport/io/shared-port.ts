@@ -150,11 +150,11 @@ export async function openSharedSocket(
   const shared = new SharedPort(path, 0, socket, passage);
   const status = socket.bind(path);
   // Nobody can connect before the mode is set, because the socket does not listen yet.
-  const fault =
+  const error =
     status === 0 ? await chmod(path, mode).catch(({ code }) => String(code)) : getSystemErrorName(status);
-  if (fault === undefined) return shared;
+  if (error === undefined) return shared;
   await shared.close();
-  throw socketFileError(what, path, fault);
+  throw socketFileError(what, path, error);
 }
 
 /** A Unix socket from this thread to itself, through which a descriptor comes out duplicated. */

@@ -10,8 +10,8 @@ export interface SocketFile {
   readonly mode: number;
 }
 
-export function socketFileError(what: string, path: string, why: string): ShoalError {
-  return new ShoalError('SHOAL_LISTEN_FAILED', `${what}: cannot listen on ${path} (${why})`, {
+export function socketFileError(what: string, path: string, reason: string): ShoalError {
+  return new ShoalError('SHOAL_LISTEN_FAILED', `${what}: cannot listen on ${path} (${reason})`, {
     remedy: 'Name a socketFile that does not exist, in a folder to which this user can write.',
   });
 }

@@ -277,7 +277,7 @@ describe('a server for rights', () => {
     const packet = { cmd: 'publish', topic: 'a/t', payload: 'x', qos: 0, retain: false, dup: false } as const;
     const burst = Buffer.concat(Array(50).fill(generate(packet, { protocolVersion: 5 })));
     const checks = vi.spyOn(PublishAcl.prototype, 'mayPublish');
-    writer.peer.send(burst);
+    writer.socket.send(burst);
     rig.broker.pump();
     expect([reader.payloads().length, checks.mock.calls.length]).toEqual([51, 1]);
     expect(await rig.publish(writer, 'a/t', { retain: true })).toBe(false);
@@ -286,7 +286,7 @@ describe('a server for rights', () => {
     expect(await rig.publish(writer, 'a/t')).toBe(true);
     reader.payloads();
     rig.broker.monotonicMs += 60_000;
-    writer.peer.send(burst);
+    writer.socket.send(burst);
     expect(await rig.publish(writer, 'a/t')).toBe(false);
     expect(reader.payloads()).toEqual([]);
   });

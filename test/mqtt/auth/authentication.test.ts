@@ -98,7 +98,7 @@ describe('an exchange before CONNACK', () => {
     broker = new Broker({ authenticator: exchanging(0) });
     const socket = broker.socket();
     socket.sendConnect({ clientId: 'c', properties: method });
-    socket.peer.cut();
+    socket.socket.cut();
     await broker.settle();
     expect(broker.claims).toBe(0);
   });

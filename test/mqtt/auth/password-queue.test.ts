@@ -48,10 +48,10 @@ it('does not time out a queued client, and keeps the packets that it sends meanw
   const queued = await login('b', 'right');
   sweep(broker.limits.connectTimeoutMs + 1);
   expect(broker.shards[0]!.connections.size).toBe(1);
-  expect(queued.peer.paused).toBe(false);
+  expect(queued.socket.paused).toBe(false);
   queued.send({ cmd: 'pingreq' });
   sweep(broker.limits.connectTimeoutMs + 1);
-  expect(queued.peer.paused).toBe(true);
+  expect(queued.socket.paused).toBe(true);
   await answer(false);
   await answer(true);
   queued.take('connack', { reasonCode: 0 });
@@ -63,7 +63,7 @@ it('frees the place of a client that leaves, and does not hash its password', as
   const leaving = await login('b', 'leaving');
   await login('c', 'second');
   sweep(1000);
-  leaving.peer.cut();
+  leaving.socket.cut();
   await login('d', 'third');
   await answer(false);
   await answer(false);

@@ -83,7 +83,7 @@ describe('a will that waits for its delay', () => {
   ])('is dropped when %s, and frees its client id', async (_, revoke) => {
     const { rig, ann } = await connected(DELAYED);
     ann.cut();
-    revoke(rig, ann.peer.remoteAddress);
+    revoke(rig, ann.socket.remoteAddress);
     rig.broker.advance(7_000);
     expect([rig.broker.counter(DENIED), rig.broker.store.inbox.memory.firedWills.size]).toEqual([1, 0]);
     expect(rig.broker.store.retain.has('default', Buffer.from('door'))).toBe(false);

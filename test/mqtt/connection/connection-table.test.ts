@@ -10,7 +10,7 @@ describe('the checks of many connections', () => {
     broker.monotonicMs += broker.limits.connectTimeoutMs + 1;
     shard.sweepAhead();
     expect(timedOut()).toBe(32);
-    clients[9]!.peer.cut();
+    clients[9]!.socket.cut();
     broker.pump();
     shard.tick();
     expect(timedOut()).toBe(80);

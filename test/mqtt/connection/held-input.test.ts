@@ -9,9 +9,16 @@ const LARGE = Buffer.alloc(300_000);
 const FEW_BYTES = 56 * 1024 + Buffer.poolSize;
 
 /** Returns the buffers that a client's connection and session hold, apart from those of the whole thread. */
-function heldFor({ broker, peer }: TestClient): number {
+function heldFor({ broker, socket }: TestClient): number {
   const shard = broker.shards[0]!;
-  return heldBytes(peer.handler!, peer, shard, shard.router, shard.router.tenant('default'), shard.tenants);
+  return heldBytes(
+    socket.handler!,
+    socket,
+    shard,
+    shard.router,
+    shard.router.tenant('default'),
+    shard.tenants,
+  );
 }
 
 describe('the input of a client', () => {
@@ -24,10 +31,10 @@ describe('the input of a client', () => {
   it('holds no shared buffer while it waits behind CONNECT', () => {
     const broker = new Broker({ isInCluster: true });
     const client = broker.socket();
-    client.peer.send(
+    client.socket.send(
       Buffer.concat([generate({ cmd: 'connect', clientId: 'c' }), generate({ cmd: 'pingreq' })]),
     );
-    expect(client.peer.paused).toBe(true);
+    expect(client.socket.paused).toBe(true);
     expect(heldFor(client)).toBeLessThan(FEW_BYTES);
   });
 

@@ -24,12 +24,12 @@ function shortOfMemory() {
   return { broker, press, reader };
 }
 
-function sendInParts({ peer }: TestClient, payload: string): void {
+function sendInParts({ socket }: TestClient, payload: string): void {
   const bytes = generate(
     { cmd: 'publish', topic: 't', payload, qos: 0, dup: false, retain: false },
     { protocolVersion: 5 },
   );
-  for (let at = 0; at < bytes.length; at += 8000) peer.send(bytes.subarray(at, at + 8000));
+  for (let at = 0; at < bytes.length; at += 8000) socket.send(bytes.subarray(at, at + 8000));
 }
 
 describe('a node that is short of memory', () => {
@@ -68,7 +68,7 @@ describe('a node that is short of memory', () => {
     both.send({ cmd: 'pingreq' });
     broker.pump();
     both.take('pingresp');
-    expect([flood.peer.paused, both.peer.paused]).toEqual([true, false]);
+    expect([flood.socket.paused, both.socket.paused]).toEqual([true, false]);
   });
 
   it('slows a flood of small messages, and loses none', () => {
@@ -87,9 +87,9 @@ describe('a node that is short of memory', () => {
     const publisher = broker.connect();
     reader.subscribe('t', { qos: 1 });
     press(PRESSURE.NO_BUFFERING);
-    reader.peer.stalled = true;
+    reader.socket.stalled = true;
     for (const payload of 'abc') publisher.publish('t', payload, { qos: payload === 'c' ? 1 : 0 });
-    reader.peer.drain();
+    reader.socket.drain();
     broker.pump();
     expect([reader.receive(), broker.drops(DROP.SLOW_CONSUMER)]).toEqual([['a', 'c'], 1]);
   });

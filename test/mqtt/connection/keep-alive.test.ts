@@ -17,8 +17,8 @@ it.each([
     open({ limits: { idleProbeSeconds } });
     const client = broker.connect({ keepalive });
     const probe = vi.fn();
-    Object.assign(client.peer, { probe });
-    Object.assign((client.peer.handler as Connection).access, { probesAllClients });
+    Object.assign(client.socket, { probe });
+    Object.assign((client.socket.handler as Connection).access, { probesAllClients });
     broker.advance(4000);
     expect(probe).not.toHaveBeenCalled();
     broker.advance(2000);
@@ -30,9 +30,9 @@ it.each([
 it.each([1, 4])('part of a record or message counts as activity, with a keep-alive of %i s', keepalive => {
   open();
   const client = broker.connect({ keepalive });
-  const peer = Object.assign(client.peer, { arrivedBytes: 0 });
+  const socket = Object.assign(client.socket, { arrivedBytes: 0 });
   for (let second = 0; second < 5 * keepalive; second++) {
-    peer.arrivedBytes += 100;
+    socket.arrivedBytes += 100;
     broker.advance(1000);
   }
   expect(client.closed).toBe(false);
@@ -43,9 +43,9 @@ it.each([1, 4])('part of a record or message counts as activity, with a keep-ali
 it('whole packets do not count a second time', () => {
   open();
   const client = broker.connect({ keepalive: 6 });
-  const peer = Object.assign(client.peer, { arrivedBytes: 0 });
+  const socket = Object.assign(client.socket, { arrivedBytes: 0 });
   broker.advance(8000);
-  peer.arrivedBytes += 31;
+  socket.arrivedBytes += 31;
   client.send({ cmd: 'pingreq' });
   broker.pump();
   client.take('pingresp');

@@ -81,7 +81,7 @@ describe('outbox', () => {
     const outbox = new Outbox(() => {});
     const sink = new Sink();
     outbox.append(sink, slab, 0, 1);
-    sink.peer = null;
+    sink.openSocket = null;
     outbox.flush();
     expect(sink.given).toEqual([]);
     expect(sink.tail).toBe(null);
@@ -183,14 +183,14 @@ describe('outbox', () => {
     const outbox = new Outbox(() => {});
     const sinks = [new Sink('slices'), new Sink('slices'), new Sink('parts')];
     for (const sink of sinks) {
-      const peer = sink.peer!;
+      const socket = sink.openSocket!;
       sink.isStalled = true;
       outbox.append(sink, slab, 0, 1);
       outbox.flush();
       outbox.append(sink, Buffer.alloc(50_000), 0, 50_000);
       outbox.flushOne(sink);
-      sink.peer = null;
-      outbox.end(sink, peer, false);
+      sink.openSocket = null;
+      outbox.end(sink, socket, false);
     }
     expect(sinks.map(({ state }) => state)).toEqual(['open', 'open', 'ended']);
     for (const sink of sinks.slice(1)) sink.drain(outbox);

@@ -8,7 +8,7 @@ import { DROP } from '../../../src/base/metrics.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
-import type { AnyPacket, Version } from '../fake-peer.js';
+import type { AnyPacket, Version } from '../fake-socket.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { openWaitingOwner } from '../publish/full-queue.js';
 import type { TestClient } from '../test-client.js';
@@ -91,7 +91,7 @@ function open({ options, begin }: Pause, version: Version = 4, keepalive = 2) {
   device.publish('reading', 'first');
   watcher.publish('command', 'first');
   for (const client of [device, watcher]) expect(client.payloads()).toEqual(['first']);
-  const connection = device.peer.handler as Connection;
+  const connection = device.socket.handler as Connection;
   const end = begin(device);
   broker.pump();
   expect(connection.isPaused).toBe(true);
@@ -103,7 +103,7 @@ function pings(device: TestClient, seconds: number): number {
     device.send({ cmd: 'pingreq' });
     broker.advance(1000);
   }
-  return device.peer.packets.filter(({ cmd }) => cmd === 'pingresp').length;
+  return device.socket.packets.filter(({ cmd }) => cmd === 'pingresp').length;
 }
 
 async function finish(end: () => void): Promise<void> {
@@ -136,7 +136,7 @@ describe.each(STALLING)('a client that waits for %s', (name, pause) => {
       for (const { messageId } of device.messages()) packets.push({ cmd: 'puback', messageId });
       const bytes = Buffer.concat(packets.map(packet => generate(packet, { protocolVersion: version })));
       for (let at = 0; at < bytes.length; at += readBytes)
-        device.peer.send(bytes.subarray(at, at + readBytes));
+        device.socket.send(bytes.subarray(at, at + readBytes));
       expect(pings(device, 4)).toBe(4);
       // An MQTT 5 client gets the second command when it has acknowledged the first.
       expect(device.payloads()).toEqual(version === 5 ? ['b'] : []);
@@ -170,9 +170,9 @@ it('QoS 1 beyond the bound stays in the kernel, and nothing is lost if the queue
   for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
   broker.advance(40_000);
   expect(connection.readAhead!.bytes).toBeLessThan(KEPT_BYTES_MAX + 2 * LARGE.length);
-  expect(device.peer.unreadBytes).toBeGreaterThan(0);
+  expect(device.socket.unreadBytes).toBeGreaterThan(0);
   await finish(end);
-  expect([watcher.messages().length, device.peer.packets.length, device.closed]).toEqual([20, 27, false]);
+  expect([watcher.messages().length, device.socket.packets.length, device.closed]).toEqual([20, 27, false]);
 });
 
 it('a client beyond the bound is disconnected after its keep-alive, and only its stored messages are acknowledged', () => {
@@ -180,7 +180,7 @@ it('a client beyond the bound is disconnected after its keep-alive, and only its
   for (let n = 0; n < 20; n++) device.sendPublish('reading', LARGE, { qos: 1 });
   broker.advance(5000);
   device.take('disconnect', { reasonCode: 0x97 });
-  expect(device.peer.packets.length).toBe(broker.store.inbox.memory.messages);
+  expect(device.socket.packets.length).toBe(broker.store.inbox.memory.messages);
   expect(watcher.payloads()).toEqual(['will']);
 });
 
@@ -251,9 +251,9 @@ describe('readings beyond the bound, behind a message for a full queue,', () => 
   it('are dropped before a transport that cannot pause disconnects the client', async () => {
     const { device, end } = open(PAUSES['a full queue'], 4, 60);
     flood(device);
-    Object.assign(device.peer, { isNearlyFull: true });
+    Object.assign(device.socket, { isNearlyFull: true });
     broker.advance(2000);
-    expect([device.peer.unreadBytes, broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([0, COUNT - 3]);
+    expect([device.socket.unreadBytes, broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([0, COUNT - 3]);
     await finish(end);
   });
 
@@ -261,7 +261,7 @@ describe('readings beyond the bound, behind a message for a full queue,', () => 
     const { watcher, device } = open(PAUSES['a full queue'], 4, 60);
     flood(device);
     device.disconnect();
-    Object.assign(device.peer, { holdsClose: true });
+    Object.assign(device.socket, { holdsClose: true });
     broker.advance(4000);
     expect(outcome(watcher)).toEqual([COUNT, 0]);
   });
@@ -269,7 +269,7 @@ describe('readings beyond the bound, behind a message for a full queue,', () => 
 
 it('a client that leaves a full queue loses only messages that were not acknowledged', () => {
   const { watcher, device } = open(PAUSES['a full queue'], 5, 60);
-  const acknowledged = device.peer.packets.length;
+  const acknowledged = device.socket.packets.length;
   device.sendPublish('reading', 'a');
   device.sendPublish('reading', 'unacknowledged', { qos: 1 });
   device.sendPublish('t', 'job', { qos: 1, properties: { topicAlias: 1 } });
@@ -277,7 +277,7 @@ it('a client that leaves a full queue loses only messages that were not acknowle
   device.disconnect({ reasonCode: 4 });
   broker.advance(3000);
   expect(watcher.payloads()).toEqual(['a', 'b', 'will']);
-  expect([device.closed, device.peer.packets.length]).toEqual([true, acknowledged]);
+  expect([device.closed, device.socket.packets.length]).toEqual([true, acknowledged]);
   expect(broker.drops(DROP.PUBLISHER_WAITING)).toBe(1);
 });
 
@@ -341,7 +341,8 @@ it.each(['at once', 'later'])("a tenant's rate loses nothing of devices whose cl
   watcher.subscribe(['state', 'reading']);
   const devices = Array.from({ length: 30 }, () => broker.connect({ version: 4, keepalive: 2, will: WILL }));
   const readings = [...'abc'].map(payload => generate({ cmd: 'publish', topic: 'reading', payload }));
-  for (const { peer } of devices) peer.send(Buffer.concat([...readings, generate({ cmd: 'disconnect' })]));
+  for (const { socket } of devices)
+    socket.send(Buffer.concat([...readings, generate({ cmd: 'disconnect' })]));
   if (when === 'later') broker.advance(2000);
   for (const device of devices) device.cut();
   for (let round = 0; round < 2; round++) broker.advance(15_000);
@@ -358,7 +359,7 @@ it.each([
       options: { limits: { clientMessagesPerSecondMax: 1 } },
       begin(client) {
         const encode = (payload: string) => generate({ cmd: 'publish', topic: 'reading', payload });
-        client.peer.send(Buffer.concat(readings.map(encode)));
+        client.socket.send(Buffer.concat(readings.map(encode)));
         return () => undefined;
       },
     },
@@ -421,7 +422,7 @@ describe('a member of a shared group that has left', () => {
 it('a malformed packet ends the connection of a waiting client', () => {
   const { device } = open(PAUSES['a full queue'], 5);
   device.sendPublish('reading', 'x');
-  device.peer.send(Buffer.from([0, 0]));
+  device.socket.send(Buffer.from([0, 0]));
   broker.advance(2000);
   device.take('disconnect', { reasonCode: 0x81 });
   expect(broker.drops(DROP.PUBLISHER_WAITING)).toBe(1);

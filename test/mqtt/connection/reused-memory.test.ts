@@ -1,4 +1,4 @@
-/** The harness overwrites all receive memory that is free after each turn, and `FakePeer` checks pending writes. */
+/** The harness overwrites all receive memory that is free after each turn, and `FakeSocket` checks pending writes. */
 import { createHash } from 'node:crypto';
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
@@ -29,7 +29,7 @@ function subscriber(broker: Broker, filter: string, options: Parameters<Broker['
 }
 
 function receiveAll(client: TestClient): string[] {
-  client.peer.drain();
+  client.socket.drain();
   client.broker.pump();
   return digests(client.receive());
 }
@@ -69,20 +69,20 @@ describe('messages that arrive in parts', () => {
       const others = [{}, one, one, { version: 4 as const }, { shard: 1 }, { expiry: 60 }].map(options =>
         subscriber(broker, 't/+', options),
       );
-      slow.peer.stalled = true;
+      slow.socket.stalled = true;
       const payloads = lengths.map((length, number) => payloadOf(number, length));
       const packets = payloads.map((payload, number) => publishBytes(number, payload));
       const streams = Array.from({ length: PUBLISHERS }, (_, at) => ({
-        peer: broker.connect().peer,
+        socket: broker.connect().socket,
         rest: Buffer.concat(packets.filter((_, number) => number % PUBLISHERS === at)),
       }));
       for (const { from, bytes, endsTurn } of reads) {
         const stream = streams[from]!;
-        stream.peer.send(stream.rest.subarray(0, bytes));
+        stream.socket.send(stream.rest.subarray(0, bytes));
         stream.rest = stream.rest.subarray(bytes);
         if (endsTurn) await broker.settle();
       }
-      for (const { peer, rest } of streams) peer.send(rest);
+      for (const { socket, rest } of streams) socket.send(rest);
       for (let left = payloads.length; left > 0; left--) await broker.settle();
       const member = subscriber(broker, '$share/g/t/+', {});
       leaving.cut();
@@ -106,12 +106,12 @@ describe('messages that arrive in parts', () => {
     const plain = (number: number, text: string) => publishBytes(number, text, 0).fill(0x30, 0, 1);
     const packet = plain(1, payload);
     // The client's own message fills its output, so that the rest of its input waits until that is written.
-    client.peer.stalled = true;
-    client.peer.send(Buffer.concat([plain(0, payloadOf(0, 40_000)), packet.subarray(0, 100)]));
-    expect(client.peer.paused).toBe(true);
-    client.peer.handler!.onData(packet, 100, packet.length);
+    client.socket.stalled = true;
+    client.socket.send(Buffer.concat([plain(0, payloadOf(0, 40_000)), packet.subarray(0, 100)]));
+    expect(client.socket.paused).toBe(true);
+    client.socket.handler!.onData(packet, 100, packet.length);
     broker.pump();
-    client.peer.drain();
+    client.socket.drain();
     watcher.publish('t/0', 'next');
     expect(digests(watcher.payloads())).toEqual([digest(payload)]);
     broker.close();

@@ -9,7 +9,7 @@ const encode = (...packets: Packet[]) =>
 const message = (topic: string, payload: string): Packet => {
   return { cmd: 'publish', topic, payload, qos: 0, retain: false, dup: false };
 };
-const connectionOf = ({ peer }: TestClient) => peer.handler as Connection;
+const connectionOf = ({ socket }: TestClient) => socket.handler as Connection;
 
 /** Opens a broker that calls `during` once, in the middle of the handling of the message "first". */
 function scene() {
@@ -39,7 +39,7 @@ describe('the kept packets of a resumed connection', () => {
     const { broker, hooks, reader, one, other } = scene();
     const paused = pauseWith(other, message('t', 'kept'));
     hooks.during = () => paused.resumeAfterRate();
-    one.peer.send(encode(message('t', 'first'), message('t', 'second')));
+    one.socket.send(encode(message('t', 'first'), message('t', 'second')));
     one.sendPublish('t', 'next read');
     broker.pump();
     expect(reader.payloads()).toEqual(['first', 'second', 'kept', 'next read']);
@@ -50,7 +50,7 @@ describe('the kept packets of a resumed connection', () => {
     const { broker, reader, other } = scene();
     const paused = pauseWith(other, message('t', 'kept'), { cmd: 'disconnect', reasonCode: 0 });
     paused.resumeAfterRate();
-    expect([other.peer.paused, paused.sentDisconnect]).toEqual([true, false]);
+    expect([other.socket.paused, paused.sentDisconnect]).toEqual([true, false]);
     broker.turn(1);
     expect(reader.payloads()).toEqual(['kept']);
     expect(paused.sentDisconnect).toBe(true);
@@ -63,10 +63,10 @@ describe('the kept packets of a resumed connection', () => {
     paused.resumeAfterRate();
     paused.pauseForMemory();
     broker.pump();
-    expect([reader.payloads(), other.peer.paused]).toEqual([[], true]);
+    expect([reader.payloads(), other.socket.paused]).toEqual([[], true]);
     paused.resumeAfterMemory();
     broker.pump();
-    expect([reader.payloads(), other.peer.paused]).toEqual([['kept'], false]);
+    expect([reader.payloads(), other.socket.paused]).toEqual([['kept'], false]);
     broker.close();
   });
 });

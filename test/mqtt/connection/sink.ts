@@ -2,14 +2,14 @@ import type { Backlog } from '../../../src/mqtt/connection/backlog.js';
 import { ConnectionStats } from '../../../src/mqtt/connection/connection-stats.js';
 import type { Extent } from '../../../src/mqtt/connection/extent.js';
 import type { Outbox, Writer } from '../../../src/mqtt/connection/outbox.js';
-import type { Peer } from '../../../src/transport/transport.js';
+import type { ClientSocket } from '../../../src/transport/transport.js';
 
 /** A writer with its socket. Like the kernel, it reads the bytes of an unfinished write only when it drains. */
 export class Sink extends ConnectionStats implements Writer {
   tail: Extent | null = null;
   lastPatch = 0;
   backlog: Backlog | null = null;
-  peer: Peer | null;
+  openSocket: ClientSocket | null;
   starved = false;
   isStalled = false;
   rooms = 0;
@@ -29,7 +29,7 @@ export class Sink extends ConnectionStats implements Writer {
       end: () => (this.state = 'ended'),
       destroy: () => (this.state = 'destroyed'),
     };
-    this.peer = peer as unknown as Peer;
+    this.openSocket = peer as unknown as ClientSocket;
   }
 
   private write(parts: Buffer[]): number {

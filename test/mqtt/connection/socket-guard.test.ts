@@ -33,11 +33,11 @@ function inContainer() {
       const queues = { sendBytes: 0, receiveBytes: 0 };
       const client = broker.connect();
       client.subscribe('t');
-      Object.assign(client.peer, { queuesIn: () => queues });
+      Object.assign(client.socket, { queuesIn: () => queues });
       return {
-        peer: client.peer,
+        socket: client.socket,
         queues,
-        messages: () => client.peer.packets.filter(({ cmd }) => cmd === 'publish').length,
+        messages: () => client.socket.packets.filter(({ cmd }) => cmd === 'publish').length,
       };
     },
     /** Measures the given shares of the limit, and lets `ms` pass. */
@@ -93,7 +93,7 @@ it('closes an unread publisher at once and the worst reader after the grace, but
   worst.queues.sendBytes = 600 * KIB;
   bad.queues.sendBytes = 200 * KIB;
   sender.queues.receiveBytes = 100 * KIB;
-  const closed = () => [worst, bad, sender].map(({ peer }) => peer.closed);
+  const closed = () => [worst, bad, sender].map(({ socket }) => socket.closed);
   measure(0.9, 0.22);
   expect(closed()).toEqual([false, false, true]);
   measure(0.86, 0.2, GRACE_MS);
@@ -116,7 +116,7 @@ it('closes nobody while the socket buffers of other processes fill the container
 
   senders[1]!.queues.receiveBytes = 600 * KIB;
   measure(0.95, 0.3);
-  expect(senders.map(({ peer }) => peer.closed)).toEqual([false, true, false]);
+  expect(senders.map(({ socket }) => socket.closed)).toEqual([false, true, false]);
 });
 
 it('reports the queues of its thread while socket buffers press on the limit', () => {

@@ -50,7 +50,7 @@ it('names the reason of each disconnect', () => {
   const take = open({ ...WEBHOOK, names: ['disconnected'] });
   broker.connect({ clientId: 'twice' });
   broker.connect({ clientId: 'twice' }).cut();
-  broker.connect().peer.send(Buffer.of(0, 0));
+  broker.connect().socket.send(Buffer.of(0, 0));
   broker.connect({ keepalive: 1 });
   broker.socket().cut();
   broker.advance(3_000);

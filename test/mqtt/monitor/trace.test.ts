@@ -159,7 +159,7 @@ describe('a trace of a topic', () => {
     for (const clientId of ['writer', 'untraced']) {
       const writer = broker.connect({ clientId });
       writer.publish('top/1', 'first');
-      writer.peer.send(Buffer.concat([packets('top/1', 3), packets('other', 3)]));
+      writer.socket.send(Buffer.concat([packets('top/1', 3), packets('other', 3)]));
       broker.pump();
     }
     const payloads = (at: number) =>
@@ -173,7 +173,7 @@ describe('a trace of a topic', () => {
     const reader = broker.connect();
     reader.subscribe('#');
     const writer = broker.connect({ will: { topic: 'will', payload: 'gone' } });
-    writer.peer.send(packets('busy', 500));
+    writer.socket.send(packets('busy', 500));
     writer.publish('quiet', 'x');
     void shardResponder(broker.shards[0]).publish({
       tenant: 'default',
@@ -197,7 +197,7 @@ describe('a trace of a topic', () => {
     const { take, monitor } = traced({}, { topic: '#', eventsPerSecondMax: 10 });
     const writer = broker.connect();
     for (let second = 0; second < 2; second++) {
-      writer.peer.send(packets('busy', 100));
+      writer.socket.send(packets('busy', 100));
       broker.advance(1_000);
       expect(take().map(({ kind }) => kind === 'notice')).toEqual([...Array(10).fill(false), true]);
     }

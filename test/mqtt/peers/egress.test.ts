@@ -43,7 +43,7 @@ function publishOnly(client: TestClient, topic: string, payload: string, options
 }
 
 const hasAck = (client: TestClient, id: number) =>
-  client.peer.packets.some(({ cmd, messageId }) => /^pub(ack|rec)$/.test(cmd) && messageId === id);
+  client.socket.packets.some(({ cmd, messageId }) => /^pub(ack|rec)$/.test(cmd) && messageId === id);
 
 const count = (broker: Broker, metric: number) => broker.shards[0]!.counters.values[metric]!;
 
@@ -257,17 +257,17 @@ describe('a link that is full', () => {
     there.isFull = true;
     publisher.publish('t', 'pressed');
     expect(count(a, HOST_HOPS)).toBe(before + 1);
-    expect(publisher.peer.paused).toBe(true);
-    expect(other.peer.paused).toBe(false);
+    expect(publisher.socket.paused).toBe(true);
+    expect(other.socket.paused).toBe(false);
     a.shards[0]!.onLinkDrained(B);
-    expect(publisher.peer.paused).toBe(false);
+    expect(publisher.socket.paused).toBe(false);
     publisher.publish('t', 'pressed again');
-    expect(publisher.peer.paused).toBe(true);
+    expect(publisher.socket.paused).toBe(true);
     a.advance(400);
-    expect(publisher.peer.paused).toBe(false);
+    expect(publisher.socket.paused).toBe(false);
     there.stuck = 3;
     publisher.publish('t', 'dropped there');
-    expect(publisher.peer.paused).toBe(false);
+    expect(publisher.socket.paused).toBe(false);
     expect(count(a, LINK_DROPS)).toBe(1);
     expect(local.messages()).toHaveLength(3);
   });
@@ -326,7 +326,7 @@ describe('a QoS 2 message between stored sessions that another node has to have,
     expect(reader.receive()).toEqual([]);
     carry();
     expect(reader.receive()).toEqual(['first', 'second']);
-    expect(sender.peer.packets.filter(({ cmd }) => cmd === 'pubrec')).toHaveLength(2);
+    expect(sender.socket.packets.filter(({ cmd }) => cmd === 'pubrec')).toHaveLength(2);
   });
 });
 

@@ -30,7 +30,7 @@ function reconnect(broker: Broker, shard = 0) {
   const client = broker.socket(shard);
   client.sendConnect({ clientId: 'p' });
   broker.pump();
-  return () => client.peer.packets.some(({ cmd }) => cmd === 'connack');
+  return () => client.socket.packets.some(({ cmd }) => cmd === 'connack');
 }
 
 describe('the end of a publisher’s connection', () => {

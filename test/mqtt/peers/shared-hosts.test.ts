@@ -37,7 +37,7 @@ function send(publisher: TestClient, count: number, qos: 0 | 1 | 2): void {
   publisher.broker.pump();
 }
 
-const acks = ({ peer }: TestClient) => peer.packets.filter(({ cmd }) => cmd === 'puback').length;
+const acks = ({ socket }: TestClient) => socket.packets.filter(({ cmd }) => cmd === 'puback').length;
 
 describe('a shared group with members on another node', () => {
   it.each([0, 1] as const)('gives every member its share at QoS %i', qos => {
@@ -65,7 +65,7 @@ describe('a shared group with members on another node', () => {
     const answers = vi.spyOn(back, 'send');
     carry();
     expect(answers).toHaveBeenCalledOnce();
-    expect(publisher.peer.packets.filter(({ cmd }) => /^pub(ack|rec)$/.test(cmd))).toHaveLength(ids.length);
+    expect(publisher.socket.packets.filter(({ cmd }) => /^pub(ack|rec)$/.test(cmd))).toHaveLength(ids.length);
     expect(members.map(member => member.receive())).toEqual([
       ['2', '5'],
       ['0', '3'],
@@ -324,9 +324,9 @@ describe('a persistent member on another node', () => {
     const { a, publisher, carry, stored } = openStored();
     send(publisher, 1, qos);
     a.advance(2000);
-    expect(publisher.peer.packets).toEqual([]);
+    expect(publisher.socket.packets).toEqual([]);
     a.advance(2000);
-    expect(publisher.peer.packets).toHaveLength(1);
+    expect(publisher.socket.packets).toHaveLength(1);
     carry();
     expect(stored()).toEqual({ here: ['1'], there: qos === 1 ? ['1'] : [] });
   });

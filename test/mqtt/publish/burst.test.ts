@@ -66,12 +66,12 @@ function packetsOf(version: 4 | 5, topic: string, qos: 0 | 1, sizes: readonly nu
 /** Returns each client's packets by kind, and the counters. Pauses are left out, because they depend on the chunks. */
 function effectsOf(version: 4 | 5, chunks: readonly Buffer[], limits: BrokerOptions['limits']) {
   const { a, b, publisher, clients, carry } = open(version, limits);
-  for (const chunk of chunks) publisher.peer.send(chunk);
+  for (const chunk of chunks) publisher.socket.send(chunk);
   a.pump();
   for (let round = 0; round < 30; round++) carry();
   return {
-    got: clients.map(({ peer }) =>
-      peer.packets
+    got: clients.map(({ socket }) =>
+      socket.packets
         .toSorted((one, other) => one.cmd.localeCompare(other.cmd))
         .map(packet => JSON.stringify({ ...packet, payload: packet.payload?.toString('base64') })),
     ),
@@ -126,7 +126,7 @@ it.each([
   for (const _ of members) publisher.publish('job/a', 'known');
   for (const member of members) member.messages();
   const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
-  publisher.peer.send(Buffer.concat(packetsOf(4, 'job/a', 0, [1, 2, 130, 200])));
+  publisher.socket.send(Buffer.concat(packetsOf(4, 'job/a', 0, [1, 2, 130, 200])));
   broker.pump();
   expect(dispatch).toHaveBeenCalledTimes(dispatches);
   const sizes = members.map(member => member.messages().map(({ payload }) => payload.length));
@@ -145,11 +145,11 @@ it.each([0, 1] as const)(
     const far = clients.filter(({ broker }) => broker !== a);
     for (const client of far) client.messages();
     const dispatch = vi.spyOn(router, 'dispatch');
-    publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
+    publisher.socket.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
     a.pump();
     expect(dispatch).toHaveBeenCalledOnce();
     const acknowledged = () =>
-      publisher.peer.packets.filter(({ cmd }) => cmd === 'puback').map(({ messageId }) => messageId);
+      publisher.socket.packets.filter(({ cmd }) => cmd === 'puback').map(({ messageId }) => messageId);
     expect(acknowledged()).toEqual([]);
     carry();
     expect(acknowledged()).toEqual(qos === 1 ? [1, 2, 3, 4] : []);
@@ -166,10 +166,10 @@ it.each([4, 5] as const)(
     subscriber.subscribe('one', { qos: 1 });
     publisher.publish('one', 'known', { qos: 1 });
     const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
-    publisher.peer.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3, 4])));
+    publisher.socket.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3, 4])));
     broker.pump();
     expect(dispatch).toHaveBeenCalledOnce();
-    expect(publisher.peer.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4]);
+    expect(publisher.socket.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3, 4]);
     expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
       [1, 5],
       [2, 1],
@@ -191,11 +191,11 @@ it.each([
   const port = broker.mesh.mesh(1).port(2)!;
   const { framesOut, framesIn } = port;
   const write = vi.spyOn(broker.shards[1]!.sender, 'send');
-  publisher.peer.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3])));
+  publisher.socket.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3])));
   broker.pump();
   expect([port.framesOut - framesOut, port.framesIn - framesIn]).toEqual(frames);
   expect(write).not.toHaveBeenCalled();
-  expect(publisher.peer.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3]);
+  expect(publisher.socket.packets.map(({ messageId }) => messageId)).toEqual([1, 2, 3]);
   expect(subscriber.messages().map(({ messageId, payload }) => [messageId, payload.length])).toEqual([
     [2, 1],
     [3, 130],
@@ -211,9 +211,11 @@ it.each([{ shards: [0] }, { shards: [1] }, { shards: [1, 1] }, { shards: [0, 1, 
     const subscribers = shards.map(shard => broker.connect({ shard }));
     for (const subscriber of subscribers) subscriber.subscribe('one', { qos: 1 });
     publisher.publish('one', 'known', { qos: 1 });
-    publisher.peer.send(Buffer.concat(packetsOf(5, 'one', 1, [1, 130, 3, 4, 6, 7])));
+    publisher.socket.send(Buffer.concat(packetsOf(5, 'one', 1, [1, 130, 3, 4, 6, 7])));
     broker.pump();
-    expect(publisher.peer.packets.map(({ reasonCode }) => reasonCode ?? 0)).toEqual([0, 0, 0, 0, 0x97, 0x97]);
+    expect(publisher.socket.packets.map(({ reasonCode }) => reasonCode ?? 0)).toEqual([
+      0, 0, 0, 0, 0x97, 0x97,
+    ]);
     expect(broker.drops(DROP.QUEUE_FULL)).toBe(2 * shards.length);
     for (const subscriber of subscribers)
       expect(subscriber.receive().map(({ length }) => length)).toEqual([5, 1, 130, 3, 4]);
@@ -234,15 +236,15 @@ it.each([1, 40])(
     const window = packetsOf(4, 'one', 1, new Array(40).fill(100));
     let sent = 0;
     // Only the publisher's thread runs.
-    for (let round = 0; round < 20 && publisher.peer.packets.length === sent; round++) {
+    for (let round = 0; round < 20 && publisher.socket.packets.length === sent; round++) {
       for (let at = 0; at < window.length; at += count)
-        publisher.peer.send(Buffer.concat(window.slice(at, at + count)));
+        publisher.socket.send(Buffer.concat(window.slice(at, at + count)));
       sent += window.length;
       broker.turn(1);
     }
     expect(sent).toBeLessThanOrEqual(80);
     broker.pump();
-    expect(publisher.peer.packets).toHaveLength(sent);
+    expect(publisher.socket.packets).toHaveLength(sent);
     expect(subscriber.receive()).toHaveLength(sent);
   },
 );
@@ -252,9 +254,9 @@ it('No Local holds for a burst of QoS 1', () => {
   const client = broker.connect({ version: 5 });
   client.subscribe('own', { qos: 1, nl: true });
   client.publish('own', 'known');
-  client.peer.send(Buffer.concat(packetsOf(5, 'own', 1, [1, 2])));
+  client.socket.send(Buffer.concat(packetsOf(5, 'own', 1, [1, 2])));
   broker.pump();
-  expect(client.peer.packets.map(({ cmd }) => cmd)).toEqual(['puback', 'puback']);
+  expect(client.socket.packets.map(({ cmd }) => cmd)).toEqual(['puback', 'puback']);
 });
 
 it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(
@@ -273,7 +275,7 @@ it.each([0, 1].flatMap(shard => KINDS.map(kind => ({ shard, kind }))))(
     carry();
     subscriber.receive();
     publisher.take('puback');
-    publisher.peer.send(Buffer.concat(packetsOf(5, 'far/a', 1, [1, 130, 3, 4, 5, 6, 7])));
+    publisher.socket.send(Buffer.concat(packetsOf(5, 'far/a', 1, [1, 130, 3, 4, 5, 6, 7])));
     a.pump();
     carry();
     const codes = Array.from(
@@ -298,7 +300,7 @@ it.each(
 )('%s within a burst ends the connection', (_, bad) => {
   const { a, publisher } = open(5);
   const good = packetsOf(5, 'far/a', 1, [1, 1]);
-  publisher.peer.send(Buffer.concat([...good, bad]));
+  publisher.socket.send(Buffer.concat([...good, bad]));
   a.pump();
   expect(publisher.closed).toBe(true);
 });

@@ -7,7 +7,9 @@ import type { TestClient } from '../test-client.js';
 export function openWaitingOwner(broker: Broker, clientId: string, group?: string): TestClient {
   const name = { tenant: 'default', clientId };
   const owner = broker.socket();
-  Object.assign(owner.peer, { bridge: { ...name, ...ownLimits({ queueMessagesMax: 2, whenFull: 'wait' }) } });
+  Object.assign(owner.socket, {
+    bridge: { ...name, ...ownLimits({ queueMessagesMax: 2, whenFull: 'wait' }) },
+  });
   owner.sendConnect({ clientId, expiry: 600 });
   broker.pump();
   owner.take('connack');

@@ -65,7 +65,7 @@ describe('packets of one connection take effect in the order in which they came 
       const client = broker.connect({ shard: 0, expiry });
       client.sendSubscribe('answer', { qos: 1 });
       client.sendPublish('request', '?');
-      for (let turns = 0; turns < 1000 && server.peer.packets.length === 0; turns++) broker.turn(turns % 5);
+      for (let turns = 0; turns < 1000 && server.socket.packets.length === 0; turns++) broker.turn(turns % 5);
       expect(server.payloads()).toEqual(['?']);
       server.sendPublish('answer', '!', { qos: 1 });
       broker.pump();
@@ -103,7 +103,7 @@ describe('packets of one connection take effect in the order in which they came 
       client.sendPublish('t', 'old', { qos: 1, retain: true, id: 1, dup });
       client.sendPublish('t', 'new', { qos: 2, retain: true, id: 2, dup });
       broker.pump();
-      client.peer.cut();
+      client.socket.cut();
     }
     const reader = broker.connect();
     reader.subscribe('t');
@@ -130,10 +130,10 @@ describe('packets of one connection take effect in the order in which they came 
     const client = broker.connect();
     client.sendSubscribe('t');
     const ids = ['a', 'b'.repeat(30), 'c'].map(topic => client.sendPublish(topic, 'x', { qos: 1 }));
-    expect(client.peer.packets).toEqual([]);
+    expect(client.socket.packets).toEqual([]);
     broker.pump();
-    expect(client.peer.packets.map(({ cmd }) => cmd)).toEqual(['suback', 'puback', 'puback', 'puback']);
-    expect(client.peer.packets.slice(1).map(({ messageId }) => messageId)).toEqual(ids);
+    expect(client.socket.packets.map(({ cmd }) => cmd)).toEqual(['suback', 'puback', 'puback', 'puback']);
+    expect(client.socket.packets.slice(1).map(({ messageId }) => messageId)).toEqual(ids);
   });
 
   it('publishes the messages and stores the subscriptions that preceded the disconnect', () => {
@@ -181,18 +181,18 @@ describe('packets of one connection take effect in the order in which they came 
     client.sendSubscribe('own');
     for (let i = 0; i < 50; i++) client.sendPublish('t', `${i}`);
     broker.pump();
-    expect(client.peer.paused).toBe(true);
+    expect(client.socket.paused).toBe(true);
     expect(other.payloads()).toEqual([]);
     broker.release(broker.matchPeer);
     broker.pump();
-    expect(client.peer.paused).toBe(false);
+    expect(client.socket.paused).toBe(false);
     expect(other.payloads()).toEqual(Array.from({ length: 50 }, (_, i) => `${i}`));
   });
 });
 
 /** Without the answers to its own packets. */
 function quiet(client: TestClient): TestClient {
-  const { packets } = client.peer;
+  const { packets } = client.socket;
   packets.splice(0, packets.length, ...packets.filter(({ cmd }) => cmd === 'publish'));
   return client;
 }

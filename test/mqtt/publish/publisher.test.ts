@@ -21,7 +21,7 @@ describe('acknowledgements to a publisher', () => {
     expect(persistent.messages()).toEqual([]);
     broker.release(broker.storePeer);
     broker.pump();
-    const acks = publisher.peer.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId]);
+    const acks = publisher.socket.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId]);
     expect(acks).toEqual([
       ['puback', 1],
       ['puback', 2],
@@ -73,7 +73,7 @@ describe('acknowledgements to a publisher', () => {
     publisher.expectNothing();
     broker.release(broker.storePeer);
     broker.pump();
-    expect(publisher.peer.packets.splice(0)).toMatchObject([
+    expect(publisher.socket.packets.splice(0)).toMatchObject([
       { cmd: 'puback', messageId: 1 },
       { cmd: 'puback', messageId: 2, reasonCode: 0x87 },
       { cmd: 'pubrec', messageId: 3, reasonCode: 0x87 },
@@ -92,12 +92,12 @@ describe('reading from a publisher', () => {
     broker.hold(broker.storePeer);
     for (let i = 1; i <= 40; i++) publisher.sendPublish('kept', `${i}`, { qos: 1, id: i });
     broker.pump();
-    expect(publisher.peer.paused).toBe(true);
-    expect(publisher.peer.unreadBytes).toBeGreaterThan(0);
+    expect(publisher.socket.paused).toBe(true);
+    expect(publisher.socket.unreadBytes).toBeGreaterThan(0);
     broker.release(broker.storePeer);
     broker.pump();
-    expect(publisher.peer.paused).toBe(false);
-    expect(publisher.peer.packets.splice(0).map(({ messageId }) => messageId)).toEqual(
+    expect(publisher.socket.paused).toBe(false);
+    expect(publisher.socket.packets.splice(0).map(({ messageId }) => messageId)).toEqual(
       Array.from({ length: 40 }, (_, i) => i + 1),
     );
     expect(persistent.receive()).toHaveLength(40);
@@ -111,7 +111,7 @@ describe('reading from a publisher', () => {
     broker.hold(broker.storePeer);
     for (let i = 1; i <= 4; i++) publisher.sendPublish('kept', 'x', { qos: 1, id: i });
     broker.pump();
-    expect(publisher.peer.paused).toBe(true);
+    expect(publisher.socket.paused).toBe(true);
     for (let round = 0; round < 5; round++) {
       publisher.send({ cmd: 'pingreq' });
       broker.advance(2000);

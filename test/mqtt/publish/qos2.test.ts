@@ -21,7 +21,7 @@ describe('a QoS 2 message', () => {
       broker.pump();
       publisher.sendPublish('t', 'x', { qos: 2, id: 9, dup: true });
       broker.pump();
-      const pubrecs = publisher.peer.packets.splice(0);
+      const pubrecs = publisher.socket.packets.splice(0);
       expect(pubrecs.every(({ cmd, messageId }) => cmd === 'pubrec' && messageId === 9)).toBe(true);
       expect(pubrecs.length).toBeGreaterThanOrEqual(2);
       for (let i = 0; i < 2; i++) {
@@ -86,7 +86,7 @@ describe('a QoS 2 message', () => {
     broker.kill(1); // nobody is left who would ask another member
     broker.replace(1);
     broker.replace(2);
-    for (const client of broker.open) client.peer.closed = true;
+    for (const client of broker.open) client.socket.closed = true;
     const again = broker.connect({ ...PUBLISHER, shard: 2 });
     again.publish('t', 'x', { qos: 2, id: 5, dup: true });
     expect(broker.connect(member).receive()).toEqual(['warm', 'x']);
@@ -121,7 +121,7 @@ describe('a QoS 2 message', () => {
     again.sendPublish('t', '4', { qos: 1, id: 4 });
     broker.pump();
     expect(again.closed).toBe(false);
-    expect(again.peer.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId])).toEqual(
+    expect(again.socket.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId])).toEqual(
       expect.arrayContaining([
         ['pubcomp', 1],
         ['pubrec', 3],
@@ -139,6 +139,6 @@ describe('a QoS 2 message', () => {
     const publisher = broker.connect({ version: 4 });
     for (let id = 1; id <= 5; id++) publisher.sendPublish('t', 'x', { qos: 2, id });
     broker.pump();
-    expect(publisher.peer.packets.splice(0)).toHaveLength(5);
+    expect(publisher.socket.packets.splice(0)).toHaveLength(5);
   });
 });

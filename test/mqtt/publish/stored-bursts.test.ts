@@ -29,11 +29,11 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}, isKept = fal
   publisher.publish('t/a', 'first', { qos: 1 });
   const send = (...chunks: Buffer[]) => {
     const before = broker.asked.get(OP.INBOX_INSERT)!;
-    for (const chunk of chunks) publisher.peer.send(chunk);
+    for (const chunk of chunks) publisher.socket.send(chunk);
     broker.pump();
     return broker.asked.get(OP.INBOX_INSERT)! - before;
   };
-  const answers = () => publisher.peer.packets.filter(({ cmd }) => cmd === 'puback');
+  const answers = () => publisher.socket.packets.filter(({ cmd }) => cmd === 'puback');
   const queued = () => broker.connect({ ...KEEP, clientId: 'away' }).receive();
   return { broker, publisher, send, answers, queued };
 }
@@ -93,7 +93,7 @@ it('subscribers cannot tell a burst from single packets', { tags: 'long' }, () =
     return {
       answers: answers().map(({ messageId, reasonCode }) => [messageId, reasonCode]),
       got: [...clients.map(client => client.receive()), queued()],
-      own: publisher.peer.packets.filter(({ cmd }) => cmd === 'publish').length,
+      own: publisher.socket.packets.filter(({ cmd }) => cmd === 'publish').length,
       drops: Object.values(DROP).map(reason => broker.drops(reason)),
     };
   };

@@ -97,7 +97,7 @@ describe('a message for stored sessions', () => {
       broker.release(broker.storePeer);
       broker.pump();
       expect(client.receive()).toEqual(['1', '2']);
-      publisher.peer.packets.length = 0;
+      publisher.socket.packets.length = 0;
       client.disconnect();
     }
   });
@@ -145,7 +145,8 @@ describe('among nodes, a message for stored sessions', () => {
     return { ...made, publisher };
   }
 
-  const acknowledged = ({ peer }: TestClient) => peer.packets.filter(({ cmd }) => cmd === 'puback').length;
+  const acknowledged = ({ socket }: TestClient) =>
+    socket.packets.filter(({ cmd }) => cmd === 'puback').length;
 
   it('is inserted by the node that it was published at, and by no other', () => {
     const { a, b, publisher, carry } = pair(WANTS.LIVE | WANTS.QUEUED);
@@ -159,7 +160,7 @@ describe('among nodes, a message for stored sessions', () => {
     carry();
     expect(live.receive()).toEqual(['1', '2']);
     expect([inserts(a), inserts(b)]).toEqual([before[0]! + 2, before[1]]);
-    publisher.peer.packets.length = 0;
+    publisher.socket.packets.length = 0;
   });
 
   it('is not forwarded to a node that has only stored subscribers, except at QoS 0', () => {
@@ -169,6 +170,6 @@ describe('among nodes, a message for stored sessions', () => {
     expect([there.frames.length, acknowledged(publisher)]).toEqual([0, 1]);
     publisher.publish('t', 'zero');
     expect(there.frames).toHaveLength(1);
-    publisher.peer.packets.length = 0;
+    publisher.socket.packets.length = 0;
   });
 });

@@ -99,6 +99,6 @@ describe('the changes of one turn', () => {
     other.sendSubscribe('back');
     broker.replace(broker.matchPeer);
     expect(['new', 'back', 'gone'].map(wantsOf)).toEqual([[LIVE], [LIVE], []]);
-    expect(other.peer.packets.map(({ cmd }) => cmd)).toEqual(['suback', 'suback']);
+    expect(other.socket.packets.map(({ cmd }) => cmd)).toEqual(['suback', 'suback']);
   });
 });

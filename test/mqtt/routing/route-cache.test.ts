@@ -203,7 +203,7 @@ test('topics whose receivers all differ stay within limits.topicCacheBytesMax', 
   const [member, publisher] = [broker.connect(), broker.connect()];
   for (let i = 0; i < 9000; i++) member.subscribe(`$share/g/own/${i}`);
   const forgetReceived = () => {
-    for (const { peer } of broker.open) peer.packets.length = peer.writes.length = 0;
+    for (const { socket } of broker.open) socket.packets.length = socket.writes.length = 0;
   };
   publishAll(publisher, 200, () => 'own/0'); // The buffers for messages reach their full size.
   forgetReceived();

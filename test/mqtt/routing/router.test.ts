@@ -82,7 +82,7 @@ describe('routing', () => {
           const packets = chunk.map(topic =>
             generate({ cmd: 'publish', topic, payload: topic, qos: 0, dup: false, retain: false }),
           );
-          publisher.peer.send(Buffer.concat(packets));
+          publisher.socket.send(Buffer.concat(packets));
           if (!inOneTurn) broker.pump();
         }
         broker.pump();
@@ -115,7 +115,7 @@ describe('routing', () => {
     publisher.publish('t', 'warm', { qos: 1 });
     subscriber.messages();
     const packet = generate({ cmd: 'publish', topic: 't', payload: 'x', qos: 0, dup: false, retain: false });
-    const { handler } = publisher.peer;
+    const { handler } = publisher.socket;
     let asked = 0;
     handler!.onGathering({
       deliverGathered: () => {
@@ -194,7 +194,7 @@ describe('routing', () => {
       publisher.sendPublish(`t/${i % 7}`, payload, { qos: 1, id: i + 1 });
     broker.pump();
     expect(subscriber.receive()).toEqual(sent);
-    expect(publisher.peer.packets.splice(0)).toHaveLength(50);
+    expect(publisher.socket.packets.splice(0)).toHaveLength(50);
   });
 
   it('delivers nothing to a session before its CONNACK [MQTT-3.2.0-1]', () => {
@@ -253,7 +253,7 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
             for (const at of noise) clients[at]!.sendPublish('a/b', 'noise');
             run(before);
             receiver.sendSubscribe(filter, { qos: 1 });
-            for (let turns = 0; !receiver.peer.packets.some(({ cmd }) => cmd === 'suback'); turns++) {
+            for (let turns = 0; !receiver.socket.packets.some(({ cmd }) => cmd === 'suback'); turns++) {
               run([...before, ...broker.peers]);
               expect(turns, 'turns until the SUBACK').toBeLessThan(1000);
             }
@@ -266,10 +266,10 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
             broker.pump();
             expect(receiver.payloads().filter(text => text === payload)).toEqual([payload]);
             if (unsubscribes) receiver.sendUnsubscribe(filter);
-            for (const { peer } of clients) {
-              for (const packet of peer.packets.splice(0)) {
+            for (const { socket } of clients) {
+              for (const packet of socket.packets.splice(0)) {
                 if (packet.cmd === 'publish' && packet.qos === 1)
-                  peer.sendPacket({ cmd: 'puback', messageId: packet.messageId });
+                  socket.sendPacket({ cmd: 'puback', messageId: packet.messageId });
               }
             }
           }
@@ -307,7 +307,7 @@ describe.each([false, true])('a PUBLISH sent after a SUBACK (in a cluster: %s)',
           }
           broker.pump();
           expect(listener.receive()).toEqual(sent);
-          expect(publisher.peer.packets.splice(0).map(({ cmd }) => cmd)).toEqual(sent.map(() => 'puback'));
+          expect(publisher.socket.packets.splice(0).map(({ cmd }) => cmd)).toEqual(sent.map(() => 'puback'));
           broker.close();
         },
       ),

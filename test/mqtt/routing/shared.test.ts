@@ -154,7 +154,7 @@ describe('a shared group', () => {
     const member = broker.connect({ clientId: 'm0', expiry: 100, clean: false });
     const received = member.receive().filter(text => text !== 'warm');
     expect(received.sort()).toEqual(['1', '2', '3', '4']);
-    publisher.peer.packets.length = 0;
+    publisher.socket.packets.length = 0;
   });
 
   it('refuses one member more than the limit, and nothing of it stays', () => {
@@ -225,20 +225,20 @@ describe('no message of a shared group is lost or doubled', () => {
             const member = broker.connect({ shard: at % 3 });
             member.sendSubscribe('$share/g/t', { qos: 1 });
             members.push(member);
-          } else members.splice(at % Math.max(1, members.length), 1)[0]?.peer.cut(); // with all it had
+          } else members.splice(at % Math.max(1, members.length), 1)[0]?.socket.cut(); // with all it had
           for (const pick of turns) broker.turn(broker.peers[pick % broker.peers.length]!);
         }
         broker.pump();
         for (const member of [anchor, ...members]) {
-          member.peer.packets.splice(
+          member.socket.packets.splice(
             0,
-            member.peer.packets.length,
-            ...member.peer.packets.filter(({ cmd }) => cmd === 'publish'),
+            member.socket.packets.length,
+            ...member.socket.packets.filter(({ cmd }) => cmd === 'publish'),
           );
           received.push(...member.receive());
         }
         expect(received.sort()).toEqual(numbers(sent).sort());
-        expect(publisher.peer.packets.splice(0).filter(({ cmd }) => cmd === 'puback')).toHaveLength(sent);
+        expect(publisher.socket.packets.splice(0).filter(({ cmd }) => cmd === 'puback')).toHaveLength(sent);
         broker.close();
       }),
       { numRuns: cases(20) },

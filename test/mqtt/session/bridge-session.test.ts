@@ -5,7 +5,7 @@ it('sends a full bridge one stored message at a time', () => {
   const broker = new Broker();
   const [bridge, publisher] = [broker.socket(), broker.connect()];
   let isFull = true;
-  Object.assign(bridge.peer, { bridge: { ...broker.limits, tenant: 'default', isFull: () => isFull } });
+  Object.assign(bridge.socket, { bridge: { ...broker.limits, tenant: 'default', isFull: () => isFull } });
   bridge.sendConnect({ expiry: 60 });
   broker.pump();
   bridge.take('connack');

@@ -17,8 +17,8 @@ function fleet(count: number, options: Parameters<Broker['connect']>[0] = {}): T
 
 /** Returns the memory of the buffers in the devices' backlogs. */
 function backlogBytes(devices: readonly TestClient[]): number {
-  const backlogs = devices.map(({ peer }) => (peer.handler as Connection).backlog);
-  return heldBytes(backlogs, broker.shards[0]!.outbox.memory, ...devices.map(({ peer }) => peer));
+  const backlogs = devices.map(({ socket }) => (socket.handler as Connection).backlog);
+  return heldBytes(backlogs, broker.shards[0]!.outbox.memory, ...devices.map(({ socket }) => socket));
 }
 
 function expectFirmware(devices: readonly TestClient[], count = 1): void {
@@ -33,7 +33,7 @@ describe('a fleet', () => {
     broker.connect().publish('firmware', FIRMWARE, { qos: 1, retain: true });
     const devices = fleet(20, { expiry });
     for (const device of devices) {
-      device.peer.stalled = true;
+      device.socket.stalled = true;
       device.sendSubscribe('firmware', { qos: 1 });
     }
     broker.pump();
@@ -43,7 +43,7 @@ describe('a fleet', () => {
     expect(broker.asked.get(OP.INBOX_INSERT) ?? 0).toBeLessThanOrEqual(3);
     for (const device of devices) {
       device.take('suback');
-      device.peer.drain();
+      device.socket.drain();
     }
     broker.pump();
     expectFirmware(devices);
@@ -88,7 +88,7 @@ describe('a fleet', () => {
       busy!.receive();
     }
     broker.advance(100);
-    const queue = (stalled!.peer.handler as Connection).session!.sendQueue!;
+    const queue = (stalled!.socket.handler as Connection).session!.sendQueue!;
     const held = heldBytes(Array.from({ length: 9 }, (_, at) => queue.at(at)!.publication));
     expect(broker.counter(QUEUE_BUDGET_BYTES)).toBeGreaterThan(held);
   });

@@ -139,7 +139,7 @@ describe('a persistent session', () => {
       for (let i = 0; i < count; i++)
         publisher.sendPublish('t', `${next}`, { qos: 1, id: (next++ % 60_000) + 1 });
       broker.pump();
-      publisher.peer.packets.length = 0;
+      publisher.socket.packets.length = 0;
     };
     publish(1);
     client.take('publish', { messageId: 1 }); // never acknowledged
@@ -213,7 +213,7 @@ describe('a persistent session', () => {
     publisher.sendPublish('t', 'x', { qos: 1 });
     broker.pump();
     expect(client.messages().map(({ topic }) => topic)).toEqual(['big', 't']);
-    publisher.peer.packets.length = 0;
+    publisher.socket.packets.length = 0;
   });
 });
 
@@ -226,7 +226,7 @@ describe('a transient session', () => {
     const sent = Array.from({ length: 20 }, (_, i) => `${i}`);
     for (const [i, payload] of sent.entries())
       publisher.publish('t', payload, { qos: ((i % 2) + 1) as 1 | 2 });
-    expect(client.peer.packets).toHaveLength(3);
+    expect(client.socket.packets).toHaveLength(3);
     expect(client.receive()).toEqual(sent);
   });
 
@@ -256,7 +256,7 @@ describe('a transient session', () => {
     publisher.sendPublish('t', 'x', { qos: 1 });
     broker.pump();
     expect(client.messages().map(({ topic }) => topic)).toEqual(['big', 't']);
-    publisher.peer.packets.length = 0;
+    publisher.socket.packets.length = 0;
   });
 
   it('is sent PUBREL for a PUBREC that nobody waits for, with the reason (3.6.2.1)', () => {

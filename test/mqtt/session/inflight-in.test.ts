@@ -9,9 +9,9 @@ describe('messages from a client', () => {
     inbound.begin(2, 2);
     inbound.begin(2, 3);
     expect(inbound.open).toBe(3);
-    inbound.answer(1, 1, 0);
-    inbound.answer(2, 2, 0x10);
-    inbound.answer(2, 3, 0x87);
+    inbound.respond(1, 1, 0);
+    inbound.respond(2, 2, 0x10);
+    inbound.respond(2, 3, 0x87);
     expect(inbound.open).toBe(1);
     expect([inbound.hasReceived(2), inbound.hasReceived(3)]).toEqual([true, false]);
     inbound.release(2);
@@ -36,7 +36,7 @@ describe('messages from a client', () => {
     inbound.begin(2, 5);
     inbound.wait(5);
     expect(inbound.isPending(5)).toBe(true);
-    inbound.answer(2, 5, 0);
+    inbound.respond(2, 5, 0);
     expect(inbound.isPending(5)).toBe(false);
     expect(inbound.hasReceived(5)).toBe(true);
   });

@@ -10,7 +10,7 @@ import type { TestClient } from '../test-client.js';
 let broker: Broker;
 let sender: TestClient;
 afterEach(() => {
-  const orders = broker.open.map(({ peer }) => (peer.handler as any)?.session?.outputOrder ?? null);
+  const orders = broker.open.map(({ socket }) => (socket.handler as any)?.session?.outputOrder ?? null);
   expect(orders.filter(order => order !== null).length, 'sessions that still order their output').toBe(0);
   broker.close();
 });
@@ -31,8 +31,8 @@ function retain(topics: readonly string[], qos: 0 | 1 | 2): void {
 }
 
 /** Takes what a client has received: the payload of each message, and the type of each other packet. */
-function seen({ peer }: TestClient): string[] {
-  return peer.packets.splice(0).map(({ cmd, payload }) => (cmd === 'publish' ? String(payload) : cmd));
+function seen({ socket }: TestClient): string[] {
+  return socket.packets.splice(0).map(({ cmd, payload }) => (cmd === 'publish' ? String(payload) : cmd));
 }
 
 function leaveQueue(payloads: readonly string[]): void {

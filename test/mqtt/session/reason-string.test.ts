@@ -57,7 +57,7 @@ describe('SUBACK', () => {
     expect(client.unsubscribe('a/#/b').properties?.reasonString).toBeUndefined();
     const old = broker.connect({ version: 4 });
     expect(old.subscribe('no')).toEqual([0x80]);
-    expect(old.peer.writes.at(-1)).toHaveLength(5);
+    expect(old.socket.writes.at(-1)).toHaveLength(5);
   });
 
   it('leaves it out where it would be larger than the client takes [MQTT-3.9.2-1]', () => {

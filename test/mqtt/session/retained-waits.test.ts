@@ -41,7 +41,7 @@ describe('a retained message that the queue of a persistent session has dropped'
   }
 
   function takeAll(client: TestClient): string[] {
-    const packets = client.peer.packets.splice(0);
+    const packets = client.socket.packets.splice(0);
     for (const { cmd, messageId } of packets)
       if (cmd === 'publish') client.send({ cmd: 'puback', messageId });
     broker.pump();

@@ -51,8 +51,8 @@ describe('retained messages', () => {
         { protocolVersion: 5 },
       ),
     );
-    flooder.peer.send(Buffer.concat(flood));
-    expect(flooder.peer.paused).toBe(true);
+    flooder.socket.send(Buffer.concat(flood));
+    expect(flooder.socket.paused).toBe(true);
     broker.turn(broker.storePeer);
     expect(device.publish('state', 'on', { qos: 1, retain: true })).toMatchObject({ reasonCode: 0 });
     expect(reader.payloads()).toEqual(['off', 'on']);
@@ -72,7 +72,7 @@ describe('retained messages', () => {
         client.subscribe('r/#', { qos: 2 });
         const received: string[] = [];
         for (let idle = 0; idle < 3; ) {
-          const packets = client.peer.packets.splice(0);
+          const packets = client.socket.packets.splice(0);
           idle = packets.length === 0 ? idle + 1 : 0;
           for (const { cmd, topic, retain, messageId } of packets) {
             if (cmd === 'publish') {
@@ -93,12 +93,12 @@ describe('retained messages', () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     const topics = fill(200, 0, 'z'.repeat(1000));
     const client = broker.connect();
-    client.peer.stalled = true;
+    client.socket.stalled = true;
     client.subscribe('r/#');
     broker.pump();
     expect(client.messages().length).toBeLessThan(topics.length);
-    expect(client.peer.unsentBytes).toBeLessThan(200_000);
-    client.peer.drain();
+    expect(client.socket.unsentBytes).toBeLessThan(200_000);
+    client.socket.drain();
     broker.pump();
     expect(client.messages().length).toBeGreaterThan(0);
   });
@@ -160,7 +160,7 @@ describe('retained messages', () => {
     open({ limits: { connectionBufferBytesMax: 16 * 1024 } });
     fill(20, 0, 'z'.repeat(1000));
     const client = broker.connect();
-    client.peer.stalled = true;
+    client.socket.stalled = true;
     client.subscribe('r/#');
     for (let i = 0; i < 100; i++) {
       client.sendSubscribe(`ever/new/${i}`);
@@ -171,7 +171,7 @@ describe('retained messages', () => {
     client.sendSubscribe('r/00001');
     broker.pump();
     const before = broker.store.requests;
-    client.peer.drain();
+    client.socket.drain();
     broker.pump();
     expect(client.messages().filter(({ topic }) => topic === 'r/00001')).toHaveLength(2);
     expect(broker.store.requests - before).toBeLessThan(10);
@@ -194,9 +194,9 @@ describe('retained messages', () => {
         publisher.sendPublish(topic, 'new', { qos: random.below(2), retain: true });
         someTurns();
         broker.pump();
-        const got = client.peer.packets.filter(({ cmd }) => cmd === 'publish');
+        const got = client.socket.packets.filter(({ cmd }) => cmd === 'publish');
         expect(`${got.at(-1)?.payload}`, `seed ${seed}`).toBe('new');
-        publisher.peer.packets.length = 0;
+        publisher.socket.packets.length = 0;
         client.cut();
       }
     });
@@ -277,7 +277,7 @@ describe('retained messages', () => {
       someTurns();
       broker.pump();
       expect(client.payloads(), `seed ${seed}`).toEqual(['once']);
-      publisher.peer.packets.length = 0;
+      publisher.socket.packets.length = 0;
       client.cut();
     }
   });
@@ -304,7 +304,7 @@ describe('retained messages', () => {
         };
         client.sendSubscribe(topic, { qos: random.below(3) });
         someTurns();
-        device.peer.cut();
+        device.socket.cut();
         someTurns();
         broker.pump();
         expect(client.payloads(), `seed ${seed}`).toEqual(['once']);
@@ -319,13 +319,13 @@ describe('retained messages', () => {
     const client = broker.connect({ expiry, properties: { receiveMaximum: 1 } });
     client.subscribe('busy', { qos: 1 });
     client.subscribe('r/#', { qos: overlapQos });
-    client.peer.stalled = true;
+    client.socket.stalled = true;
     publisher.publish('busy', 'x'.repeat(20_000), { qos: 1 });
     const busy = client.take('publish');
     client.sendSubscribe('r', { qos });
     broker.pump();
     const receive = () => {
-      client.peer.drain();
+      client.socket.drain();
       broker.pump();
       client.take('suback');
       client.send({ cmd: 'puback', messageId: busy.messageId });

@@ -53,7 +53,7 @@ it('a client cannot tell whether its SUBSCRIBE was handled at once (property)', 
           for (const topic of ['a', 'b', 'kept/x', 'denied']) publisher.publish(topic, 'live', { qos: 1 });
         }
         const { values } = broker.shards[1]!.counters;
-        const seen = [client.peer.packets.splice(0), values[SUBSCRIPTIONS], values[ACL_DENIALS + 1]];
+        const seen = [client.socket.packets.splice(0), values[SUBSCRIPTIONS], values[ACL_DENIALS + 1]];
         broker.close();
         return seen;
       };

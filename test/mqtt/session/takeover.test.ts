@@ -81,7 +81,7 @@ describe.each(DECIDERS)('a second connection with a client id, decided by $by', 
     turn();
     first.send({ cmd: 'puback', messageId: 1 });
     turn();
-    first.peer.cut();
+    first.socket.cut();
     const second = broker.socket(1);
     second.sendConnect(SAME);
     turn();
@@ -140,7 +140,7 @@ describe.each(DECIDERS)(
           first.cut();
           const quitter = broker.socket(1);
           quitter.sendConnect({ ...SAME, clean });
-          at(() => quitter.peer.cut());
+          at(() => quitter.socket.cut());
           broker.pump();
           expect(broker.claims).toBe(0);
           expect(broker.attached).toBe(0);
@@ -233,7 +233,7 @@ describe.each(DECIDERS)(
       broker.connect(SAME);
       const quitter = broker.socket(1);
       quitter.sendConnect({ ...SAME, clean: true });
-      quitter.peer.cut();
+      quitter.socket.cut();
       broker.pump();
       expect(broker.claims).toBe(0);
       expect(broker.connect(SAME).connack.sessionPresent).toBe(true);
@@ -275,7 +275,7 @@ describe.each(DECIDERS)('one session, decided by $by', ({ isInCluster }) => {
         /** Ids of messages received and not released: a repetition of one of them is no message. */
         const seen = new Set<number>();
         const read = (client: TestClient) => {
-          for (const { cmd, messageId, payload } of client.peer.packets.splice(0)) {
+          for (const { cmd, messageId, payload } of client.socket.packets.splice(0)) {
             if (cmd === 'publish' && !seen.has(messageId)) received.push(String(payload));
             if (cmd === 'publish') seen.add(messageId);
             if (cmd === 'publish' && !client.closed) client.send({ cmd: 'pubrec', messageId });
@@ -289,7 +289,7 @@ describe.each(DECIDERS)('one session, decided by $by', ({ isInCluster }) => {
             const socket = broker.socket(at % 3);
             socket.sendConnect(SAME);
             sockets.push(socket);
-          } else if (act === 'cut') sockets[at % sockets.length]!.peer.cut();
+          } else if (act === 'cut') sockets[at % sockets.length]!.socket.cut();
           else if (act === 'publish') publisher.sendPublish('t', `${++sent}`, { qos: 2 });
           else for (const socket of sockets) read(socket);
           for (const pick of turns) {
@@ -306,7 +306,7 @@ describe.each(DECIDERS)('one session, decided by $by', ({ isInCluster }) => {
           broker.pump();
         }
         expect(received).toEqual(Array.from({ length: sent }, (_, i) => `${i + 1}`));
-        for (const { cmd, messageId } of publisher.peer.packets.splice(0))
+        for (const { cmd, messageId } of publisher.socket.packets.splice(0))
           if (cmd === 'pubrec') publisher.send({ cmd: 'pubrel', messageId });
         broker.pump();
         broker.close();

@@ -38,7 +38,7 @@ describe('the will of a persistent session', () => {
       const broker = open();
       subscriber(broker, 'state', kept('plain'));
       for (const name of ['m1', 'm2']) subscriber(broker, '$share/g/state', kept(name));
-      broker.connect(kept('device', { will: WILL })).peer.cut();
+      broker.connect(kept('device', { will: WILL })).socket.cut();
       turn(broker, turns);
       const next = broker.crashed();
       next.advance(5000);
@@ -54,7 +54,7 @@ describe('the will of a persistent session', () => {
     for (const turns of FAULT_TURNS) {
       const broker = open();
       const early = subscriber(broker, 'state');
-      broker.connect(kept('device', { will: WILL })).peer.cut();
+      broker.connect(kept('device', { will: WILL })).socket.cut();
       turn(broker, turns);
       broker.kill(1);
       const late = broker.connect({ shard: 1 });
@@ -63,7 +63,7 @@ describe('the will of a persistent session', () => {
       broker.replace(1);
       broker.advance(5000);
       expect(early.receive(), `${turns} turns`).toEqual(['offline']);
-      expect(late.peer.packets.map(({ payload }) => `${payload}`)).toContain('offline');
+      expect(late.socket.packets.map(({ payload }) => `${payload}`)).toContain('offline');
     }
   });
 
@@ -115,7 +115,7 @@ describe('a persistent member of a shared group on another thread', () => {
       const publisher = broker.connect(kept('publisher'));
       publisher.sendPublish('t', 'x', { qos: 2, id: 5 });
       turn(broker, turns);
-      const isAnswered = publisher.peer.packets.some(({ cmd }) => cmd === 'pubrec');
+      const isAnswered = publisher.socket.packets.some(({ cmd }) => cmd === 'pubrec');
       const next = broker.crashed();
       if (!isAnswered) next.connect(kept('publisher')).publish('t', 'x', { qos: 2, id: 5, dup: true });
       expect(next.connect(kept('member')).receive(), `${turns} turns`).toEqual(['x']);
@@ -131,7 +131,7 @@ describe('a persistent member of a shared group on another thread', () => {
     const broker = open();
     const member = subscriber(broker, '$share/g/t', kept('member'));
     const publisher = broker.connect({ version });
-    const acks = () => publisher.peer.packets.filter(({ cmd }) => cmd === 'puback');
+    const acks = () => publisher.socket.packets.filter(({ cmd }) => cmd === 'puback');
     const regain = loseMajority(broker);
     publisher.sendPublish('t', 'x', { qos: 1, id: 5 });
     broker.advance(15_000);

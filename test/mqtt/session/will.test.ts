@@ -43,13 +43,13 @@ describe('a will', () => {
     open({ shards: 2 });
     const will = { topic: 'state', payload: 'offline', qos: 1, retain: true };
     const old = broker.connect({ clientId: 'device', will });
-    old.peer.cut(); // nothing is done about it yet
+    old.socket.cut(); // nothing is done about it yet
     const next = broker.socket(1);
     next.sendConnect({ clientId: 'device' });
     // The will's receivers come from the match thread, whose reply is delayed.
     const others = broker.peers.filter(peer => peer !== broker.matchPeer);
     for (let turns = 0; turns < 20; turns++) for (const peer of others) broker.turn(peer);
-    expect(next.peer.packets).toEqual([]);
+    expect(next.socket.packets).toEqual([]);
     broker.pump();
     next.take('connack', { reasonCode: 0 });
     next.publish('state', 'online', { qos: 1, retain: true });
@@ -77,7 +77,7 @@ describe('a will', () => {
     const back = broker.socket();
     back.sendConnect({ ...KEEP, will: delayed(5) });
     broker.pump();
-    back.peer.cut();
+    back.socket.cut();
     broker.pump();
     broker.release(broker.storePeer);
     broker.pump();
@@ -159,7 +159,7 @@ describe('a will', () => {
     broker.replace(2);
     broker.advance(5000);
     expect(watcher.receive()).toEqual(['gone']);
-    client.peer.closed = true;
+    client.socket.closed = true;
   });
 
   it('is published though the store died in the middle of it', () => {
@@ -177,7 +177,7 @@ describe('a will', () => {
     broker.hold(broker.storePeer);
     socket.sendConnect({ ...KEEP, will: WILL });
     broker.pump();
-    socket.peer.cut();
+    socket.socket.cut();
     broker.release(broker.storePeer);
     broker.advance(5000);
     expect(watcher.receive()).toEqual([]);

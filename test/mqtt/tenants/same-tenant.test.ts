@@ -9,7 +9,7 @@ import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 const ASSERTION = 'a message and its receiver have the same tenant';
-const sessionOf = ({ peer }: TestClient) => (peer.handler as Connection).session!;
+const sessionOf = ({ socket }: TestClient) => (socket.handler as Connection).session!;
 
 function moveToOtherTenant(client: TestClient): void {
   const session = sessionOf(client);
@@ -48,7 +48,7 @@ describe('a receiver of another tenant gets no message', () => {
         { protocolVersion: 5 },
       ),
     );
-    expectStopped(broker, reader, () => publisher.peer.send(Buffer.concat(packets)));
+    expectStopped(broker, reader, () => publisher.socket.send(Buffer.concat(packets)));
   });
 
   it('from a lookup of retained messages', () => {

@@ -4,7 +4,7 @@ import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
 import { BAN, banId } from '../../../src/records/bans.js';
 import { prefixOf } from '../../../src/records/records.js';
-import { FIGURE, OTHER_TENANTS, RATE, usageOf } from '../../../src/tenants/tenants.js';
+import { OTHER_TENANTS, RATE, STATISTIC, usageOf } from '../../../src/tenants/tenants.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
 
@@ -45,7 +45,7 @@ function flood(client: TestClient, count: number, payloadBytes = 1): void {
     Buffer.from([0x30, 6 + payloadBytes, 0, 3, 0x61, 0x2f, 0x62, 0]),
     Buffer.alloc(payloadBytes),
   ]);
-  client.peer.send(Buffer.concat(new Array(count).fill(packet)));
+  client.socket.send(Buffer.concat(new Array(count).fill(packet)));
   broker.pump();
 }
 
@@ -374,7 +374,7 @@ describe('the state of a tenant', () => {
     rest();
     expect(names()).toEqual([['absent', 'acme', 'quiet'], []]);
     expect(broker.usage.tenants).not.toContain('guest');
-    expect(broker.usage.ofCluster(OTHER_TENANTS)[FIGURE.TOTAL + RATE.CONNECTS]).toBe(2);
+    expect(broker.usage.ofCluster(OTHER_TENANTS)[STATISTIC.TOTAL + RATE.CONNECTS]).toBe(2);
     talk();
     for (const { tenants } of broker.shards) tenants.apply([['$records/tenant/acme', undefined]]);
     rest();
@@ -411,7 +411,7 @@ describe('the state of a tenant', () => {
 describe('the local session of a bridge', () => {
   function openBridge(own: object = {}) {
     const client = broker.socket();
-    Object.assign(client.peer, { bridge: { ...broker.limits, tenant: 'acme', ...own } });
+    Object.assign(client.socket, { bridge: { ...broker.limits, tenant: 'acme', ...own } });
     client.sendConnect({ clientId: '$bridge/cloud', ...STORED });
     broker.pump();
     return Object.assign(client, { connack: client.take('connack') });

@@ -1,5 +1,5 @@
 import { REASON } from '../../../src/codec/packet.js';
-import type { AnyPacket } from '../../mqtt/fake-peer.js';
+import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import type { SeededRandom } from '../random.js';
 import { fail } from '../underlay/checkers.js';
 import { ClientSocket } from './socket.js';

@@ -1,7 +1,7 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
 import { describe, expect, it } from 'vitest';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
-import type { AnyPacket } from '../../mqtt/fake-peer.js';
+import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 import { ClientSocket } from './socket.js';

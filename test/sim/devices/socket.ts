@@ -1,4 +1,4 @@
-import { type AnyPacket, FakePeer, type Version } from '../../mqtt/fake-peer.js';
+import { type AnyPacket, FakeSocket, type Version } from '../../mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 import type { Thread } from './thread.js';
@@ -6,7 +6,7 @@ import type { Thread } from './thread.js';
 const DELAY_MS = 1;
 
 /** A client's connection to a node. As with a real socket, the node sees its end only while it reads. */
-export class ClientSocket extends FakePeer {
+export class ClientSocket extends FakeSocket {
   readonly at: WholeNode;
   /** The packets that have reached the client, followed by `{ cmd: 'closed' }` if the node has closed the socket. */
   readonly received: AnyPacket[] = [];

@@ -1,9 +1,9 @@
 import type { Socket, SocketHandler } from '../../model/mixed/client.js';
-import { FakePeer } from '../../mqtt/fake-peer.js';
+import { FakeSocket } from '../../mqtt/fake-socket.js';
 import type { SeededRandom } from '../random.js';
 
 /** Both ends of a connection of the mixed load. Nothing crosses it until the simulation calls `up` or `down`. */
-export class LoadSocket extends FakePeer {
+export class LoadSocket extends FakeSocket {
   readonly #client: SocketHandler;
   #upward = Buffer.alloc(0);
   #isReading = true;

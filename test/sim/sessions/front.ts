@@ -10,7 +10,7 @@ import { Shard } from '../../../src/mqtt/shard.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { SessionDict } from '../../../src/session-dict/session-dict.js';
 import { hashKeys } from '../../../src/topic/hash.js';
-import { FakePeer } from '../../mqtt/fake-peer.js';
+import { FakeSocket } from '../../mqtt/fake-socket.js';
 import { weakKeys } from '../../topic/weak-keys.js';
 import { fail } from '../underlay/checkers.js';
 import type { Link, Packet } from './link.js';
@@ -40,7 +40,7 @@ export class Front {
   readonly #toStore: (from: number, frame: Buffer) => void;
   readonly #shard: Shard;
   readonly #dict: SessionDict;
-  readonly #sockets = new Map<Link, FakePeer>();
+  readonly #sockets = new Map<Link, FakeSocket>();
   readonly #looks = new Map<number, (status: number, body: ByteReader) => void>();
   #lastLook = 0;
   #later: (() => void)[] = [];
@@ -140,7 +140,7 @@ export class Front {
 
   packet(link: Link, packet: Packet): void {
     if (packet.kind === 'connect') {
-      const socket = new FakePeer(call => this.#later.push(call));
+      const socket = new FakeSocket(call => this.#later.push(call));
       socket.handler = this.#shard.accept(socket);
       this.#sockets.set(link, socket);
     }
@@ -160,7 +160,7 @@ export class Front {
     return this.#at.world.settings.keepsClients && client.link === link && !link.isBroken && !isContested;
   }
 
-  #pass(link: Link, socket: FakePeer): void {
+  #pass(link: Link, socket: FakeSocket): void {
     socket.writes.length = 0;
     for (const packet of socket.packets.splice(0)) {
       if (packet.cmd === 'disconnect' && this.#mustKeep(link))

@@ -3,7 +3,7 @@ import { afterAll, onTestFinished } from 'vitest';
 import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
 import { listenTls } from '../../../src/transport/io/tls/tls.js';
 import { chooseWebSockets, listenWs, type WsListenOptions } from '../../../src/transport/io/ws/ws.js';
-import type { Listener, Peer } from '../../../src/transport/transport.js';
+import type { ClientSocket, Listener } from '../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { Recorder, until } from '../transport.contract.js';
 import { type ConnectOptions, connectBytes } from './byte-client.js';
@@ -38,7 +38,7 @@ export function useListeners() {
     const onRejected = (address: string | undefined, _port: unknown, why: string) =>
       rejected.push(`${address}: ${why}`);
     const options = { ...wsOptions(), tls: isSecure(name) ? files : undefined, onRejected, ...settings };
-    const accept = (peer: Peer) => recorders[recorders.push(new Recorder(peer)) - 1]!;
+    const accept = (socket: ClientSocket) => recorders[recorders.push(new Recorder(socket)) - 1]!;
     const listen = transport === 'tcp' ? listenTcp : transport === 'tls' ? listenTls : listenWs;
     const listener: Listener = await listen(options as never, accept, implementation);
     onTestFinished(() => listener.destroy());
@@ -60,9 +60,9 @@ export function useListeners() {
 
     /** Connects a client that must not become a peer, and returns the line for the log. */
     async function refusal(more?: Parameters<typeof dial>[0]) {
-      const [peers, count] = [recorders.length, rejected.length];
+      const [sockets, count] = [recorders.length, rejected.length];
       await dial(more).catch(() => undefined);
-      await until(() => rejected.length > count || recorders.length > peers, 'the refusal');
+      await until(() => rejected.length > count || recorders.length > sockets, 'the refusal');
       return rejected[count];
     }
 

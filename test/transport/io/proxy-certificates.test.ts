@@ -61,9 +61,9 @@ it.each(IMPLEMENTATIONS.filter(isOnNode))('the name counts only from a listed pr
   const certificateVia = async (...ranges: string[]) => {
     const proxyCertificatesFrom = ranges.map(text => parseRange(text)!);
     const { pair } = await open(name, { proxyProtocol: true, proxyCertificatesFrom });
-    const { peer } = (await pair({ prologue: header(ssl(7, 0)) })).server;
-    expect(peer.remoteAddress).toBe('192.0.2.7');
-    return peer.certificate?.commonName;
+    const { socket } = (await pair({ prologue: header(ssl(7, 0)) })).server;
+    expect(socket.remoteAddress).toBe('192.0.2.7');
+    return socket.certificate?.commonName;
   };
   expect(await certificateVia('10.0.0.1', '127.0.0.0/8')).toBe('lämp');
   expect(await certificateVia('192.0.2.0/24')).toBeUndefined();
@@ -83,7 +83,9 @@ it.each(IMPLEMENTATIONS.filter(isOnNode).filter(isSecure))(
       });
       const names = [];
       for (const prologue of prologues)
-        names.push((await pair({ prologue, tls: certificates.client })).server.peer.certificate?.commonName);
+        names.push(
+          (await pair({ prologue, tls: certificates.client })).server.socket.certificate?.commonName,
+        );
       return names;
     };
     const unproved = [ssl(1, 0), ssl(7, 18), ssl(0, 0), ssl(7, 0, Buffer.alloc(0))].map(one => header(one));

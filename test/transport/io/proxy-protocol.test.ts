@@ -197,8 +197,8 @@ for (const [name, listen] of [
         handshakeTimeoutMs: () => handshakeTimeoutMs,
         onRejected: (address: string | undefined) => void rejected.push(address),
       };
-      listener = await listen(options, peer => {
-        const recorder = new Recorder(peer);
+      listener = await listen(options, socket => {
+        const recorder = new Recorder(socket);
         recorders.push(recorder);
         onAccept(recorder);
         return recorder;
@@ -224,12 +224,12 @@ for (const [name, listen] of [
       await open();
       const client = await connect(Buffer.concat([HEADER, Buffer.from('abc')]));
       await until(() => recorders[0]?.receivedBytes === 3, 'what follows');
-      const { peer } = recorders[0]!;
-      expect([peer.remoteAddress, peer.remotePort]).toEqual(['203.0.113.9', 4711]);
+      const { socket } = recorders[0]!;
+      expect([socket.remoteAddress, socket.remotePort]).toEqual(['203.0.113.9', 4711]);
       client.send(Buffer.from('def'));
       await until(() => recorders[0]!.receivedBytes === 6, 'more');
       expect(recorders[0]!.bytes().toString()).toBe('abcdef');
-      peer.write(Buffer.from('hi'));
+      socket.write(Buffer.from('hi'));
       await client.untilReceived(2);
     });
 
@@ -244,13 +244,13 @@ for (const [name, listen] of [
     });
 
     it('holds what follows the header while paused from the start', async () => {
-      await open(recorder => recorder.call(peer => peer.pause()));
+      await open(recorder => recorder.call(socket => socket.pause()));
       const client = await connect(Buffer.concat([HEADER, Buffer.from('abc')]));
       client.send(Buffer.from('def'));
       await until(() => recorders.length === 1, 'the peer');
       await pause(20);
       expect(recorders[0]!.receivedBytes).toBe(0);
-      recorders[0]!.call(peer => peer.resume());
+      recorders[0]!.call(socket => socket.resume());
       await until(() => recorders[0]!.receivedBytes === 6, 'all of it');
       expect(recorders[0]!.bytes().toString()).toBe('abcdef');
       expect(recorders[0]!.reentered).toBe(0);

@@ -16,7 +16,7 @@ describe.skipIf(lacksProc())('TCP keep-alive', { tags: 'long' }, () => {
     client.send(Buffer.from('a'));
     await until(() => server.receivedBytes === 1, 'the byte');
     expect(hasKeepAliveTimer(listener.port)).toBe(false);
-    server.peer.probe!(60);
+    server.socket.probe!(60);
     await until(() => hasKeepAliveTimer(listener.port), 'the timer');
   });
 });
@@ -27,8 +27,8 @@ it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
     const { client, server } = await (await open(name)).pair();
     const frames: Buffer[] = [];
     client.socket.on('data', bytes => frames.push(bytes));
-    for (let i = 0; i < 3; i++) server.peer.probe!(3600);
-    server.peer.write(Buffer.from('a'));
+    for (let i = 0; i < 3; i++) server.socket.probe!(3600);
+    server.socket.write(Buffer.from('a'));
     await client.untilReceived(1);
     expect(Buffer.concat(frames).toString('hex')).toBe('8900820161');
   },
@@ -37,13 +37,13 @@ it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
 describe('arrivedBytes', () => {
   it.each(ON_NODE.filter(isWeb))('grows with part of a message, but not with a ping (%s)', async name => {
     const { client, server } = await (await open(name)).pair();
-    const before = server.peer.arrivedBytes!;
+    const before = server.socket.arrivedBytes!;
     const pong = new Promise(resolve => client.socket.once('data', resolve));
     client.sendFrame(9, Buffer.from('ping'));
     await pong;
-    expect(server.peer.arrivedBytes).toBe(before);
+    expect(server.socket.arrivedBytes).toBe(before);
     client.sendFrame(2, Buffer.from('part'), false);
-    await until(() => server.peer.arrivedBytes! > before, 'the part');
+    await until(() => server.socket.arrivedBytes! > before, 'the part');
     expect(server.receivedBytes).toBe(0);
   });
 
@@ -51,11 +51,11 @@ describe('arrivedBytes', () => {
     const { client, server } = await (await open(name)).pair();
     client.send(Buffer.from('a'));
     await until(() => server.receivedBytes === 1, 'the byte');
-    const before = server.peer.arrivedBytes!;
+    const before = server.socket.arrivedBytes!;
     (client.socket as unknown as { _parent: typeof client.socket })._parent.write(
       Buffer.from('1703030020ff', 'hex'),
     );
-    await until(() => server.peer.arrivedBytes === before + 6, 'the part');
+    await until(() => server.socket.arrivedBytes === before + 6, 'the part');
     expect(server.closes).toBe(0);
   });
 });

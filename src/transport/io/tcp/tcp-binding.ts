@@ -1,5 +1,5 @@
 /**
- * Node's own TCP handle (`tcp_wrap`, `stream_wrap`), as far as `tcp-handle.ts` and `tcp-peer.ts` use it.
+ * Node's own TCP handle (`tcp_wrap`, `stream_wrap`), as far as `tcp-handle.ts` and `tcp-socket.ts` use it.
  *
  * These bindings are internal and deprecated (DEP0111), so nothing may rely on them: `loadTcpBinding` returns
  * undefined when they are missing, refused (permission model) or shaped otherwise, and `probeTcpHandle` then
@@ -15,20 +15,20 @@
 
 export interface WriteRequest {
   oncomplete: ((this: WriteRequest, status: number) => void) | undefined;
-  peer: unknown;
+  socket: unknown;
   /** These keep the memory of an unfinished write alive. */
   bytes: Buffer | undefined;
   parts: Buffer[] | undefined;
 }
 
 export interface TcpHandle {
-  onread: (this: PeerHandle) => void;
+  onread: (this: OwnedHandle) => void;
   onconnection: (this: TcpHandle, status: number, client: TcpHandle | undefined) => void;
   readonly fd: number;
   readonly writeQueueSize: number;
   /** The bytes that were passed to the handle so far, including those in its queue. */
   readonly bytesWritten: number;
-  /** The `HandlePeer` or `HandleListener` that owns this handle. Node does not use this property. */
+  /** The `HandleSocket` or `HandleListener` that owns this handle. Node does not use this property. */
   owner: unknown;
   open(fd: number): number;
   bind(address: string, port: number, flags?: number): number;
@@ -45,14 +45,14 @@ export interface TcpHandle {
   writeBuffer(request: WriteRequest, bytes: Buffer): number;
   writev(request: WriteRequest, parts: Buffer[], areAllBuffers: true): number;
   shutdown(request: WriteRequest): number;
-  close(done?: (this: PeerHandle) => void): void;
+  close(done?: (this: OwnedHandle) => void): void;
   /** Closes like `close`, but with a TCP reset. It must not follow `shutdown`. */
-  reset(done?: (this: PeerHandle) => void): void;
+  reset(done?: (this: OwnedHandle) => void): void;
   unref(): void;
 }
 
-/** The calls that a peer makes on its handle. `tls-stream.ts` offers the same for a TLS connection. */
-export type PeerHandle = Pick<
+/** The calls that a socket makes on its handle. `tls-stream.ts` offers the same for a TLS connection. */
+export type OwnedHandle = Pick<
   TcpHandle,
   | 'onread'
   | 'owner'

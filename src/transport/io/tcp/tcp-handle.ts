@@ -17,7 +17,7 @@ import { newCounters, resolveHost } from '../listening.js';
 import { type ProxyHeaderParser, proxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from './tcp.js';
 import { loadTcpBinding, type SocketName, type TcpHandle } from './tcp-binding.js';
-import { HandlePeer } from './tcp-peer.js';
+import { HandleSocket } from './tcp-socket.js';
 
 /** On Linux an accepted socket inherits its listener's options, which saves a system call per connection. */
 const INHERITS = process.platform === 'linux';
@@ -37,7 +37,7 @@ export class HandleListener implements Listener {
   readonly #options: TcpListenOptions;
   readonly #accept: Accept;
   readonly #pacer: AcceptPacer;
-  #first: HandlePeer | undefined = undefined;
+  #first: HandleSocket | undefined = undefined;
   #closed: Promise<void> | undefined = undefined;
   #whenEmpty: (() => void) | undefined = undefined;
   #destroyed: Promise<void> | undefined = undefined;
@@ -73,35 +73,35 @@ export class HandleListener implements Listener {
     this.counters.accepted++;
     this.#pacer.accepted();
     if (!INHERITS) client.setNoDelay(true);
-    const peer = this.newPeer(client, slot);
-    this.#remember(peer);
-    if (this.proxyProtocol) peer.startHeader(this.#options.handshakeTimeoutMs());
-    else this.begin(peer, NO_BYTES);
+    const socket = this.newSocket(client, slot);
+    this.#remember(socket);
+    if (this.proxyProtocol) socket.startHeader(this.#options.handshakeTimeoutMs());
+    else this.begin(socket, NO_BYTES);
   }
 
-  protected newPeer(client: TcpHandle, slot: Slot): HandlePeer {
-    return new HandlePeer(client, this, slot);
+  protected newSocket(client: TcpHandle, slot: Slot): HandleSocket {
+    return new HandleSocket(client, this, slot);
   }
 
-  /** Starts to serve a peer. `rest` is the input that was read together with its PROXY header. */
-  protected begin(peer: HandlePeer, rest: Buffer): void {
-    peer.start(this.#accept);
-    if (rest.length > 0) peer.receiveRest(rest);
+  /** Starts to serve a socket. `rest` is the input that was read together with its PROXY header. */
+  protected begin(socket: HandleSocket, rest: Buffer): void {
+    socket.start(this.#accept);
+    if (rest.length > 0) socket.receiveRest(rest);
   }
 
-  receiveProxyHeader(peer: HandlePeer, parser: ProxyHeaderParser, chunk: Buffer): void {
+  receiveProxyHeader(socket: HandleSocket, parser: ProxyHeaderParser, chunk: Buffer): void {
     const result = parser.push(chunk);
     if (result.kind === 'more') return;
     if (result.kind === 'malformed') {
-      peer.breakProtocol(result.reason);
+      socket.breakProtocol(result.reason);
       return;
     }
-    peer.proxyHeader = undefined;
-    peer.clearTimer();
-    const proxied = proxiedTls(result, peer.remoteAddress, this.#options.proxyCertificatesFrom);
-    if (proxied !== undefined) peer.setProxied(proxied);
-    if (result.source !== undefined) peer.setRemote(result.source.address, result.source.port);
-    this.begin(peer, result.rest);
+    socket.proxyHeader = undefined;
+    socket.clearTimer();
+    const proxied = proxiedTls(result, socket.remoteAddress, this.#options.proxyCertificatesFrom);
+    if (proxied !== undefined) socket.setProxied(proxied);
+    if (result.source !== undefined) socket.setRemote(result.source.address, result.source.port);
+    this.begin(socket, result.rest);
   }
 
   close(): Promise<void> {
@@ -115,18 +115,18 @@ export class HandleListener implements Listener {
     return this.#destroyed;
   }
 
-  forget(peer: HandlePeer): void {
+  forget(socket: HandleSocket): void {
     this.connections--;
-    this.#options.slots.release(peer.slot);
-    if (peer.handler === undefined) {
+    this.#options.slots.release(socket.slot);
+    if (socket.handler === undefined) {
       this.counters.handshakeFailed++;
-      this.#options.onRejected?.(peer.remoteAddress, peer.remotePort, peer.rejection);
+      this.#options.onRejected?.(socket.remoteAddress, socket.remotePort, socket.rejection);
     }
-    if (peer.previous === undefined) this.#first = peer.next;
-    else peer.previous.next = peer.next;
-    if (peer.next !== undefined) peer.next.previous = peer.previous;
-    peer.next = undefined;
-    peer.previous = undefined;
+    if (socket.previous === undefined) this.#first = socket.next;
+    else socket.previous.next = socket.next;
+    if (socket.next !== undefined) socket.next.previous = socket.previous;
+    socket.next = undefined;
+    socket.previous = undefined;
   }
 
   settle(): void {
@@ -138,16 +138,16 @@ export class HandleListener implements Listener {
     const empty = new Promise<void>(resolve => {
       this.#whenEmpty = resolve;
     });
-    for (let peer = this.#first; peer !== undefined; peer = peer.next) peer.destroy();
+    for (let socket = this.#first; socket !== undefined; socket = socket.next) socket.destroy();
     this.settle();
     await Promise.all([listenerClosed, empty]);
   }
 
-  #remember(peer: HandlePeer): void {
+  #remember(socket: HandleSocket): void {
     this.connections++;
-    peer.next = this.#first;
-    if (this.#first !== undefined) this.#first.previous = peer;
-    this.#first = peer;
+    socket.next = this.#first;
+    if (this.#first !== undefined) this.#first.previous = socket;
+    this.#first = socket;
   }
 }
 
@@ -183,7 +183,7 @@ function bindHandle(handle: TcpHandle, address: string, options: TcpListenOption
   return address.includes(':') ? handle.bind6(address, options.port, 0) : handle.bind(address, options.port);
 }
 
-function boundPort(handle: TcpHandle, asked: number): number {
+function boundPort(handle: TcpHandle, requested: number): number {
   const name: SocketName = {};
-  return handle.getsockname(name) === 0 ? (name.port ?? asked) : asked;
+  return handle.getsockname(name) === 0 ? (name.port ?? requested) : requested;
 }

@@ -48,19 +48,19 @@ export async function probeHandle(
         handshakeTimeoutMs: () => PROBE_TIMEOUT_MS,
         proxyProtocol: false,
       },
-      peer => ({
+      socket => ({
         memory,
         onData: (bytes, start, end) => {
           const middle = (start + end) >> 1;
-          peer.write(bytes.subarray(start, middle));
-          if (peer.writev!([bytes.subarray(middle, end - 1), bytes.subarray(end - 1, end)]) > 0) {
-            peer.pause();
+          socket.write(bytes.subarray(start, middle));
+          if (socket.writev!([bytes.subarray(middle, end - 1), bytes.subarray(end - 1, end)]) > 0) {
+            socket.pause();
             memory.keep();
           }
           memory.endTurn();
         },
         onGathering: gatherer => gatherer.deliverGathered(),
-        onDrain: () => peer.resume(),
+        onDrain: () => socket.resume(),
         onClose: cause => {
           closedInOrder = cause === undefined;
         },

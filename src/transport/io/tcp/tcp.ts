@@ -22,7 +22,7 @@
  * counted, and libuv does not spin unless another thread takes that descriptor. TLS and the fallback behave alike. The
  * connection slots run out earlier, so that clients are told and the log names the remedy.
  *
- * A paused TCP peer is not read, so it does not notice that its client has gone. The session's keep-alive does.
+ * A paused TCP socket is not read, so it does not notice that its client has gone. The session's keep-alive does.
  */
 import type { AddressRange } from '../../../base/address.js';
 import type { Accept, Listener, ListenerOptions } from '../../transport.js';

@@ -19,7 +19,7 @@ export interface TlsHandle {
   onerror: (this: TlsHandle, error: Error & { reason?: string }) => void;
   /** The encrypted bytes whose write has not completed. */
   readonly writeQueueSize: number;
-  setVerifyMode(asksCertificate: boolean, requiresCertificate: boolean): void;
+  setVerifyMode(requestsCertificate: boolean, requiresCertificate: boolean): void;
   /** A larger value than before has no effect. */
   setMaxSendFragment(bytes: number): number;
   useUserBuffer(buffer: Buffer): void;

@@ -7,7 +7,7 @@ import {
   type Server,
 } from 'node:tls';
 import { tlsGroups } from '../../../base/io/tls-groups.js';
-import type { PeerCertificate } from '../../transport.js';
+import type { ClientCertificate } from '../../transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
 import { protocolOptions, type TlsProtocol } from './tls-protocol.js';
 import { PreSharedKeys, readPskFile } from './tls-psk.js';
@@ -40,7 +40,7 @@ export interface TlsOptions {
 export class TlsContext {
   /** The server never listens. It holds OpenSSL's context, and makes the handshakes of `tls-gate.ts`. */
   readonly server: Server;
-  readonly asksCertificate: boolean;
+  readonly requestsCertificate: boolean;
   readonly requiresCertificate: boolean;
   readonly preSharedKeys: PreSharedKeys | undefined;
   readonly #mode: string;
@@ -59,7 +59,7 @@ export class TlsContext {
     this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
     this.#protocol = protocolOptions(protocol, this.preSharedKeys !== undefined);
     this.#mode = mode;
-    this.asksCertificate = mode !== 'off';
+    this.requestsCertificate = mode !== 'off';
     this.requiresCertificate = mode === 'required';
     this.#resumption = resumption ?? {
       secrets: { all: [randomBytes(32)] },
@@ -67,7 +67,7 @@ export class TlsContext {
       areSecretsExposed: false,
     };
     this.server = createServer({
-      requestCert: this.asksCertificate,
+      requestCert: this.requestsCertificate,
       // Node.js 24 would also refuse a client with a pre-shared key. `identify` refuses the others in any case.
       rejectUnauthorized: this.requiresCertificate && this.preSharedKeys === undefined,
       // The gate has its own timer, which a reload can change.
@@ -104,7 +104,7 @@ export class TlsContext {
       sessionTimeout: TICKET_SECONDS,
     });
     if (preSharedKeys !== undefined) return;
-    const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.asksCertificate);
+    const keys = new TicketKeys(this.#resumption.secrets, this.#scopeOf(identity), this.requestsCertificate);
     this.#singleKey = keys.install(this.native) ? undefined : keys;
   }
 
@@ -132,13 +132,13 @@ export class TlsContext {
   identify(
     certificate: Partial<NodeCertificate> | null | undefined,
     verifyError: string | undefined,
-  ): PeerCertificate | undefined | string {
+  ): ClientCertificate | undefined | string {
     // Node gives null for a closed socket, and an empty object if the client sent no certificate.
     if (certificate?.fingerprint256 === undefined)
       return this.requiresCertificate ? 'the client has no certificate' : undefined;
     const { fingerprint256, serialNumber = '', subject, valid_to: validTo = '' } = certificate;
-    const fault = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
-    if (fault !== undefined) return certificateRefusal(fault);
+    const error = verifyError ?? (Date.parse(validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined);
+    if (error !== undefined) return certificateRefusal(error);
     const name: string | string[] | undefined = subject?.CN;
     return { commonName: (Array.isArray(name) ? name[0] : name) ?? '', fingerprint256, serialNumber };
   }

@@ -53,10 +53,14 @@ export class TlsGate {
   socketHandler(take: TakeSecured): TakeSocket {
     const { server, preSharedKeys } = this.#context;
     let listener: NetListener | undefined;
-    const failed = (socket: Socket, why: string, origin: Pick<Origin, 'raw' | 'source'> | undefined): void =>
+    const failed = (
+      socket: Socket,
+      reason: string,
+      origin: Pick<Origin, 'raw' | 'source'> | undefined,
+    ): void =>
       listener!.reject(
         socket,
-        `the TLS handshake failed: ${why}`,
+        `the TLS handshake failed: ${reason}`,
         origin ?? { raw: socket, source: undefined },
       );
     // This event also fires if the client leaves, or the time-out passes, during the handshake.
@@ -81,12 +85,12 @@ export class TlsGate {
     });
     return (socket, origin, owner) => {
       listener = owner;
-      this.#awaitHandshake(socket, origin, why => failed(socket, why, origin));
+      this.#awaitHandshake(socket, origin, reason => failed(socket, reason, origin));
     };
   }
 
   /** Holds a connection's input until the pacer starts its handshake. */
-  #awaitHandshake(socket: Socket, origin: Origin, failed: (why: string) => void): void {
+  #awaitHandshake(socket: Socket, origin: Origin, failed: (reason: string) => void): void {
     const key = socketKey(socket);
     const chunks: Buffer[] = [];
     let bytes = 0;
@@ -95,9 +99,9 @@ export class TlsGate {
       this.#pacer.cancel(start);
       socket.off('data', received).off('close', closed).pause();
     };
-    const fail = (why: string): void => {
+    const fail = (reason: string): void => {
       stop();
-      failed(why);
+      failed(reason);
     };
     const closed = (): void => fail(HAS_LEFT);
     const timer = setTimeout(fail, this.#timeoutMs(), TIMED_OUT);
@@ -140,7 +144,7 @@ export class TlsGate {
   #identify(socket: TLSSocket): ReturnType<TlsContext['identify']> {
     const identity = this.#context.preSharedKeys?.provedBy(socket);
     if (identity !== undefined) return certificateNaming(identity);
-    if (!this.#context.asksCertificate) return undefined;
+    if (!this.#context.requestsCertificate) return undefined;
     const verifyError = socket.authorized ? undefined : String(socket.authorizationError);
     return this.#context.identify(socket.getPeerCertificate(), verifyError);
   }

@@ -4,14 +4,14 @@ import type { ProxiedTls } from '../proxy-protocol.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TcpHandle } from '../tcp/tcp-binding.js';
 import { HandleListener, listenOnHandle } from '../tcp/tcp-handle.js';
-import { HandlePeer } from '../tcp/tcp-peer.js';
+import { HandleSocket } from '../tcp/tcp-socket.js';
 import type { TlsHandle } from './tls-binding.js';
 import { TlsContext, type TlsOptions } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
 import { type Step, TlsPacer, TOO_MANY_WAITING } from './tls-pacer.js';
 import { TlsStream, type TlsStreamOwner } from './tls-stream.js';
 
-class TlsPeer extends HandlePeer implements TlsStreamOwner {
+class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
   declare readonly handle: TlsStream;
   declare readonly listener: TlsHandleListener;
   #failure: string | undefined = undefined;
@@ -60,7 +60,7 @@ class TlsPeer extends HandlePeer implements TlsStreamOwner {
 
   checkCertificate(tls: TlsHandle): void {
     const { context } = this.listener;
-    if (!context.asksCertificate) return;
+    if (!context.requestsCertificate) return;
     const error = tls.verifyError();
     const identity = context.identify(tls.getPeerCertificate(false), error ? String(error.code) : undefined);
     if (typeof identity === 'string') this.onTlsFailure(identity);
@@ -122,12 +122,12 @@ class TlsHandleListener extends HandleListener {
     return this.context.renew(files);
   }
 
-  protected override newPeer(client: TcpHandle, slot: Slot): HandlePeer {
-    return new TlsPeer(new TlsStream(client, this.#recordBytes), this, slot);
+  protected override newSocket(client: TcpHandle, slot: Slot): HandleSocket {
+    return new TlsHandleSocket(new TlsStream(client, this.#recordBytes), this, slot);
   }
 
-  protected override begin(peer: HandlePeer, rest: Buffer): void {
-    (peer as TlsPeer).awaitHandshake(rest);
+  protected override begin(socket: HandleSocket, rest: Buffer): void {
+    (socket as TlsHandleSocket).awaitHandshake(rest);
   }
 }
 

@@ -72,13 +72,13 @@ export class TlsPacer {
     this.#schedule();
   }
 
-  get #room(): number {
+  get #capacity(): number {
     return this.#windowStart + WINDOW - this.#lastStarted;
   }
 
   #schedule(): void {
     if (this.#waiting.size === 0) return;
-    if (this.#room > 0) this.#immediate ??= setImmediate(this.#turn);
+    if (this.#capacity > 0) this.#immediate ??= setImmediate(this.#turn);
     else this.#stall ??= setTimeout(() => this.#advance(this.#lastStarted), STALL_MS).unref();
   }
 
@@ -86,7 +86,7 @@ export class TlsPacer {
     const nowMs = performance.now();
     if (!this.#hasAccepted || nowMs - this.#startedMs >= ACCEPTING_MS) {
       this.#startedMs = nowMs;
-      this.#start(Math.min(STEPS_PER_TURN, this.#room));
+      this.#start(Math.min(STEPS_PER_TURN, this.#capacity));
     }
     this.#hasAccepted = false;
     this.#immediate = undefined;

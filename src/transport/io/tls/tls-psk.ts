@@ -31,14 +31,14 @@ export async function readPskFile(file: string): Promise<Map<string, string>> {
     if (line === '' || line.startsWith('#')) continue;
     const colon = line.lastIndexOf(':');
     const [identity, key] = [line.slice(0, Math.max(colon, 0)).trimEnd(), line.slice(colon + 1).trimStart()];
-    const fault = keys.has(identity) ? 'repeats an identity' : faultOf(identity, key);
-    if (fault !== undefined) throw fail(`${file} line ${at + 1} ${fault}`);
+    const error = keys.has(identity) ? 'repeats an identity' : errorOf(identity, key);
+    if (error !== undefined) throw fail(`${file} line ${at + 1} ${error}`);
     keys.set(identity, key.length % 2 === 0 ? key : `0${key}`);
   }
   return keys;
 }
 
-function faultOf(identity: string, key: string): string | undefined {
+function errorOf(identity: string, key: string): string | undefined {
   if (identity === '') return 'has no identity before a colon';
   if (Buffer.byteLength(identity) > IDENTITY_BYTES_MAX)
     return `has an identity of more than ${IDENTITY_BYTES_MAX} bytes`;

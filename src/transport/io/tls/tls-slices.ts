@@ -1,5 +1,5 @@
 /**
- * Chooses how much a TLS connection encrypts at once, which is `Peer.sliceBytes`. A slice of up to 16 KiB is one record.
+ * Chooses how much a TLS connection encrypts at once, which is `ClientSocket.sliceBytes`. A slice of up to 16 KiB is one record.
  *
  * | slices | for | because |
  * | --- | --- | --- |

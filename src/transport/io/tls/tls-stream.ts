@@ -1,12 +1,12 @@
 /**
- * A TLS connection on Node's own handles that behaves like a TCP handle, so that `HandlePeer` serves both. It takes any
+ * A TLS connection on Node's own handles that behaves like a TCP handle, so that `HandleSocket` serves both. It takes any
  * number of writes, reports a write that the kernel took whole as done, and delivers nothing after `readStop`. Until
  * `awaitHandshake` it passes raw input through, for the PROXY header.
  */
 import { NO_BYTES } from '../../../base/bytes.js';
 import {
   loadTcpBinding,
-  type PeerHandle,
+  type OwnedHandle,
   type SocketName,
   type TcpHandle,
   type WriteRequest,
@@ -41,8 +41,8 @@ const streamState = tcpBinding?.streamBaseState ?? new Int32Array(8);
 const READ_RESULT = tcpBinding?.kReadBytesOrError ?? 0;
 const WRITE_WAS_ASYNC = tcpBinding?.kLastWriteWasAsync ?? 0;
 
-export class TlsStream implements PeerHandle {
-  onread!: (this: PeerHandle) => void;
+export class TlsStream implements OwnedHandle {
+  onread!: (this: OwnedHandle) => void;
   owner: unknown;
   readonly #tcp: TcpHandle;
   readonly #recordBytes: number | undefined;
@@ -122,7 +122,7 @@ export class TlsStream implements PeerHandle {
     tls.onhandshakedone = onHandshakeDone;
     tls.onerror = onError;
     tls.useUserBuffer(this.#readBuffer);
-    if (context.asksCertificate) tls.setVerifyMode(true, context.requiresCertificate);
+    if (context.requestsCertificate) tls.setVerifyMode(true, context.requiresCertificate);
     const hello = this.#held!;
     this.#held = undefined;
     tls.receive(hello);
@@ -219,11 +219,11 @@ export class TlsStream implements PeerHandle {
   #updateReading(): void {
     const state = this.#state;
     if (state === CLOSED) return;
-    const hasRoom =
+    const hasCapacity =
       state === RAW || state === OPEN
         ? this.#isReadWanted && this.#held === undefined
         : state !== WAITING || (this.#held?.length ?? 0) < WAITING_BYTES_MAX;
-    const isWanted = hasRoom && this.#endStatus === 0;
+    const isWanted = hasCapacity && this.#endStatus === 0;
     if (isWanted === this.#isReading) return;
     this.#isReading = isWanted;
     const status = isWanted ? this.#tcp.readStart() : this.#tcp.readStop();
@@ -255,7 +255,7 @@ export class TlsStream implements PeerHandle {
   #write(bytes: Buffer): number {
     const request = new tcpBinding!.WriteWrap();
     request.oncomplete = onWritten;
-    request.peer = this;
+    request.socket = this;
     this.#isWriting = true;
     return this.#tls!.writeBuffer(request, bytes) || this.#writeStatus;
   }
@@ -299,15 +299,15 @@ export class TlsStream implements PeerHandle {
     return 0;
   }
 
-  close(done?: (this: PeerHandle) => void): void {
+  close(done?: (this: OwnedHandle) => void): void {
     this.#closeBy('close', done);
   }
 
-  reset(done?: (this: PeerHandle) => void): void {
+  reset(done?: (this: OwnedHandle) => void): void {
     this.#closeBy('reset', done);
   }
 
-  #closeBy(method: 'close' | 'reset', done: ((this: PeerHandle) => void) | undefined): void {
+  #closeBy(method: 'close' | 'reset', done: ((this: OwnedHandle) => void) | undefined): void {
     this.#state = CLOSED;
     this.#held = undefined;
     this.#slices?.release();
@@ -320,7 +320,7 @@ export class TlsStream implements PeerHandle {
 }
 
 // All handles share these functions, because closures per connection would waste memory.
-function onRawRead(this: PeerHandle): void {
+function onRawRead(this: OwnedHandle): void {
   (this.owner as TlsStream).receivedRaw(streamState[READ_RESULT]!);
 }
 
@@ -337,7 +337,7 @@ function onError(this: TlsHandle, error: Error & { reason?: string }): void {
 }
 
 function onWritten(this: WriteRequest, status: number): void {
-  (this.peer as TlsStream).written(status);
+  (this.socket as TlsStream).written(status);
 }
 
 function onSecuredDue(stream: TlsStream): void {

@@ -16,7 +16,7 @@
  */
 import type { Accept, Listener } from '../../transport.js';
 import { NetListener } from '../net-listener.js';
-import { NetPeer } from '../net-peer.js';
+import { NetSocket } from '../net-socket.js';
 import type { TcpImplementation, TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsOptions } from './tls-context.js';
 import type { TlsFiles } from './tls-files.js';
@@ -30,8 +30,8 @@ class TlsListener extends NetListener {
 
   constructor(options: TlsListenOptions, gate: TlsGate, accept: Accept) {
     const entrance = gate.socketHandler((socket, origin, owner) => {
-      const peer = new NetPeer(socket, owner, origin, new TlsSlices(socket, options.recordBytes));
-      peer.start(accept(peer));
+      const clientSocket = new NetSocket(socket, owner, origin, new TlsSlices(socket, options.recordBytes));
+      clientSocket.start(accept(clientSocket));
     });
     super('tls', options, entrance);
     this.#gate = gate;

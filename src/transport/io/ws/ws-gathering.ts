@@ -4,9 +4,9 @@ import type { Gatherer } from '../../transport.js';
 
 /** The longest WebSocket message that is gathered, in bytes. */
 export const GATHERED_MESSAGE_BYTES_MAX = 16 * 1024;
-/** A peer whose WebSocket messages are gathered. */
+/** A socket whose WebSocket messages are gathered. */
 export interface Gathered {
-  /** The memory into which the peer's messages are copied. */
+  /** The memory into which the socket's messages are copied. */
   readonly memory: ReceiveMemory;
   announce(gatherer: Gatherer): void;
   deliver(bytes: Buffer, start: number, end: number): void;
@@ -44,7 +44,7 @@ export class Gathering implements Gatherer {
   }
 
   /**
-   * Takes the gathered bytes of a closing peer. Another peer's bytes stay, because the close may happen during their
+   * Takes the gathered bytes of a closing socket. Another socket's bytes stay, because the close may happen during their
    * delivery.
    */
   takeLast(from: Gathered): Buffer | undefined {

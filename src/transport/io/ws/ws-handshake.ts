@@ -20,7 +20,7 @@ export interface HttpRefusal {
  * Returns the sub-protocol to use, or the refusal. `offer` holds all of the client's Sec-WebSocket-Protocol lines,
  * joined by commas because they form one list (RFC 6455, 11.3.4).
  */
-export function answerHandshake(
+export function handshakeResponse(
   { origins }: HandshakeRules,
   offer: string,
   origin: string,

@@ -27,15 +27,15 @@ import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
-  answerHandshake,
   forwardedAddress,
   type HttpRefusal,
+  handshakeResponse,
   REFUSALS,
   recordBytesFor,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
-import { WsPeer, type WsPeerOwner } from './ws-peer.js';
+import { WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const SEND_DONE = 1;
 /** The code that uWS reports if no close frame arrived. If uWS itself closed the socket, its message says why. */
@@ -44,21 +44,21 @@ const TOO_BIG = 'Received too big message';
 
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
 interface UserData {
-  readonly peer: NativePeer;
+  readonly socket: NativeWsSocket;
 }
 
 /**
  * Without TLS, uWS copies only what the kernel does not take of a slice, but keeps that buffer until the socket closes.
- * When this many peers have such a buffer, the others get narrow slices.
+ * When this many sockets have such a buffer, the others get narrow slices.
  */
 const BUFFERING_MAX = 64;
 const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
 /** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
 const SMALL_SLICE_BYTES = 1020;
-const buffering = new Set<WsPeer>();
+const buffering = new Set<WsSocket>();
 
-class NativePeer extends WsPeer {
+class NativeWsSocket extends WsSocket {
   /** Must not be touched after uWS's close handler has run. */
   #ws: WebSocket<UserData> | undefined = undefined;
   #pingedSecond: number | undefined = undefined;
@@ -193,7 +193,7 @@ class NativeApp {
   }
 }
 
-class NativeListener implements Listener, WsPeerOwner {
+class NativeListener implements Listener, WsSocketOwner {
   readonly transport: 'ws' | 'wss';
   readonly host: string;
   readonly counters: ListenerCounters = newCounters();
@@ -201,7 +201,7 @@ class NativeListener implements Listener, WsPeerOwner {
   readonly gathering = new Gathering();
   connections = 0;
   heldBytes = 0;
-  readonly closeHeld = new Set<WsPeer>();
+  readonly closeHeld = new Set<WsSocket>();
   destroying = false;
   readonly options: WsListenOptions;
   readonly #accept: Accept;
@@ -274,9 +274,9 @@ class NativeListener implements Listener, WsPeerOwner {
     if (app.sockets === 0 && this.#retired.delete(app)) setImmediate(() => app.close());
   }
 
-  mayHold(peerBytes: number, bytes: number): boolean {
+  mayHold(socketBytes: number, bytes: number): boolean {
     return (
-      peerBytes + bytes <= this.options.heldBytesMax &&
+      socketBytes + bytes <= this.options.heldBytesMax &&
       this.heldBytes + bytes <= this.options.heldTotalBytesMax
     );
   }
@@ -291,9 +291,9 @@ class NativeListener implements Listener, WsPeerOwner {
     return this.#destroyed;
   }
 
-  forget(peer: WsPeer): void {
+  forget(socket: WsSocket): void {
     this.connections--;
-    this.options.slots.release(peer.slot);
+    this.options.slots.release(socket.slot);
   }
 
   settle(): void {
@@ -315,7 +315,7 @@ class NativeListener implements Listener, WsPeerOwner {
 
   #closeApp(): void {
     this.destroying = true;
-    for (const peer of this.closeHeld) peer.destroy();
+    for (const socket of this.closeHeld) socket.destroy();
     for (const app of [...this.#retired, this.#app]) app.close();
   }
 
@@ -361,13 +361,13 @@ class NativeListener implements Listener, WsPeerOwner {
         idleTimeout: 0,
         sendPingsAutomatically: false,
         upgrade: (response, request, context) => this.#upgrade(response, request, context),
-        open: ws => ws.getUserData().peer.open(ws, this.#accept),
-        message: (ws, message, isBinary) => ws.getUserData().peer.received(message, isBinary),
-        pong: ws => ws.getUserData().peer.ponged(),
-        drain: ws => ws.getUserData().peer.hasDrained(),
+        open: ws => ws.getUserData().socket.open(ws, this.#accept),
+        message: (ws, message, isBinary) => ws.getUserData().socket.received(message, isBinary),
+        pong: ws => ws.getUserData().socket.ponged(),
+        drain: ws => ws.getUserData().socket.hasDrained(),
         close: (ws, code, message) => {
           app.sockets--;
-          ws.getUserData().peer.hasClosed(code, Buffer.from(message).toString());
+          ws.getUserData().socket.hasClosed(code, Buffer.from(message).toString());
           this.#closeEmpty(app);
         },
       });
@@ -387,19 +387,19 @@ class NativeListener implements Listener, WsPeerOwner {
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
     const { addressHeader } = this.options;
     const offer = headerList(request, 'sec-websocket-protocol');
-    const answer = answerHandshake(this.options, offer, request.getHeader('origin'));
-    if (typeof answer !== 'string') {
+    const result = handshakeResponse(this.options, offer, request.getHeader('origin'));
+    if (typeof result !== 'string') {
       this.counters.handshakeFailed++;
-      this.options.onRejected?.(addressOf(response), undefined, upgradeFailure(answer.text));
-      refuse(response, answer);
+      this.options.onRejected?.(addressOf(response), undefined, upgradeFailure(result.text));
+      refuse(response, result);
       return;
     }
     this.counters.accepted++;
     this.connections++;
     const address =
       addressHeader === undefined ? undefined : forwardedAddress(headerList(request, addressHeader));
-    const peer = new NativePeer(this, this.#takeSocketSlot(false), address, this.#slicesFor(request));
-    response.upgrade({ peer }, request.getHeader('sec-websocket-key'), answer, '', context);
+    const socket = new NativeWsSocket(this, this.#takeSocketSlot(false), address, this.#slicesFor(request));
+    response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
   }
 }
 

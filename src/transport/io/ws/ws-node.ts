@@ -14,16 +14,16 @@ import { type RawData, type WebSocket, WebSocketServer } from 'ws';
 import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
+  type ClientCertificate,
   type CloseCause,
   type Listener,
   type ListenerCounters,
-  type PeerCertificate,
   SLOT,
   type SocketQueues,
   type SocketTable,
 } from '../../transport.js';
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
-import { probeSocket, queuesOfSocket, resetSocket } from '../net-peer.js';
+import { probeSocket, queuesOfSocket, resetSocket } from '../net-socket.js';
 import { PacketBoundaries } from '../packet-boundaries.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { TlsGate } from '../tls/tls-gate.js';
@@ -31,25 +31,25 @@ import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
-  answerHandshake,
   forwardedAddress,
   HEADER_BYTES_MAX,
   type HttpRefusal,
+  handshakeResponse,
   REFUSALS,
   recordBytesFor,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
-import { WsPeer, type WsPeerOwner } from './ws-peer.js';
+import { WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
 const FRAGMENT_OPTIONS = { ...MESSAGE_OPTIONS, fin: false } as const;
 const CLOSED_WITHOUT_FRAME = 1006;
 
-const PEER = Symbol('peer');
+const CLIENT_SOCKET = Symbol('socket');
 const PENDING_UPGRADE = Symbol('visit');
-type PeerWebSocket = WebSocket & { [PEER]?: NodePeer };
-type UpgradeSocket = Socket & { [PEER]?: NodePeer; [PENDING_UPGRADE]?: PendingUpgrade };
+type OwnedWebSocket = WebSocket & { [CLIENT_SOCKET]?: NodeWsSocket };
+type UpgradeSocket = Socket & { [CLIENT_SOCKET]?: NodeWsSocket; [PENDING_UPGRADE]?: PendingUpgrade };
 
 /** The state of a connection between its acceptance and its upgrade. */
 interface PendingUpgrade {
@@ -61,11 +61,11 @@ interface PendingUpgrade {
 /** A client that leaves this many pongs unread gets no further ones. */
 const UNWRITTEN_PONGS_MAX = 256;
 
-class NodePeer extends WsPeer {
-  readonly #ws: PeerWebSocket;
+class NodeWsSocket extends WsSocket {
+  readonly #ws: OwnedWebSocket;
   readonly #socket: UpgradeSocket;
   readonly #raw: Socket;
-  readonly #certificate: PeerCertificate | undefined;
+  readonly #certificate: ClientCertificate | undefined;
   /** Set if each packet gets a message of its own. */
   readonly #packets: PacketBoundaries | undefined;
   #unwrittenPongs = 0;
@@ -77,7 +77,7 @@ class NodePeer extends WsPeer {
   };
 
   constructor(
-    owner: WsPeerOwner,
+    owner: WsSocketOwner,
     ws: WebSocket,
     socket: UpgradeSocket,
     { origin }: PendingUpgrade,
@@ -90,11 +90,11 @@ class NodePeer extends WsPeer {
     this.#raw = origin.raw;
     this.#certificate = origin.certificate;
     this.#packets = owner.options.onePacketPerMessage ? new PacketBoundaries() : undefined;
-    this.#ws[PEER] = this;
-    this.#socket[PEER] = this;
+    this.#ws[CLIENT_SOCKET] = this;
+    this.#socket[CLIENT_SOCKET] = this;
   }
 
-  override get certificate(): PeerCertificate | undefined {
+  override get certificate(): ClientCertificate | undefined {
     return this.#certificate;
   }
 
@@ -199,12 +199,12 @@ class NodePeer extends WsPeer {
   }
 }
 
-class NodeListener implements Listener, WsPeerOwner {
+class NodeListener implements Listener, WsSocketOwner {
   readonly transport: 'ws' | 'wss';
   readonly endTimeoutMs: number;
   readonly gathering = new Gathering();
   heldBytes = 0;
-  readonly closeHeld = new Set<WsPeer>();
+  readonly closeHeld = new Set<WsSocket>();
   destroying = false;
   readonly options: WsListenOptions;
   readonly #accept: Accept;
@@ -212,7 +212,7 @@ class NodeListener implements Listener, WsPeerOwner {
   readonly #net: NetListener;
   readonly #http: Server;
   readonly #upgrades: WebSocketServer;
-  #peers = 0;
+  #sockets = 0;
   #destroyed: Promise<void> | undefined = undefined;
   #whenEmpty: (() => void) | undefined = undefined;
 
@@ -275,26 +275,26 @@ class NodeListener implements Listener, WsPeerOwner {
     return this.#destroyed;
   }
 
-  mayHold(peerBytes: number, bytes: number): boolean {
+  mayHold(socketBytes: number, bytes: number): boolean {
     return (
-      peerBytes + bytes <= this.options.heldBytesMax &&
+      socketBytes + bytes <= this.options.heldBytesMax &&
       this.heldBytes + bytes <= this.options.heldTotalBytesMax
     );
   }
 
   forget(): void {
-    this.#peers--;
+    this.#sockets--;
   }
 
   settle(): void {
-    if (this.#peers === 0) this.#whenEmpty?.();
+    if (this.#sockets === 0) this.#whenEmpty?.();
   }
 
   async #destroyAll(): Promise<void> {
     this.destroying = true;
-    for (const peer of this.closeHeld) peer.destroy();
+    for (const socket of this.closeHeld) socket.destroy();
     await this.#net.destroy();
-    if (this.#peers === 0) return;
+    if (this.#sockets === 0) return;
     await new Promise<void>(resolve => {
       this.#whenEmpty = resolve;
     });
@@ -334,18 +334,18 @@ class NodeListener implements Listener, WsPeerOwner {
       return;
     }
     const offer = headers['sec-websocket-protocol'] ?? '';
-    const answer = answerHandshake(this.options, offer, headers.origin ?? '');
-    if (typeof answer !== 'string') {
-      this.#net.report(upgradeFailure(answer.text), socket[PENDING_UPGRADE]!.origin);
-      this.#refuse(socket, answer);
+    const response = handshakeResponse(this.options, offer, headers.origin ?? '');
+    if (typeof response !== 'string') {
+      this.#net.report(upgradeFailure(response.text), socket[PENDING_UPGRADE]!.origin);
+      this.#refuse(socket, response);
       return;
     }
     // `ws` gets only the chosen protocol, because it refuses a list with duplicates and echoes the first entry.
-    headers['sec-websocket-protocol'] = answer;
+    headers['sec-websocket-protocol'] = response;
     this.#upgrades.handleUpgrade(request, socket, head, ws => this.#onUpgraded(ws, socket, headers));
   }
 
-  #onUpgraded(ws: PeerWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
+  #onUpgraded(ws: OwnedWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
     const pending = socket[PENDING_UPGRADE]!;
     clearTimeout(pending.timer);
     const { addressHeader } = this.options;
@@ -353,16 +353,16 @@ class NodeListener implements Listener, WsPeerOwner {
     const address = named === undefined ? undefined : forwardedAddress(String(named));
     const recordBytes = recordBytesFor(this.options.recordBytes, headers['user-agent'] ?? '');
     const slices = socket instanceof TLSSocket ? new TlsSlices(socket, recordBytes) : undefined;
-    const peer = new NodePeer(this, ws, socket, pending, address, slices);
+    const clientSocket = new NodeWsSocket(this, ws, socket, pending, address, slices);
     this.counters.accepted++;
-    this.#peers++;
+    this.#sockets++;
     ws.on('message', onMessage);
     ws.on('ping', onPing);
     ws.on('pong', onPong);
     ws.on('error', onError);
     ws.on('close', onClose);
     socket.on('error', onSocketError);
-    peer.start(this.#accept);
+    clientSocket.start(this.#accept);
   }
 
   #refuse(socket: Duplex, { status, text }: HttpRefusal): void {
@@ -375,29 +375,29 @@ class NodeListener implements Listener, WsPeerOwner {
   }
 }
 
-function onMessage(this: PeerWebSocket, message: RawData, isBinary: boolean): void {
-  this[PEER]!.received(message as Buffer, isBinary);
+function onMessage(this: OwnedWebSocket, message: RawData, isBinary: boolean): void {
+  this[CLIENT_SOCKET]!.received(message as Buffer, isBinary);
 }
 
-function onPing(this: PeerWebSocket, data: Buffer): void {
-  this[PEER]!.pinged(data);
+function onPing(this: OwnedWebSocket, data: Buffer): void {
+  this[CLIENT_SOCKET]!.pinged(data);
 }
 
-function onPong(this: PeerWebSocket): void {
-  this[PEER]!.ignoreControlFrame();
+function onPong(this: OwnedWebSocket): void {
+  this[CLIENT_SOCKET]!.ignoreControlFrame();
 }
 
-function onError(this: PeerWebSocket, error: NodeJS.ErrnoException): void {
-  if (error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') this[PEER]!.reportOversize();
-  this[PEER]!.failed({ kind: 'protocol', reason: error.message });
+function onError(this: OwnedWebSocket, error: NodeJS.ErrnoException): void {
+  if (error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH') this[CLIENT_SOCKET]!.reportOversize();
+  this[CLIENT_SOCKET]!.failed({ kind: 'protocol', reason: error.message });
 }
 
-function onClose(this: PeerWebSocket, code: number): void {
-  this[PEER]!.hasClosed(code);
+function onClose(this: OwnedWebSocket, code: number): void {
+  this[CLIENT_SOCKET]!.hasClosed(code);
 }
 
 function onSocketError(this: UpgradeSocket, error: NodeJS.ErrnoException): void {
-  this[PEER]!.failed({ kind: 'error', code: error.code ?? 'EUNKNOWN' });
+  this[CLIENT_SOCKET]!.failed({ kind: 'error', code: error.code ?? 'EUNKNOWN' });
 }
 
 /** Listens by `node:http` and `ws`. Throws SHOAL_LISTEN_IN_USE, SHOAL_LISTEN_FAILED or SHOAL_TLS_CERTIFICATE. */

@@ -1,7 +1,7 @@
 /**
  * WebSocket transports (WS and WSS). A listener uses uWebSockets.js (`ws-native.ts`) if its binary loads and it
  * supports the listener's settings. Otherwise it uses the package `ws` (`ws-node.ts`), which runs wherever Node.js
- * does. One contract suite holds both to the same behaviour, and they share `ws-peer.ts` and `ws-gathering.ts`.
+ * does. One contract suite holds both to the same behaviour, and they share `ws-socket.ts` and `ws-gathering.ts`.
  *
  * Both libraries:
  * - Handshake: the path must be the configured one or `/`, or the answer is 404. The client must offer the sub-protocol
@@ -18,12 +18,12 @@
  *   2-core AMD EPYC, Node.js 20.20). With a frame per packet, 200 pairs still take 0.8 µs per message where TCP takes
  *   0.25: 53 % in Node, libc and uWS for an ArrayBuffer and a call into JavaScript per frame, 24 % in the kernel, and
  *   19 % in JavaScript.
- * - If the client closes while its peer is paused, `onClose` waits for `resume` as it would on TCP, but at most for
+ * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, but at most for
  *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
  *
  * uWebSockets.js only:
- * - Reading cannot be stopped, because this build of uWS pauses only HTTP bodies. Input for a paused peer is buffered
- *   here and delivered by `resume`, up to `heldBytesMax` per peer and `heldTotalBytesMax` per listener. Beyond that the
+ * - Reading cannot be stopped, because this build of uWS pauses only HTTP bodies. Input for a paused socket is buffered
+ *   here and delivered by `resume`, up to `heldBytesMax` per socket and `heldTotalBytesMax` per listener. Beyond that the
  *   client is closed with 1013 (try again later). A publisher that obeys its Receive Maximum never reaches the limit;
  *   one that floods a busy broker with QoS 0 does.
  * - uWS copies output that the kernel does not take into its own buffer, whose size is `pendingBytes`. That buffer has
@@ -36,7 +36,7 @@
  *   prevent that, there are fewer connection slots than descriptors, and every accepted socket takes a slot, even if it
  *   never becomes a WebSocket (uWS closes those after ten seconds). Before the upgrade uWS does not identify sockets,
  *   so their slots are pooled: the next upgraded socket is admitted if the pool has an ADMITTED slot.
- * - The native `WebSocket` must not be touched after its close handler has run. Each peer drops it there.
+ * - The native `WebSocket` must not be touched after its close handler has run. Each socket drops it there.
  * - A thread that ends while uWS has open sockets crashes the whole process. `destroy` therefore resolves only when the
  *   app and all its sockets are closed, and an exit hook closes them after `process.exit` or an uncaught error.
  *   `Worker.terminate` and running out of heap run no hook, so the thread must destroy the listener before `terminate`.
@@ -67,9 +67,9 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
   readonly path: string;
   /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
   readonly messageBytesMax: number;
-  /** Bytes held for one paused peer. */
+  /** Bytes held for one paused socket. */
   readonly heldBytesMax: number;
-  /** Bytes held for all paused peers of this listener together. */
+  /** Bytes held for all paused sockets of this listener together. */
   readonly heldTotalBytesMax: number;
   /**
    * The allowed origins, compared exactly. An empty list allows all. A request without Origin is not a browser's, and
@@ -103,11 +103,11 @@ export interface WebSocketWants extends Pick<WsListenOptions, 'proxyProtocol' | 
 
 /** Chooses the library for a listener with these settings on this machine. */
 export function chooseWebSockets(wants: WebSocketWants): WebSocketChoice {
-  const reason = whyNotNative(wants);
+  const reason = reasonAgainstNative(wants);
   return { library: reason === undefined ? 'uWebSockets.js' : 'ws', reason };
 }
 
-function whyNotNative({
+function reasonAgainstNative({
   proxyProtocol,
   requestClientCertificate,
   pemFiles,

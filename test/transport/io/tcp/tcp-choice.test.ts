@@ -28,9 +28,9 @@ async function implementationOf(binding: Binding | undefined): Promise<string> {
   const { listenTcp } = await import('../../../../src/transport/io/tcp/tcp.js');
   listener = await listenTcp(
     tcpOptions(),
-    peer => ({
+    socket => ({
       memory: new ReceiveMemory(),
-      onData: (bytes, start, end) => peer.write(bytes.subarray(start, end)),
+      onData: (bytes, start, end) => socket.write(bytes.subarray(start, end)),
       onGathering: () => {},
       onDrain: () => {},
       onClose: () => {},

@@ -6,7 +6,7 @@ import { listenTls } from '../../../../src/transport/io/tls/tls.js';
 import type { Resumption, TlsOptions } from '../../../../src/transport/io/tls/tls-context.js';
 import { checkTlsFiles } from '../../../../src/transport/io/tls/tls-files.js';
 import { listenWs } from '../../../../src/transport/io/ws/ws.js';
-import type { Accept, Listener, PeerCertificate } from '../../../../src/transport/transport.js';
+import type { Accept, ClientCertificate, Listener } from '../../../../src/transport/transport.js';
 import {
   IS_AUTHORITY,
   IS_CLIENT,
@@ -50,11 +50,11 @@ const VARIANTS = (['handle', 'net', 'wss'] as const).flatMap(by =>
 for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
   describe(`${maxVersion} sessions on ${by}`, tier, () => {
     const listeners: Listener[] = [];
-    let seen: PeerCertificate | undefined;
-    const accept: Accept = peer => {
-      seen = peer.certificate;
-      const recorder = new Recorder(peer);
-      recorder.onBytes = chunk => peer.write(chunk);
+    let seen: ClientCertificate | undefined;
+    const accept: Accept = socket => {
+      seen = socket.certificate;
+      const recorder = new Recorder(socket);
+      recorder.onBytes = chunk => socket.write(chunk);
       return recorder;
     };
     const open = async (options: Partial<TlsOptions> = {}, shared: Partial<Resumption> = {}) => {

@@ -86,7 +86,7 @@ describe.each([
 
   it('name the client, and admit nobody else', async () => {
     const { pair, refusal } = await open(name, { tls: { pskFile } });
-    expect((await pair(as('lamp', KEY))).server.peer.certificate?.commonName).toBe('lamp');
+    expect((await pair(as('lamp', KEY))).server.socket.certificate?.commonName).toBe('lamp');
     expect(await refusal(as('lock', KEY))).toMatch(/^127.0.0.1: .* a wrong key for the identity "lock"$/);
     expect(await refusal(as('fan', KEY))).toMatch(/^127.0.0.1: .* does not have the identity "fan"$/);
     expect(await refusal({ tls: { maxVersion } })).toMatch(/the TLS handshake failed/);
@@ -95,23 +95,23 @@ describe.each([
   it('stand in for a required certificate', async () => {
     const tls = { ...files, authorityFile: certificates.caFile, pskFile };
     const { pair, refusal } = await open(name, { tls, requestClientCertificate: 'required' });
-    expect((await pair(as('lamp', KEY))).server.peer.certificate?.commonName).toBe('lamp');
+    expect((await pair(as('lamp', KEY))).server.socket.certificate?.commonName).toBe('lamp');
     const { server } = await pair({ tls: { maxVersion, ...certificates.client } });
-    expect(server.peer.certificate?.commonName).toBe('device-7');
+    expect(server.socket.certificate?.commonName).toBe('device-7');
     expect(await refusal({ tls: { maxVersion } })).toMatch(/certificate/);
   });
 
   it('give no name to a client whose handshake goes on with the certificate', async () => {
     const { pair } = await open(name, { tls: { ...files, pskFile } });
     const ciphers = 'TLS_AES_256_GCM_SHA384:ECDHE-ECDSA-AES128-GCM-SHA256';
-    expect((await pair(as('lock', KEY, { ciphers }))).server.peer.certificate).toBeUndefined();
+    expect((await pair(as('lock', KEY, { ciphers }))).server.socket.certificate).toBeUndefined();
   });
 
   it('are checked at each connection, against the renewed file', async () => {
     const { listener, pair, refusal } = await open(name, { tls: { pskFile } });
     const { client, server } = await pair(as('lamp', KEY));
     const answered = once(client.socket, 'data');
-    server.peer.write(Buffer.of(0xd0, 0));
+    server.socket.write(Buffer.of(0xd0, 0));
     await answered;
     const session = (client.socket as TLSSocket).getSession();
     await expect(listener.renewTls!({ pskFile: write('renewed', 'lock') })).rejects.toThrow('line 1');

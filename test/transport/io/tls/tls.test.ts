@@ -9,7 +9,7 @@ import { listenTls, type TlsListenOptions } from '../../../../src/transport/io/t
 import { TlsPacer } from '../../../../src/transport/io/tls/tls-pacer.js';
 import { probeTlsHandle } from '../../../../src/transport/io/tls/tls-probe.js';
 import { listenWs } from '../../../../src/transport/io/ws/ws.js';
-import type { Listener, Peer } from '../../../../src/transport/transport.js';
+import type { ClientSocket, Listener } from '../../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { rotate } from '../../../e2e/rotation.js';
 import { pattern, Recorder, transportContract, until } from '../../transport.contract.js';
@@ -53,8 +53,8 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     recorders = [];
     listener = await listenTls(
       { ...tcpOptions(), tls: files, requestClientCertificate: 'off', ...options },
-      peer => {
-        const recorder = new Recorder(peer);
+      socket => {
+        const recorder = new Recorder(socket);
         recorders.push(recorder);
         return recorder;
       },
@@ -83,7 +83,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
       const { counters } = await open({ requestClientCertificate: mode, tls: authority });
       await connect(certificates.client);
       await until(() => recorders.length === 1, 'the peer');
-      const certificate = recorders[0]!.peer.certificate!;
+      const certificate = recorders[0]!.socket.certificate!;
       expect(certificate.commonName).toBe('device-7');
       expect(certificate.fingerprint256).toMatch(/^([0-9A-F]{2}:){31}[0-9A-F]{2}$/);
       expect(certificate.serialNumber).toMatch(/^[0-9A-F]+$/);
@@ -95,7 +95,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
       const nobody = await connect().catch(() => undefined);
       if (mode === 'optional') {
         await until(() => recorders.length === 2, 'the second peer');
-        expect(recorders[1]!.peer.certificate).toBeUndefined();
+        expect(recorders[1]!.socket.certificate).toBeUndefined();
       } else {
         await nobody?.until(() => nobody.ended || nobody.socket.destroyed, 'the refusal');
         await until(() => counters.handshakeFailed === 2, 'the count');
@@ -108,7 +108,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     await open({ requestClientCertificate: 'off' });
     await connect(certificates.client);
     await until(() => recorders.length === 1, 'the peer');
-    expect(recorders[0]!.peer.certificate).toBeUndefined();
+    expect(recorders[0]!.socket.certificate).toBeUndefined();
   });
 
   it('ends handshakes that fail, time out, or use an old version', async () => {
@@ -180,7 +180,7 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     });
     socket.on('error', () => {}).write('abc');
     await until(() => recorders[0]?.receivedBytes === 3, 'bytes');
-    expect(recorders[0]!.peer.remoteAddress).toBe('192.0.2.7');
+    expect(recorders[0]!.socket.remoteAddress).toBe('192.0.2.7');
     socket.destroy();
   });
 
@@ -208,8 +208,8 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     const header = Buffer.from('PROXY TCP6 2001:db8::7 ::1 4711 8883\r\n');
     const client = await connect({}, header);
     await until(() => recorders.length === 1, 'the peer');
-    const { peer } = recorders[0]!;
-    expect([peer.remoteAddress, peer.remotePort]).toEqual(['2001:db8::7', 4711]);
+    const { socket } = recorders[0]!;
+    expect([socket.remoteAddress, socket.remotePort]).toEqual(['2001:db8::7', 4711]);
     client.send(Buffer.from('abc'));
     await until(() => recorders[0]!.receivedBytes === 3, 'bytes');
     await expect(connect()).rejects.toThrow();
@@ -221,8 +221,8 @@ describe.each(IMPLEMENTATIONS)('tls on %s', implementation => {
     async by => {
       const other = makeCertificates();
       const recorders: Recorder[] = [];
-      const accept = (peer: Peer) => {
-        recorders.push(new Recorder(peer));
+      const accept = (socket: ClientSocket) => {
+        recorders.push(new Recorder(socket));
         return recorders.at(-1)!;
       };
       const listener =

@@ -24,8 +24,8 @@ describe.each([
   const open = async (connectionsMax: number) => {
     recorders = [];
     slots = slotsFor(connectionsMax);
-    listener = await listenWs({ ...wsOptions(), slots, tls }, peer => {
-      const recorder = new Recorder(peer);
+    listener = await listenWs({ ...wsOptions(), slots, tls }, socket => {
+      const recorder = new Recorder(socket);
       recorders.push(recorder);
       return recorder;
     });
@@ -59,7 +59,7 @@ describe.each([
     for (const socket of [...silent, ...more]) socket.destroy();
     await until(() => slots.taken === 0, 'the slots to be free');
     const client = await upgraded();
-    expect([slots.taken, recorders[0]!.peer.admitted]).toEqual([1, true]);
+    expect([slots.taken, recorders[0]!.socket.admitted]).toEqual([1, true]);
     client.finish();
     await until(() => slots.taken === 0, 'its slot to be free');
     expect(slots.take(), 'nobody is being refused any more').toBe(1);

@@ -8,7 +8,7 @@ import {
   type WebSocketLibrary,
   type WsListenOptions,
 } from '../../../../src/transport/io/ws/ws.js';
-import type { Listener, Peer } from '../../../../src/transport/transport.js';
+import type { ClientSocket, Listener } from '../../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
 import { pattern, pause, Recorder, transportContract, until } from '../../transport.contract.js';
 import { type ByteClient, type ConnectOptions, connectBytes } from '../byte-client.js';
@@ -90,8 +90,8 @@ describe.each(available)('ws by %s', library => {
   let recorders: Recorder[] = [];
   const open = async (options: Partial<WsListenOptions> = {}) => {
     recorders = [];
-    const accept = (peer: Peer) => {
-      const recorder = new Recorder(peer);
+    const accept = (socket: ClientSocket) => {
+      const recorder = new Recorder(socket);
       recorders.push(recorder);
       return recorder;
     };
@@ -127,7 +127,7 @@ describe.each(available)('ws by %s', library => {
     const slice = Buffer.alloc(64 * 1024);
     let rounds = 0;
     server.onDrain = () => {
-      if (++rounds < 3) while (server.peer.write(slice) === 0);
+      if (++rounds < 3) while (server.socket.write(slice) === 0);
     };
     server.onDrain();
     await until(() => rounds === 3, 'the second drain');
@@ -138,7 +138,7 @@ describe.each(available)('ws by %s', library => {
     client.socket.removeAllListeners('data').pause();
     let isDrained = false;
     server.onDrain = () => (isDrained = true);
-    expect(server.peer.write(Buffer.alloc(16 * 2 ** 20))).toBeGreaterThan(0);
+    expect(server.socket.write(Buffer.alloc(16 * 2 ** 20))).toBeGreaterThan(0);
     client.sendFrame(9, Buffer.from('ping'));
     client.send(Buffer.from('x'));
     await until(() => server.receivedBytes === 1, 'the byte behind the ping');
@@ -202,11 +202,11 @@ describe.each(available)('ws by %s', library => {
     const headers = { 'x-forwarded-for': '6.6.6.6, ::ffff:203.0.113.9' };
     await connect({ port: await open(), headers });
     await until(() => recorders.length === 1, 'the peer');
-    expect(recorders[0]!.peer.remoteAddress).toBe('127.0.0.1');
+    expect(recorders[0]!.socket.remoteAddress).toBe('127.0.0.1');
     await listener.destroy();
     await connect({ port: await open({ addressHeader: 'x-forwarded-for' }), headers });
     await until(() => recorders.length === 1, 'the peer');
-    expect(recorders[0]!.peer.remoteAddress).toBe('203.0.113.9');
+    expect(recorders[0]!.socket.remoteAddress).toBe('203.0.113.9');
     const lines = [
       'X-Forwarded-For: 6.6.6.6',
       'X-Forwarded-For: 7.7.7.7:80',
@@ -214,7 +214,7 @@ describe.each(available)('ws by %s', library => {
     ];
     await ask(listener.port, [upgradeRequest('/mqtt', ['Sec-WebSocket-Protocol: mqtt', ...lines])]);
     await until(() => recorders.length === 2, 'the peer behind two proxies');
-    expect(recorders[1]!.peer.remoteAddress).toBe('2001:db8::1');
+    expect(recorders[1]!.socket.remoteAddress).toBe('2001:db8::1');
   });
 
   it('refuses text frames with 1003 [MQTT-6.0.0-1]', async () => {
@@ -259,15 +259,15 @@ describe.each(available)('ws by %s', library => {
     const { client, server } = await accepted({ heldBytesMax: 100_000 });
     const calm = await connect({ port: listener.port });
     await until(() => recorders.length === 2, 'the second peer');
-    server.call(peer => peer.pause());
-    recorders[1]!.call(peer => peer.pause());
+    server.call(socket => socket.pause());
+    recorders[1]!.call(socket => socket.pause());
     calm.send(pattern(50_000));
     for (let i = 0; i < 12; i++) client.send(pattern(10_000));
     await until(() => server.closes === 1, 'onClose');
     expect(server.cause?.kind).toBe('limit');
     expect(server.receivedBytes).toBe(0);
     await client.until(() => client.closeCode === 1013, 'the close frame');
-    recorders[1]!.call(peer => peer.resume());
+    recorders[1]!.call(socket => socket.resume());
     await until(() => recorders[1]!.receivedBytes === 50_000, 'what was held');
   });
 
@@ -275,21 +275,21 @@ describe.each(available)('ws by %s', library => {
     const { client, server } = await accepted({ heldBytesMax: 100_000, heldTotalBytesMax: 120_000 });
     const other = await connect({ port: listener.port });
     await until(() => recorders.length === 2, 'the second peer');
-    for (const recorder of recorders) recorder.call(peer => peer.pause());
+    for (const recorder of recorders) recorder.call(socket => socket.pause());
     client.send(pattern(90_000));
     await until(() => listener.heldBytes === 90_000, 'the first bytes to be held');
     other.send(pattern(40_000));
     await until(() => recorders[1]!.closes === 1, 'onClose');
     expect(recorders[1]!.cause?.kind).toBe('limit');
-    server.call(peer => peer.resume());
+    server.call(socket => socket.resume());
     await until(() => server.receivedBytes === 90_000, 'what was held');
     // Delivered and discarded bytes no longer count against the limit.
     const third = await connect({ port: listener.port });
     await until(() => recorders.length === 3, 'the third peer');
-    recorders[2]!.call(peer => peer.pause());
+    recorders[2]!.call(socket => socket.pause());
     third.send(pattern(95_000));
     await until(() => listener.heldBytes === 95_000, 'the last bytes to be held');
-    recorders[2]!.call(peer => peer.resume());
+    recorders[2]!.call(socket => socket.resume());
     await until(() => recorders[2]!.receivedBytes === 95_000, 'what was held');
   });
 
@@ -300,8 +300,8 @@ describe.each(available)('ws by %s', library => {
       await until(() => recorders.length === (paused ? 2 : 1), 'the peer');
       const server = recorders.at(-1)!;
       // Calls on a closing peer do nothing.
-      server.onBytes = () => server.call(peer => [peer.write(Buffer.from('x')), peer.pendingBytes]);
-      if (paused) server.call(peer => peer.pause());
+      server.onBytes = () => server.call(socket => [socket.write(Buffer.from('x')), socket.pendingBytes]);
+      if (paused) server.call(socket => socket.pause());
       client.socket.cork();
       client.send(pattern(100));
       client.send(pattern(50));
@@ -311,7 +311,7 @@ describe.each(available)('ws by %s', library => {
         if (holds) await client.until(() => client.closeCode !== undefined, 'the close frame');
         await pause(20);
         expect([server.receivedBytes, server.closes]).toEqual([0, 0]);
-        server.call(peer => peer.resume());
+        server.call(socket => socket.resume());
       }
       await until(() => server.closes === 1, 'onClose');
       expect(server.receivedBytes).toBe(150);
@@ -325,16 +325,16 @@ describe.each(available)('ws by %s', library => {
       const before = recorders.length;
       const client = await connect({ port });
       await until(() => recorders.length > before, 'the peer');
-      recorders[before]!.call(peer => peer.pause());
+      recorders[before]!.call(socket => socket.pause());
       client.send(pattern(100));
       client.finish();
       await client.until(() => client.closeCode !== undefined, 'the close frame');
       return recorders[before]!;
     };
     const destroyed = await closing();
-    destroyed.call(peer => peer.destroy());
+    destroyed.call(socket => socket.destroy());
     const ended = await closing();
-    ended.call(peer => peer.end());
+    ended.call(socket => socket.end());
     await until(() => destroyed.closes + ended.closes === 2, 'onClose');
     const left = await closing();
     await until(() => left.closes === 1, 'the time limit');

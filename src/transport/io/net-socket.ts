@@ -1,15 +1,15 @@
 /**
- * A peer on a `net.Socket` or, for TLS, a `tls.TLSSocket`: Node's public interface, hence the fallback for plain
- * TCP and for TLS. All sockets share the same listener functions, which find their peer by a symbol.
+ * A client socket on a `net.Socket` or, for TLS, a `tls.TLSSocket`: Node's public interface, hence the fallback for plain
+ * TCP and for TLS. All of them share the same listener functions, which find their owner by a symbol.
  */
 
 import type { Socket } from 'node:net';
 import { plainAddress } from '../../base/ip.js';
 import type {
+  ClientCertificate,
+  ClientSocket,
   CloseCause,
-  Peer,
-  PeerCertificate,
-  PeerHandler,
+  SocketHandler,
   SocketQueues,
   SocketTable,
 } from '../transport.js';
@@ -17,35 +17,35 @@ import { httpErrorFor } from './http-visitor.js';
 import type { Origin } from './net-listener.js';
 import type { TlsSlices } from './tls/tls-slices.js';
 
-const PEER = Symbol('peer');
+const CLIENT_SOCKET = Symbol('socket');
 
-type PeerSocket = Socket & { [PEER]?: NetPeer };
+type OwnedSocket = Socket & { [CLIENT_SOCKET]?: NetSocket };
 
-/** The part of its listener that a peer uses. */
-export interface NetPeerOwner {
+/** The part of its listener that a socket uses. */
+export interface NetSocketOwner {
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
-  /** The peers whose client has closed before all of its input was handled. */
-  readonly closeHeld: Set<NetPeer>;
+  /** The sockets whose client has closed before all of its input was handled. */
+  readonly closeHeld: Set<NetSocket>;
 }
 
-export class NetPeer implements Peer {
+export class NetSocket implements ClientSocket {
   readonly transport: 'tcp' | 'tls';
   readonly remoteAddress: string;
   readonly remotePort: number;
   readonly admitted: boolean;
-  readonly certificate: PeerCertificate | undefined;
-  readonly #socket: PeerSocket;
+  readonly certificate: ClientCertificate | undefined;
+  readonly #socket: OwnedSocket;
   readonly #raw: Socket;
-  readonly #owner: NetPeerOwner;
+  readonly #owner: NetSocketOwner;
   /** Undefined without TLS. */
   readonly #slices: TlsSlices | undefined;
-  #handler: PeerHandler | undefined = undefined;
+  #handler: SocketHandler | undefined = undefined;
   #open = true;
   #isNew = true;
   #paused = false;
   #drainAwaited = false;
-  /** True if the socket has closed while the peer was paused. `onClose` is delayed until the handler resumes. */
+  /** True if the socket has closed while it was paused. `onClose` is delayed until the handler resumes. */
   #closeHeld = false;
   #cause: CloseCause | undefined = undefined;
   #timer: NodeJS.Timeout | undefined = undefined;
@@ -59,7 +59,7 @@ export class NetPeer implements Peer {
 
   constructor(
     socket: Socket,
-    owner: NetPeerOwner,
+    owner: NetSocketOwner,
     { raw, source, certificate, admitted }: Origin,
     slices: TlsSlices | undefined,
   ) {
@@ -72,7 +72,7 @@ export class NetPeer implements Peer {
     this.remotePort = source?.port ?? socket.remotePort ?? 0;
     this.admitted = admitted;
     this.certificate = certificate;
-    this.#socket[PEER] = this;
+    this.#socket[CLIENT_SOCKET] = this;
   }
 
   get pendingBytes(): number {
@@ -92,7 +92,7 @@ export class NetPeer implements Peer {
   }
 
   /** Starts listening to the socket, which is paused until then. It is called once, with the acceptor's handler. */
-  start(handler: PeerHandler): void {
+  start(handler: SocketHandler): void {
     this.#handler = handler;
     // A 'data' listener would start the flow unless the socket is paused explicitly.
     this.#socket.pause();
@@ -168,10 +168,10 @@ export class NetPeer implements Peer {
 
   #rejectsHttp(chunk: Buffer): boolean {
     this.#isNew = false;
-    const answer = httpErrorFor(chunk, 0, chunk.length);
-    if (answer === undefined) return false;
+    const response = httpErrorFor(chunk, 0, chunk.length);
+    if (response === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
-    this.write(answer);
+    this.write(response);
     this.end();
     return true;
   }
@@ -181,7 +181,7 @@ export class NetPeer implements Peer {
   }
 
   /**
-   * Handles the socket's close, which Node reports even if the socket is not being read. For a paused peer `onClose` is
+   * Handles the socket's close, which Node reports even if the socket is not being read. For a paused socket `onClose` is
    * delayed by up to `endTimeoutMs`, because the client's last packets may still be in progress.
    */
   closed(): void {
@@ -198,7 +198,7 @@ export class NetPeer implements Peer {
     this.#handler!.onClose(this.#cause);
   }
 
-  /** Calls the delayed `onClose`, unless the peer has been paused again. */
+  /** Calls the delayed `onClose`, unless the socket has been paused again. */
   closeDue(): void {
     if (!this.#closeHeld || (this.#open && this.#paused)) return;
     this.#closeHeld = false;
@@ -220,14 +220,14 @@ export class NetPeer implements Peer {
 /** The sockets that the kernel probes already. */
 const probed = new WeakSet<Socket>();
 
-/** Implements `Peer.probe` by TCP keep-alive. */
+/** Implements `ClientSocket.probe` by TCP keep-alive. */
 export function probeSocket(socket: Socket, seconds: number): void {
   if (probed.has(socket) || socket.destroyed) return;
   probed.add(socket);
   socket.setKeepAlive(true, seconds * 1000);
 }
 
-/** Implements `Peer.queuesIn`. A Unix socket has no ports, and is not in the table. */
+/** Implements `ClientSocket.queuesIn`. A Unix socket has no ports, and is not in the table. */
 export function queuesOfSocket(socket: Socket, sockets: SocketTable): SocketQueues | undefined {
   const { localPort, remoteAddress, remotePort } = socket;
   return localPort && remoteAddress && remotePort
@@ -240,26 +240,26 @@ export function resetSocket(socket: Socket): void {
   if (socket.writable && socket.remotePort !== undefined) socket.resetAndDestroy();
 }
 
-function onData(this: PeerSocket, chunk: Buffer): void {
-  this[PEER]!.received(chunk);
+function onData(this: OwnedSocket, chunk: Buffer): void {
+  this[CLIENT_SOCKET]!.received(chunk);
 }
 
-function onError(this: PeerSocket, error: Error): void {
-  this[PEER]!.failed(error);
+function onError(this: OwnedSocket, error: Error): void {
+  this[CLIENT_SOCKET]!.failed(error);
 }
 
-function onClose(this: PeerSocket): void {
-  this[PEER]!.closed();
+function onClose(this: OwnedSocket): void {
+  this[CLIENT_SOCKET]!.closed();
 }
 
-function onCloseDue(peer: NetPeer): void {
-  peer.closeDue();
+function onCloseDue(socket: NetSocket): void {
+  socket.closeDue();
 }
 
-function onHeldTimeout(peer: NetPeer): void {
-  peer.destroy();
+function onHeldTimeout(socket: NetSocket): void {
+  socket.destroy();
 }
 
-function onEndTimeout(peer: NetPeer): void {
-  peer.endTimedOut();
+function onEndTimeout(socket: NetSocket): void {
+  socket.endTimedOut();
 }

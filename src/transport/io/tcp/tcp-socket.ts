@@ -5,12 +5,12 @@ import { NO_BYTES } from '../../../base/bytes.js';
 import { plainAddress } from '../../../base/ip.js';
 import {
   type Accept,
+  type ClientCertificate,
+  type ClientSocket,
   type CloseCause,
-  type Peer,
-  type PeerCertificate,
-  type PeerHandler,
   SLOT,
   type Slot,
+  type SocketHandler,
   type SocketQueues,
   type SocketTable,
   type TransportName,
@@ -19,14 +19,14 @@ import { httpErrorFor } from '../http-visitor.js';
 import { type ProxiedTls, ProxyHeaderParser } from '../proxy-protocol.js';
 import {
   loadTcpBinding,
-  type PeerHandle,
+  type OwnedHandle,
   type SocketName,
   type TcpHandle,
   type WriteRequest,
 } from './tcp-binding.js';
 import type { HandleListener } from './tcp-handle.js';
 
-type ProbedHandle = PeerHandle & Pick<TcpHandle, 'setKeepAlive'>;
+type ProbedHandle = OwnedHandle & Pick<TcpHandle, 'setKeepAlive'>;
 
 const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
@@ -54,21 +54,21 @@ let spareRequest: WriteRequest | undefined;
 function newWriteRequest(): WriteRequest {
   const request = new binding!.WriteWrap();
   request.oncomplete = onWritten;
-  request.peer = undefined;
+  request.socket = undefined;
   request.bytes = undefined;
   request.parts = undefined;
   return request;
 }
 
-export class HandlePeer implements Peer {
-  handler: PeerHandler | undefined = undefined;
+export class HandleSocket implements ClientSocket {
+  handler: SocketHandler | undefined = undefined;
   proxyHeader: ProxyHeaderParser | undefined;
-  certificate: PeerCertificate | undefined = undefined;
+  certificate: ClientCertificate | undefined = undefined;
   /** True until the first bytes after any PROXY header arrive. */
   #isNew = true;
-  /** The listener's list of its peers, so that it can destroy them all. */
-  next: HandlePeer | undefined = undefined;
-  previous: HandlePeer | undefined = undefined;
+  /** The listener's list of its sockets, so that it can destroy them all. */
+  next: HandleSocket | undefined = undefined;
+  previous: HandleSocket | undefined = undefined;
   readonly handle: ProbedHandle;
   readonly listener: HandleListener;
   readonly slot: Slot;
@@ -77,7 +77,7 @@ export class HandlePeer implements Peer {
   #reading = false;
   #wasPaused = false;
   #isProbed = false;
-  /** The input that was read while the peer was paused. An empty buffer stands for the end of the client's stream. */
+  /** The input that was read while the socket was paused. An empty buffer stands for the end of the client's stream. */
   #held: Buffer | undefined = undefined;
   #clientEnded = false;
   /** Writes that the kernel has not taken whole. */
@@ -111,12 +111,12 @@ export class HandlePeer implements Peer {
   }
 
   get remoteAddress(): string {
-    if (this.#address === undefined) this.#readPeerName();
+    if (this.#address === undefined) this.#readRemoteAddress();
     return this.#address!;
   }
 
   get remotePort(): number {
-    if (this.#address === undefined) this.#readPeerName();
+    if (this.#address === undefined) this.#readRemoteAddress();
     return this.#port;
   }
 
@@ -153,7 +153,7 @@ export class HandlePeer implements Peer {
       return this.#writesPending === 0 ? 0 : this.handle.writeQueueSize;
     }
     spareRequest = undefined;
-    request.peer = this;
+    request.socket = this;
     request.bytes = bytes;
     request.parts = parts;
     this.#writesPending++;
@@ -192,7 +192,7 @@ export class HandlePeer implements Peer {
     if (this.#isClosed()) return;
     const request = new binding!.ShutdownWrap();
     request.oncomplete = onShutdown;
-    request.peer = this;
+    request.socket = this;
     const status = this.handle.shutdown(request);
     if (status !== 0) this.#fail(status);
   }
@@ -237,7 +237,7 @@ export class HandlePeer implements Peer {
     this.certificate = certificate;
   }
 
-  /** Passes the peer to the acceptor, and starts reading unless the handler has paused it. */
+  /** Passes the socket to the acceptor, and starts reading unless the handler has paused it. */
   start(accept: Accept): void {
     this.handler = accept(this);
     this.#updateReading();
@@ -245,7 +245,7 @@ export class HandlePeer implements Peer {
 
   /** Reads the PROXY header before there is a handler. */
   startHeader(timeoutMs: number): void {
-    this.#readPeerName(); // The log needs the address, which a closed socket no longer has.
+    this.#readRemoteAddress(); // The log needs the address, which a closed socket no longer has.
     this.setTimer(timeoutMs);
     this.#updateReading();
   }
@@ -272,7 +272,7 @@ export class HandlePeer implements Peer {
 
   setTimer(timeoutMs: number): void {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(onPeerTimeout, timeoutMs, this);
+    this.#timer = setTimeout(onSocketTimeout, timeoutMs, this);
   }
 
   clearTimer(): void {
@@ -300,10 +300,10 @@ export class HandlePeer implements Peer {
   #rejectsHttp(bytes: Buffer, length: number): boolean {
     if (!this.#isNew) return false;
     this.#isNew = false;
-    const answer = httpErrorFor(bytes, 0, length);
-    if (answer === undefined) return false;
+    const response = httpErrorFor(bytes, 0, length);
+    if (response === undefined) return false;
     this.#cause = { kind: 'protocol', reason: 'an HTTP request' };
-    this.write(answer);
+    this.write(response);
     this.end();
     return true;
   }
@@ -379,7 +379,7 @@ export class HandlePeer implements Peer {
     this.destroy();
   }
 
-  #readPeerName(): void {
+  #readRemoteAddress(): void {
     const name: SocketName = {};
     const status = this.#state === CLOSED ? -1 : this.handle.getpeername(name);
     this.setRemote(status === 0 ? (name.address ?? '') : '', status === 0 ? (name.port ?? 0) : 0);
@@ -387,32 +387,32 @@ export class HandlePeer implements Peer {
 }
 
 // All handles share these functions, because closures per connection would waste memory.
-function onRead(this: PeerHandle): void {
+function onRead(this: OwnedHandle): void {
   const length = streamState[READ_RESULT]!;
-  if (length > 0) (this.owner as HandlePeer).readDone(length);
-  else if (length < 0) (this.owner as HandlePeer).readFailed(length);
+  if (length > 0) (this.owner as HandleSocket).readDone(length);
+  else if (length < 0) (this.owner as HandleSocket).readFailed(length);
 }
 
 function onWritten(this: WriteRequest, status: number): void {
-  const peer = this.peer as HandlePeer;
-  this.peer = undefined;
+  const socket = this.socket as HandleSocket;
+  this.socket = undefined;
   this.bytes = undefined;
   this.parts = undefined;
-  peer.written(status);
+  socket.written(status);
 }
 
 function onShutdown(this: WriteRequest, status: number): void {
-  (this.peer as HandlePeer).shutdownDone(status);
+  (this.socket as HandleSocket).shutdownDone(status);
 }
 
-function onHeldDue(peer: HandlePeer): void {
-  peer.deliverHeld();
+function onHeldDue(socket: HandleSocket): void {
+  socket.deliverHeld();
 }
 
-function onPeerTimeout(peer: HandlePeer): void {
-  peer.timedOut();
+function onSocketTimeout(socket: HandleSocket): void {
+  socket.timedOut();
 }
 
-function onHandleClosed(this: PeerHandle): void {
-  (this.owner as HandlePeer).closed();
+function onHandleClosed(this: OwnedHandle): void {
+  (this.owner as HandleSocket).closed();
 }

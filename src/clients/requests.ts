@@ -1,7 +1,7 @@
 import type { QueueLimits } from '../base/queue-limits.js';
 import type {
   ClientFilter,
-  Connection,
+  ConnectionView,
   DelayedView,
   Disconnect,
   FilterResult,
@@ -12,8 +12,8 @@ import type {
   NewMessage,
   NewSubscription,
   PublishResult,
-  Subscription,
   SubscriptionFilter,
+  SubscriptionView,
   TopicLevel,
 } from './clients.js';
 import type { CopyForecast, Probe, StoredQueue } from './forecast.js';
@@ -21,10 +21,10 @@ import type { Appended, NewEntry, RawEntries } from './raw-entries.js';
 import { type ClientKey, mergeSlices, type Scan, type Slice } from './scan.js';
 
 /** The questions that threads answer. A field may be added, but none may change its meaning between releases. */
-export interface Questions {
+export interface ThreadRequests {
   /** Every mqtt thread and every store answers these five. */
   findClients(request: ClientScan): Slice<Found>;
-  findSubscriptions(request: SubscriptionScan): Slice<Subscription>;
+  findSubscriptions(request: SubscriptionScan): Slice<SubscriptionView>;
   describe(request: DescribeRequest): Slice<Described>;
   /** The answer is null from a thread that does not have the client's queue. */
   queue(request: QueueScan): (Slice<MessageView> & { readonly raw?: RawEntries }) | null;
@@ -50,9 +50,9 @@ export interface Questions {
   deleteDelayed(request: { readonly tenant: string; readonly ids: readonly string[] }): Outcome<number>;
 }
 
-export type Kind = keyof Questions;
-export type RequestOf<K extends Kind> = Parameters<Questions[K]>[0];
-export type AnswerOf<K extends Kind> = ReturnType<Questions[K]>;
+export type Kind = keyof ThreadRequests;
+export type RequestOf<K extends Kind> = Parameters<ThreadRequests[K]>[0];
+export type ResponseOf<K extends Kind> = ReturnType<ThreadRequests[K]>;
 export type StoreKind = 'findClients' | 'findSubscriptions' | 'describe' | 'queue' | 'delayed';
 export type AnyThreadKind =
   | 'changeStored'
@@ -64,7 +64,7 @@ export type AnyThreadKind =
   | 'deleteRetained'
   | 'deleteDelayed';
 
-export interface Question<K extends Kind = Kind> {
+export interface ThreadRequest<K extends Kind = Kind> {
   readonly kind: K;
   readonly request: RequestOf<K>;
   /** True if stores must first catch up with their leaders. Later questions of the same request need not wait again. */
@@ -73,7 +73,7 @@ export interface Question<K extends Kind = Kind> {
 
 /** A thread's handlers for questions. */
 export type Responder<Kinds extends Kind> = {
-  readonly [K in Kinds]: (request: RequestOf<K>) => AnswerOf<K> | Promise<AnswerOf<K>>;
+  readonly [K in Kinds]: (request: RequestOf<K>) => ResponseOf<K> | Promise<ResponseOf<K>>;
 };
 
 export type Outcome<T> =
@@ -120,7 +120,7 @@ interface SessionFigures {
 
 export interface LiveSession extends SessionFigures {
   readonly persistent: boolean;
-  readonly connection: Connection;
+  readonly connection: ConnectionView;
 }
 
 export interface StoredTimes {
@@ -205,7 +205,7 @@ const STORE_KINDS: ReadonlySet<Kind> = new Set<StoreKind>([
   'delayed',
 ]);
 
-export function isForStores(question: Question): question is Question<StoreKind> {
+export function isForStores(question: ThreadRequest): question is ThreadRequest<StoreKind> {
   return STORE_KINDS.has(question.kind);
 }
 
@@ -215,7 +215,7 @@ const READ_MS = 1_700;
 export const ANSWER_MS_MAX = 12_000;
 
 /** Returns how long another node may take to answer. */
-export function timeoutMsOf(question: Question): number {
+export function timeoutMsOf(question: ThreadRequest): number {
   return isForStores(question) || question.kind === 'inspect' ? READ_MS : ANSWER_MS_MAX;
 }
 
@@ -227,16 +227,16 @@ export function mergeFound(slices: readonly Slice<Found>[], limit: number): Slic
 
 /** Merges slices of subscriptions. An mqtt thread knows more about a connected client than a store does. */
 export function mergeSubscriptions(
-  slices: readonly Slice<Subscription>[],
+  slices: readonly Slice<SubscriptionView>[],
   limit: number,
-): Slice<Subscription> {
+): Slice<SubscriptionView> {
   return mergeSlices(slices, limit, (one, other) => (other.node === undefined ? one : other));
 }
 
 /** Merges the answers of one node's threads where that is possible, so that their number does not matter to RPC. */
-export function condense({ kind, request }: Question, answers: readonly unknown[]): readonly unknown[] {
+export function condense({ kind, request }: ThreadRequest, answers: readonly unknown[]): readonly unknown[] {
   const { limit } = request as Scan;
   if (kind === 'findClients') return [mergeFound(answers as Slice<Found>[], limit)];
-  if (kind === 'findSubscriptions') return [mergeSubscriptions(answers as Slice<Subscription>[], limit)];
+  if (kind === 'findSubscriptions') return [mergeSubscriptions(answers as Slice<SubscriptionView>[], limit)];
   return answers;
 }

@@ -1,17 +1,17 @@
 /**
- * The part of a WebSocket peer that is common to both libraries. `ws.ts` describes its behaviour and limits, and a
+ * The part of a WebSocket socket that is common to both libraries. `ws.ts` describes its behaviour and limits, and a
  * subclass implements the abstract methods for its library.
  */
 import type { ReceiveMemory } from '../../receive-memory.js';
 import {
   type Accept,
+  type ClientCertificate,
+  type ClientSocket,
   type CloseCause,
   type Gatherer,
-  type Peer,
-  type PeerCertificate,
-  type PeerHandler,
   SLOT,
   type Slot,
+  type SocketHandler,
 } from '../../transport.js';
 import type { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
@@ -21,32 +21,32 @@ const CLOSE_NORMAL = 1000;
 const CLOSE_NOT_ACCEPTABLE = 1003;
 const CLOSE_TRY_AGAIN_LATER = 1013;
 
-/** The part of its listener that a peer uses. */
-export interface WsPeerOwner {
+/** The part of its listener that a socket uses. */
+export interface WsSocketOwner {
   readonly transport: 'ws' | 'wss';
   readonly port: number;
   readonly options: WsListenOptions;
   readonly endTimeoutMs: number;
   readonly destroying: boolean;
   readonly gathering: Gathering;
-  /** Bytes held for all paused peers; each peer keeps its share in here. */
+  /** Bytes held for all paused sockets; each socket keeps its share in here. */
   heldBytes: number;
-  /** The peers whose client has closed before all of its input was handled. */
-  readonly closeHeld: Set<WsPeer>;
-  mayHold(peerBytes: number, bytes: number): boolean;
-  forget(peer: WsPeer): void;
+  /** The sockets whose client has closed before all of its input was handled. */
+  readonly closeHeld: Set<WsSocket>;
+  mayHold(socketBytes: number, bytes: number): boolean;
+  forget(socket: WsSocket): void;
   settle(): void;
 }
 
-export abstract class WsPeer implements Peer, Gathered {
+export abstract class WsSocket implements ClientSocket, Gathered {
   readonly slot: Slot;
-  protected readonly owner: WsPeerOwner;
+  protected readonly owner: WsSocketOwner;
   protected cause: CloseCause | undefined = undefined;
   /** True once this side has called `abort` or `endFrame`. The library may run its close handler within that call. */
   protected closingHere = false;
   /** Undefined without TLS. */
   protected readonly slices: TlsSlices | undefined;
-  #handler: PeerHandler | undefined = undefined;
+  #handler: SocketHandler | undefined = undefined;
   #address: string | undefined;
   /** True from `start` until `closed`, while the socket may be used. */
   #live = false;
@@ -62,7 +62,7 @@ export abstract class WsPeer implements Peer, Gathered {
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsPeerOwner, slot: Slot, address: string | undefined, slices: TlsSlices | undefined) {
+  constructor(owner: WsSocketOwner, slot: Slot, address: string | undefined, slices: TlsSlices | undefined) {
     this.slices = slices;
     this.owner = owner;
     this.slot = slot;
@@ -101,7 +101,7 @@ export abstract class WsPeer implements Peer, Gathered {
     return this.slot === SLOT.ADMITTED;
   }
 
-  get certificate(): PeerCertificate | undefined {
+  get certificate(): ClientCertificate | undefined {
     return undefined;
   }
 
@@ -179,8 +179,8 @@ export abstract class WsPeer implements Peer, Gathered {
   /** Logs a message that the library has refused for its size, so that its packet has not reached the decoder. */
   reportOversize(): void {
     const { messageBytesMax, onRejected } = this.owner.options;
-    const why = `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
-    onRejected?.(this.remoteAddress, undefined, why);
+    const reason = `a WebSocket message has more than ${messageBytesMax} bytes, which is far above limits.packetBytesMax`;
+    onRejected?.(this.remoteAddress, undefined, reason);
   }
 
   get memory(): ReceiveMemory {
@@ -215,8 +215,8 @@ export abstract class WsPeer implements Peer, Gathered {
   }
 
   /**
-   * Handles the socket's close. For a paused peer `onClose` is delayed by up to `endTimeoutMs`. This mirrors TCP, where
-   * a paused peer does not see the close until it has handled the earlier input.
+   * Handles the socket's close. For a paused socket `onClose` is delayed by up to `endTimeoutMs`. This mirrors TCP, where
+   * a paused socket does not see the close until it has handled the earlier input.
    */
   protected closed(): void {
     this.slices?.release();
@@ -308,18 +308,18 @@ export abstract class WsPeer implements Peer, Gathered {
   }
 }
 
-function onDeliveryDue(peer: WsPeer): void {
-  peer.deliverHeld();
+function onDeliveryDue(socket: WsSocket): void {
+  socket.deliverHeld();
 }
 
-function onHeldTimeout(peer: WsPeer): void {
-  peer.destroy();
+function onHeldTimeout(socket: WsSocket): void {
+  socket.destroy();
 }
 
-function onEndTimeout(peer: WsPeer): void {
-  peer.endTimedOut();
+function onEndTimeout(socket: WsSocket): void {
+  socket.endTimedOut();
 }
 
-function onClosedDue(peer: WsPeer): void {
-  peer.notifyClosed();
+function onClosedDue(socket: WsSocket): void {
+  socket.notifyClosed();
 }

@@ -1,6 +1,6 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
 import type { Connection } from '../../src/mqtt/connection/connection.js';
-import type { Peer, PeerHandler } from '../../src/transport/transport.js';
+import type { ClientSocket, SocketHandler } from '../../src/transport/transport.js';
 
 /** The size of one read from a socket. */
 const READ_BYTES = 64 * 1024;
@@ -13,14 +13,14 @@ export type AnyPacket = any;
  * A socket without a network that obeys the rules of transport/transport.ts. The broker's output is parsed at
  * once. `stall` simulates a client that does not read.
  */
-export class FakePeer implements Peer {
+export class FakeSocket implements ClientSocket {
   readonly transport = 'tcp';
   readonly remoteAddress = '192.0.2.1';
   readonly remotePort = 1;
   readonly certificate = undefined;
   admitted = true;
   pendingBytes = 0;
-  handler: PeerHandler | null = null;
+  handler: SocketHandler | null = null;
   version: Version = 5;
   paused = false;
   /** The broker has ended or destroyed it. */

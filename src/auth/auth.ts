@@ -1,3 +1,25 @@
+/**
+ * Logins and rights: the built-in implementations of the hooks `Authenticator` and `Authorizer`. plugin/plugin.ts has the
+ * rules that every such hook obeys. The mqtt threads call the hooks through one `Access` for each listener.
+ *
+ * | files | job |
+ * | --- | --- |
+ * | chain/login-chain.ts, chain/rights-chain.ts | `auth.login` and `auth.rights`: hooks that consult several links in order |
+ * | credentials.ts, foreign-hashes.ts, io/password.ts, io/scram.ts | password files, stored users and their hashes |
+ * | certificate-login.ts | logins by client certificate or pre-shared key |
+ * | acl-file.ts, acl.ts | ACL files in mosquitto's format |
+ * | chain/topic-rules.ts, chain/stored-rules.ts | rules that come with a login, and rules that the cluster stores |
+ * | io/jwt.ts, io/http-links.ts | links that verify tokens, and links that call HTTP servers |
+ * | saved-login.ts, permits.ts | the identity that is stored with a will, so that its rights can be checked when it is due |
+ * | io/open-auth.ts, io/chains.ts, io/sources.ts | open the configured links, and load the plugins |
+ *
+ * - Each mqtt thread opens its own hooks. Helper threads compute the password hashes, and logins wait for them in a
+ *   bounded queue (semaphore.ts).
+ * - A reload opens new hooks, which share the unchanged sources with the old ones.
+ * - A source that changes raises the `version` of its hook. The mqtt thread then checks its clients again
+ *   (mqtt/auth/recheck.ts).
+ */
+
 import type { Authenticator, Authorizer, Grant, Identity } from '../plugin/plugin.js';
 
 /** The hooks that decide on the clients of one listener. */

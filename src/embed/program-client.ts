@@ -1,3 +1,4 @@
+import type { ConnectionSocket } from '../mqtt/connection/connection-socket.js';
 import { randomUUID } from 'node:crypto';
 import {
   generate,
@@ -9,7 +10,7 @@ import {
   parser,
 } from 'mqtt-packet';
 import { Fifo } from '../base/fifo.js';
-import type { Accept, ClientSocket, SocketHandler } from '../transport/transport.js';
+import type { Accept, SocketHandler } from '../transport/transport.js';
 import type { ReceivedMessage, SubscribeOptions } from './broker.js';
 
 const PACKET_IDS = 65_535;
@@ -21,7 +22,7 @@ const REFUSED = 0x80;
 type Answered = (packet: Packet | undefined) => void;
 
 /** The program as a client of its own broker: MQTT 5, without a socket. */
-export class ProgramClient implements ClientSocket {
+export class ProgramClient implements ConnectionSocket {
   readonly transport = 'tcp';
   /** The address is empty, so that no ban of an address range matches the program. */
   readonly remoteAddress = '';

@@ -10,8 +10,7 @@
  * | `intercept` | shall this message be routed, and in which form? | as it is | |
  * | `Observer` | none: it is notified of what clients do | none | |
  *
- * The chains `auth.login` and `auth.rights` (`chain/login-chain.ts`, `chain/rights-chain.ts`) are hooks that ask several
- * links in order: these files, tokens, HTTP servers, the cluster's store and plugins. `io/chains.ts` builds them.
+ * The built-in logins and rights are the component `auth`, which implements the first two hooks.
  *
  * Hooks run inside the mqtt worker threads, one instance in each, opened by `auth/io/open-auth.ts`. Plugins import this file
  * as `shoalmq/plugin`, so its exports are a public interface.

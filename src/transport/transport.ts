@@ -1,6 +1,7 @@
 /**
- * The interface between a connection and its socket: bytes in and bytes out. TCP, TLS, WS and WSS implement it under
- * `io/`, and one contract suite (`test/transport/transport.contract.ts`) tests them all against these rules.
+ * The transports accept clients and carry their bytes. They know nothing of sessions, tenants or the content of packets.
+ * This file is the interface between a connection and its socket. TCP, TLS, WS and WSS implement it under `io/`, and one
+ * contract suite (`test/transport/transport.contract.ts`) tests them all against these rules.
  *
  * Everything on the data path is a plain synchronous call, without events, promises or closures per packet. An accepted
  * connection is one `ClientSocket`, the acceptor returns one `SocketHandler` for it, and each calls the other's methods.
@@ -18,9 +19,6 @@
  * - **Bounds.** A socket never drops bytes and does not limit `pendingBytes`; the caller stops writing above its own
  *   limit. An ended or half-closed socket is closed after `endTimeoutMs`, even if output is pending.
  */
-import type { Forecast } from '../clients/clients.js';
-import type { QueueLimits } from '../contract/inbox.js';
-import type { DirectReceiver } from '../mqtt/session/direct-session.js';
 import type { TlsFiles } from './io/tls/tls-files.js';
 import type { ReceiveMemory } from './receive-memory.js';
 
@@ -67,10 +65,6 @@ export interface ClientSocket {
   readonly certificate: ClientCertificate | undefined;
   /** False for a connection above the limit ({@link SLOT}.REFUSAL), whose CONNECT must be refused. */
   readonly admitted: boolean;
-  /** Set only for the local end of one of this broker's bridges. */
-  readonly bridge?: LocalBridge;
-  /** True for a client of the program that embeds the broker. */
-  readonly isProgram?: boolean;
   /**
    * A number that grows when bytes arrive. It is set if the transport holds input back until a TLS record or WebSocket
    * message is complete. uWebSockets.js holds input back too, but does not tell.
@@ -242,14 +236,3 @@ export type OnRejected = (
   remotePort: number | undefined,
   reason: string,
 ) => void;
-
-/** A bridge joins its tenant without a login, and its queue has limits of its own. */
-export interface LocalBridge extends QueueLimits {
-  readonly tenant: string;
-  /** Says what the bridge would do with a message that it got now. */
-  forecast(topic: string, qos: number, payloadBytes: number): Forecast;
-  /** While this returns true, stored messages wait (session/bridge-session.ts). */
-  isFull?(): boolean;
-  /** Takes the session's messages in place of the connection (session/direct-session.ts). */
-  readonly receiver?: DirectReceiver;
-}

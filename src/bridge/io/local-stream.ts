@@ -1,4 +1,5 @@
-import type { Accept, ClientSocket, LocalBridge } from '../../transport/transport.js';
+import type { ConnectionSocket, LocalBridge } from '../../mqtt/connection/connection-socket.js';
+import type { Accept } from '../../transport/transport.js';
 import type { Stream, StreamHandler } from '../client.js';
 import { Batch } from './batch.js';
 
@@ -20,7 +21,7 @@ export function openLocalStream(accept: Accept, bridge: LocalBridge, handler: St
       handler.onClose('the broker closed it');
     });
   };
-  const socket: ClientSocket = {
+  const socket: ConnectionSocket = {
     transport: 'tcp',
     // The address is empty, so that no ban of an address range matches it.
     remoteAddress: '',

@@ -6,7 +6,7 @@ import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import { setTaps, type Tap } from '../../mqtt/routing/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
-import type { LocalBridge } from '../../transport/transport.js';
+import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import { Bridge } from '../bridge.js';
 import { openLocalStream } from './local-stream.js';
 import { ownAcceptor } from './own-session.js';

@@ -54,6 +54,7 @@ import type { TenantAccount } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
 import type { Backlog } from './backlog.js';
 import type { ClientName } from './client-log.js';
+import type { ConnectionSocket } from './connection-socket.js';
 import { ConnectionStats } from './connection-stats.js';
 import type { Extent } from './extent.js';
 import { ReadAhead } from './read-ahead.js';
@@ -93,7 +94,7 @@ export class Connection extends ConnectionStats implements SocketHandler, Packet
   readonly shard: Shard;
   readonly access: ListenerAccess;
   openSocket: ClientSocket | null;
-  readonly socket: ClientSocket;
+  readonly socket: ConnectionSocket;
   /** Identifies this connection to other threads. It is unique within the shard. */
   readonly id: number;
   tail: Extent | null = null;

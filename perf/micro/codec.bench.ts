@@ -1,8 +1,8 @@
 import Benchmark from 'benchmark';
 import { generate, type Packet, parser } from 'mqtt-packet';
+import { PUBACK } from '../../src/codec/codec.js';
 import { Decoder, type PacketSink } from '../../src/codec/decoder.js';
 import { encodeAck } from '../../src/codec/encoder.js';
-import { PUBACK } from '../../src/codec/packet.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../src/codec/publish-encoder.js';
 import type { PublishView } from '../../src/codec/publish-view.js';
 import { ReceiveMemory } from '../../src/transport/receive-memory.js';

@@ -47,7 +47,7 @@
 import type { Env } from '../base/env.js';
 import { hashText } from '../base/hash.js';
 import type { Forecast } from '../clients/clients.js';
-import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../codec/packet.js';
+import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../codec/codec.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import {
   BRIDGE_ID_PREFIX,

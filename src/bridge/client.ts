@@ -10,7 +10,7 @@ import {
   REASON,
   SUBACK,
   UNSUBACK,
-} from '../codec/packet.js';
+} from '../codec/codec.js';
 import { PublishView } from '../codec/publish-view.js';
 import { KeepAlive } from './keep-alive.js';
 import { PacketSplitter } from './packet-splitter.js';

@@ -1,6 +1,6 @@
 import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
-import { PUBACK, PUBCOMP, PUBREC, PUBREL } from '../codec/packet.js';
+import { PUBACK, PUBCOMP, PUBREC, PUBREL } from '../codec/codec.js';
 import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import type { Client, Loss } from './client.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from './packets.js';

@@ -1,9 +1,9 @@
 /** Encodes the packets that an MQTT client sends, and decodes the server's control packets. */
 import { generate, type QoS } from 'mqtt-packet';
 import { NO_BYTES } from '../base/bytes.js';
+import { DISCONNECT, PINGREQ, PUBLISH, PUBREL, REASON } from '../codec/codec.js';
 import { variableIntegerBytes, writeVariableInteger } from '../codec/encoder.js';
 import { FieldReader } from '../codec/field-reader.js';
-import { DISCONNECT, PINGREQ, PUBLISH, PUBREL, REASON } from '../codec/packet.js';
 import { PROPERTY } from '../codec/properties.js';
 import { BRIDGE_PROPERTY } from '../contract/bridges.js';
 import { hashBytes, hashKeys } from '../topic/hash.js';

@@ -1,6 +1,5 @@
 import { BRIDGE_PROPERTY } from '../contract/bridges.js';
 import { OPTION } from '../contract/subscription.js';
-import { FieldReader } from './field-reader.js';
 import {
   AUTH,
   CONNECT,
@@ -14,7 +13,8 @@ import {
   type SubscriptionRequest,
   type Violation,
   type WillMessage,
-} from './packet.js';
+} from './codec.js';
+import { FieldReader } from './field-reader.js';
 import {
   ACK_PROPERTIES,
   AUTH_PROPERTIES,

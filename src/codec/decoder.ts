@@ -1,7 +1,5 @@
 import { assert } from '../base/assert.js';
 import { compacted } from '../base/word-copy.js';
-import { checkAckProperties, parseControl, versionOfLevel } from './control.js';
-import { connectViolation, HEADER_ACCEPTED, headerViolation } from './fixed-header.js';
 import {
   type ControlPacket,
   illegal,
@@ -15,7 +13,9 @@ import {
   PUBREL,
   REASON,
   type Violation,
-} from './packet.js';
+} from './codec.js';
+import { checkAckProperties, parseControl, versionOfLevel } from './control.js';
+import { connectViolation, HEADER_ACCEPTED, headerViolation } from './fixed-header.js';
 import { PublishView } from './publish-view.js';
 import { SPARE_BYTES_MAX, SpareBuffers } from './spare-buffers.js';
 

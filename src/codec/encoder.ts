@@ -11,7 +11,7 @@ import {
   subackReturnCode,
   UNSUBACK,
   type UserProperty,
-} from './packet.js';
+} from './codec.js';
 
 /**
  * The packets that a server sends, except PUBLISH (publish-encoder.ts). mqtt-packet writes those that carry

@@ -1,7 +1,7 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { isValidMqttUtf8 } from '../base/utf8.js';
-import { REASON, type Violation } from './packet.js';
+import { REASON, type Violation } from './codec.js';
 
 /**
  * Reads the fields of one control packet, which lies whole in `buffer` from `at` to `end`. The first thing wrong is

@@ -18,7 +18,7 @@ import {
   UNSUBACK,
   UNSUBSCRIBE,
   type Violation,
-} from './packet.js';
+} from './codec.js';
 
 const NOT_CONNECT = illegal('MQTT-3.1.0-1', 'the first packet is not CONNECT');
 const SECOND_CONNECT = illegal('MQTT-3.1.0-2', 'a second CONNECT came');

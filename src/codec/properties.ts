@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../base/bytes.js';
+import type { UserProperty } from './codec.js';
 import type { FieldReader } from './field-reader.js';
-import type { UserProperty } from './packet.js';
 
 /**
  * MQTT 5 properties of what clients send, except those of PUBLISH, which publish-view.ts reads in place.

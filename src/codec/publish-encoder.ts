@@ -1,7 +1,7 @@
 import { assert } from '../base/assert.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { type ProtocolVersion, PUBLISH } from './codec.js';
 import { variableIntegerBytes, writeVariableInteger } from './encoder.js';
-import { type ProtocolVersion, PUBLISH } from './packet.js';
 import { PROPERTY } from './properties.js';
 
 /**

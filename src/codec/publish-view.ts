@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../base/bytes.js';
 import { isValidMqttUtf8 } from '../base/utf8.js';
-import { illegal, malformed, type ProtocolVersion, REASON, type Violation } from './packet.js';
+import { illegal, malformed, type ProtocolVersion, REASON, type Violation } from './codec.js';
 import { PROPERTY } from './properties.js';
 
 /**

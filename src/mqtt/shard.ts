@@ -3,7 +3,7 @@ import { type ByteReader, ByteWriter } from '../base/bytes.js';
 import type { Env, Log } from '../base/env.js';
 import { type MemoryGauge, PRESSURE } from '../base/memory-pressure.js';
 import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES, TAKEOVERS } from '../base/metrics.js';
-import { REASON } from '../codec/packet.js';
+import { REASON } from '../codec/codec.js';
 import type { ClientPresence } from '../contract/client-presence.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { GuardedIntercept } from '../plugin/guard.js';

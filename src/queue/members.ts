@@ -1,5 +1,5 @@
 import type { Env } from '../base/env.js';
-import type { SubscriptionRequest } from '../codec/packet.js';
+import type { SubscriptionRequest } from '../codec/codec.js';
 import {
   type JobOffer,
   type MemberReport,

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { encodeConnect } from '../../src/bridge/packets.js';
+import { CONNECT } from '../../src/codec/codec.js';
 import { parseControl } from '../../src/codec/control.js';
-import { CONNECT } from '../../src/codec/packet.js';
 
 it.each([
   {},

@@ -2,6 +2,15 @@ import fc from 'fast-check';
 import { generate, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import {
+  connackReturnCode,
+  PUBACK,
+  PUBCOMP,
+  PUBREC,
+  PUBREL,
+  REASON,
+  type UserProperty,
+} from '../../src/codec/codec.js';
+import {
   ACK_BYTES_MAX,
   encodeAck,
   encodeAuth,
@@ -12,15 +21,6 @@ import {
   encodeUnsupportedVersion,
   PINGRESP_BYTES,
 } from '../../src/codec/encoder.js';
-import {
-  connackReturnCode,
-  PUBACK,
-  PUBCOMP,
-  PUBREC,
-  PUBREL,
-  REASON,
-  type UserProperty,
-} from '../../src/codec/packet.js';
 import { cases } from '../seed.js';
 import { authInput, connackInput, disconnectInput, packetId, versions } from './packet-arbitrary.js';
 

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
-import type { ProtocolVersion } from '../../src/codec/packet.js';
+import type { ProtocolVersion } from '../../src/codec/codec.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../src/codec/publish-encoder.js';
 import { canPassThrough, type PublishView } from '../../src/codec/publish-view.js';
 import { cases } from '../seed.js';

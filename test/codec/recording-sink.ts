@@ -1,5 +1,5 @@
+import type { ControlPacket, Violation } from '../../src/codec/codec.js';
 import { Decoder, type DecoderLimits, type PacketSink } from '../../src/codec/decoder.js';
-import type { ControlPacket, Violation } from '../../src/codec/packet.js';
 import type { PublishView } from '../../src/codec/publish-view.js';
 import { ReceiveMemory } from '../../src/transport/receive-memory.js';
 

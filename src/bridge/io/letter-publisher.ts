@@ -1,5 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { REASON_PROPERTY } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';

@@ -1,6 +1,6 @@
 import type { Access } from '../../auth/auth.js';
 import type { Log } from '../../base/env.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';

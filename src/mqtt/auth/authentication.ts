@@ -2,7 +2,7 @@
 
 import { type QueuedRequest, WAITER, type Waiter } from '../../auth/semaphore.js';
 import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
-import { type AuthPacket, type ConnectPacket, REASON } from '../../codec/packet.js';
+import { type AuthPacket, type ConnectPacket, REASON } from '../../codec/codec.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
 import type { AuthVersions } from './listener-access.js';

@@ -1,4 +1,4 @@
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { type Ban, type BanCandidate, BanList } from '../../records/bans.js';
 import type { RecordChange } from '../../records/records.js';
 import type { Connection } from '../connection/connection.js';

@@ -1,5 +1,5 @@
 import type { Access } from '../../auth/auth.js';
-import { type AuthPacket, REASON } from '../../codec/packet.js';
+import { type AuthPacket, REASON } from '../../codec/codec.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
 import type { Session } from '../session/session.js';
 import { reidentify } from './recheck.js';

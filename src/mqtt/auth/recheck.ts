@@ -1,5 +1,5 @@
 import { identityAfterReload } from '../../auth/auth.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { readsWholeQueue } from '../session/queue-subscriptions.js';
 import type { Session } from '../session/session.js';

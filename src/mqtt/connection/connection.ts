@@ -10,16 +10,6 @@ import {
   VIOLATION,
   VIOLATIONS,
 } from '../../base/metrics.js';
-import { Decoder, type PacketSink } from '../../codec/decoder.js';
-import {
-  ACK_BYTES_MAX,
-  ACK_BYTES_MIN,
-  type Auth,
-  encodeAck,
-  encodeAuth,
-  encodeDisconnect,
-  PINGRESP_BYTES,
-} from '../../codec/encoder.js';
 import {
   AUTH,
   type ControlPacket,
@@ -32,7 +22,17 @@ import {
   pointsElsewhere,
   REASON,
   type Violation,
-} from '../../codec/packet.js';
+} from '../../codec/codec.js';
+import { Decoder, type PacketSink } from '../../codec/decoder.js';
+import {
+  ACK_BYTES_MAX,
+  ACK_BYTES_MIN,
+  type Auth,
+  encodeAck,
+  encodeAuth,
+  encodeDisconnect,
+  PINGRESP_BYTES,
+} from '../../codec/encoder.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import type { DisconnectReason } from '../../plugin/plugin.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';

@@ -19,8 +19,8 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { DROP, DROPS } from '../../base/metrics.js';
+import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/codec.js';
 import type { Decoder } from '../../codec/decoder.js';
-import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/packet.js';
 import { PublishView } from '../../codec/publish-view.js';
 import type { CloseCause } from '../../transport/transport.js';
 import { leaveGroups } from '../session/disconnect.js';

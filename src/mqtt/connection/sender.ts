@@ -9,7 +9,7 @@ import {
   PACKETS_SENT,
   REDELIVERIES,
 } from '../../base/metrics.js';
-import { type ProtocolVersion, PUBLISH } from '../../codec/packet.js';
+import { type ProtocolVersion, PUBLISH } from '../../codec/codec.js';
 import {
   OutgoingPublish,
   packetIdOffset,

@@ -13,7 +13,7 @@
 import type { ContainerUsage } from '../../base/cgroup.js';
 import { excessSocketBytesOf, type MemoryGauge, socketCapacityOf } from '../../base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { SocketTable } from '../../transport/transport.js';
 import type { Shard } from '../shard.js';
 import type { Connection } from './connection.js';

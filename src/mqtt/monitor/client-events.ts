@@ -1,6 +1,6 @@
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
-import { REASON, type SubscriptionRequest } from '../../codec/packet.js';
+import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
 import type { DropReason } from '../../contract/drops.js';
 import {
   type ClientEvent,

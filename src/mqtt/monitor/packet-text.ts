@@ -13,7 +13,7 @@ import {
   SUBACK,
   type SubscriptionRequest,
   UNSUBACK,
-} from '../../codec/packet.js';
+} from '../../codec/codec.js';
 import { shownUserName } from '../connection/client-log.js';
 
 /** The index is the packet type. */

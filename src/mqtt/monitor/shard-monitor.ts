@@ -1,4 +1,4 @@
-import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../../codec/packet.js';
+import { type ConnectPacket, type ControlPacket, PINGREQ, PINGRESP, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { wantedEvents } from '../../contract/events.js';

@@ -1,4 +1,4 @@
-import { CONNECT, type ConnectPacket, type ControlPacket } from '../../codec/packet.js';
+import { CONNECT, type ConnectPacket, type ControlPacket } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';

@@ -24,7 +24,7 @@ import type {
   SubscriptionScan,
 } from '../../clients/requests.js';
 import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';

@@ -3,7 +3,7 @@ import { DROP, DROPS, PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
 import type { PublishResult } from '../../clients/clients.js';
 import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { Message } from '../../contract/message.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { delayOf, wrapIfDelayed } from '../publish/delayed-publish.js';

@@ -3,7 +3,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/requests.js';
 import type { ClientKey } from '../../clients/scan.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { OP, type Op } from '../../contract/contract.js';
 import {
   type Attached,

@@ -1,7 +1,7 @@
 /** Applies `Hooks.intercept` to a PUBLISH or a will, and checks a changed message as a client's own is checked. */
 
 import { DROP, DROPS } from '../../base/metrics.js';
-import type { WillMessage } from '../../codec/packet.js';
+import type { WillMessage } from '../../codec/codec.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../codec/publish-encoder.js';
 import { PublishView } from '../../codec/publish-view.js';
 import type { DropReason } from '../../contract/drops.js';

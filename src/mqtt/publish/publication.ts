@@ -1,5 +1,5 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Addressee } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';

@@ -1,5 +1,5 @@
 import { isValidMqttUtf8 } from '../../base/utf8.js';
-import { REASON, type Violation } from '../../codec/packet.js';
+import { REASON, type Violation } from '../../codec/codec.js';
 import { canPassThrough, type PublishView } from '../../codec/publish-view.js';
 import {
   isLimitError,

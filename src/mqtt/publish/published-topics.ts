@@ -1,4 +1,4 @@
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { type ReceiveMemory, sameWords } from '../../transport/receive-memory.js';
 import type { Connection } from '../connection/connection.js';

@@ -6,7 +6,7 @@ import {
   PUBLISH_BYTES,
   PUBLISHES,
 } from '../../base/metrics.js';
-import { PUBLISH } from '../../codec/packet.js';
+import { PUBLISH } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import type { Topic } from '../tenant.js';
 import { extendBurst } from './burst.js';

@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { type CounterBlock, DROP, DROPS } from '../../base/metrics.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';

@@ -8,14 +8,14 @@ import {
   SESSIONS,
   TRANSPORT_INDEX,
 } from '../../base/metrics.js';
-import { encodeConnack, encodeUnsupportedVersion } from '../../codec/encoder.js';
 import {
   CONNACK,
   type ConnectPacket,
   pointsElsewhere,
   REASON,
   type UnsupportedVersionPacket,
-} from '../../codec/packet.js';
+} from '../../codec/codec.js';
+import { encodeConnack, encodeUnsupportedVersion } from '../../codec/encoder.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { BanCandidate } from '../../records/bans.js';

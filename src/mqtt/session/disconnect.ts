@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { DISCONNECTS, DROP, DROPS, OWN_SESSIONS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
-import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
+import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { WILL, writeDetach } from '../../contract/inbox.js';
 import type { Ownership } from '../../contract/session-dict.js';

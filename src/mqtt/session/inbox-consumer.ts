@@ -1,5 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
-import { PUBREL } from '../../codec/packet.js';
+import { PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeAttachment } from '../../contract/inbox.js';
 import { writeReleased, writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';

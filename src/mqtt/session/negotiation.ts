@@ -1,7 +1,7 @@
 /** Compares the requests in a CONNECT with the broker's limits and features, and builds the CONNACK that states the result. */
 import { isValidMqttUtf8 } from '../../base/utf8.js';
+import { type ConnectPacket, REASON } from '../../codec/codec.js';
 import type { Connack } from '../../codec/encoder.js';
-import { type ConnectPacket, REASON } from '../../codec/packet.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Accepted } from '../auth/authentication.js';
 import type { Limits } from '../mqtt.js';

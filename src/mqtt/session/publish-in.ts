@@ -1,8 +1,8 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 
 import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
+import { PUBACK, PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import { encodeExplainedAck } from '../../codec/encoder.js';
-import { PUBACK, PUBCOMP, PUBREC, REASON } from '../../codec/packet.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';

@@ -5,7 +5,7 @@
 
 import { DROP, DROPS } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
-import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../codec/packet.js';
+import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { countDenied } from '../auth/read-acl.js';
 import { BURST_BYTES_MAX, renumber } from '../publish/burst.js';

@@ -3,7 +3,7 @@
  * name, and `$queue/NAME` is short for `$share/NAME/FILTER`, so it is stored, listed and checked like any other.
  */
 import { covers } from '../../auth/acl.js';
-import type { SubscriptionRequest } from '../../codec/packet.js';
+import type { SubscriptionRequest } from '../../codec/codec.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Subscription } from '../tenant.js';
 import type { Session } from './session.js';

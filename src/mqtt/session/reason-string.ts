@@ -1,4 +1,4 @@
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 
 /** The most failures that one Reason String lists. A SUBSCRIBE may have thousands of filters. */
 const LISTED_MAX = 5;

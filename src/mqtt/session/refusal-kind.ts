@@ -1,5 +1,5 @@
 import { CONNECT_REFUSAL } from '../../base/metrics.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 
 /** Returns the {@link CONNECT_REFUSAL} label under which the metrics count a refused CONNECT. */
 export function refusalKind(reasonCode: number): number {

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
-import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
+import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
 import {

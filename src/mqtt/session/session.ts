@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { AuthVersions } from '../auth/listener-access.js';

@@ -1,5 +1,5 @@
+import { SUBACK, type SubscribePacket, type SubscriptionRequest } from '../../codec/codec.js';
 import { encodeSuback } from '../../codec/encoder.js';
-import { SUBACK, type SubscribePacket, type SubscriptionRequest } from '../../codec/packet.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { pruneDecisions } from '../auth/async-acl.js';

@@ -2,7 +2,6 @@ import type { ByteReader } from '../../base/bytes.js';
 import { ACL_DENIALS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import type { NewSubscription } from '../../clients/clients.js';
-import { encodeSuback, encodeUnsuback } from '../../codec/encoder.js';
 import {
   REASON,
   SUBACK,
@@ -10,7 +9,8 @@ import {
   type SubscriptionRequest,
   UNSUBACK,
   type UnsubscribePacket,
-} from '../../codec/packet.js';
+} from '../../codec/codec.js';
+import { encodeSuback, encodeUnsuback } from '../../codec/encoder.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import {
   hasStoredFlags,

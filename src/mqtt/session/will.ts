@@ -1,7 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import type { Random } from '../../base/env.js';
 import { WaitGroup } from '../../base/wait-group.js';
-import type { WillMessage } from '../../codec/packet.js';
+import type { WillMessage } from '../../codec/codec.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY } from '../../contract/retain.js';

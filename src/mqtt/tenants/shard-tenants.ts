@@ -1,5 +1,5 @@
 import { LimitedLog } from '../../base/limited-log.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';

@@ -3,7 +3,7 @@ import { bufferOf } from '../../base/bytes.js';
 import { type Clients, ClientsError, PAGE_ITEMS_MAX } from '../../clients/clients.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
 import { quote, silenceOf } from '../../clients/words.js';
-import { SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
+import { SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGE_ID_PREFIX, type BridgeRow, type BridgesReport } from '../../contract/bridges.js';
 import type { Message } from '../../contract/message.js';

@@ -6,7 +6,7 @@
 import { crc32 } from 'node:zlib';
 import { recordIdOf } from '../../bridge/sink-record.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
-import { SESSION_EXPIRY_NEVER } from '../../codec/packet.js';
+import { SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { readEntries, removeEntries, type SeqSpan } from '../clients/own-queues.js';
 import type { RequestContext } from '../clients/request-context.js';

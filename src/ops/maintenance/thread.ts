@@ -1,4 +1,4 @@
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 
 /** New clients are sent to other nodes while `isClosed`. `isForGood` marks every move as permanent. */

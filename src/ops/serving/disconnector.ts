@@ -1,6 +1,6 @@
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import type { ClientKey } from '../../clients/scan.js';
-import { REASON } from '../../codec/packet.js';
+import { REASON } from '../../codec/codec.js';
 import type { ThreadContext } from '../../control/worker.js';
 import { InboxKeys } from '../../inbox/format/keys.js';
 import { latin1 } from '../../kv/keys.js';

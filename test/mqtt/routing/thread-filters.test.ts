@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ROUTES, SHARD_HOPS } from '../../../src/base/metrics.js';
-import { REASON } from '../../../src/codec/packet.js';
+import { REASON } from '../../../src/codec/codec.js';
 import { SharedSlots } from '../../../src/topic/shared-slots.js';
 import { matches } from '../../../src/topic/topic.js';
 import { cases } from '../../seed.js';

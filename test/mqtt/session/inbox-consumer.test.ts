@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
-import { REASON } from '../../../src/codec/packet.js';
+import { REASON } from '../../../src/codec/codec.js';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 

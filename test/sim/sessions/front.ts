@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
-import { REASON } from '../../../src/codec/packet.js';
+import { REASON } from '../../../src/codec/codec.js';
 import { configSchema } from '../../../src/config/schema.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { Message, readMessage } from '../../../src/contract/message.js';

@@ -1,7 +1,22 @@
 /**
- * The control packets of MQTT 3.1, 3.1.1 and 5 as plain data, one shape for all versions: what an older version
- * cannot say holds the value that MQTT 5 defines as its meaning, so that the session needs no version branches.
- * PUBLISH and the four acknowledgements are not here: they never become objects (see decoder.ts).
+ * The server's side of the MQTT wire format, for versions 3.1, 3.1.1 and 5. The codec turns bytes into packets and packets
+ * into bytes. It knows nothing of sockets, sessions or tenants.
+ *
+ * | file | job |
+ * | --- | --- |
+ * | decoder.ts, fixed-header.ts | split the input of a connection into packets, and call its `PacketSink` |
+ * | publish-view.ts | reads a PUBLISH in place |
+ * | control.ts, properties.ts, field-reader.ts | parse the packets that are rare, such as CONNECT and SUBSCRIBE |
+ * | publish-encoder.ts | writes a PUBLISH into the caller's buffer |
+ * | encoder.ts | writes all other packets that a server sends |
+ * | spare-buffers.ts | reuses the buffers of packets that arrive in parts |
+ *
+ * - PUBLISH and its four acknowledgements never become objects, so the path of a message allocates nothing.
+ * - Invalid input is reported as a `Violation` with a reason code and a clause of the specification. Nothing is decoded
+ *   after it.
+ *
+ * This file declares the other control packets as plain data, with one shape for all versions. A field that an older
+ * version lacks holds the value that MQTT 5 defines as its meaning, so the session needs no branches for versions.
  */
 
 /** The protocol level byte of CONNECT: 3 is MQTT 3.1 (MQIsdp), 4 is 3.1.1, 5 is 5.0. */

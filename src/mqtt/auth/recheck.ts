@@ -34,8 +34,8 @@ function disconnect({ connection }: Session, reason: string): void {
 
 function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): boolean {
   const { remoteAddress, certificate } = session.connection.socket;
-  const peer = { remoteAddress, commonName: certificate?.commonName ?? '' };
-  const identity = identityAfterReload(session.identity, peer, before.hooks, now.hooks);
+  const client = { remoteAddress, commonName: certificate?.commonName ?? '' };
+  const identity = identityAfterReload(session.identity, client, before.hooks, now.hooks);
   if (identity !== undefined) session.identity = identity;
   return identity !== undefined;
 }

@@ -93,6 +93,7 @@ const UNEXPLAINED: DisconnectReason = Object.freeze({
 export class Connection extends ConnectionStats implements SocketHandler, PacketSink, Receiver, Resumed {
   readonly shard: Shard;
   readonly access: ListenerAccess;
+  /** The same as `socket` while the connection is open, and null once it is closed. */
   openSocket: ClientSocket | null;
   readonly socket: ConnectionSocket;
   /** Identifies this connection to other threads. It is unique within the shard. */

@@ -33,7 +33,7 @@ const COPYING_BACKLOGS_MAX = 128; // @tiny 0 1
 /** A closed connection may take this many ticks of 100 ms to write its backlog. */
 const ENDING_TICKS = 50;
 
-/** A connection's output. `peer` is null once the connection is closed, and appended bytes are then discarded. */
+/** A connection's output. `openSocket` is null once the connection is closed, and appended bytes are then discarded. */
 export interface Writer {
   openSocket: ClientSocket | null;
   /** Output of this turn; null when there is none. */
@@ -352,7 +352,7 @@ export class Outbox {
     this.resume(writer, backlog);
   }
 
-  /** Ends the peer of a closed writer after its backlog. A transport that copies still gets that in slices. */
+  /** Ends the socket of a closed writer after its backlog. A transport that copies still gets that in slices. */
   end(writer: Writer, socket: ClientSocket, hasLeft: boolean): void {
     const { backlog } = writer;
     if (backlog?.isSuspended) {

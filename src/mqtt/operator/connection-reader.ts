@@ -45,7 +45,7 @@ interface Connected extends ClientKey {
   readonly session: Session;
 }
 
-/** Answers an operator's questions about the connections of one shard. It changes nothing. */
+/** Handles an operator's requests about the connections of one shard. It changes nothing. */
 export class ConnectionReader {
   private readonly shard: Shard;
 

@@ -7,7 +7,7 @@ import { deleteRetained, readChildren, readRetained } from './retained-reader.js
 import { changeConnected, changeStored, kick } from './session-changes.js';
 import { appendEntries, editQueue } from './stored-queues.js';
 
-/** Returns a shard's handlers for the questions of operators (clients/requests.ts). Each runs as a turn of its own. */
+/** Returns a shard's handlers for the requests of operators (clients/requests.ts). Each runs as a turn of its own. */
 export function shardResponder(shard: Shard): Responder<Kind> {
   const reader = new ConnectionReader(shard);
   const inTurn =

@@ -13,7 +13,7 @@ const SOCKET_BYTES = 4096;
 /** It takes up to this many bytes of buffers for each byte in the queue of a socket. */
 const QUEUE_OVERHEAD = 4;
 
-/** What a node knows of its own memory. */
+/** The facts that a node knows about its own memory. */
 export interface OwnMemory {
   readonly residentBytes: number;
   readonly connections: number;

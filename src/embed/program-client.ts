@@ -1,4 +1,3 @@
-import type { ConnectionSocket } from '../mqtt/connection/connection-socket.js';
 import { randomUUID } from 'node:crypto';
 import {
   generate,
@@ -10,6 +9,7 @@ import {
   parser,
 } from 'mqtt-packet';
 import { Fifo } from '../base/fifo.js';
+import type { ConnectionSocket } from '../mqtt/connection/connection-socket.js';
 import type { Accept, SocketHandler } from '../transport/transport.js';
 import type { ReceivedMessage, SubscribeOptions } from './broker.js';
 

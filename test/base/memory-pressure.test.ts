@@ -97,7 +97,10 @@ it.each([
   'with %i of 256 MiB used and %i in sockets, lets those grow by %d and frees %i',
   (used, sockets, room, excess) => {
     const usage = { limitBytes: 256 * MIB, usedBytes: used * MIB, socketBytes: sockets * MIB };
-    expect([Math.round(socketCapacityOf(usage) / MIB), excessSocketBytesOf(usage) / MIB]).toEqual([room, excess]);
+    expect([Math.round(socketCapacityOf(usage) / MIB), excessSocketBytesOf(usage) / MIB]).toEqual([
+      room,
+      excess,
+    ]);
   },
 );
 

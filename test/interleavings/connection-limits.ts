@@ -5,7 +5,7 @@
 import { deepStrictEqual, ok } from 'node:assert';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
 import { ListenerSlots, listenerCounts, listenerMemory } from '../../src/mqtt/connection/listener-slots.js';
-import { SLOT, type Slot } from '../../src/mqtt/connection/transport.js';
+import { SLOT, type Slot } from '../../src/transport/transport.js';
 import { type Protocol, pairs } from './protocol.js';
 
 const RATE = 2;

@@ -179,7 +179,7 @@ export class ReadAhead {
     if (this.hasLeft || connection.socket.holdsClose) return false;
     const behindMs = nowMs - this.caughtUpMs;
     // A transport that cannot stop reading disconnects the client when it is full.
-    if (behindMs >= this.patienceMs || connection.socket.isNearlyFull) return true;
+    if (behindMs >= this.pingTimeoutMs || connection.socket.isNearlyFull) return true;
     // Other waits end without the client's acknowledgements.
     return behindMs >= GATE_WAIT_MS && owesAcks(session) && session.router.gates.holds(session);
   }
@@ -211,7 +211,7 @@ export class ReadAhead {
       if (this.head === this.scanned || this.buffer[this.head]! >> 4 === DISCONNECT) this.endConnection();
     } else if (session.router.gates.holds(session)) {
       if (waitedMs >= GATE_WAIT_MS) session.skipGates();
-    } else if (waitedMs >= this.patienceMs && this.isEndUrgent) this.endConnection();
+    } else if (waitedMs >= this.pingTimeoutMs && this.isEndUrgent) this.endConnection();
   }
 
   /** True if a will or a time-out is due, or if the client does not read and so may never be resumed. */
@@ -221,7 +221,7 @@ export class ReadAhead {
   }
 
   /** Half of the keep-alive, which is how long client libraries commonly wait for a PINGRESP. */
-  private get patienceMs(): number {
+  private get pingTimeoutMs(): number {
     return this.connection.silenceMsMax / 3 || this.probeMs;
   }
 

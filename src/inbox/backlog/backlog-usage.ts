@@ -26,7 +26,7 @@ export class BudgetDivider {
   private exceededSinceMs: number | undefined;
 
   /** Readers share the budget equally after the grace period. Clients that have stopped reading take nothing from them. */
-  divide(
+  sharesOf(
     { grownBytes, readingBytes, readers }: BudgetUsage,
     budgetBytes: number,
     nowMs: number,

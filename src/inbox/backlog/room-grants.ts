@@ -116,7 +116,7 @@ export class RoomGrants {
     };
     const usage = sharedUsage === undefined ? own : exchangeUsage(own, sharedUsage);
     this.ranges = usage.ranges;
-    this.shares = this.divider.divide(usage, limits.settings.connectedQueuesBytesMax ?? 0, monotonicMs());
+    this.shares = this.divider.sharesOf(usage, limits.settings.connectedQueuesBytesMax ?? 0, monotonicMs());
     this.ownBytes = Math.max(0, Math.floor(((freeDiskBytes?.() ?? 0) - usage.diskBytes) / 2));
     if (this.publishedBytes === undefined || isOff(this.ownBytes, this.publishedBytes))
       this.publishedBytes = this.ownBytes;

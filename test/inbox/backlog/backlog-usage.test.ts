@@ -46,8 +46,8 @@ it.each([
 function partsOf(meter: BudgetMeter, backlogged: Set<Session>): number[] {
   const budget = LIMITS.connectedQueuesBytesMax;
   const [divider, usage] = [new BudgetDivider(), meter.measure(backlogged)];
-  divider.divide(usage, budget, 0);
-  const shares = divider.divide(usage, budget, GRACE_MS);
+  divider.sharesOf(usage, budget, 0);
+  const shares = divider.sharesOf(usage, budget, GRACE_MS);
   return [false, true].map(isStalled => budgetPartOf(holding(0, { isStalled }), budget, shares));
 }
 
@@ -62,7 +62,7 @@ it('a client that has acknowledged nothing takes nothing from readers, even befo
 it('each burst above the budget has a grace period of its own', () => {
   const divider = new BudgetDivider();
   const readersAt = (nowMs: number, readingBytes: number) =>
-    divider.divide({ grownBytes: readingBytes, readingBytes, readers: 4 }, 100, nowMs).readers;
+    divider.sharesOf({ grownBytes: readingBytes, readingBytes, readers: 4 }, 100, nowMs).readers;
   for (const startMs of [10_000, 20_000]) {
     expect([0, 2999, 3000].map(ms => readersAt(startMs + ms, 101))).toEqual([1, 1, 4]);
     expect(readersAt(startMs + 4000, 100)).toBe(1);

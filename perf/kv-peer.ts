@@ -3,7 +3,7 @@
  * or only a caller of the map of others, and does what its parent asks.
  */
 
-import { ASK } from '../src/kv/client/client.js';
+import { CALL_KIND } from '../src/kv/client/client.js';
 import { SERVICE } from '../src/kv/keys.js';
 import { encodePut, mapKey } from '../src/kv/map/map-codec.js';
 import { KvMember, type KvMemberSettings } from './kv-member.js';
@@ -106,7 +106,7 @@ function puts({ window, valueBytes, keys, countMax, ms }: PutsWanted): Promise<P
       begun++;
       const { key, body } =
         settings.data === undefined ? mapPut(next++ % keys, valueBytes) : put(next++ % keys, valueBytes);
-      member.access.call(ASK.MUTATE, key, body, DEADLINE_MS, {
+      member.access.call(CALL_KIND.MUTATE, key, body, DEADLINE_MS, {
         done: () => {
           count++;
           if (waitsMs.length < WAITS_KEPT) waitsMs.push(performance.now() - startMs);

@@ -111,7 +111,7 @@ export class Bench {
   found(id: number, start: Uint8Array, end: Uint8Array): void {
     const descriptor: Descriptor = {
       id,
-      genesis: 1,
+      keySpaceId: 1,
       service: SERVICE.RETAINED,
       version: 2,
       epoch: 1,

@@ -12,7 +12,7 @@ import { Command } from 'commander';
 import { ByteReader, ByteWriter } from '../src/base/bytes.js';
 import { OP } from '../src/contract/contract.js';
 import { readAttached, WILL, writeAttach, writeDetach } from '../src/contract/inbox.js';
-import { writeAddressees, writeInsert, writeSeqs } from '../src/contract/inbox-messages.js';
+import { writeInsert, writeSeqs, writeTargets } from '../src/contract/inbox-messages.js';
 import { BatchReader, writePull } from '../src/contract/inbox-push.js';
 import { Message } from '../src/contract/message.js';
 import { writeSubscriptions } from '../src/contract/subscription.js';
@@ -77,7 +77,7 @@ class LoadedStore {
       congested: () => false,
       rings: NO_RINGS,
       sendFrame: () => undefined,
-      writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+      writeBarrierWire: { peers: () => [], request: () => undefined, respond: () => undefined },
       flush: () => undefined,
       isGone: () => false,
       tuning: hasJournal ? {} : { journalLimits: { recordsBytes: 0 } },
@@ -113,7 +113,7 @@ class LoadedStore {
         );
       message.topic = Buffer.from(filter);
       writeInsert(this.frame.reset().u8(OP.INBOX_INSERT).u32(1), TENANT, 0, 0, 'publisher', true, message);
-      writeAddressees(this.frame, []);
+      writeTargets(this.frame, []);
       this.inserts.push(this.frame.copy());
     }
     this.settle();

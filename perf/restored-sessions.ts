@@ -29,7 +29,7 @@ export async function restoreSessions(dataDir: string, count: number): Promise<v
       will: undefined,
       subscriptions: [{ filter: topicOf(device), options: 1, subscriptionId: 0 }],
       received: [],
-      owed: [],
+      pendingPubrels: [],
       queue: [],
     });
     writeRecord(records, { kind: RECORD.SESSION, body: body.view() });

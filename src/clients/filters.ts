@@ -1,5 +1,5 @@
 /** The conditions of a search that mqtt threads and stores apply alike. */
-import { OPTION, type Subscription as StoredSubscription } from '../contract/subscription.js';
+import { OPTION, type StoredSubscription } from '../contract/subscription.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import type { ClientFilter, SubscriptionFilter, SubscriptionView } from './clients.js';
 import type { Bounds } from './scan.js';

@@ -78,7 +78,7 @@ export const OP = {
   /** One of a node's several stores tells an mqtt thread which keys it serves. The body is Spans (contract/spans.ts). */
   INBOX_SERVED: 37,
   /** An mqtt thread asks whether a queue for which publishers wait has room again. */
-  INBOX_HAS_ROOM: 39,
+  INBOX_HAS_CAPACITY: 39,
 
   RETAIN_SET: 40,
   RETAIN_LOOKUP: 42,
@@ -122,7 +122,7 @@ export const OP = {
   INTEREST_BEAT_ACK: 95,
   /** These frames carry the filters of a range from its leader to all match threads (contract/range-sets.ts). */
   INTEREST_RANGE: 96,
-  INTEREST_ASK: 97,
+  INTEREST_REQUEST: 97,
   ROUTES_RANGE: 98,
 
   /** The STORE frames pass between the store threads of different nodes (contract/stores.ts). */
@@ -152,7 +152,7 @@ export const OP = {
   KV_FRAME: 74,
   KV_CALL: 75,
   KV_CALL_EVENT: 76,
-  KV_ANSWERS: 77,
+  KV_RESPONSES: 77,
   KV_CALLER: 78,
   KV_STEER: 79,
   KV_STATE: 80,
@@ -164,7 +164,7 @@ export function isInboxRequest(op: Op): boolean {
   return (
     (op >= OP.INBOX_ATTACH && op <= OP.INBOX_DELAYED_DELETE) ||
     op === OP.INBOX_READ ||
-    op === OP.INBOX_HAS_ROOM
+    op === OP.INBOX_HAS_CAPACITY
   );
 }
 

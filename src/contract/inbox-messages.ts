@@ -18,7 +18,7 @@ import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 /**
  * Writes an INBOX_INSERT up to its addressees. `source` is the publisher's attachment, or 0 if no packet id is to be
  * marked as received. `publisher` is the client id to which No Local applies, or ''. `isForAll` delivers the message to
- * all sessions whose ordinary subscriptions match. `noRoom` has the flags of NO_ROOM.
+ * all sessions whose ordinary subscriptions match. `noCapacity` has the flags of NO_CAPACITY.
  */
 export function writeInsert(
   writer: ByteWriter,
@@ -28,10 +28,10 @@ export function writeInsert(
   publisher: string,
   isForAll: boolean,
   message: Message,
-  noRoom = 0,
+  noCapacity = 0,
 ): void {
   writer.text(tenant).u53(source).u16(packetId).text(publisher);
-  writeMessage(writer.u8(isForAll ? 1 : 0), message, noRoom);
+  writeMessage(writer.u8(isForAll ? 1 : 0), message, noCapacity);
 }
 
 /** Copies what {@link writeInsert} wrote at [start, messageEnd) of `bytes`, and replaces its `isForAll`. */
@@ -62,7 +62,7 @@ export const BURST_MESSAGES_MAX = 32; // @tiny 2 4
 export const TAKES_BURSTS = 1;
 
 /** A receiver of a message in addition to the ordinary subscribers. */
-export interface Addressee extends Target {
+export interface InsertTarget extends Target {
   /** The receiver's client id, or '' for a stored member of `group` that is chosen with the seed `draw`. */
   readonly clientId: string;
   /** The key of the shared group through which the client gets the message, or '' if there is none. */
@@ -73,12 +73,12 @@ export interface Addressee extends Target {
 const NONE: readonly never[] = [];
 const ANY = { clientId: '', group: '', draw: 0, qos: 0, retain: false, ids: NONE };
 
-export function addressee(some: Partial<Addressee>): Addressee {
+export function insertTarget(some: Partial<InsertTarget>): InsertTarget {
   return { ...ANY, ...some };
 }
 
 /** Returns true if the group member has yet to be chosen. Until then the addressee has no client id and no QoS. */
-export function isToBeDrawn({ clientId, qos }: Addressee): boolean {
+export function isToBeDrawn({ clientId, qos }: InsertTarget): boolean {
   return clientId === '' && qos === 0;
 }
 
@@ -86,9 +86,9 @@ export function isToBeDrawn({ clientId, qos }: Addressee): boolean {
  * Writes the part of an INBOX_INSERT that follows {@link writeInsert}. Pass `isFollowed` if more fields will be
  * appended.
  */
-export function writeAddressees(
+export function writeTargets(
   writer: ByteWriter,
-  all: readonly Addressee[],
+  all: readonly InsertTarget[],
   deduplicationId = 0,
   isFollowed = false,
 ): void {
@@ -102,7 +102,7 @@ export function writeAddressees(
   for (const { group } of targets) writer.text(group);
 }
 
-export function writeTarget(writer: ByteWriter, { clientId, qos, retain, ids }: Addressee): void {
+export function writeTarget(writer: ByteWriter, { clientId, qos, retain, ids }: InsertTarget): void {
   writeTargetPart(writer.text(clientId), qos, retain, ids);
 }
 
@@ -128,7 +128,7 @@ export class InsertReader {
   count = 1;
   /** Spans the Message that is to be queued: the only one, or the one to which `nextPart` has moved. */
   readonly part = new ByteReader();
-  addressees: readonly Addressee[] = NONE;
+  targets: readonly InsertTarget[] = NONE;
   /** The deduplication id (contract/will.ts), or 0 if the message has none. */
   deduplicationId = 0;
   /** The keys of the spans are views of the request's bytes. */
@@ -193,7 +193,7 @@ export class InsertReader {
   readRest(): this {
     const { reader } = this;
     const hasOnlyWaits = reader.remaining === 1;
-    this.readAddressees();
+    this.readTargets();
     this.spans = readInsertSpans(reader);
     this.waits = hasOnlyWaits || reader.remaining === 1;
     return this;
@@ -203,9 +203,9 @@ export class InsertReader {
    * Reads only `addressees` and `deduplicationId`, for a command in a range's log, which may continue with fields of its
    * own. Commands from older releases end earlier; if `isNew` is false, the newer fields are ignored.
    */
-  readAddressees(isNew = true): this {
+  readTargets(isNew = true): this {
     const { reader } = this;
-    this.addressees = NONE;
+    this.targets = NONE;
     this.deduplicationId = 0;
     if (reader.remaining <= EMPTY_COUNTS_BYTES) {
       reader.position = reader.end;
@@ -213,10 +213,10 @@ export class InsertReader {
     }
     const targets: ReturnType<typeof readTarget>[] = [];
     for (let left = reader.u32(); left > 0; left--) targets.push(readTarget(reader));
-    const all: Addressee[] = [...targets];
+    const all: InsertTarget[] = [...targets];
     for (let left = reader.remaining > 0 ? reader.u32() : 0; left > 0; left--)
-      all.push(addressee({ group: reader.text(), draw: reader.u32() }));
-    this.addressees = all;
+      all.push(insertTarget({ group: reader.text(), draw: reader.u32() }));
+    this.targets = all;
     if (!isNew) reader.position = reader.end;
     if (reader.remaining === 0) return this;
     this.deduplicationId = reader.u53();

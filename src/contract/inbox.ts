@@ -63,7 +63,7 @@
  * - The Message may be a burst (inbox-messages.ts) while the store's replies end with TAKES_BURSTS. If no session matches
  *   a burst, the reply has only one `Inserted`.
  *
- * INBOX_HAS_ROOM
+ * INBOX_HAS_CAPACITY
  *   request: tenant, client id
  *   reply:   u8 STATUS, which is FULL while the session's publishers must wait
  *
@@ -133,7 +133,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { QueueLimits } from '../base/queue-limits.js';
 import { type Message, writeMessage } from './message.js';
-import { readSubscriptions, type Subscription, writeSubscriptions } from './subscription.js';
+import { readSubscriptions, type StoredSubscription, writeSubscriptions } from './subscription.js';
 
 export const INSERT_RESULT = {
   QUEUED: 0,
@@ -209,11 +209,11 @@ export function readWillDelay(reader: ByteReader): number {
 export interface Attached {
   readonly attachment: number;
   readonly sessionPresent: boolean;
-  readonly subscriptions: readonly Subscription[];
+  readonly subscriptions: readonly StoredSubscription[];
   readonly received: readonly number[];
   readonly nextSeq: number;
   readonly sentSeq: number;
-  readonly owed: readonly number[];
+  readonly pendingPubrels: readonly number[];
   /** True if the session has queue limits of its own. Its `sessionPresent` is then written as 2. */
   readonly hasQueueLimits?: boolean;
 }
@@ -230,18 +230,18 @@ export const NOT_ATTACHED: AttachReply = {
   sentSeq: 0,
   subscriptions: [],
   received: [],
-  owed: [],
+  pendingPubrels: [],
   lastQueuedSeq: 0,
 };
 
 export function writeAttached(writer: ByteWriter, attached: Attached): void {
-  const { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed } = attached;
+  const { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, pendingPubrels } = attached;
   writer.u53(attachment).u8(attached.hasQueueLimits ? 2 : Number(sessionPresent));
   writeSubscriptions(writer, subscriptions);
   writer.u32(received.length);
   for (const packetId of received) writer.u16(packetId);
-  writer.u53(nextSeq).u53(sentSeq).u32(owed.length);
-  for (const seq of owed) writer.u53(seq);
+  writer.u53(nextSeq).u53(sentSeq).u32(pendingPubrels.length);
+  for (const seq of pendingPubrels) writer.u53(seq);
 }
 
 export function readAttached(reader: ByteReader): Attached {
@@ -253,9 +253,9 @@ export function readAttached(reader: ByteReader): Attached {
   for (let left = reader.u32(); left > 0; left--) received.push(reader.u16());
   const nextSeq = reader.u53();
   const sentSeq = reader.u53();
-  const owed: number[] = [];
-  for (let left = reader.u32(); left > 0; left--) owed.push(reader.u53());
-  const attached = { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, owed };
+  const pendingPubrels: number[] = [];
+  for (let left = reader.u32(); left > 0; left--) pendingPubrels.push(reader.u53());
+  const attached = { attachment, sessionPresent, subscriptions, received, nextSeq, sentSeq, pendingPubrels };
   return presence === 2 ? { ...attached, hasQueueLimits: true } : attached;
 }
 

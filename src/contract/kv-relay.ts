@@ -17,7 +17,7 @@ import { duplicate } from '../base/word-copy.js';
  * | KV_FRAME | store → main | f64 store, a frame for that store |
  * | KV_CALL | main → store | u32 caller, one message of its stream of attempts; the first message opens the stream |
  * | KV_CALL_EVENT | main → store | u32 caller, u8 CALL_EVENT |
- * | KV_ANSWERS | store → main | u32 caller, one message of answers for that caller |
+ * | KV_RESPONSES | store → main | u32 caller, one message of answers for that caller |
  * | KV_CALLER | store → main | u32 caller, u8 CALLER_WANTS |
  * | KV_STEER | main → store | an order of kv/balance, with a callId; the reply is u8 STATUS and the answer |
  * | KV_STATE | main → store | a request of contract/state.ts, with a callId; the reply is u8 STATUS and the answer |
@@ -112,7 +112,7 @@ export function readFrameTo(reader: ByteReader): number {
   return reader.f64();
 }
 
-/** Writes the body of KV_CALL or KV_ANSWERS. */
+/** Writes the body of KV_CALL or KV_RESPONSES. */
 export function writeCallerMessage(writer: ByteWriter, caller: number, message: Uint8Array): ByteWriter {
   return writer.u32(caller).raw(message);
 }

@@ -36,7 +36,7 @@ const FLAG_ORIGIN = 16;
  * The flags with which an INBOX_INSERT says that its tenant's quota has no room for some queues to grow
  * (tenants/queue-quota.ts). They mean nothing in any other Message, and ranges below version 10 ignore them.
  */
-export const NO_ROOM = {
+export const NO_CAPACITY = {
   /** It concerns the queues of connected clients. */
   CONNECTED: 32,
   /** It concerns the queues of absent clients, and the broker's own. */
@@ -44,12 +44,12 @@ export const NO_ROOM = {
   /** It concerns dead letters. */
   LETTERS: 128,
 } as const;
-export const NO_ROOM_AT_ALL = NO_ROOM.CONNECTED | NO_ROOM.OTHERS | NO_ROOM.LETTERS;
+export const NO_CAPACITY_AT_ALL = NO_CAPACITY.CONNECTED | NO_CAPACITY.OTHERS | NO_CAPACITY.LETTERS;
 
-export function writeMessage(writer: ByteWriter, message: Message, noRoom = 0): void {
+export function writeMessage(writer: ByteWriter, message: Message, noCapacity = 0): void {
   const expires = message.expirySeconds >= 0;
   const { origin, properties } = message;
-  const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0) | noRoom;
+  const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0) | noCapacity;
   writer.u8(origin === null ? flags : flags | FLAG_ORIGIN);
   writer.u53(message.publishedAtMs);
   if (expires) writer.u32(message.expirySeconds);
@@ -83,8 +83,8 @@ export function readMessage(reader: ByteReader, into: Message): Message {
 
 /** The fields of a Message, and the offsets of its parts. They are read in place, without allocating views. */
 export class MessageHead {
-  /** The flags of NO_ROOM. */
-  noRoom = 0;
+  /** The flags of NO_CAPACITY. */
+  noCapacity = 0;
   qos = 0;
   retain = false;
   publishedAtMs = 0;
@@ -101,7 +101,7 @@ export class MessageHead {
   /** Reads the fields and leaves the reader after the whole Message. */
   read(reader: ByteReader): void {
     const flags = reader.u8();
-    this.noRoom = flags & NO_ROOM_AT_ALL;
+    this.noCapacity = flags & NO_CAPACITY_AT_ALL;
     this.qos = flags & 3;
     this.retain = (flags & FLAG_RETAIN) !== 0;
     this.publishedAtMs = reader.u53();

@@ -9,7 +9,7 @@ import { OP } from './contract.js';
  * | --- | --- | --- |
  * | ROUTES_RANGE | store ↔ match | u8 RANGE_EVENT, u32 the store's number of the set, and the fields listed there |
  * | INTEREST_RANGE | match → match of another node | u8 version, u32 part or 0, RangePart |
- * | INTEREST_ASK | match → match of another node | u8 version |
+ * | INTEREST_REQUEST | match → match of another node | u8 version |
  *
  * RangePart   RangeSetId, u8 PLACE, Changes (contract/interest.ts)
  * RangeSetId  u53 genesis, u53 epoch, u53 term, blob start, blob end
@@ -39,7 +39,7 @@ export const RANGE_EVENT = {
 
 export interface RangeSetId {
   /** The bootstrap that the range descends from. It identifies the key space, of which each group of tenants has one. */
-  readonly genesis: number;
+  readonly keySpaceId: number;
   readonly epoch: number;
   /** The Raft term of the leader. */
   readonly term: number;
@@ -50,22 +50,22 @@ export function isSameSet(one: RangeSetId, other: RangeSetId): boolean {
   return (
     one.term === other.term &&
     one.epoch === other.epoch &&
-    one.genesis === other.genesis &&
+    one.keySpaceId === other.keySpaceId &&
     Buffer.compare(one.boundary.start, other.boundary.start) === 0
   );
 }
 
 export function writeRangeSetId(
   writer: ByteWriter,
-  { genesis, epoch, term, boundary }: RangeSetId,
+  { keySpaceId, epoch, term, boundary }: RangeSetId,
 ): ByteWriter {
-  return writer.u53(genesis).u53(epoch).u53(term).blob(boundary.start).blob(boundary.end);
+  return writer.u53(keySpaceId).u53(epoch).u53(term).blob(boundary.start).blob(boundary.end);
 }
 
 /** Reads a RangeSetId, and copies its keys. */
 export function readRangeSetId(reader: ByteReader): RangeSetId {
   return {
-    genesis: reader.u53(),
+    keySpaceId: reader.u53(),
     epoch: reader.u53(),
     term: reader.u53(),
     boundary: { start: new Uint8Array(reader.blob()), end: new Uint8Array(reader.blob()) },

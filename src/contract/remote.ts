@@ -27,7 +27,7 @@ import { originEnd } from './origin.js';
  * MQTT 5 packets without a group are answered in the same way, with FULL if a session's queue
  * was full.
  *
- * An offer with {@link ASKS_NAME} holds one message. If the chosen member has a stored session, the receiver stores
+ * An offer with {@link REQUESTS_NAME} holds one message. If the chosen member has a stored session, the receiver stores
  * nothing and replies with STATUS.NAMED and a Target (contract/inbox.ts).
  */
 
@@ -35,7 +35,7 @@ import { originEnd } from './origin.js';
  * A flag that is added to a {@link TAKE} in order to ask for the name of a stored member instead of storing the
  * message.
  */
-export const ASKS_NAME = 8;
+export const REQUESTS_NAME = 8;
 
 /** Collects the statuses of all packets of a frame except the last, in order. */
 export class FrameStatuses {
@@ -82,13 +82,13 @@ export const TAKE = {
   /** Nobody gets the message, but it is refused unless a member has capacity. */
   PROBE_IDLE: 4,
   /** The same, but a member with a short or a stored queue suffices. */
-  PROBE_ROOM: 5,
+  PROBE_CAPACITY: 5,
 } as const;
 
 /** Names a shared group on another node to which messages are offered. */
 export interface GroupOffer {
   readonly keyBytes: Uint8Array;
-  /** One of {@link TAKE}, optionally combined with {@link ASKS_NAME}. */
+  /** One of {@link TAKE}, optionally combined with {@link REQUESTS_NAME}. */
   readonly take: number;
 }
 

@@ -16,7 +16,7 @@ const CHANGE = {
   /** The slots of the next part follow. */
   PART: 8,
   /** Every signature may have other receivers now. The table stays as it is. */
-  FORGET_ANSWERS: 10,
+  FORGET_RECEIVERS: 10,
 } as const;
 const PRESENT = 1;
 
@@ -44,8 +44,8 @@ export class TableChangeWriter implements TableChanges {
     this.writer.u8(CHANGE.PART);
   }
 
-  forgetAnswers(): void {
-    this.writer.u8(CHANGE.FORGET_ANSWERS);
+  forgetReceivers(): void {
+    this.writer.u8(CHANGE.FORGET_RECEIVERS);
   }
 
   private begin(change: number, isPresent: boolean): ByteWriter {
@@ -65,7 +65,7 @@ export function readTableChanges(reader: ByteReader, table: TableChanges): boole
     else if (change === CHANGE.TEXT) table.setText(reader.text(), reader.text(), reader.u32(), isPresent);
     else if (change === CHANGE.PART) table.beginPart();
     else {
-      assert(change === CHANGE.FORGET_ANSWERS, 'the threads of a node know the same changes');
+      assert(change === CHANGE.FORGET_RECEIVERS, 'the threads of a node know the same changes');
       mustForget = true;
     }
   }

@@ -80,8 +80,8 @@ export const STORE_HOST = 0;
 const KEY_SPACE = 4;
 
 /** Writes the body of ROUTES_STORED: the genesis of the ranges of sessions that a store serves. */
-export function writeKeySpace(writer: ByteWriter, genesis: number): ByteWriter {
-  return writer.u8(KEY_SPACE).u53(genesis);
+export function writeKeySpace(writer: ByteWriter, keySpaceId: number): ByteWriter {
+  return writer.u8(KEY_SPACE).u53(keySpaceId);
 }
 
 /** Returns 0 if the frame names no key space. */

@@ -69,9 +69,9 @@ interface GroupSpans {
   readonly spans?: EncodedSpans;
 }
 
-/** Returns whether an INBOX_INSERT ends with spans, in which case `writeAddressees` must be told so. */
-export function hasInsertSpans(subscribers: EncodedSpans, addressees: readonly GroupSpans[]): boolean {
-  return subscribers !== WHOLE_TENANT || (addressees.length > 0 && addressees.some(hasSpans));
+/** Returns whether an INBOX_INSERT ends with spans, in which case `writeTargets` must be told so. */
+export function hasInsertSpans(subscribers: EncodedSpans, targets: readonly GroupSpans[]): boolean {
+  return subscribers !== WHOLE_TENANT || (targets.length > 0 && targets.some(hasSpans));
 }
 
 function hasSpans({ spans = WHOLE_TENANT }: GroupSpans): boolean {
@@ -82,10 +82,10 @@ function hasSpans({ spans = WHOLE_TENANT }: GroupSpans): boolean {
 export function writeInsertSpans(
   writer: ByteWriter,
   subscribers: EncodedSpans,
-  addressees: readonly GroupSpans[],
+  targets: readonly GroupSpans[],
 ): void {
   writer.raw(subscribers);
-  for (const one of addressees) if (hasSpans(one)) writer.text(one.group).raw(one.spans!);
+  for (const one of targets) if (hasSpans(one)) writer.text(one.group).raw(one.spans!);
 }
 
 /**

@@ -14,7 +14,7 @@ export const OPTION = {
   OWN_COPY: 0x40,
 } as const;
 
-export interface Subscription {
+export interface StoredSubscription {
   /** The filter as the client wrote it, including any `$share/group/` prefix. */
   filter: string;
   /** The subscription options, as bits of {@link OPTION}. */
@@ -23,22 +23,22 @@ export interface Subscription {
   subscriptionId: number;
 }
 
-function writeSubscription(writer: ByteWriter, subscription: Subscription): void {
+function writeSubscription(writer: ByteWriter, subscription: StoredSubscription): void {
   writer.text(subscription.filter).u8(subscription.options).u32(subscription.subscriptionId);
 }
 
-function readSubscription(reader: ByteReader): Subscription {
+function readSubscription(reader: ByteReader): StoredSubscription {
   return { filter: reader.text(), options: reader.u8(), subscriptionId: reader.u32() };
 }
 
 /** Writes a list of subscriptions as u32 n, n × Subscription. */
-export function writeSubscriptions(writer: ByteWriter, subscriptions: readonly Subscription[]): void {
+export function writeSubscriptions(writer: ByteWriter, subscriptions: readonly StoredSubscription[]): void {
   writer.u32(subscriptions.length);
   for (const subscription of subscriptions) writeSubscription(writer, subscription);
 }
 
-export function readSubscriptions(reader: ByteReader): Subscription[] {
-  const subscriptions: Subscription[] = [];
+export function readSubscriptions(reader: ByteReader): StoredSubscription[] {
+  const subscriptions: StoredSubscription[] = [];
   for (let left = reader.u32(); left > 0; left--) subscriptions.push(readSubscription(reader));
   return subscriptions;
 }

@@ -16,7 +16,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BACKLOG_VERSION, POLICY_VERSION, ROOM_VERSION } from '../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION, POLICY_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
@@ -113,7 +113,7 @@ import { RangeTally } from './state/tallies.js';
  * - All ranges of a store share one in-memory state, so a split or merge rebuilds nothing. Each range ignores the
  *   clients outside its boundary.
  *
- * Limits: base/queue-policy.ts bounds each queue, within the `BacklogRoom` of its range. An ended session is deleted in
+ * Limits: base/queue-policy.ts bounds each queue, within the `BacklogCapacity` of its range. An ended session is deleted in
  * steps.
  *
  * A message for many sessions is written once to the journal. From 256 bytes on it also
@@ -192,8 +192,8 @@ export class InboxCoprocessor implements Coprocessor {
       case INBOX_COMMAND.LIMITS:
         queue.growth.settings = readLimits(input, this.meta.version);
         return;
-      case INBOX_COMMAND.ROOM:
-        return this.meta.room.applyGrant(input);
+      case INBOX_COMMAND.CAPACITY:
+        return this.meta.capacity.applyGrant(input);
       case INBOX_COMMAND.ATTACH:
         return lifecycle.attach(input, writer, output);
       case INBOX_COMMAND.DETACH:
@@ -283,7 +283,7 @@ export class InboxCoprocessor implements Coprocessor {
     const { limits, isStalled, flags } = report;
     session.queueLimits = limits;
     if (isStalled !== undefined && this.meta.version >= BACKLOG_VERSION) session.isStalled = isStalled;
-    if (flags !== undefined && this.meta.version >= ROOM_VERSION) {
+    if (flags !== undefined && this.meta.version >= CAPACITY_VERSION) {
       session.queueLimits &&= withQueueFlags(session.queueLimits, flags);
       output.u8(1);
     }
@@ -373,7 +373,7 @@ export class InboxCoprocessor implements Coprocessor {
   split(split: RangeSplit, writer: KvWriter): void {
     this.publishers.split(split, writer);
     this.pins.split(split.child, writer);
-    if (this.meta.version >= POLICY_VERSION) this.meta.room.split(split.child, writer);
+    if (this.meta.version >= POLICY_VERSION) this.meta.capacity.split(split.child, writer);
   }
 
   absorb(_boundary: Boundary, absorbed: number, writer: KvWriter): void {

@@ -1,5 +1,5 @@
 import { assert } from '../base/assert.js';
-import type { Addressee } from '../contract/inbox-messages.js';
+import type { InsertTarget } from '../contract/inbox-messages.js';
 import type { EncodedSpans } from '../contract/spans.js';
 import { OPTION } from '../contract/subscription.js';
 import { DELAYED_PREFIX } from '../topic/delay.js';
@@ -78,7 +78,7 @@ export function merge(parts: readonly Subscription[]): Subscription {
 }
 
 /** A persistent session that is addressed by name for one of its subscriptions, regardless of other receivers. */
-export interface InboxTarget extends Addressee {
+export interface InboxTarget extends InsertTarget {
   /** The consumer of a group member that was chosen for its free capacity, against which the message now counts. */
   readonly inboxConsumer?: InboxConsumer;
   /** The spans that hold the stored members of the group, if one of them is to be drawn. */

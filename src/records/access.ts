@@ -3,7 +3,7 @@ import { readRules } from '../auth/chain/topic-rules.js';
 import { type Credentials, isWholeHash, parseScram, storedLoginFault } from '../auth/credentials.js';
 import { parseForeignHash } from '../auth/foreign-hashes.js';
 import type { StoredAccess } from '../auth/io/sources.js';
-import { mapKeyFault } from '../kv/map/map-codec.js';
+import { mapKeyError } from '../kv/map/map-codec.js';
 import { joinLogin } from '../plugin/login-name.js';
 import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
 import { prefixOf, type RecordChange, type RecordKind, readRecord } from './records.js';
@@ -74,7 +74,7 @@ export function userFault(tenant: string, name: string): string | undefined {
 /** Says why this user could not be stored, or could not log in. */
 export function newUserFault(user: Pick<User, 'tenant' | 'name'>): string | undefined {
   if (user.name.length > NAME_LENGTH_MAX) return `a user name has ${NAME_LENGTH_MAX} characters at most`;
-  return userFault(user.tenant, user.name) ?? mapKeyFault(prefixOf(USER) + userId(user));
+  return userFault(user.tenant, user.name) ?? mapKeyError(prefixOf(USER) + userId(user));
 }
 
 export function isUserHash(hash: string): boolean {

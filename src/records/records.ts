@@ -28,7 +28,7 @@
  * - A record that its kind cannot read counts as absent.
  */
 import type { Log } from '../base/env.js';
-import { MAP_VALUE_BYTES_MAX, mapKeyFault } from '../kv/map/map-codec.js';
+import { MAP_VALUE_BYTES_MAX, mapKeyError } from '../kv/map/map-codec.js';
 import { Budgets } from './budgets.js';
 import type { CopyState } from './lease.js';
 
@@ -188,7 +188,7 @@ export class Records {
   /** Updates a record of any kind by its key. @throws RecordsError. */
   async updateText(key: string, update: TextUpdate): Promise<string | undefined> {
     const fault = key.startsWith(RECORD_PREFIX)
-      ? mapKeyFault(key)
+      ? mapKeyError(key)
       : `a key has to start with ${RECORD_PREFIX}`;
     if (fault !== undefined) throw new RecordsError('invalid', `the name cannot be stored: ${fault}`);
     return this.authority.commit(key, text => {

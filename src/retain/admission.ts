@@ -62,15 +62,15 @@ export class Admissions {
     let leftBytes = this.limits.bytesMax;
     for (const { bytes } of coprocessors) leftBytes -= bytes;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic);
-    const hasRoom = key.length + messageBytes + STORED_PER_PROPOSED * proposer.unappliedBytes < leftBytes;
-    if (hasRoom && quotas === undefined) return this.fitting;
+    const hasCapacity = key.length + messageBytes + STORED_PER_PROPOSED * proposer.unappliedBytes < leftBytes;
+    if (hasCapacity && quotas === undefined) return this.fitting;
     const previous = this.engine.get(key.view());
     const isNew = previous === undefined;
     const growth = isNew ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
     if (growth <= 0) return this.fitting;
     const quota = quotas && exceededQuota(quotas, usageOf(tenant, coprocessors), isNew, growth);
     if (quota !== undefined) return quota;
-    if (hasRoom) return this.fitting;
+    if (hasCapacity) return this.fitting;
     // A deduplication id lets only one command take effect, so such a message is decided here.
     if (deduplicationId !== 0) return growth > leftBytes ? 'limit' : this.fitting;
     return { limits: isNew ? this.limits : { ...this.limits, messagesMax: UNLIMITED }, clearsFirst: true };

@@ -186,7 +186,7 @@ export class RetainService implements RangeProposerOwner {
     const isEarly = this.range === undefined;
     const lookup = { peer, callId, body: Buffer.from(body.raw(body.remaining)), isEarly, dueMs };
     const { cursor, filters } = readLookup(this.reader.over(lookup.body), 1);
-    if (isSys(filters[0]!)) this.answer(lookup, this.sys, this.sysEngine);
+    if (isSys(filters[0]!)) this.respond(lookup, this.sys, this.sysEngine);
     else if (cursor.length > 0) this.lookups.push(lookup);
     else this.options.writeBarrier.after(() => this.lookups.push(lookup));
   }
@@ -349,10 +349,10 @@ export class RetainService implements RangeProposerOwner {
     do {
       // A new lookup queues behind the parked ones of its peer, and those of other peers do not delay it.
       const lookup = this.lookups.shift();
-      if (lookup === undefined) this.answer(this.unpark(this.drainedPeer()!), range!, options.engine);
+      if (lookup === undefined) this.respond(this.unpark(this.drainedPeer()!), range!, options.engine);
       else if (lookup.isEarly) this.reply(lookup.peer, lookup.callId, STATUS.NO_QUORUM);
       else if (this.parked.has(lookup.peer) || options.congested(lookup.peer)) this.park(lookup);
-      else this.answer(lookup, range!, options.engine);
+      else this.respond(lookup, range!, options.engine);
     } while (this.behind && options.clock.monotonicMs() < endMs);
   }
 
@@ -377,7 +377,7 @@ export class RetainService implements RangeProposerOwner {
     return undefined;
   }
 
-  private answer({ peer, callId, body }: Lookup, from: RetainCoprocessor, engine: SnapshotEngine): void {
+  private respond({ peer, callId, body }: Lookup, from: RetainCoprocessor, engine: SnapshotEngine): void {
     const frame = this.frame.reset().u8(OP.REPLY).u32(callId);
     from.query(this.reader.over(body), engine, frame);
     if (frame.bytes[STATUS_AT] === STATUS.NO_QUORUM) this.refuseLater(peer, callId, LOOKUP_RETRY_MS);

@@ -44,7 +44,7 @@ export class ClassTable {
       if (this.lastNumber++ < this.numberMax) continue;
       this.lastNumber = 1;
       this.skipped = new Set(this.inUse);
-      this.changes.forgetAnswers();
+      this.changes.forgetReceivers();
     } while (this.skipped.has(this.lastNumber));
     this.inUse.add(this.lastNumber);
     return this.lastNumber;

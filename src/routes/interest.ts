@@ -342,7 +342,7 @@ export class Interest {
         const done = this.confirmation(stream, 0, reader.u32());
         return this.rangeIndex.takeRange(stream.host.number, reader, done);
       }
-      case OP.INTEREST_ASK:
+      case OP.INTEREST_REQUEST:
         return this.ranges.asked(stream);
       case OP.INTEREST_SEEN:
         return this.onSeen(stream, reader.u53(), reader.u32());
@@ -397,7 +397,7 @@ export class Interest {
 
   private askForRanges(stream: HostStream): void {
     if (!this.rangeIndex.needsRanges) return;
-    beginInterest(this.frame, OP.INTEREST_ASK);
+    beginInterest(this.frame, OP.INTEREST_REQUEST);
     this.send(stream);
   }
 

@@ -104,7 +104,7 @@ export class RangeSets {
   take(source: number, part: ByteReader): number {
     const id = readRangeSetId(part);
     const place = part.u8();
-    const space = this.spaceOf(id.genesis);
+    const space = this.spaceOf(id.keySpaceId);
     const set = setOf(space, id, source);
     readChanges(part, (tenant, want) => this.trie.put(set, tenant, want));
     if ((place & PLACE.FIRST) !== 0) set.hasFirstPart = true;

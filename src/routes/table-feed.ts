@@ -73,7 +73,7 @@ export class TableFeed {
 
   /** Makes all threads forget the receivers of all signatures, without waiting for them. */
   forgetAnswers(): void {
-    this.table.changes.forgetAnswers();
+    this.table.changes.forgetReceivers();
     this.flush();
   }
 

@@ -79,12 +79,12 @@ export class StoreWire implements WriteBarrierWire {
     return this.firstPeers.filter(peer => !this.options.linkSet.isStalled(peer));
   }
 
-  ask(peer: number, round: number): void {
+  request(peer: number, round: number): void {
     beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(round);
     this.send(peer);
   }
 
-  answer(peer: number, round: number, marks: Marks): void {
+  respond(peer: number, round: number, marks: Marks): void {
     writeBarrierDone(beginStoreFrame(this.writer, OP.STORE_BARRIER_DONE), round, marks);
     this.send(peer);
   }
@@ -100,13 +100,13 @@ export class StoreWire implements WriteBarrierWire {
       this.options.onThreadCall(peer, op, callId, reader);
     else if (op === OP.REPLY) this.options.onReply(peer, bytes, start, end);
     else if (op === OP.STORE_FRAME) this.options.onFrame(duplicate(reader.raw(reader.remaining)));
-    else if (op === OP.STORE_BARRIER) this.options.writeBarrier().asked(peer, reader.u32());
-    else if (op === OP.STORE_BARRIER_DONE) this.barrierAnswered(peer, reader.u32(), readMarks(reader));
+    else if (op === OP.STORE_BARRIER) this.options.writeBarrier().onRequest(peer, reader.u32());
+    else if (op === OP.STORE_BARRIER_DONE) this.onBarrierResponse(peer, reader.u32(), readMarks(reader));
   }
 
-  private barrierAnswered(peer: number, round: number, marks: Marks): void {
+  private onBarrierResponse(peer: number, round: number, marks: Marks): void {
     const { storeProxy, writeBarrier } = this.options;
-    if (!storeProxy().barrierAnswered(round, marks)) writeBarrier().answered(peer, round, marks);
+    if (!storeProxy().onBarrierResponse(round, marks)) writeBarrier().onResponse(peer, round, marks);
   }
 
   lost(peer: number): void {

@@ -347,7 +347,7 @@ export class StoreRanges {
     const body = this.reader.over(bytes, start, end);
     const op = body.u8() as Op;
     const callId = body.u32();
-    if (op === OP.REPLY) return this.inbox.threads.answered(peer, callId, body.u8() as Status);
+    if (op === OP.REPLY) return this.inbox.threads.onResponse(peer, callId, body.u8() as Status);
     if (op === OP.ROUTES_RANGE) return this.inbox.rangeFilters.handle(body);
     this.requests++;
     if (isInboxRequest(op)) this.inbox.requests.handle(peer, op, callId, body);

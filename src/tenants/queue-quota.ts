@@ -3,7 +3,7 @@
  * queues have grown beyond their limits must not count against the quota: they would make it refuse the messages of all
  * other queues. They have bounds of their own instead.
  */
-import { NO_ROOM } from '../contract/message.js';
+import { NO_CAPACITY } from '../contract/message.js';
 import { AMOUNT, STATISTIC, type Statistics } from './tenants.js';
 
 /** The bytes that do not count are at most this multiple of the quota, besides those of `extraBytesOf`. */
@@ -33,11 +33,11 @@ function extraBytesOf(statistics: Statistics, quota: number): number {
 /** Returns the bytes by which the queues that a flag of NO_ROOM names may still grow. */
 export function roomBytesOf(statistics: Statistics, quota: number | undefined, flag: number): number {
   if (quota === undefined) return Number.POSITIVE_INFINITY;
-  if (flag === NO_ROOM.OTHERS) return quota - (statistics[AMOUNT.QUEUED_BYTES] ?? 0);
+  if (flag === NO_CAPACITY.OTHERS) return quota - (statistics[AMOUNT.QUEUED_BYTES] ?? 0);
   const extraBytes = extraBytesOf(statistics, quota);
   const leftBytes = quota * UNCOUNTED_SHARE + extraBytes - uncountedBytesOf(statistics);
   // Connected clients may use the unused quota, whatever the others hold beyond it.
-  if (flag === NO_ROOM.CONNECTED)
+  if (flag === NO_CAPACITY.CONNECTED)
     return Math.min(
       leftBytes,
       quota - countedBytesOf(statistics) - (statistics[STATISTIC.GROWN_CONNECTED] ?? 0),
@@ -46,7 +46,7 @@ export function roomBytesOf(statistics: Statistics, quota: number | undefined, f
   return Math.min(leftBytes, quota - othersBytes - (statistics[STATISTIC.LETTER_BYTES] ?? 0));
 }
 
-const FLAGS = Object.values(NO_ROOM);
+const FLAGS = Object.values(NO_CAPACITY);
 
 /** Returns the flags of NO_ROOM. */
 export function noCapacityOf(statistics: Statistics, quota: number | undefined): number {

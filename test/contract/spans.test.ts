@@ -1,27 +1,27 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { WAITS } from '../../src/contract/inbox.js';
-import { addressee, InsertReader, writeAddressees, writeInsert } from '../../src/contract/inbox-messages.js';
+import { InsertReader, insertTarget, writeInsert, writeTargets } from '../../src/contract/inbox-messages.js';
 import { Message } from '../../src/contract/message.js';
 import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 
 const span = (start, end, weight) => ({ start: Buffer.from(start), end: Buffer.from(end), weight });
 const encode = spans => writeSpans(new ByteWriter(64), spans).copy();
 
-function sendAndRead(subscribers, addressees) {
+function sendAndRead(subscribers, targets) {
   const writer = new ByteWriter(64);
   writeInsert(writer, 't', 0, 0, '', true, new Message());
-  const hasSpans = hasInsertSpans(subscribers, addressees);
-  writeAddressees(writer, addressees, 0, hasSpans);
-  if (hasSpans) writeInsertSpans(writer, subscribers, addressees);
+  const hasSpans = hasInsertSpans(subscribers, targets);
+  writeTargets(writer, targets, 0, hasSpans);
+  if (hasSpans) writeInsertSpans(writer, subscribers, targets);
   const reader = new ByteReader(writer.copy());
   const request = new InsertReader().over(reader).readRest();
-  return { groupKeys: request.addressees.map(({ group }) => group), ...request.spans };
+  return { groupKeys: request.targets.map(({ group }) => group), ...request.spans };
 }
 
 describe('the spans of an INBOX_INSERT', () => {
   it('are omitted if they are the whole tenant', () => {
-    const drawn = { ...addressee({ group: 'g' }), spans: WHOLE_TENANT };
+    const drawn = { ...insertTarget({ group: 'g' }), spans: WHOLE_TENANT };
     expect(hasInsertSpans(WHOLE_TENANT, [drawn])).toBe(false);
     expect(sendAndRead(WHOLE_TENANT, [drawn])).toEqual({
       groupKeys: ['g'],
@@ -30,11 +30,11 @@ describe('the spans of an INBOX_INSERT', () => {
     });
   });
 
-  it('follow the addressees, with one list for each group that has one', () => {
+  it('follow the targets, with one list for each group that has one', () => {
     const subscribers = [span('a', 'c', 1), span('f', 'g', 1024)];
     const members = [span('a', 'b', 3), span('b', 'c', 5)];
-    const named = addressee({ clientId: 'c', group: 'named', qos: 1 });
-    const drawn = { ...addressee({ group: 'drawn' }), spans: encode(members) };
+    const named = insertTarget({ clientId: 'c', group: 'named', qos: 1 });
+    const drawn = { ...insertTarget({ group: 'drawn' }), spans: encode(members) };
     expect(sendAndRead(encode(subscribers), [])).toEqual({ groupKeys: [], subscribers, groups: new Map() });
     expect(sendAndRead(WHOLE_TENANT, [named, drawn])).toEqual({
       groupKeys: ['named', 'drawn'],
@@ -46,15 +46,15 @@ describe('the spans of an INBOX_INSERT', () => {
 
 describe('the WAITS of an INBOX_INSERT', () => {
   const spans = encode([span('a', 'b', 1)]);
-  const member = { ...addressee({ group: 'g' }), spans };
+  const member = { ...insertTarget({ group: 'g' }), spans };
 
   it.each([
     ['the message', () => {}],
-    ['the addressees', writer => writeAddressees(writer, [member])],
+    ['the targets', writer => writeTargets(writer, [member])],
     [
       'the spans',
       writer => {
-        writeAddressees(writer, [member], 0, true);
+        writeTargets(writer, [member], 0, true);
         writeInsertSpans(writer, spans, [member]);
       },
     ],

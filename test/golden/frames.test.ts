@@ -27,7 +27,7 @@ import {
   Want,
   writeHello,
 } from '../../src/contract/interest.js';
-import { Message, NO_ROOM, readMessage, writeMessage } from '../../src/contract/message.js';
+import { Message, NO_CAPACITY, readMessage, writeMessage } from '../../src/contract/message.js';
 import {
   OUTCOME,
   QUEUE_FRAME,
@@ -37,9 +37,9 @@ import {
 } from '../../src/contract/queues.js';
 import { PLACE_ENDED, readRangeSetId, writeRangeSetId } from '../../src/contract/range-sets.js';
 import {
-  ASKS_NAME,
   FrameStatuses,
   HostPublish,
+  REQUESTS_NAME,
   readStatuses,
   TAKE,
   writeHostPublish,
@@ -125,7 +125,7 @@ golden.codes('status of a reply', { ...STATUS, DISK_FULL });
 golden.codes('result of an insertion', INSERT_RESULT);
 golden.codes('treatment of a will', WILL);
 golden.codes('option of a subscription', OPTION);
-golden.codes('quota without room', NO_ROOM);
+golden.codes('quota without room', NO_CAPACITY);
 golden.codes('setter of a retained message', SET_BY);
 
 const messages = fields<Message>(writeMessage, reader => readMessage(reader, new Message()));
@@ -161,7 +161,7 @@ golden.format('reply to an attach request', fields(writeAttached, readAttached),
   received: [4, 5, 6],
   nextSeq: 7,
   sentSeq: 8,
-  owed: [9],
+  pendingPubrels: [9],
 });
 
 golden.format('reply to an insertion', fields(writeInserted, readInserted), {
@@ -200,7 +200,7 @@ golden.lines('batch of queued messages', () => {
 
 // -- Messages between mqtt threads -------------------------------------------------------------------------------
 
-golden.codes('rule for a member of a group', { ...TAKE, ASKS_NAME });
+golden.codes('rule for a member of a group', { ...TAKE, ASKS_NAME: REQUESTS_NAME });
 golden.codes('scope of a flush', FLUSH);
 
 golden.lines('flush', () => [`frame: ${textOf(Uint8Array.of(OP.SHARD_FLUSH))} <call> <scope>`]);
@@ -366,7 +366,7 @@ golden.format(
   ],
 );
 
-const RANGE_SET = { genesis: 5, epoch: 6, term: 7, boundary: BOUNDARY };
+const RANGE_SET = { keySpaceId: 5, epoch: 6, term: 7, boundary: BOUNDARY };
 golden.format('id of a range set', fields(writeRangeSetId, readRangeSetId), RANGE_SET);
 
 golden.lines('part of a range set', () => {
@@ -432,7 +432,7 @@ golden.lines('two match threads exchange their filters', () => {
   carry();
   return [
     ...one.wire.first(OP.INTEREST_SET, OP.INTEREST_CHANGE, OP.INTEREST_BEAT),
-    ...other.wire.first(OP.INTEREST_SEEN, OP.INTEREST_BEAT_ACK, OP.INTEREST_ASK),
+    ...other.wire.first(OP.INTEREST_SEEN, OP.INTEREST_BEAT_ACK, OP.INTEREST_REQUEST),
   ];
 });
 
@@ -443,8 +443,8 @@ golden.lines('two stores exchange frames and barriers', () => {
   const stores = new StoreWire({ linkSet: { ...wire, overfull: () => false }, linkIdOf: () => 6 } as never);
   stores.hosts(hostList(5, 6));
   stores.frame(7, utf8('raft frame'));
-  stores.ask(PEER, 8);
-  stores.answer(PEER, 9, new Map([[10, 11]]));
+  stores.request(PEER, 8);
+  stores.respond(PEER, 9, new Map([[10, 11]]));
   return wire.first(OP.STORE_FRAME, OP.STORE_BARRIER, OP.STORE_BARRIER_DONE);
 });
 
@@ -466,7 +466,7 @@ golden.lines('a frontend uses a backend', () => {
   const epoch = wire.frames[0]!.readUInt32LE(6);
   const state = new ByteWriter().u32(epoch).u8(BACKEND_STATE.STORED | BACKEND_STATE.LED);
   client.receive(PEER, OP.PROXY_STATE, new ByteReader(state.view()));
-  const request = new ByteWriter().u8(OP.INBOX_HAS_ROOM).u32(10).text(TENANT).text('client');
+  const request = new ByteWriter().u8(OP.INBOX_HAS_CAPACITY).u32(10).text(TENANT).text('client');
   client.take(7, request.bytes, 0, request.length);
   client.threadLost(8);
   return wire.first(OP.PROXY_OPEN, OP.PROXY_FRAME, OP.PROXY_LOST);

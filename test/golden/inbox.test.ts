@@ -17,15 +17,15 @@ import {
   writeWill,
 } from '../../src/contract/inbox.js';
 import {
-  type Addressee,
-  addressee,
   BURST_MESSAGES_MAX,
   BURST_QOS,
-  writeAddressees,
+  type InsertTarget,
+  insertTarget,
   writeInsert,
   writeReleased,
   writeSeqList,
   writeSeqs,
+  writeTargets,
 } from '../../src/contract/inbox-messages.js';
 import { writePull } from '../../src/contract/inbox-push.js';
 import { type Message, writeMessage } from '../../src/contract/message.js';
@@ -83,7 +83,8 @@ const isRoom = (key: Uint8Array) => key[0] === 0x4c && key[1] === 0x73 && key[6]
 
 /** Leaves out what timers cause, and the records of Raft. Steps of their own, and ranges.test.ts, have those. */
 const usual: Selector = (label, bytes) => {
-  if (label === 'inbox command') return bytes[0] !== INBOX_COMMAND.LIMITS && bytes[0] !== INBOX_COMMAND.ROOM;
+  if (label === 'inbox command')
+    return bytes[0] !== INBOX_COMMAND.LIMITS && bytes[0] !== INBOX_COMMAND.CAPACITY;
   if (label === 'read') return bytes[0] !== READ.EARLIER && bytes[0] !== READ.NOTE;
   if (label !== 'stored' && label !== 'deleted') return true;
   return !isRoom(bytes) && (recordKindOf(bytes) ?? RECORD.BODY) === RECORD.BODY;
@@ -152,7 +153,7 @@ function detach(clientId: string, expirySeconds: number, will: number, sentSeq =
 interface Insert {
   readonly publisher?: string;
   readonly packetId?: number;
-  readonly to?: readonly Partial<Addressee>[];
+  readonly to?: readonly Partial<InsertTarget>[];
   readonly deduplicationId?: number;
   /** The weight of one span that covers the tenant. */
   readonly weight?: number;
@@ -162,7 +163,7 @@ function insert(inserted: Message, more: Insert = {}, store = gateway): void {
   const { publisher = '', packetId = 0, to = [], deduplicationId = 0, weight } = more;
   store.call(OP.INBOX_INSERT, writer => {
     writeInsert(writer, TENANT, of(publisher) ?? 0, packetId, publisher, to.length === 0, inserted);
-    writeAddressees(writer, to.map(addressee), deduplicationId, weight !== undefined);
+    writeTargets(writer, to.map(insertTarget), deduplicationId, weight !== undefined);
     if (weight === undefined) return;
     writeInsertSpans(writer, writeSpans(new ByteWriter(), [{ ...KEYS.ofTenant(TENANT), weight }]).view(), []);
     writer.u8(WAITS);
@@ -265,7 +266,7 @@ world.step('a thread reads messages', () =>
 );
 
 world.step('a thread asks whether a queue has room', () =>
-  gateway.call(OP.INBOX_HAS_ROOM, writer => writer.text(TENANT).text('reader')),
+  gateway.call(OP.INBOX_HAS_CAPACITY, writer => writer.text(TENANT).text('reader')),
 );
 
 world.step('a client sends PUBREC', () =>
@@ -314,7 +315,7 @@ world.step(
   () => {
     const read = new ByteWriter().u53(45).u8(READ.CLIENTS).u8(0).text('s').text('t');
     gateway.ranges.raft.onGatewayItem!(0xb7, GATEWAY_MESSAGE.READ, read.view());
-    world.noteItem(ITEM.GATEWAY, GATEWAY_MESSAGE.READ_ANSWER);
+    world.noteItem(ITEM.GATEWAY, GATEWAY_MESSAGE.READ_RESPONSE);
   },
   label => label === 'gateway message',
 );
@@ -497,7 +498,7 @@ world.step('a QoS 2 message goes to two ranges and to a group', () => {
       true,
       message('both', 'exactly once', { qos: 2 }),
     );
-    writeAddressees(writer, [addressee({ group: GROUP, draw: 0x9596_9798 })]);
+    writeTargets(writer, [insertTarget({ group: GROUP, draw: 0x9596_9798 })]);
   });
   world.pass(1000);
 });
@@ -537,7 +538,7 @@ world.step(
 );
 
 world.step('a range confirms its leader', () =>
-  gateway.ranges.reads.ask(
+  gateway.ranges.reads.request(
     { kind: READ.LEADER, span: KEYS.ofTenant(TENANT), atLeader: true },
     () => undefined,
   ),
@@ -593,7 +594,7 @@ function transfer(store: Store, request: StateRequest): Buffer {
   const clock = { monotonicMs: () => world.elapsedMs };
   if (!handlers.has(store)) handlers.set(store, new TransferHandler(store.ranges, clock, () => world.nowMs));
   let answer: Buffer | undefined;
-  handlers.get(store)!.ask(Buffer.from(encodeStateRequest(request)), bytes => {
+  handlers.get(store)!.request(Buffer.from(encodeStateRequest(request)), bytes => {
     answer = Buffer.from(bytes);
   });
   world.settle();
@@ -743,7 +744,8 @@ world.step(
     world.freeDiskBytes = 0;
   },
   (label, bytes) =>
-    (label === 'stored' && isRoom(bytes)) || (label === 'inbox command' && bytes[0] === INBOX_COMMAND.ROOM),
+    (label === 'stored' && isRoom(bytes)) ||
+    (label === 'inbox command' && bytes[0] === INBOX_COMMAND.CAPACITY),
 );
 
 world.step('a session of release 0.2.0 gets its present keys', () => {

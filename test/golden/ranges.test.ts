@@ -7,17 +7,17 @@ import { readSessionExport, writeSessionExport } from '../../src/inbox/format/im
 import { progressBytes, readProgress } from '../../src/inbox/format/progress.js';
 import { writeGrant } from '../../src/inbox/format/queue-commands.js';
 import { ATTACH } from '../../src/inbox/format/session-commands.js';
-import { BacklogRoom } from '../../src/inbox/state/backlog-room.js';
+import { BacklogCapacity } from '../../src/inbox/state/backlog-room.js';
 import { JournalRecord } from '../../src/inbox/state/journal-record.js';
-import { Session } from '../../src/inbox/state/session.js';
+import { SessionRecord } from '../../src/inbox/state/session.js';
 import { Tail } from '../../src/inbox/state/tail.js';
 import {
-  decodeAnswer,
   decodeOrder,
-  encodeAnswer,
+  decodeResponse,
   encodeOrder,
+  encodeResponse,
   type Order,
-  type OrderAnswer,
+  type OrderResponse,
 } from '../../src/kv/balance/order-codec.js';
 import { DEFAULT_RULES } from '../../src/kv/balance/rules.js';
 import { decodeOverrides, encodeOverrides, RULES_KEY } from '../../src/kv/balance/rules-entry.js';
@@ -29,8 +29,8 @@ import {
   replicaKey,
   storeKey,
 } from '../../src/kv/balance/status-codec.js';
-import { readAnswer, readAttempt, writeAnswer, writeAttempt } from '../../src/kv/client/attempt-codec.js';
-import { ASK } from '../../src/kv/client/client.js';
+import { readAttempt, readResponse, writeAttempt, writeResponse } from '../../src/kv/client/attempt-codec.js';
+import { CALL_KIND } from '../../src/kv/client/client.js';
 import { ImportProgress, writeStep } from '../../src/kv/coprocessor/import-progress.js';
 import { Placements } from '../../src/kv/coprocessor/placements.js';
 import type { KvWriter } from '../../src/kv/engine/engine.js';
@@ -72,9 +72,9 @@ import { RECORD } from '../../src/kv/replicated/records.js';
 import { RunHistory } from '../../src/kv/replicated/run-history.js';
 import {
   decodeChunk,
-  decodeChunkAnswer,
+  decodeChunkResponse,
   encodeChunk,
-  encodeChunkAnswer,
+  encodeChunkResponse,
   PART,
   PROGRESS,
 } from '../../src/kv/replicated/snapshot.js';
@@ -128,23 +128,23 @@ golden.format(
 
 for (const [name, body] of Object.entries({
   'pre-vote': { kind: MESSAGE.PRE_VOTE, lastIndex: 23, lastTerm: 24 },
-  'answer to a pre-vote': { kind: MESSAGE.PRE_VOTE_ANSWER, granted: true },
+  'answer to a pre-vote': { kind: MESSAGE.PRE_VOTE_RESPONSE, granted: true },
   vote: { kind: MESSAGE.VOTE, lastIndex: 23, lastTerm: 24, force: true },
-  'vote of a restored replica': { kind: MESSAGE.VOTE_ANSWER, granted: true, isRestored: true },
+  'vote of a restored replica': { kind: MESSAGE.VOTE_RESPONSE, granted: true, isRestored: true },
   append: { kind: MESSAGE.APPEND, previousIndex: 24, previousTerm: 19, commit: 20, entries: ENTRIES },
   'answer to an append': {
-    kind: MESSAGE.APPEND_ANSWER,
+    kind: MESSAGE.APPEND_RESPONSE,
     match: 23,
     rejected: 24,
     hintIndex: 25,
     hintTerm: 26,
   },
   heartbeat: { kind: MESSAGE.HEARTBEAT, round: 23, commit: 24, quiesce: true },
-  'answer to a heartbeat': { kind: MESSAGE.HEARTBEAT_ANSWER, round: 23 },
+  'answer to a heartbeat': { kind: MESSAGE.HEARTBEAT_RESPONSE, round: 23 },
   'order to campaign': { kind: MESSAGE.TIMEOUT_NOW },
   proposal: { kind: MESSAGE.PROPOSE, proposals: [{ session: 23, sequence: 24, data: utf8('command') }] },
   read: { kind: MESSAGE.READ, context: 23, lease: true },
-  'answer to a read': { kind: MESSAGE.READ_ANSWER, context: 23, index: 24 },
+  'answer to a read': { kind: MESSAGE.READ_RESPONSE, context: 23, index: 24 },
   'end of a log': { kind: MESSAGE.LOG_END, lastIndex: 23, lastTerm: 24 },
   ...Object.fromEntries(
     REFUSAL_REASONS.map(reason => [
@@ -184,7 +184,7 @@ golden.format('chunk of a snapshot', varints(encodeChunk, decodeChunk), {
   part: PART.LAST,
   bytes: utf8('records'),
 });
-golden.format('answer to a chunk', varints(encodeChunkAnswer, decodeChunkAnswer), {
+golden.format('answer to a chunk', varints(encodeChunkResponse, decodeChunkResponse), {
   from: 21,
   transfer: 22,
   received: 23,
@@ -200,7 +200,7 @@ const MEMBERS = [
 const MERGING = { target: 17, targetEpoch: 18, targetMembersAt: 19, at: 20 };
 const DESCRIPTOR: Descriptor = {
   id: 3,
-  genesis: 4,
+  keySpaceId: 4,
   service: SERVICE.SESSIONS,
   version: 10,
   epoch: 5,
@@ -440,7 +440,7 @@ golden.codes('kind of a gateway message', GATEWAY_MESSAGE);
 
 // -- Clients of the map, and balancers ---------------------------------------------------------------------------
 
-golden.codes('kind of an attempt', ASK);
+golden.codes('kind of an attempt', CALL_KIND);
 
 golden.format(
   'attempt',
@@ -448,7 +448,7 @@ golden.format(
   {
     range: 11,
     epoch: 12,
-    ask: ASK.QUERY,
+    callKind: CALL_KIND.QUERY,
     session: 13,
     sequence: 20,
     lowest: 14,
@@ -458,7 +458,7 @@ golden.format(
 
 golden.format(
   'answer to an attempt',
-  varints(writeAnswer, bytes => readAnswer(new VarintReader(bytes))),
+  varints(writeResponse, bytes => readResponse(new VarintReader(bytes))),
   {
     sequence: 11,
     outcome: commands.OUTCOME.MERGING,
@@ -468,7 +468,7 @@ golden.format(
         range: 12,
         epoch: 13,
         boundary: BOUNDARY,
-        genesis: 14,
+        keySpaceId: 14,
         pristine: true,
         term: 15,
         leader: 16,
@@ -505,14 +505,14 @@ const BALANCER = {
   restsMs: 4,
 };
 
-for (const [name, answer] of Object.entries<OrderAnswer>({
+for (const [name, answer] of Object.entries<OrderResponse>({
   done: { kind: 'done' },
   begun: { kind: 'begun' },
   refused: { kind: 'refused', why: 'reason', leader: 1 },
   balancers: { kind: 'balancers', balancers: [BALANCER] },
   tenants: { kind: 'tenants', tenants: [{ name: TENANT, count: 1 }], more: 2 },
 }))
-  golden.format(`answer to an order: ${name}`, { write: encodeAnswer, read: decodeAnswer }, answer);
+  golden.format(`answer to an order: ${name}`, { write: encodeResponse, read: decodeResponse }, answer);
 
 golden.format(
   'changed storage rules',
@@ -535,7 +535,7 @@ for (let flag = 0; flag < 5; flag++)
       term: 5,
       members: MEMBERS,
       membersAt: 6,
-      genesis: 7,
+      keySpaceId: 7,
       version: 10,
       leads: flag === 0,
       pristine: flag === 1,
@@ -570,7 +570,7 @@ for (const isFull of [false, true])
       draining: !isFull,
       isFull,
       delays: { flushMs: 7, stallMs: 8, slow: 2 },
-      roomBytes: 9,
+      capacityBytes: 9,
       services: [SERVICE.MAP, SERVICE.SESSIONS],
       version: 10,
     },
@@ -636,7 +636,7 @@ golden.format('exported session', fields(writeSessionExport, readSessionExport),
   will: { delaySeconds: 6, dueMs: NOW_MS + 7, value: utf8('will') },
   subscriptions: SUBSCRIPTIONS,
   received: [8, 9, 10],
-  owed: [11],
+  pendingPubrels: [11],
   queue: [{ seq: 12, value: utf8('entry') }],
   partlyDelivered: new Map([[13, DELIVERED]]),
   queueLimits: QUEUE_LIMITS,
@@ -652,9 +652,9 @@ golden.format(
   },
 );
 
-const sessions = fields<Partial<Session>>(
-  (writer, some) => Object.assign(new Session(TENANT, 'client'), some).write(writer),
-  reader => new Session(TENANT, 'client').read(reader),
+const sessions = fields<Partial<SessionRecord>>(
+  (writer, some) => Object.assign(new SessionRecord(TENANT, 'client'), some).write(writer),
+  reader => new SessionRecord(TENANT, 'client').read(reader),
 );
 
 golden.format('record of a session', sessions, {
@@ -678,7 +678,7 @@ golden.format('record of a session', sessions, {
   grownFromBytes: 19,
 });
 
-for (const [name, some] of Object.entries<Partial<Session>>({
+for (const [name, some] of Object.entries<Partial<SessionRecord>>({
   new: { isNew: true },
   'with a will': { hasWill: true },
   'with a deferred will': { isWillDeferred: true },
@@ -689,8 +689,13 @@ for (const [name, some] of Object.entries<Partial<Session>>({
 
 golden.lines('room of a range', () =>
   stored(writer => {
-    const room = new BacklogRoom(3);
-    const grant = { baseBytes: 4, roomBytes: 5, creditBytes: 6, shares: { readers: 7, stopsStalled: true } };
+    const room = new BacklogCapacity(3);
+    const grant = {
+      baseBytes: 4,
+      capacityBytes: 5,
+      creditBytes: 6,
+      shares: { readers: 7, stopsStalled: true },
+    };
     room.applyGrant(new ByteReader(writeGrant(new ByteWriter().u53(3), grant).view()));
     room.chargedBytes = 8;
     room.finish(writer);

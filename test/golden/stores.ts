@@ -106,7 +106,7 @@ export class Store {
       congested: () => false,
       rings: { ...NO_RINGS },
       sendFrame: (to, frame) => world.carry(this.id, to, Buffer.from(frame)),
-      writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+      writeBarrierWire: { peers: () => [], request: () => undefined, respond: () => undefined },
       flush: () => undefined,
       isGone: store => world.gone.has(store),
       clusterView: () => world.view,
@@ -124,7 +124,7 @@ export class Store {
   /** Creates the first range of a service, with this store as its only voter. */
   bootstrap(service: number, id: number, more: Partial<Descriptor> = {}): void {
     const first = firstRange(wholeService(service), this.id, { u32: () => 1 });
-    this.ranges.raft.bootstrap({ ...first, id, genesis: id + 0x100, version: VERSION, ...more });
+    this.ranges.raft.bootstrap({ ...first, id, keySpaceId: id + 0x100, version: VERSION, ...more });
   }
 
   private receive(peer: number, frame: Buffer): boolean {
@@ -303,7 +303,7 @@ export class Stores {
   private spyOnReads() {
     const { send } = GatewayWire.prototype;
     const onMessage = (kind: number, bytes: Buffer) => {
-      if (kind !== GATEWAY_MESSAGE.READ && kind !== GATEWAY_MESSAGE.READ_ANSWER) return;
+      if (kind !== GATEWAY_MESSAGE.READ && kind !== GATEWAY_MESSAGE.READ_RESPONSE) return;
       const reader = new ByteReader(bytes);
       const id = reader.u53();
       if (kind === GATEWAY_MESSAGE.READ) this.reads.set(id, bytes.subarray(8));

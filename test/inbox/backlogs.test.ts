@@ -2,9 +2,9 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
-import { roomOf } from '../../src/inbox/backlog/room-grants.js';
+import { capacityOf } from '../../src/inbox/backlog/room-grants.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { ROOM_VERSION } from '../../src/kv/replicated/records.js';
+import { CAPACITY_VERSION } from '../../src/kv/replicated/records.js';
 import { message } from '../kv/store-harness.js';
 import { Broker, type BrokerOptions } from '../mqtt/harness.js';
 import { GatewayCluster } from './gateway-cluster.js';
@@ -183,11 +183,13 @@ describe('on three replicas', () => {
     const { cluster } = open();
     cluster.connect('zoe', 'z', 0);
     cluster.split('m');
-    const rooms = cluster.stores.slice(0, 3).map((_, at) => roomOf(cluster.replicaOf(at, 'zoe')!).leftBytes);
+    const rooms = cluster.stores
+      .slice(0, 3)
+      .map((_, at) => capacityOf(cluster.replicaOf(at, 'zoe')!).leftBytes);
     expect(Math.min(...rooms)).toBeGreaterThan(90_000);
   });
 
   it('nothing grows beside release 0.4.0', () => {
-    expect(open(ROOM_VERSION - 1).publish(5)).toEqual([2, 2, 2]);
+    expect(open(CAPACITY_VERSION - 1).publish(5)).toEqual([2, 2, 2]);
   });
 });

@@ -354,12 +354,12 @@ describe('a gateway without a replica', () => {
   it('reads every key once from ranges that it does not know yet', () => {
     const cluster = new GatewayCluster();
     for (const { ranges } of cluster.stores)
-      ranges.reads.serve(99, ({ replica, answer }) => answer(Uint8Array.of(+replica.isLeader)));
+      ranges.reads.serve(99, ({ replica, respond: answer }) => answer(Uint8Array.of(+replica.isLeader)));
     cluster.split('m');
     const all = wholeService(SERVICE.SESSIONS);
     const answers = [];
     let missing;
-    cluster.gateway.ranges.reads.askEach(
+    cluster.gateway.ranges.reads.requestEach(
       { kind: 99, span: all, atLeader: true },
       ({ span, body }) => answers.push([...span.start], [...span.end], body[0]),
       left => (missing = left),

@@ -12,18 +12,22 @@ import {
   writeWill,
 } from '../../src/contract/inbox.js';
 import {
-  addressee,
   type Inserted,
+  insertTarget,
   readInserted,
-  writeAddressees,
   writeInsert,
   writeReleased,
   writeSeqs,
+  writeTargets,
 } from '../../src/contract/inbox-messages.js';
 import { BatchReader, readPushHead, writePull } from '../../src/contract/inbox-push.js';
 import { Message, readMessage } from '../../src/contract/message.js';
 import { EntryHead, REFERENCE_BYTES } from '../../src/contract/queue-entry.js';
-import { type Subscription, writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
+import {
+  type StoredSubscription,
+  writeFilters,
+  writeSubscriptions,
+} from '../../src/contract/subscription.js';
 import { type WillOrigin, writeWillOrigin } from '../../src/contract/will.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
@@ -72,12 +76,16 @@ export function detach(store: StoreHarness, attachment: number, request: Detach 
 
 export function subscribeRequest(
   attachment: number,
-  ...subscriptions: Subscription[]
+  ...subscriptions: StoredSubscription[]
 ): (writer: ByteWriter) => void {
   return writer => writeSubscriptions(writeAttachment(writer, attachment), subscriptions);
 }
 
-export function subscribe(store: StoreHarness, attachment: number, ...subscriptions: Subscription[]): number {
+export function subscribe(
+  store: StoreHarness,
+  attachment: number,
+  ...subscriptions: StoredSubscription[]
+): number {
   return store.call(1, OP.INBOX_SUBSCRIBE, subscribeRequest(attachment, ...subscriptions)).u8();
 }
 
@@ -86,7 +94,7 @@ export function unsubscribe(store: StoreHarness, attachment: number, ...filters:
   return store.call(1, OP.INBOX_UNSUBSCRIBE, write).u8();
 }
 
-export function to(filter: string, options = 1, subscriptionId = 0): Subscription {
+export function to(filter: string, options = 1, subscriptionId = 0): StoredSubscription {
   return { filter, options, subscriptionId };
 }
 
@@ -111,7 +119,7 @@ export function insertRequest(inserted: Message, insert: Insert = {}): (writer: 
       ...targets.map(one => ({ qos: 1, ...one })),
       ...groups.map(([group, draw]) => ({ group, draw })),
     ];
-    writeAddressees(writer, all.map(addressee), insert.will);
+    writeTargets(writer, all.map(insertTarget), insert.will);
   };
 }
 

@@ -51,7 +51,7 @@ describe('inbox sessions', () => {
       const store2 = isRestarted ? store.restarted() : store;
       const again = attach(store2, { clientId: 'c' });
       expect(again).toMatchObject({ sessionPresent: true, subscriptions: [to('a/#', 2, 7)] });
-      expect(again).toMatchObject({ nextSeq: 4, sentSeq: 2, owed: [1], received: [9] });
+      expect(again).toMatchObject({ nextSeq: 4, sentSeq: 2, pendingPubrels: [1], received: [9] });
       pull(store2, again.attachment, 1, 10);
       expect(payloads(store2)).toEqual(['2:two', '3:three']);
       detach(store2, again.attachment);
@@ -154,7 +154,7 @@ describe('inbox sessions', () => {
     expect(attach(store, { clientId: 'c' })).toMatchObject({
       subscriptions: [to('a/#', 2)],
       received: [],
-      owed: [],
+      pendingPubrels: [],
       nextSeq: 2,
     });
   });
@@ -299,11 +299,11 @@ describe('inbox queue', () => {
     for (const payload of ['x', 'y']) insert(store, payload, { targets: [{ clientId: 'c', qos: 2 }] });
     expect(received(store, attachment, 1)).toBe(STATUS.OK);
     const again = attach(store, { clientId: 'c' });
-    expect(again).toMatchObject({ owed: [1], nextSeq: 3, sentSeq: 2 });
+    expect(again).toMatchObject({ pendingPubrels: [1], nextSeq: 3, sentSeq: 2 });
     pull(store, again.attachment, 1, 10);
     expect(payloads(store)).toEqual(['2:y']);
     acked(store, again.attachment, 1);
-    expect(attach(store, { clientId: 'c' }).owed).toEqual([]);
+    expect(attach(store, { clientId: 'c' }).pendingPubrels).toEqual([]);
   });
 
   it.each([

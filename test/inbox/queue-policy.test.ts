@@ -8,7 +8,7 @@ import {
   type QueueHost,
   resolveQueueSettings,
 } from '../../src/config/queue-settings.js';
-import { NO_ROOM } from '../../src/contract/message.js';
+import { NO_CAPACITY } from '../../src/contract/message.js';
 import { remedyFor } from '../../src/contract/queue-remedies.js';
 import {
   type BacklogUsage,
@@ -147,9 +147,9 @@ forAll(
     const quota = 4 + random.below(40);
     const figures: number[] = new Array(STATISTICS_LENGTH).fill(0);
     const parts = [
-      [STATISTIC.GROWN_CONNECTED, NO_ROOM.CONNECTED],
-      [STATISTIC.GROWN_OTHERS, NO_ROOM.OTHERS],
-      [STATISTIC.LETTER_BYTES, NO_ROOM.LETTERS],
+      [STATISTIC.GROWN_CONNECTED, NO_CAPACITY.CONNECTED],
+      [STATISTIC.GROWN_OTHERS, NO_CAPACITY.OTHERS],
+      [STATISTIC.LETTER_BYTES, NO_CAPACITY.LETTERS],
     ] as const;
     const clientsLeave = random.chance(0.5);
     let withinLimits = 0;
@@ -166,7 +166,7 @@ forAll(
       expect(figures[AMOUNT.QUEUED_BYTES] - withinLimits).toBeLessThanOrEqual(Math.ceil(2.5 * quota));
       if (figures[AMOUNT.QUEUED_BYTES] < quota) expect(noCapacityOf(figures, quota)).toBe(0);
       if (!clientsLeave)
-        expect(roomBytesOf(figures, quota, NO_ROOM.CONNECTED)).toBe(quota - withinLimits - connected);
+        expect(roomBytesOf(figures, quota, NO_CAPACITY.CONNECTED)).toBe(quota - withinLimits - connected);
       else if (random.chance(0.5)) {
         figures[STATISTIC.GROWN_OTHERS] += connected;
         figures[STATISTIC.GROWN_CONNECTED] = 0;

@@ -80,10 +80,10 @@ export class StoreCluster {
       },
       writeBarrierWire: {
         peers: () => [...this.stores.keys()].filter(to => to !== from).map(to => to + 1),
-        ask: (peer, round) =>
-          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.asked(from + 1, round)),
-        answer: (peer, round, marks) =>
-          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.answered(from + 1, round, marks)),
+        request: (peer, round) =>
+          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.onRequest(from + 1, round)),
+        respond: (peer, round, marks) =>
+          send(peer - 1, () => this.stores[peer - 1]!.ranges.writeBarrier.onResponse(from + 1, round, marks)),
       },
       tuning: { ...TUNING, commitDelayMs: this.commitDelayMs },
       clusterView: () => this.view,
@@ -97,7 +97,7 @@ export class StoreCluster {
       store: raft.id,
       alive: !this.cutOff.has(at),
       isFull: this.full.has(at),
-      roomBytes: inbox.roomGrants.publishedBytes,
+      capacityBytes: inbox.capacityGrants.publishedBytes,
       replicas: new OwnStatus({ loadOf }).of(raft.replicas, nowMs),
     }));
     this.view = { stores: stores.filter((_, at) => !this.unlisted.has(at)) } as unknown as ClusterView;

@@ -230,7 +230,7 @@ export class StoreHarness {
 const OPENING_TURNS_MAX = 100;
 const ALONE = {
   sendFrame: () => undefined,
-  writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+  writeBarrierWire: { peers: () => [], request: () => undefined, respond: () => undefined },
 };
 
 export function message(topic: string, payload: string, more: Partial<Message> = {}): Message {

@@ -61,7 +61,7 @@ const TICK_MS = 100;
 const BRINGS_MESSAGES: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
 const OPENING_TURNS_MAX = 16;
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
-const NO_NODES = { peers: () => [], ask: () => undefined, answer: () => undefined };
+const NO_NODES = { peers: () => [], request: () => undefined, respond: () => undefined };
 
 export interface BrokerOptions {
   readonly shards?: number;

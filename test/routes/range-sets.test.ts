@@ -23,7 +23,7 @@ const keyOf = (clientId: string) => Buffer.from(new InboxKeys().client(TENANT, c
 function range(words: string, epoch = 1, term = 1, genesis = GENESIS): RangeSetId {
   const [from, to] = words.split('-');
   const boundary = { start: from ? keyOf(from) : ALL_SESSIONS.start, end: to ? keyOf(to) : ALL_SESSIONS.end };
-  return { genesis, epoch, term, boundary };
+  return { keySpaceId: genesis, epoch, term, boundary };
 }
 
 /** The match thread of a node, and the announcer of its store. */

@@ -4,7 +4,7 @@ import { applyEdits, sourceOf } from './bundle.js';
 import { MUTABLE_SUITES, mutationsOf } from './mutants.js';
 
 /** Words that an edit may use although the edited file does not. */
-const FOREIGN_WORDS = ['true', 'false', 'Set', 'VOTE_ANSWER', 'hashKeys', 'ended'];
+const FOREIGN_WORDS = ['true', 'false', 'Set', 'VOTE_RESPONSE', 'hashKeys', 'ended'];
 const COMMENT = /\/\*[\s\S]*?\*\/|\/\/.*/g;
 
 const wordsOf = (code: string) => code.match(/\b[A-Za-z]\w*/g) ?? [];

@@ -7,12 +7,12 @@ import { VarintReader, VarintWriter } from '../../src/base/varint.js';
 import { OP } from '../../src/contract/contract.js';
 import { Message } from '../../src/contract/message.js';
 import { writeRetain } from '../../src/contract/retain.js';
-import { type AttemptAnswer, readAnswer, writeAttempt } from '../../src/kv/client/attempt-codec.js';
-import { ASK } from '../../src/kv/client/client.js';
+import { type AttemptResponse, readResponse, writeAttempt } from '../../src/kv/client/attempt-codec.js';
+import { CALL_KIND } from '../../src/kv/client/client.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE, TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
-import { decodeMapAnswer, encodeGet, encodePut, type MapAnswer } from '../../src/kv/map/map-codec.js';
+import { decodeMapResponse, encodeGet, encodePut, type MapResponse } from '../../src/kv/map/map-codec.js';
 import { NO_RINGS } from '../../src/kv/propose/write-barrier.js';
 import type { Replica } from '../../src/kv/replicated/replica.js';
 import { StoreDriver } from '../../src/store/io/driver.js';
@@ -40,7 +40,7 @@ export interface NodeOptions {
 }
 
 const SERVICES = [SERVICE.MAP, ...TENANT_SERVICES];
-const NO_PEERS = { peers: () => [], ask: () => undefined, answer: () => undefined };
+const NO_PEERS = { peers: () => [], request: () => undefined, respond: () => undefined };
 const NO_LOG = { debug() {}, info() {}, warn() {}, error() {} };
 const TICK_MS = 100;
 
@@ -244,11 +244,11 @@ export class ThreadNode {
     return this.heard.filter(one => one.op === op && one.caller === caller).map(({ body }) => body);
   }
 
-  answers(caller: number): AttemptAnswer[] {
-    return this.of(OP.KV_ANSWERS, caller).flatMap(body => {
+  answers(caller: number): AttemptResponse[] {
+    return this.of(OP.KV_RESPONSES, caller).flatMap(body => {
       const reader = new VarintReader(body);
-      const out: AttemptAnswer[] = [];
-      while (reader.remaining > 0) out.push(readAnswer(reader)!);
+      const out: AttemptResponse[] = [];
+      while (reader.remaining > 0) out.push(readResponse(reader)!);
       return out;
     });
   }
@@ -336,19 +336,19 @@ export class ThreadWorld {
 
   put(node: ThreadNode, caller: number, key: string, value: string): number {
     const body = encodePut({ key, value: Buffer.from(value), nowMs: 1 });
-    return this.attempt(node, caller, ASK.MUTATE, body);
+    return this.attempt(node, caller, CALL_KIND.MUTATE, body);
   }
 
   get(node: ThreadNode, caller: number, key: string): number {
-    return this.attempt(node, caller, ASK.QUERY, encodeGet(key));
+    return this.attempt(node, caller, CALL_KIND.QUERY, encodeGet(key));
   }
 
   /** Sends an attempt and returns its sequence number. */
-  attempt(node: ThreadNode, caller: number, ask: number, body: Uint8Array, range?: number): number {
+  attempt(node: ThreadNode, caller: number, callKind: number, body: Uint8Array, range?: number): number {
     const { rangeId, descriptor } = (this.leader ?? node).shared ?? { rangeId: 1, descriptor: undefined };
     const sequence = ++this.sequence;
     const writer = new VarintWriter(64).number(1000 + caller);
-    const attempt = { range: range ?? rangeId, epoch: descriptor?.epoch ?? 1, ask, body };
+    const attempt = { range: range ?? rangeId, epoch: descriptor?.epoch ?? 1, callKind, body };
     writeAttempt(writer, { ...attempt, session: 1000 + caller, sequence, lowest: sequence });
     node.tell(OP.KV_CALL, frame => frame.u32(caller).raw(writer.view()));
     return sequence;
@@ -369,7 +369,7 @@ function sendMapChange(node: ThreadNode, key: string, bytes: Buffer | undefined)
   );
 }
 
-export function mapAnswer(node: ThreadNode, caller: number, sequence: number): MapAnswer | undefined {
+export function mapAnswer(node: ThreadNode, caller: number, sequence: number): MapResponse | undefined {
   const answer = node.answers(caller).find(one => one.sequence === sequence);
-  return answer && decodeMapAnswer(answer.output);
+  return answer && decodeMapResponse(answer.output);
 }

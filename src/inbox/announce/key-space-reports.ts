@@ -30,11 +30,11 @@ export class KeySpaceReports {
   }
 
   /** Call it after each turn. `genesis` is 0 while the store knows no ranges. */
-  flush(genesis: number): void {
+  flush(keySpaceId: number): void {
     for (const [peer, told] of this.told) {
-      if (told === genesis || genesis === 0) continue;
-      this.told.set(peer, genesis);
-      const { bytes, length } = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), genesis);
+      if (told === keySpaceId || keySpaceId === 0) continue;
+      this.told.set(peer, keySpaceId);
+      const { bytes, length } = writeKeySpace(new ByteWriter(16).u8(OP.ROUTES_STORED).u32(0), keySpaceId);
       this.send(peer, bytes, 0, length);
     }
   }

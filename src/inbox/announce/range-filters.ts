@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { isSameSet, type RangeSetId, readRangeSetId, writeRangeSetId } from '../../contract/range-sets.js';
-import { OPTION, readFilters, type Subscription, writeFilters } from '../../contract/subscription.js';
+import { OPTION, readFilters, type StoredSubscription, writeFilters } from '../../contract/subscription.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
@@ -58,8 +58,8 @@ export class RangeFilters {
     });
     memory.onSubscription = (client, filter, by) => this.announcer.changed(client, filter, by);
     reads.serve(READ.ANNOUNCE, read => this.serveBarrier(read));
-    reads.serve(READ.LEADER, ({ replica, answer }) =>
-      answer(writeRangeSetId(this.writer.reset(), idOf(replica)).view()),
+    reads.serve(READ.LEADER, ({ replica, respond }) =>
+      respond(writeRangeSetId(this.writer.reset(), idOf(replica)).view()),
     );
   }
 
@@ -72,7 +72,7 @@ export class RangeFilters {
   whenInEffect(
     peer: number,
     client: Client,
-    subscriptions: readonly Subscription[],
+    subscriptions: readonly StoredSubscription[],
     done: (isInEffect: boolean) => void,
   ): void {
     const { tenant, clientId } = client;
@@ -84,15 +84,15 @@ export class RangeFilters {
     writeFilters(this.writer.reset().text(tenant), filters);
     const named = this.writer.length > NAMED_BYTES_MAX ? {} : { body: this.writer.copy() };
     const deaths = this.deaths.get(peer);
-    this.reads.ask({ kind: READ.ANNOUNCE, span, atLeader: true, ...named }, answer => {
-      if (this.deaths.get(peer) === deaths) done(answer !== undefined);
+    this.reads.request({ kind: READ.ANNOUNCE, span, atLeader: true, ...named }, response => {
+      if (this.deaths.get(peer) === deaths) done(response !== undefined);
     });
   }
 
   /** Calls `done` with true when all nodes have all filters of the ranges in `span`, and with false after a time-out. */
   announceAll(span: Boundary, done: (isDone: boolean) => void): void {
     const request = { kind: READ.ANNOUNCE, span, atLeader: true, timeoutMs: ANNOUNCE_ALL_MS };
-    this.reads.askEach(
+    this.reads.requestEach(
       request,
       () => undefined,
       missing => done(missing.length === 0),
@@ -101,7 +101,7 @@ export class RangeFilters {
 
   // -- The leader ----------------------------------------------------------------------------------------------
 
-  private serveBarrier({ replica, body, answer }: ServedRead): void {
+  private serveBarrier({ replica, body, respond }: ServedRead): void {
     this.followLeadership();
     const reader = new ByteReader(body);
     const tenant = body.length === 0 ? '' : reader.text();
@@ -109,14 +109,14 @@ export class RangeFilters {
       idOf(replica),
       tenant,
       body.length === 0 ? undefined : readFilters(reader),
-      answer,
+      respond,
     );
   }
 
   private confirm(id: RangeSetId, done: (isLeader: boolean) => void): void {
-    this.reads.ask({ kind: READ.LEADER, span: id.boundary, atLeader: true }, answer => {
+    this.reads.request({ kind: READ.LEADER, span: id.boundary, atLeader: true }, response => {
       this.followLeadership();
-      done(answer !== undefined && isSameSet(readRangeSetId(new ByteReader(answer.body)), id));
+      done(response !== undefined && isSameSet(readRangeSetId(new ByteReader(response.body)), id));
     });
   }
 
@@ -168,6 +168,6 @@ export class RangeFilters {
 const ANNOUNCE_ALL_MS = 70_000;
 
 function idOf({ descriptor, raft }: Replica): RangeSetId {
-  const { genesis, epoch, boundary } = descriptor!;
-  return { genesis, epoch, boundary, term: raft.term };
+  const { keySpaceId, epoch, boundary } = descriptor!;
+  return { keySpaceId, epoch, boundary, term: raft.term };
 }

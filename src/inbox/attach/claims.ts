@@ -10,12 +10,12 @@ import {
   writeAttach,
   writeAttached,
 } from '../../contract/inbox.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
-import type { RangeReads, ReadAnswer, ReadRequest, ServedRead } from '../../kv/propose/range-reads.js';
+import type { RangeReads, ReadRequest, ReadResponse, ServedRead } from '../../kv/propose/range-reads.js';
 import { FENCE_VERSION } from '../../kv/replicated/records.js';
 import type { RangeFilters } from '../announce/range-filters.js';
 import { type Client, InboxKeys, nameOf } from '../format/keys.js';
@@ -29,7 +29,7 @@ import {
   writeClaim,
 } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { Attachments, Connection } from '../push/attachments.js';
+import type { Attachments, GatewayConnection } from '../push/attachments.js';
 import type { Sessions } from '../state/sessions.js';
 import type { AttachmentNumbers } from './attachment-numbers.js';
 import { ClientLookups } from './client-lookups.js';
@@ -48,7 +48,7 @@ export interface ClaimsContext {
   monotonicMs(): number;
   reply(peer: number, callId: number, body: Uint8Array): void;
   /** Detaches a session whose connection is gone. `will` is one of WILL. */
-  detachOrphan(connection: Connection, will: number): void;
+  detachOrphan(connection: GatewayConnection, will: number): void;
 }
 
 /**
@@ -95,10 +95,10 @@ export class Claims {
     if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
     const deaths = this.deaths.get(peer);
-    this.lookups.ask(request, (newest, isAnswered) => {
+    this.lookups.request(request, (newest, hasResponse) => {
       if (this.deaths.get(peer) !== deaths) return;
       const isFenced = this.context.proposer.directory.version >= FENCE_VERSION;
-      if (!isAnswered && request.cleanStart && isFenced) this.missed.add(request);
+      if (!hasResponse && request.cleanStart && isFenced) this.missed.add(request);
       if (newest === undefined) return this.context.reply(peer, callId, NOT_ATTACHED_REPLY);
       this.context.attachments.heard(request, newest);
       this.claim(peer, callId, request, kept);
@@ -113,16 +113,19 @@ export class Claims {
   }
 
   /** Asks the client's range, and calls `done` unless the thread `peer` has died by then. */
-  private ask(
+  private request(
     peer: number,
     { tenant, clientId }: Client,
     request: Omit<ReadRequest, 'span'>,
-    done: (answer: ReadAnswer | undefined) => void,
+    done: (response: ReadResponse | undefined) => void,
   ): void {
     const deaths = this.deaths.get(peer);
-    this.context.reads.ask({ ...request, span: onlyKey(this.keys.client(tenant, clientId)) }, answer => {
-      if (this.deaths.get(peer) === deaths) done(answer);
-    });
+    this.context.reads.request(
+      { ...request, span: onlyKey(this.keys.client(tenant, clientId)) },
+      response => {
+        if (this.deaths.get(peer) === deaths) done(response);
+      },
+    );
   }
 
   private claim(
@@ -156,8 +159,8 @@ export class Claims {
     if (peer === NO_CALLER) return;
     if (outcome === ATTACH.SUPERSEDED) return this.superseded(peer, callId, request, body, output);
     const kept = Buffer.from(body);
-    this.ask(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, answer =>
-      answer === undefined
+    this.request(peer, request, { kind: READ.WILL_PUBLISHED, body: kept }, response =>
+      response === undefined
         ? context.reply(peer, callId, UNAVAILABLE)
         : this.claim(peer, callId, request, kept),
     );
@@ -208,8 +211,8 @@ export class Claims {
   private resume(
     peer: number,
     callId: number,
-    connection: Connection,
-    subscriptions: readonly Subscription[],
+    connection: GatewayConnection,
+    subscriptions: readonly StoredSubscription[],
     reply: Uint8Array,
   ): void {
     const { context } = this;
@@ -229,7 +232,7 @@ export class Claims {
     this.missed.turned();
     this.lookups.flush();
     if (this.parked.length === 0) return;
-    for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.answer();
+    for (const { read } of this.parked.take(({ name }) => !firedWills.has(name))) read.respond();
     this.parked.refuseOverdue(this.context.monotonicMs());
   }
 }

@@ -18,7 +18,7 @@ export interface ClientLookupsContext {
 interface Lookup {
   readonly client: Client;
   /** Takes the newest number of the range's counter if the client has something stored, and otherwise undefined. */
-  readonly done: (newest: number | undefined, isAnswered: boolean) => void;
+  readonly done: (newest: number | undefined, hasResponse: boolean) => void;
 }
 
 /** A range's answer for one client. OTHER_RANGE means that the gateway's directory was out of date. */
@@ -44,7 +44,7 @@ export class ClientLookups {
     context.reads.serve(READ.CLIENTS, read => this.serve(read));
   }
 
-  ask(client: Client, done: Lookup['done']): void {
+  request(client: Client, done: Lookup['done']): void {
     const location = this.context.proposer.directory.find(this.keys.client(client.tenant, client.clientId));
     const lookup = { client, done };
     // All unknown ranges have the id 0, and one of them must not wait for another.
@@ -69,8 +69,8 @@ export class ClientLookups {
     const lookups = batch.splice(0, count);
     const { tenant, clientId } = lookups[0]!.client;
     const span = onlyKey(this.keys.client(tenant, clientId));
-    this.context.reads.ask({ kind: READ.CLIENTS, span, body: writer.copy(), ...WAITS }, answer => {
-      const reader = answer && new ByteReader(answer.body);
+    this.context.reads.request({ kind: READ.CLIENTS, span, body: writer.copy(), ...WAITS }, response => {
+      const reader = response && new ByteReader(response.body);
       const newest = reader?.u53();
       for (const lookup of lookups) {
         const found = reader?.u8();
@@ -80,7 +80,7 @@ export class ClientLookups {
     });
   }
 
-  private serve({ body, replica, answer }: ServedRead): void {
+  private serve({ body, replica, respond }: ServedRead): void {
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
     const sessions = this.context.sessions();
     const isStored = ({ tenant, clientId }: Client): boolean =>
@@ -93,6 +93,6 @@ export class ClientLookups {
       const client = { tenant: reader.text(), clientId: reader.text() };
       writer.u8(!meta.holds(client) ? OTHER_RANGE : isStored(client) ? STORED : NOTHING);
     }
-    answer(writer.view());
+    respond(writer.view());
   }
 }

@@ -17,7 +17,7 @@ export class MissedCleanStarts {
   private readonly onStored: (request: AttachRequest, newest: number) => void;
   private readonly waiting = new Fifo<AttachRequest>();
   private bytes = 0;
-  private asking = 0;
+  private inFlight = 0;
 
   constructor(lookups: ClientLookups, onStored: (request: AttachRequest, newest: number) => void) {
     this.lookups = lookups;
@@ -32,11 +32,11 @@ export class MissedCleanStarts {
 
   /** Call it in each turn, before the lookups are sent. */
   turned(): void {
-    for (; this.waiting.length > 0 && this.asking < LOOKUPS_MAX; this.asking++) {
+    for (; this.waiting.length > 0 && this.inFlight < LOOKUPS_MAX; this.inFlight++) {
       const request = this.waiting.shift()!;
-      this.lookups.ask(request, (newest, isAnswered) => {
-        this.asking--;
-        if (!isAnswered) return this.waiting.push(request);
+      this.lookups.request(request, (newest, hasResponse) => {
+        this.inFlight--;
+        if (!hasResponse) return this.waiting.push(request);
         this.bytes -= bytesOf(request);
         if (newest !== undefined) this.onStored(request, newest);
       });

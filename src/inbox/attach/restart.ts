@@ -36,12 +36,12 @@ export class Restart {
 
   /** Asks all ranges. Call it once, when they are known. */
   begin(): void {
-    this.ask(true);
+    this.request(true);
   }
 
   /** Call it once a second after `begin`. */
   second(): void {
-    if (ROUND_SECONDS.has(++this.seconds)) this.ask(false);
+    if (ROUND_SECONDS.has(++this.seconds)) this.request(false);
   }
 
   /** True if all ranges have answered the rounds so far, and have applied what this store has proposed. */
@@ -49,11 +49,11 @@ export class Restart {
     return this.openRounds === 0 && this.context.proposer.isEmpty;
   }
 
-  private ask(isFirst: boolean): void {
+  private request(isFirst: boolean): void {
     const { proposer, reads, store, nowMs } = this.context;
     const body = new ByteWriter(8).u53(proposer.incarnation).view();
     this.openRounds++;
-    reads.askEach(
+    reads.requestEach(
       { kind: READ.EARLIER, span: wholeService(SERVICE.SESSIONS), body, timeoutMs: Number.POSITIVE_INFINITY },
       ({ span, body: [hasAny, hasDeferred] }) => {
         const isAlone = isFirst && hasDeferred === 1;
@@ -65,7 +65,7 @@ export class Restart {
     );
   }
 
-  private describe({ from, body, replica, answer }: ServedRead): void {
+  private describe({ from, body, replica, respond }: ServedRead): void {
     const incarnation = new ByteReader(body).u53();
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
     const { attached, deferredWills } = this.context.sessions();
@@ -75,6 +75,6 @@ export class Restart {
     // No client could reconnect while the range's only store was down.
     const isAlone =
       replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;
-    answer(Uint8Array.of(Number(hasAny), Number(isAlone)));
+    respond(Uint8Array.of(Number(hasAny), Number(isAlone)));
   }
 }

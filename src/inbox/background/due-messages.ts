@@ -75,7 +75,7 @@ export class DueMessages {
       body.text(owner.tenant);
       for (const delayed of due) body.blob(delayed);
     };
-    this.context.threads.ask(OP.INBOX_DELAYED_DUE, write, status => {
+    this.context.threads.request(OP.INBOX_DELAYED_DUE, write, status => {
       if (status === STATUS.OK) return this.delete(owner, due, done);
       this.failed.add(owner.tenant);
       done(false);

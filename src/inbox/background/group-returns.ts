@@ -7,7 +7,7 @@ import { RETURNED_ID_MIN } from '../../contract/will.js';
 import { type Client, nameOf } from '../format/keys.js';
 import { returnCommand, returnDoneCommand } from '../format/queue-commands.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
 
 /** One step reads at most this many messages of a client, and stops when they exceed the size. */
@@ -89,7 +89,7 @@ export class GroupReturns {
         body.u53(deduplicationIdOf(client, number)).raw(entry, reader.position);
       }
     };
-    this.context.threads.ask(OP.INBOX_RETURNED, write, status => {
+    this.context.threads.request(OP.INBOX_RETURNED, write, status => {
       if (status !== STATUS.OK) return done(false);
       const numbers = messages.map(({ number }) => number);
       this.loop.propose(client, returnDoneCommand(client, numbers), done);
@@ -99,7 +99,7 @@ export class GroupReturns {
   // -- Away members --------------------------------------------------------------------------------------------
 
   /** Returns a member's session if the member is still away, and has been for long enough. */
-  private overdue(member: AwayMember): Session | undefined {
+  private overdue(member: AwayMember): SessionRecord | undefined {
     const { tenant, clientId } = member;
     const sessions = this.context.sessions();
     if (sessions.groupMessages.awayMembers.get(nameOf(tenant, clientId)) !== member) return undefined;
@@ -118,7 +118,7 @@ export class GroupReturns {
     if (member.searchedSeq < session.nextSeq) begin()(true);
     for (const group of groups.keys()) {
       const done = begin();
-      this.context.threads.ask(
+      this.context.threads.request(
         OP.INBOX_HAS_MEMBER,
         body => body.text(member.tenant).text(group),
         status => (status === STATUS.OK ? this.takeNext(member, group, done) : done(false)),
@@ -141,7 +141,11 @@ export class GroupReturns {
   }
 
   /** Visits the returnable messages in one step's part of a queue, and returns the sequence number behind that part. */
-  private search(session: Session, fromSeq: number, visit: (group: string, seq: number) => void): number {
+  private search(
+    session: SessionRecord,
+    fromSeq: number,
+    visit: (group: string, seq: number) => void,
+  ): number {
     const { sessions, engine } = this.context;
     let endSeq = session.nextSeq;
     let count = 0;

@@ -56,7 +56,7 @@ export class StepLoop<Owner extends Client> {
 
   /** True if `turned` has work. */
   get behind(): boolean {
-    return this.waiting.size > 0 && this.running.size < this.stepsMax && this.context.threads.hasRoom;
+    return this.waiting.size > 0 && this.running.size < this.stepsMax && this.context.threads.hasCapacity;
   }
 
   turned(): void {

@@ -13,7 +13,7 @@ import { detachStoreCommand, dueCommand, rekeyCommand, writeWillDone } from '../
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../state/rekey.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 import type { ThreadCalls } from './thread-calls.js';
@@ -134,7 +134,7 @@ export class Sweeper {
   }
 
   /** Returns the sessions' gateways that are gone. Call it once in each tick. */
-  private goneAmong(sessions: Iterable<Session>): Set<number> {
+  private goneAmong(sessions: Iterable<SessionRecord>): Set<number> {
     const view = this.context.clusterView?.();
     const before = this.absentTicks;
     const gone = new Set<number>();
@@ -201,7 +201,7 @@ export class Sweeper {
     }
     const nowMs = this.context.monotonicMs();
     const unvisited = (this.unvisited ??= sessions.firedWills.values());
-    for (let left = VISITS_PER_TURN; left > 0 && this.context.threads.hasRoom; left--) {
+    for (let left = VISITS_PER_TURN; left > 0 && this.context.threads.hasCapacity; left--) {
       const next = unvisited.next();
       if (next.done === true) {
         this.unvisited = undefined;
@@ -214,7 +214,7 @@ export class Sweeper {
 
   /** True if `publish` needs another turn to visit all wills. */
   get behind(): boolean {
-    return this.unvisited !== undefined && this.context.threads.hasRoom;
+    return this.unvisited !== undefined && this.context.threads.hasCapacity;
   }
 
   /** Returns true if this store leads a client's range, and its predecessor has had time to finish. */
@@ -234,14 +234,14 @@ export class Sweeper {
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const { bytes, position, end } = readWillValue(stored).will;
     const deduplicationId = deduplicationIdOfWill(stored);
-    this.context.threads.ask(
+    this.context.threads.request(
       OP.INBOX_WILL,
       body => body.text(will.tenant).raw(bytes, position, end),
-      status => this.answered(will, deduplicationId, status),
+      status => this.onResponse(will, deduplicationId, status),
     );
   }
 
-  private answered(will: FiredWill, deduplicationId: number, status: Status | undefined): void {
+  private onResponse(will: FiredWill, deduplicationId: number, status: Status | undefined): void {
     // FULL counts as published: a receiver whose queue is full misses the will, and the will is not retried.
     if (status === STATUS.OK || status === STATUS.FULL) {
       const { proposer } = this.context;

@@ -34,12 +34,12 @@ export class ThreadCalls {
     this.out = out;
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.peers.length > 0 && this.calls.size < IN_FLIGHT_MAX;
   }
 
   /** Sends a request to the next thread. If that thread is being replaced, `peerLost` reports the loss. */
-  ask(op: Op, write: (body: ByteWriter) => unknown, done: CallDone): void {
+  request(op: Op, write: (body: ByteWriter) => unknown, done: CallDone): void {
     if (this.peers.length === 0) return done(undefined);
     this.lastPeer = (this.lastPeer + 1) % this.peers.length;
     this.lastCallId = (this.lastCallId % CALL_ID_MAX) + 1;
@@ -53,11 +53,11 @@ export class ThreadCalls {
   relay(peer: number, op: Op, callId: number, body: ByteReader): void {
     const reply: CallDone = status =>
       this.out.reply(peer, callId, Uint8Array.of(status ?? STATUS.UNAVAILABLE));
-    if (!this.hasRoom) return reply(undefined);
-    this.ask(op, writer => writer.raw(body.bytes, body.position, body.end), reply);
+    if (!this.hasCapacity) return reply(undefined);
+    this.request(op, writer => writer.raw(body.bytes, body.position, body.end), reply);
   }
 
-  answered(peer: number, callId: number, status: Status): void {
+  onResponse(peer: number, callId: number, status: Status): void {
     const call = this.calls.get(callId);
     if (call?.peer !== peer) return;
     this.calls.delete(callId);

@@ -2,7 +2,7 @@
 
 import type { BudgetShares } from '../format/queue-commands.js';
 import { STALLED_SHARE } from '../state/growth.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 
 export interface BudgetUsage {
   /** The bytes by which the queues of connected sessions have grown. */
@@ -45,10 +45,10 @@ export class BudgetDivider {
  */
 export class BudgetMeter {
   /** The number of messages that had left each queue when its backlog was first seen. */
-  private readonly firstSeen = new WeakMap<Session, number>();
+  private readonly firstSeen = new WeakMap<SessionRecord, number>();
 
   /** Also removes the sessions that no longer belong to `backlogged`. */
-  measure(backlogged: Set<Session>): BudgetUsage {
+  measure(backlogged: Set<SessionRecord>): BudgetUsage {
     let [grownBytes, readingBytes, readers] = [0, 0, 0];
     for (const session of backlogged) {
       if (session.grownBytes === 0 || !session.isAttached || !session.isCached) {

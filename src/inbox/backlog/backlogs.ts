@@ -15,17 +15,17 @@ import { WHOLE_BUDGET } from '../format/queue-commands.js';
 import { READ } from '../format/read-kinds.js';
 import { growthBytesOf } from '../state/backlog-room.js';
 import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
-import { type RoomGrants, roomOf } from './room-grants.js';
+import { type CapacityGrants, capacityOf } from './room-grants.js';
 
 export interface BacklogsContext {
   readonly engine: KvReader;
   readonly reads: RangeReads;
   readonly limits: ProposalLimits;
-  readonly grants: RoomGrants;
+  readonly grants: CapacityGrants;
   /** Receives the queues that will be full first, once a second while there are any. */
   readonly onFillingQueues?: ((queues: readonly FillingQueue[]) => void) | undefined;
   sessions(): Sessions;
@@ -42,24 +42,24 @@ const REPORTED_MAX = 3;
 export class Backlogs {
   private readonly context: BacklogsContext;
   /** The filling queues that have got a message in this second. */
-  private readonly noted = new Set<Session>();
+  private readonly noted = new Set<SessionRecord>();
   private largestBytes = 0;
   private watched = new Map<string, { readonly client: Client; readonly forecast: FillForecast }>();
 
   constructor(context: BacklogsContext) {
     this.context = context;
-    context.reads.serve(READ.HAS_ROOM, read => this.serveHasRoom(read));
+    context.reads.serve(READ.HAS_CAPACITY, read => this.serveHasCapacity(read));
   }
 
   /** Describes a session's queue with the bounds that this store's next proposal would give it. */
-  describe(session: Session): Omit<StoredQueue, 'isUnavailable'> {
+  describe(session: SessionRecord): Omit<StoredQueue, 'isUnavailable'> {
     const { limits, replicaOf, nowMs } = this.context;
     const policy = policyOf(session, limits.settings);
     const { queueMessagesMax, queueBytesMax, queueDropPolicy, waitsWhenFull = false } = policy.limits;
     const bound = boundOf(policy, awayMsOf(session, nowMs()));
     const replica = replicaOf(session);
-    const room = replica && roomOf(replica);
-    const shares = room?.grant.shares ?? WHOLE_BUDGET;
+    const capacity = replica && capacityOf(replica);
+    const shares = capacity?.grant.shares ?? WHOLE_BUDGET;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
@@ -67,29 +67,29 @@ export class Backlogs {
       bound,
       hasOwnLimits: session.queueLimits !== undefined,
       allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
-      growthBytes: room && bound === 'disk' ? growthBytesOf(session, room.leftBytes) : undefined,
+      growthBytes: capacity && bound === 'disk' ? growthBytesOf(session, capacity.leftBytes) : undefined,
     };
   }
 
-  /** Answers INBOX_HAS_ROOM from the session's range, local or remote. */
-  askHasRoom(request: Uint8Array, reply: (body: Uint8Array) => void): void {
+  /** Answers INBOX_HAS_CAPACITY from the session's range, local or remote. */
+  requestHasCapacity(request: Uint8Array, reply: (body: Uint8Array) => void): void {
     const { reads, sessions } = this.context;
     const names = new ByteReader(request);
     const span = onlyKey(sessions().keys.client(names.text(), names.text()));
-    reads.ask({ kind: READ.HAS_ROOM, span, body: copyOf(request) }, answer =>
-      reply(answer?.body ?? Uint8Array.of(STATUS.NO_QUORUM)),
+    reads.request({ kind: READ.HAS_CAPACITY, span, body: copyOf(request) }, response =>
+      reply(response?.body ?? Uint8Array.of(STATUS.NO_QUORUM)),
     );
   }
 
-  private serveHasRoom({ body, answer }: ServedRead): void {
+  private serveHasCapacity({ body, respond }: ServedRead): void {
     const names = new ByteReader(body);
     const session = this.context.sessions().load(names.text(), names.text(), this.context.engine);
     const isFull = session !== undefined && this.holdsPublishers(session);
     if (isFull) this.note(session);
-    answer(Uint8Array.of(isFull ? STATUS.FULL : STATUS.OK));
+    respond(Uint8Array.of(isFull ? STATUS.FULL : STATUS.OK));
   }
 
-  private holdsPublishers(session: Session): boolean {
+  private holdsPublishers(session: SessionRecord): boolean {
     const { queueLimits, queueMessages, queueBytes } = session;
     return (
       queueLimits?.waitsWhenFull === true &&
@@ -99,7 +99,7 @@ export class Backlogs {
   }
 
   /** Takes note of a queue that is filling. It is called for each of its messages. */
-  note(session: Session): void {
+  note(session: SessionRecord): void {
     const isLargest = session.queueBytes > this.largestBytes;
     if (isLargest) this.largestBytes = session.queueBytes;
     if (this.noted.size < WATCHED_MAX || isLargest || (session.queueLimits !== undefined && session.isOwn))
@@ -143,13 +143,13 @@ export class Backlogs {
   }
 
   /** A queue that will stop at its limits may have a part of the budget, or be past the time in which it could grow. */
-  private remedyFor(session: Session, bound: FillingQueue['bound']): string {
+  private remedyFor(session: SessionRecord, bound: FillingQueue['bound']): string {
     const node = this.context.limits.settings;
     const queue = { clientId: session.clientId, hasOwnLimits: session.queueLimits !== undefined, node };
     return remedyFor(bound === 'limits' ? boundOf(policyOf(session, node), Number.MAX_VALUE) : bound, queue);
   }
 
-  private takeCandidates(): Session[] {
+  private takeCandidates(): SessionRecord[] {
     const { sessions, engine } = this.context;
     const clients = [...this.noted, ...Array.from(this.watched.values(), ({ client }) => client)];
     this.noted.clear();
@@ -160,7 +160,7 @@ export class Backlogs {
       .slice(0, WATCHED_MAX);
   }
 
-  private sampleOf(session: Session, replica: Replica): FillSample {
+  private sampleOf(session: SessionRecord, replica: Replica): FillSample {
     const { limits, grants, nowMs, monotonicMs } = this.context;
     const { queueMessages, queueBytes } = session;
     const { limits: queueLimits, budgetBytes, growthSeconds } = policyOf(session, limits.settings);
@@ -170,8 +170,8 @@ export class Backlogs {
       dropped: session.dropped,
       leftMessages: queueLimits.queueMessagesMax - queueMessages,
       leftBytes: queueLimits.queueBytesMax - queueBytes,
-      leftBudgetBytes: budgetPartOf(session, budgetBytes, roomOf(replica).grant.shares) - queueBytes,
-      leftDiskBytes: this.holdsPublishers(session) ? 0 : growthBytesOf(session, grants.roomFor(replica)),
+      leftBudgetBytes: budgetPartOf(session, budgetBytes, capacityOf(replica).grant.shares) - queueBytes,
+      leftDiskBytes: this.holdsPublishers(session) ? 0 : growthBytesOf(session, grants.capacityFor(replica)),
       leftGrowthMs: growthSeconds * 1000 - awayMsOf(session, nowMs()),
     };
   }

@@ -1,17 +1,17 @@
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import { POLICY_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { CAPACITY_VERSION, POLICY_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import type { RoomGrant } from '../format/queue-commands.js';
+import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { type BacklogRoom, diskBytesOf } from '../state/backlog-room.js';
+import { type BacklogCapacity, diskBytesOf } from '../state/backlog-room.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
 import { BudgetDivider, BudgetMeter, exchangeUsage, type SharedUsageSlot } from './backlog-usage.js';
 import type { ProposalLimits } from './proposal-limits.js';
 
-export interface RoomGrantsContext {
+export interface CapacityGrantsContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly memory: Sessions;
   readonly limits: ProposalLimits;
@@ -31,18 +31,18 @@ function isOff(one: number, other: number): boolean {
   return Math.abs(one - other) > Math.max(one, other) * TOLERANCE;
 }
 
-export function roomOf({ state }: Replica): BacklogRoom {
-  return (state!.coprocessor as InboxCoprocessor).meta.room;
+export function capacityOf({ state }: Replica): BacklogCapacity {
+  return (state!.coprocessor as InboxCoprocessor).meta.capacity;
 }
 
 /**
  * Measures the room that this node has for backlogs, and grants room to the ranges that this store leads. Queues may
  * take half of the space that would be free without them. The other half remains for snapshots, logs and all other data.
  */
-export class RoomGrants {
+export class CapacityGrants {
   /** The room that the store tells the others. It is undefined until it has been measured. */
   publishedBytes: number | undefined;
-  private readonly context: RoomGrantsContext;
+  private readonly context: CapacityGrantsContext;
   private readonly meter = new BudgetMeter();
   private readonly divider = new BudgetDivider();
   private ownBytes = 0;
@@ -53,21 +53,21 @@ export class RoomGrants {
   private shares = WHOLE_BUDGET;
   private seenChargedBytes = 0;
   /** The grants whose successors were proposed within this second. */
-  private readonly replaced = new Map<Replica, RoomGrant>();
+  private readonly replaced = new Map<Replica, CapacityGrant>();
 
-  constructor(context: RoomGrantsContext) {
+  constructor(context: CapacityGrantsContext) {
     this.context = context;
   }
 
   /** Returns the room on the fullest disk among a range's replicas. A lost store does not count. */
-  roomFor({ descriptor }: Replica): number {
+  capacityFor({ descriptor }: Replica): number {
     const view = this.context.clusterView?.();
-    let roomBytes = this.ownBytes;
+    let capacityBytes = this.ownBytes;
     for (const { store } of descriptor!.members) {
       const status = view === undefined || store === this.context.store() ? undefined : statusOf(view, store);
-      if (status?.alive) roomBytes = Math.min(roomBytes, status.roomBytes ?? roomBytes);
+      if (status?.alive) capacityBytes = Math.min(capacityBytes, status.capacityBytes ?? capacityBytes);
     }
-    return roomBytes;
+    return capacityBytes;
   }
 
   /** Follows growing backlogs, and serves new ranges. Call it ten times a second. */
@@ -76,9 +76,9 @@ export class RoomGrants {
     let chargedBytes = 0;
     let isAnyNew = false;
     for (const replica of proposer.directory.replicas) {
-      const room = roomOf(replica);
-      chargedBytes += room.chargedBytes;
-      isAnyNew ||= room.chargedBytes + room.grant.roomBytes === 0 && this.mayGrant(replica);
+      const capacity = capacityOf(replica);
+      chargedBytes += capacity.chargedBytes;
+      isAnyNew ||= capacity.chargedBytes + capacity.grant.capacityBytes === 0 && this.mayGrant(replica);
     }
     const isGrowing = chargedBytes !== this.seenChargedBytes || memory.backlogged.size > 0;
     if (isGrowing || (isAnyNew && this.publishedBytes !== 0)) this.update();
@@ -124,21 +124,21 @@ export class RoomGrants {
 
   /** A grant is a write. The nodes of a new cluster may each create a first range, and can discard only a pristine one. */
   private mayGrant({ isLeader, descriptor }: Replica): boolean {
-    return isLeader && !descriptor!.pristine && descriptor!.version >= ROOM_VERSION;
+    return isLeader && !descriptor!.pristine && descriptor!.version >= CAPACITY_VERSION;
   }
 
   private grant(replica: Replica): void {
-    const { grant, chargedBytes, spentBytes, leftBytes } = roomOf(replica);
-    const roomBytes = this.roomFor(replica);
-    const creditBytes = Math.ceil(roomBytes / this.ranges);
+    const { grant, chargedBytes, spentBytes, leftBytes } = capacityOf(replica);
+    const capacityBytes = this.capacityFor(replica);
+    const creditBytes = Math.ceil(capacityBytes / this.ranges);
     const shares = replica.descriptor!.version >= POLICY_VERSION ? this.shares : WHOLE_BUDGET;
     const isCreditOff = spentBytes * 4 > grant.creditBytes || grant.creditBytes > 1.5 * creditBytes;
     const areSharesOff =
       isOff(shares.readers, grant.shares.readers) || shares.stopsStalled !== grant.shares.stopsStalled;
-    const isDue = isCreditOff || areSharesOff || isOff(roomBytes, leftBytes);
+    const isDue = isCreditOff || areSharesOff || isOff(capacityBytes, leftBytes);
     if (!isDue || this.replaced.get(replica) === grant) return;
     this.replaced.set(replica, grant);
-    const next = { baseBytes: chargedBytes, roomBytes, creditBytes, shares };
+    const next = { baseBytes: chargedBytes, capacityBytes, creditBytes, shares };
     this.context.proposer.submitIn(replica.heldBoundary!, grantCommand(replica.rangeId, next));
   }
 }

@@ -31,7 +31,7 @@ export const INBOX_COMMAND = {
   LIMITS: 14,
   RETURN: 30,
   RETURN_DONE: 31,
-  ROOM: 45,
+  CAPACITY: 45,
 
   // See message-commands.ts.
   INSERT_CHUNK: 17,

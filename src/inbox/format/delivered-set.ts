@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Addressee } from '../../contract/inbox-messages.js';
+import type { InsertTarget } from '../../contract/inbox-messages.js';
 import { copyOf } from '../../kv/keys.js';
 import { type Boundary, covers, union } from '../../kv/kv.js';
 
@@ -62,11 +62,11 @@ export function join(one: DeliveredSet, other: DeliveredSet): DeliveredSet {
 /**
  * Returns the name of a group member in a delivered set. Read as a client id, the name falls in the member's own range.
  */
-export function memberName({ clientId, group }: Addressee): string {
+export function memberName({ clientId, group }: InsertTarget): string {
   return group === '' ? clientId : `${clientId}\0${group}`;
 }
 
-export function hasServed({ named }: DeliveredSet, { group }: Addressee): boolean {
+export function hasServed({ named }: DeliveredSet, { group }: InsertTarget): boolean {
   return named.some(name => name.endsWith(`\0${group}`));
 }
 
@@ -74,7 +74,7 @@ export function hasServed({ named }: DeliveredSet, { group }: Addressee): boolea
  * Returns the targets whose shared group has not received the message yet. Old entries recorded members
  * without their groups, so they can only be counted.
  */
-export function unserved(delivered: DeliveredSet, all: readonly Addressee[]): readonly Addressee[] {
+export function unserved(delivered: DeliveredSet, all: readonly InsertTarget[]): readonly InsertTarget[] {
   if (delivered.named.length === 0) return all;
   const isCounted = delivered.named.filter(name => !name.includes('\0')).length >= all.length;
   return isCounted ? [] : all.filter(one => !hasServed(delivered, one));

@@ -7,7 +7,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import type { QueueLimits } from '../../base/queue-limits.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import { readSubscriptions, writeSubscriptions } from '../../contract/subscription.js';
 import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import { INBOX_COMMAND } from './commands.js';
@@ -30,13 +30,13 @@ export interface SessionExport {
   readonly nextSeq: number;
   readonly sentSeq: number;
   readonly will: WillExport | undefined;
-  readonly subscriptions: readonly Subscription[];
+  readonly subscriptions: readonly StoredSubscription[];
   /**
    * `received` holds the packet ids of the client's unreleased QoS 2 messages, and `owed` the sequence numbers that
    * need a PUBREL.
    */
   readonly received: readonly number[];
-  readonly owed: readonly number[];
+  readonly pendingPubrels: readonly number[];
   /** The first queued messages, in order. ADD_QUEUED commands may bring more. */
   readonly queue: readonly QueuedEntry[];
   /** The client's QoS 2 messages that only some receivers have, by packet id. It is set only for a tenant's move. */
@@ -62,7 +62,8 @@ export interface WillExport {
  * entries as in ADD_QUEUED, any number of (u16 packet id, blob DeliveredSet), [u16 LIMITS_TAG, QueueLimits].
  */
 export function writeSessionExport(writer: ByteWriter, session: SessionExport): void {
-  const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, will, received, owed } = session;
+  const { tenant, clientId, expirySeconds, detachedAtMs, nextSeq, sentSeq, will, received, pendingPubrels } =
+    session;
   writer.text(tenant).text(clientId);
   writer.u32(expirySeconds).u53(detachedAtMs).u53(nextSeq).u53(sentSeq);
   writer.u8(will === undefined ? 0 : 1);
@@ -70,8 +71,8 @@ export function writeSessionExport(writer: ByteWriter, session: SessionExport): 
   writeSubscriptions(writer, session.subscriptions);
   writer.u32(received.length);
   for (const packetId of received) writer.u16(packetId);
-  writer.u32(owed.length);
-  for (const seq of owed) writer.u53(seq);
+  writer.u32(pendingPubrels.length);
+  for (const seq of pendingPubrels) writer.u53(seq);
   writeEntries(writer, session.queue);
   for (const [packetId, delivered] of session.partlyDelivered ?? [])
     writer.u16(packetId).blob(bytesOf(delivered));
@@ -88,7 +89,7 @@ export function readSessionExport(input: ByteReader): SessionExport {
     input.u8() === 0 ? undefined : { delaySeconds: input.u32(), dueMs: input.u53(), value: input.blob() };
   const subscriptions = readSubscriptions(input);
   const received = Array.from({ length: input.u32() }, () => input.u16());
-  const owed = Array.from({ length: input.u32() }, () => input.u53());
+  const pendingPubrels = Array.from({ length: input.u32() }, () => input.u53());
   const queue = readEntries(input);
   const partlyDelivered = new Map<number, DeliveredSet>();
   let queueLimits: QueueLimits | undefined;
@@ -105,7 +106,7 @@ export function readSessionExport(input: ByteReader): SessionExport {
     will,
     subscriptions,
     received,
-    owed,
+    pendingPubrels,
     queue,
     partlyDelivered,
     queueLimits,

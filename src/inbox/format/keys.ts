@@ -61,7 +61,7 @@ export const KIND = {
 export type KeyKind = (typeof KIND)[keyof typeof KIND];
 
 /** The kinds of entries that a session stores under `KIND.DATA` and its instance number. */
-export const DATA = { FILTER: 0x66, OWED: 0x6f, QUEUED: 0x71, RECEIVED: 0x72 } as const;
+export const DATA = { FILTER: 0x66, PENDING_PUBREL: 0x6f, QUEUED: 0x71, RECEIVED: 0x72 } as const;
 export type DataKind = (typeof DATA)[keyof typeof DATA];
 
 /** The size of an instance number, a time or a sequence number in a key. */
@@ -73,7 +73,7 @@ export const DUE_BYTES = 1 + 2 * NUMBER_BYTES;
  * A *receipt* is a session's `r` or `o` entry, which one number names: the packet id of an `r` entry, or this constant
  * plus the sequence number of an `o` entry.
  */
-export const OWED_FROM = 0x1_0000;
+export const PENDING_PUBREL_FROM = 0x1_0000;
 
 export interface Client {
   readonly tenant: string;
@@ -223,9 +223,9 @@ export class InboxKeys {
   }
 
   receipt(address: SessionAddress, receipt: number): Uint8Array {
-    return receipt < OWED_FROM
+    return receipt < PENDING_PUBREL_FROM
       ? this.received(address, receipt)
-      : this.seq(address, DATA.OWED, receipt - OWED_FROM);
+      : this.seq(address, DATA.PENDING_PUBREL, receipt - PENDING_PUBREL_FROM);
   }
 }
 

@@ -4,7 +4,7 @@
  * so they reuse their result, which is valid until their next call.
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
-import type { Addressee } from '../../contract/inbox-messages.js';
+import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Boundary } from '../../kv/kv.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { SessionInstance } from './keys.js';
@@ -93,7 +93,7 @@ export function writeBegin(
   writer: ByteWriter,
   attachment: number,
   packetId: number,
-  members: readonly Addressee[],
+  members: readonly InsertTarget[],
 ): void {
   writeMembers(writer.u8(INBOX_COMMAND.BEGIN).u53(attachment).u16(packetId), members);
 }
@@ -111,7 +111,7 @@ export interface BeginWill {
   readonly tenant: string;
   readonly deduplicationId: number;
   readonly nowMs: number;
-  readonly members: readonly Addressee[];
+  readonly members: readonly InsertTarget[];
 }
 
 /**

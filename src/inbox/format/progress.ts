@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { type Addressee, readTarget, writeTarget } from '../../contract/inbox-messages.js';
+import { type InsertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import {
   bytesOf,
   type DeliveredSet,
@@ -22,7 +22,7 @@ export interface Progress {
   /** Tells a QoS 2 message from the others with its packet id. It is 0 until a BEGIN has numbered the message. */
   readonly number: number;
   /** The members of shared groups that were chosen for the message, whether or not they have it yet. */
-  readonly members: readonly Addressee[];
+  readonly members: readonly InsertTarget[];
   readonly delivered: DeliveredSet;
 }
 
@@ -50,7 +50,7 @@ export function progressBytes({ number, members, delivered }: Progress): Uint8Ar
 const HEADER = new ByteWriter(128);
 const VALUE = new ByteWriter(128);
 
-export function writeMembers(writer: ByteWriter, members: readonly Addressee[]): ByteWriter {
+export function writeMembers(writer: ByteWriter, members: readonly InsertTarget[]): ByteWriter {
   for (const member of members) {
     writeTarget(writer, member);
     writer.text(member.group);
@@ -59,14 +59,17 @@ export function writeMembers(writer: ByteWriter, members: readonly Addressee[]):
 }
 
 /** Reads members up to the end of `reader`. */
-export function readMembers(reader: ByteReader): Addressee[] {
-  const members: Addressee[] = [];
+export function readMembers(reader: ByteReader): InsertTarget[] {
+  const members: InsertTarget[] = [];
   while (reader.remaining > 0) members.push({ ...readTarget(reader), group: reader.text() });
   return members;
 }
 
 /** Adds the proposed members of those groups for which none was chosen before. */
-export function addMembers(chosen: readonly Addressee[], proposed: readonly Addressee[]): Addressee[] {
+export function addMembers(
+  chosen: readonly InsertTarget[],
+  proposed: readonly InsertTarget[],
+): InsertTarget[] {
   return [...chosen, ...proposed.filter(({ group }) => !chosen.some(one => one.group === group))];
 }
 

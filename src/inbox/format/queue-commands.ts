@@ -2,7 +2,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { readSeqList, writeSeqList } from '../../contract/inbox-messages.js';
-import { BACKLOG_VERSION, ROOM_VERSION } from '../../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION } from '../../kv/replicated/records.js';
 import { INBOX_COMMAND } from './commands.js';
 import type { Client } from './keys.js';
 
@@ -37,7 +37,7 @@ export function readLimits(reader: ByteReader, version: number): EntryLimits {
   const hasBudget = reader.remaining > 0 && version >= BACKLOG_VERSION;
   const connectedQueuesBytesMax = hasBudget ? reader.u53() : 0;
   const stalledBytes = hasBudget ? reader.u53() : 0;
-  const hasGrowth = reader.remaining > 0 && version >= ROOM_VERSION;
+  const hasGrowth = reader.remaining > 0 && version >= CAPACITY_VERSION;
   return {
     queueMessagesMax,
     queueBytesMax,
@@ -61,44 +61,47 @@ export interface BudgetShares {
 
 export const WHOLE_BUDGET: BudgetShares = { readers: 1, stopsStalled: false };
 
-export interface RoomGrant {
+export interface CapacityGrant {
   /** The range's `chargedBytes` when the leader measured, so that the messages under way count against the grant. */
   readonly baseBytes: number;
   /** The unused part of the backlogs' share, on the fullest disk among the range's replicas. */
-  readonly roomBytes: number;
+  readonly capacityBytes: number;
   /** The part of that room which this range may use before its next grant, because other ranges use it too. */
   readonly creditBytes: number;
   /** It is WHOLE_BUDGET below range version 10. That value is not written. */
   readonly shares: BudgetShares;
 }
 
-/** RoomGrant: u53 baseBytes, u53 roomBytes, u53 creditBytes, and optionally u32 readers, u8 stopsStalled. */
+/** CapacityGrant: u53 baseBytes, u53 capacityBytes, u53 creditBytes, and optionally u32 readers, u8 stopsStalled. */
 export function writeGrant(
   writer: ByteWriter,
-  { baseBytes, roomBytes, creditBytes, shares }: RoomGrant,
+  { baseBytes, capacityBytes, creditBytes, shares }: CapacityGrant,
 ): ByteWriter {
-  writer.u53(baseBytes).u53(roomBytes).u53(creditBytes);
+  writer.u53(baseBytes).u53(capacityBytes).u53(creditBytes);
   return shares.readers > 1 || shares.stopsStalled
     ? writer.u32(shares.readers).u8(Number(shares.stopsStalled))
     : writer;
 }
 
-export function readGrant(reader: ByteReader): RoomGrant {
+export function readGrant(reader: ByteReader): CapacityGrant {
   return {
     baseBytes: reader.u53(),
-    roomBytes: reader.u53(),
+    capacityBytes: reader.u53(),
     creditBytes: reader.u53(),
     shares:
       reader.remaining === 0 ? WHOLE_BUDGET : { readers: reader.u32(), stopsStalled: reader.u8() === 1 },
   };
 }
 
-/** ROOM grants disk space to a range's backlogs (state/backlog-room.ts): u53 range, RoomGrant. */
-export function grantCommand(range: number, grant: RoomGrant): Uint8Array {
-  return writeGrant(new ByteWriter(64).u8(INBOX_COMMAND.ROOM).u53(range), grant).view();
+/** ROOM grants disk space to a range's backlogs (state/backlog-room.ts): u53 range, CapacityGrant. */
+export function grantCommand(range: number, grant: CapacityGrant): Uint8Array {
+  return writeGrant(new ByteWriter(64).u8(INBOX_COMMAND.CAPACITY).u53(range), grant).view();
 }
 
-export function readGrantCommand(reader: ByteReader): { readonly range: number; readonly grant: RoomGrant } {
+export function readGrantCommand(reader: ByteReader): {
+  readonly range: number;
+  readonly grant: CapacityGrant;
+} {
   return { range: reader.u53(), grant: readGrant(reader) };
 }
 

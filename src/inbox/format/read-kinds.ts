@@ -18,8 +18,8 @@ export const READ = {
   BOUNDS: 21,
   /** Checks a QoS 2 note. Layout: tenant, client id, u53 instance, u16 packet id, u53 number [optional u53]. */
   NOTE: 22,
-  /** Asks whether a full queue has room again (backlogs.ts). Layout: that of INBOX_HAS_ROOM [its reply]. */
-  HAS_ROOM: 30,
+  /** Asks whether a full queue has room again (backlogs.ts). Layout: that of INBOX_HAS_CAPACITY [its reply]. */
+  HAS_CAPACITY: 30,
   /** Reports on an import or a move (store/transfer/survey.ts). Layout: u53 source, tenant [RangeStatus]. */
   STATUS: 40,
   /** Lists changed placements. Layout: u53 since [u53 last change, any number of Placements]. */

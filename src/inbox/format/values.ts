@@ -5,10 +5,10 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import { rawText } from '../../kv/keys.js';
 import type { Client, SessionInstance } from './keys.js';
-import type { RoomGrant } from './queue-commands.js';
+import type { CapacityGrant } from './queue-commands.js';
 import { readGrant, writeGrant } from './queue-commands.js';
 
 const READER = new ByteReader();
@@ -16,12 +16,12 @@ const READER = new ByteReader();
 /** A subscription has its filter in the key, and the value u8 options, u32 subscription id. */
 export function subscriptionValue(
   scratch: ByteWriter,
-  { options, subscriptionId }: Subscription,
+  { options, subscriptionId }: StoredSubscription,
 ): Uint8Array {
   return scratch.reset().u8(options).u32(subscriptionId).view();
 }
 
-export function readSubscriptionValue(filter: string, value: Uint8Array): Subscription {
+export function readSubscriptionValue(filter: string, value: Uint8Array): StoredSubscription {
   READER.over(value);
   return { filter, options: READER.u8(), subscriptionId: READER.u32() };
 }
@@ -92,14 +92,14 @@ export function readDelayedTotalsValue(value: Uint8Array): DelayedTotals {
   return { messages: READER.u53(), bytes: READER.u53(), firstDueMs: READER.u53() };
 }
 
-/** The disk space of a range's backlogs (state/backlog-room.ts): u53 chargedBytes, RoomGrant. */
-export function chargesValue(scratch: ByteWriter, chargedBytes: number, grant: RoomGrant): Uint8Array {
+/** The disk space of a range's backlogs (state/backlog-room.ts): u53 chargedBytes, CapacityGrant. */
+export function chargesValue(scratch: ByteWriter, chargedBytes: number, grant: CapacityGrant): Uint8Array {
   return writeGrant(scratch.reset().u53(chargedBytes), grant).view();
 }
 
 export function readChargesValue(value: Uint8Array): {
   readonly chargedBytes: number;
-  readonly grant: RoomGrant;
+  readonly grant: CapacityGrant;
 } {
   return { chargedBytes: READER.over(value).u53(), grant: readGrant(READER) };
 }

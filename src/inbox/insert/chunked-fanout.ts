@@ -290,10 +290,10 @@ export class ChunkedFanout {
   private readBounds(line: Line, section: Section, span: Boundary): void {
     const { tenant, topic, chunkSessions } = section.job;
     const body = new ByteWriter(64).text(tenant).text(topic).u32(chunkSessions).view();
-    this.options.reads().ask({ kind: READ.BOUNDS, span, body }, answer => {
-      if (answer === undefined) return this.timeOut(line);
+    this.options.reads().request({ kind: READ.BOUNDS, span, body }, response => {
+      if (response === undefined) return this.timeOut(line);
       const bounds: string[] = [];
-      for (const reader = new ByteReader(answer.body); reader.remaining > 0; ) bounds.push(reader.text());
+      for (const reader = new ByteReader(response.body); reader.remaining > 0; ) bounds.push(reader.text());
       section.bounds = bounds.filter(bound => bound > line.from && (line.to === '' || bound < line.to));
       this.resume(line);
     });
@@ -439,7 +439,7 @@ function chunksOverlap(one: Chunk, other: Chunk): boolean {
 }
 
 /** Answers READ.BOUNDS with the client ids that cut a topic's subscribers in the asked span into chunks. */
-export function serveBounds({ span, body, answer }: ServedRead, sessions: Sessions): void {
+export function serveBounds({ span, body, respond }: ServedRead, sessions: Sessions): void {
   const reader = new ByteReader(body);
   const tenant = reader.text();
   const isMeant = clientsIn(tenant, span);
@@ -447,5 +447,5 @@ export function serveBounds({ span, body, answer }: ServedRead, sessions: Sessio
   for (const bound of sessions.subscribersOf(tenant)?.chunkBounds(reader.text(), reader.u32(), isMeant) ??
     NONE)
     writer.text(bound);
-  answer(writer.view());
+  respond(writer.view());
 }

@@ -2,11 +2,11 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { INSERT_RESULT } from '../../contract/inbox.js';
 import {
-  type Addressee,
   copyInsert,
   type InsertReader,
+  type InsertTarget,
   isToBeDrawn,
-  writeAddressees,
+  writeTargets,
 } from '../../contract/inbox-messages.js';
 import type { InsertSpans, Span } from '../../contract/spans.js';
 import { type Boundary, contains, covers, intersection, onlyKey, overlap } from '../../kv/kv.js';
@@ -85,7 +85,7 @@ export class Delivery extends LineCommand {
   /** The spans of the ordinary subscribers, in all chunks. */
   private readonly spans: readonly Boundary[];
   /** The addressees. A group keeps its empty client id if it has no stored member. */
-  private addressees: Addressee[];
+  private targets: InsertTarget[];
   private progress: Progress = NO_PROGRESS;
   private readonly total = new InsertTotal();
 
@@ -106,7 +106,7 @@ export class Delivery extends LineCommand {
     this.messageAt = body.messageAt;
     this.messageEnd = body.messageEnd;
     this.spans = !body.isForAll ? NONE : subscribers.length > 0 ? subscribers : [insert.tenantSpan];
-    this.addressees = insert.chunk.from === '' ? [...body.addressees] : [];
+    this.targets = insert.chunk.from === '' ? [...body.targets] : [];
   }
 
   // -- Steps 1 and 2 -------------------------------------------------------------------------------------------
@@ -118,17 +118,17 @@ export class Delivery extends LineCommand {
   start({ message: { qos, retain } }: InsertReader, { groups }: InsertSpans, isFull: boolean): void {
     const { tenant, chunk } = this.insert;
     this.line.add(this);
-    const scopes = this.scopes(chunk, this.addressees);
+    const scopes = this.scopes(chunk, this.targets);
     if (isFull || scopes.some(span => this.context.proposer.isFullFor(span))) return this.timeOut(true);
     let open = 0;
-    this.addressees.forEach((one, at) => {
+    this.targets.forEach((one, at) => {
       if (!isToBeDrawn(one)) return;
       open++;
       const draw = { tenant, group: one.group, draw: one.draw, qos, retain };
       drawMember(this.context, draw, this.spansOf(groups.get(one.group)), member => {
         if (this.hasEnded) return;
         if (member === undefined) return this.timeOut();
-        this.addressees[at] = member ?? one;
+        this.targets[at] = member ?? one;
         if (--open === 0) this.begin();
       });
     });
@@ -143,16 +143,16 @@ export class Delivery extends LineCommand {
   }
 
   private begin(): void {
-    const { packetId, deduplicationId, addressees } = this;
-    if (packetId === 0 && (deduplicationId === 0 || addressees.length === 0)) return this.ready();
-    const members = addressees.filter(({ clientId, group }) => clientId !== '' && group !== '');
+    const { packetId, deduplicationId, targets } = this;
+    if (packetId === 0 && (deduplicationId === 0 || targets.length === 0)) return this.ready();
+    const members = targets.filter(({ clientId, group }) => clientId !== '' && group !== '');
     const { tenant, tenantSpan, chunk } = this.insert;
     if (packetId === 0) {
       const write: CommandEncoder = writer =>
         writeBeginWill(writer, { tenant, deduplicationId, nowMs: this.publishedAtMs, members });
       return this.step(onlyKey(tenantSpan.start), write, output => this.begun(output));
     }
-    this.isWhole = chunk === EVERYBODY && addressees.length === 0;
+    this.isWhole = chunk === EVERYBODY && targets.length === 0;
     // After a split or merge the commands are encoded again in their order, so a message that is no longer one entry
     // also holds back those behind it. The reverse change could let it overtake parts in the other half of a merge.
     const write: CommandEncoder = (writer, _, range) => {
@@ -172,9 +172,9 @@ export class Delivery extends LineCommand {
 
   private begun(output: Uint8Array): void {
     // The mark is complete, so an earlier attempt has reached all receivers.
-    if (output.length === 1) return this.answer();
+    if (output.length === 1) return this.respond();
     const progress = (this.progress = readProgress(output.subarray(1)));
-    this.addressees = unserved(progress.delivered, this.addressees).map(
+    this.targets = unserved(progress.delivered, this.targets).map(
       one => progress.members.find(({ group }) => group === one.group) ?? one,
     );
     this.ready();
@@ -188,11 +188,11 @@ export class Delivery extends LineCommand {
   // -- Steps 3 and 4 -------------------------------------------------------------------------------------------
 
   /** Returns the spans of the subscribers in `chunk`, followed by the keys of the addressees outside them. */
-  private scopes(chunk: Chunk, addressees: readonly Addressee[]): readonly Boundary[] {
+  private scopes(chunk: Chunk, targets: readonly InsertTarget[]): readonly Boundary[] {
     const spans = this.spansIn(chunk);
-    if (addressees.length === 0) return spans;
+    if (targets.length === 0) return spans;
     const scopes = [...spans];
-    for (const { clientId } of addressees) {
+    for (const { clientId } of targets) {
       const key = KEYS.client(this.insert.tenant, clientId);
       if (clientId !== '' && !scopes.some(scope => contains(scope, key))) scopes.push(onlyKey(key));
     }
@@ -206,14 +206,14 @@ export class Delivery extends LineCommand {
   }
 
   send(): void {
-    const { addressees, spans, total } = this;
+    const { targets, spans, total } = this;
     const { chunk, stamp } = this.insert;
     const isPlain =
-      stamp === undefined && this.deduplicationId === 0 && addressees.length === 0 && chunk === EVERYBODY;
+      stamp === undefined && this.deduplicationId === 0 && targets.length === 0 && chunk === EVERYBODY;
     if (isPlain && spans.length === 1) return this.sendPlain(spans[0]!);
-    for (const { clientId } of addressees) if (clientId === '') total.addDropped('', INSERT_RESULT.GONE);
+    for (const { clientId } of targets) if (clientId === '') total.addDropped('', INSERT_RESULT.GONE);
     const spanCount = this.spansIn(chunk).length;
-    const scopes = this.scopes(chunk, addressees);
+    const scopes = this.scopes(chunk, targets);
     let open = scopes.length;
     if (open === 0) this.mark();
     scopes.forEach((span, at) => {
@@ -235,29 +235,29 @@ export class Delivery extends LineCommand {
     this.scatter(span, write, outputs => {
       if (outputs.length === 1) return this.context.proposer.finish(request, outputs[0]);
       for (const output of outputs) this.total.add(new ByteReader(output, 1));
-      this.answer();
+      this.respond();
     });
   }
 
   private writePart(writer: ByteWriter, scope: Boundary, isForAll: boolean): void {
     const { request, bodyAt, chunk, tenant, stamp } = this.insert;
     const { messageAt, messageEnd, packetId } = this;
-    const isInScope = ({ clientId }: Addressee) =>
+    const isInScope = ({ clientId }: InsertTarget) =>
       clientId !== '' && contains(scope, KEYS.client(tenant, clientId));
     writePartHead(writer, scope, stamp, chunk);
     copyInsert(writer, request.command, bodyAt, messageAt, messageEnd, isForAll);
-    writeAddressees(writer, this.addressees.filter(isInScope), this.deduplicationId, packetId !== 0);
+    writeTargets(writer, this.targets.filter(isInScope), this.deduplicationId, packetId !== 0);
     if (packetId !== 0) writePartProgress(writer, this.progress);
   }
 
   private mark(): void {
     const { packetId } = this;
     const { chunk, stamp } = this.insert;
-    if (packetId === 0 || chunk.to !== '') return this.answer();
+    if (packetId === 0 || chunk.to !== '') return this.respond();
     const write: CommandEncoder = writer => writeMark(writer, stamp!, packetId);
     this.step(this.publisherKey, write, () => {
       this.release();
-      this.answer();
+      this.respond();
     });
   }
 
@@ -301,7 +301,7 @@ export class Delivery extends LineCommand {
     this.context.proposer.submitIn(this.publisherKey, ADVANCE_COUNTER);
   }
 
-  private answer(): void {
+  private respond(): void {
     this.context.proposer.finish(this.request, this.total.reply());
   }
 

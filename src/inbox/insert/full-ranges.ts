@@ -38,7 +38,7 @@ export class FullRanges {
   refuses(insert: InsertReader): boolean {
     const { boundaries } = this;
     if (boundaries.length === 0) return false;
-    const { tenant, isForAll, addressees, spans: named } = insert;
+    const { tenant, isForAll, targets, spans: named } = insert;
     const { subscribers, groups } = named;
     const isFullIn = (spans: readonly Span[] = []) =>
       (spans.length > 0 ? spans : [KEYS.ofTenant(tenant)]).some(span =>
@@ -46,7 +46,7 @@ export class FullRanges {
       );
     return (
       (isForAll && isFullIn(subscribers)) ||
-      addressees.some(({ clientId, group }) =>
+      targets.some(({ clientId, group }) =>
         clientId === '' ? isFullIn(groups.get(group)) : this.isFullAt(KEYS.client(tenant, clientId)),
       )
     );

@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { hashText } from '../../base/hash.js';
 import { TIMINGS } from '../../base/timings.js';
-import { type Addressee, addressee, readTarget, writeTarget } from '../../contract/inbox-messages.js';
+import { type InsertTarget, insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import type { Span } from '../../contract/spans.js';
 import { compareKeys } from '../../kv/keys.js';
 import type { Boundary } from '../../kv/kv.js';
@@ -12,10 +12,10 @@ import type { Sessions } from '../state/sessions.js';
 import { clientsIn } from '../state/subscriber-chunks.js';
 
 /** A range has this long to name a member before the next one is asked. */
-const ANSWER_MS = 1000;
+const RESPONSE_MS = 1000;
 
 /** A message for one stored member of a shared group. */
-export interface Draw extends Pick<Addressee, 'group' | 'draw' | 'qos' | 'retain'> {
+export interface Draw extends Pick<InsertTarget, 'group' | 'draw' | 'qos' | 'retain'> {
   readonly tenant: string;
 }
 
@@ -37,26 +37,26 @@ export function drawMember(
   { reads, directory, monotonicMs }: DrawContext,
   { tenant, group, draw, qos, retain }: Draw,
   spans: readonly Span[],
-  done: (member: Addressee | null | undefined) => void,
+  done: (member: InsertTarget | null | undefined) => void,
 ): void {
   const body = new ByteWriter(64).text(tenant).text(group).u32(draw).u8(qos).u8(Number(retain)).view();
   const dueMs = monotonicMs() + TIMINGS.refuseAfterMs;
   const hasLeader = ({ start }: Boundary) => (directory.find(start)?.leader ?? 0) !== 0;
   const drawn = inDrawnOrder(spans, hashText(group, draw) >>> 0);
   const left: Boundary[] = [...drawn.filter(hasLeader), ...drawn.filter(span => !hasLeader(span))];
-  const askNext = () => {
+  const requestNext = () => {
     const span = left.shift();
     if (span === undefined) return done(null);
     if (monotonicMs() >= dueMs) return done(undefined);
-    reads.ask({ kind: READ.MEMBER, span, body, timeoutMs: ANSWER_MS }, answer => {
-      if (answer === undefined) left.push(span);
-      else if (answer.body.length > 0) return done({ ...readTarget(new ByteReader(answer.body)), group });
-      else if (compareKeys(answer.span.end, span.end) < 0)
-        left.unshift({ start: answer.span.end, end: span.end });
-      askNext();
+    reads.request({ kind: READ.MEMBER, span, body, timeoutMs: RESPONSE_MS }, response => {
+      if (response === undefined) left.push(span);
+      else if (response.body.length > 0) return done({ ...readTarget(new ByteReader(response.body)), group });
+      else if (compareKeys(response.span.end, span.end) < 0)
+        left.unshift({ start: response.span.end, end: span.end });
+      requestNext();
     });
   };
-  askNext();
+  requestNext();
 }
 
 /** Rotates the spans so that each comes first for a share of the u32 values `hash` that is in line with its weight. */
@@ -67,7 +67,7 @@ function inDrawnOrder(spans: readonly Span[], hash: number): Span[] {
 }
 
 /** Answers READ.MEMBER with a Target among the clients of the asked span, or with nothing. */
-export function serveMember({ span, body, answer }: ServedRead, sessions: Sessions): void {
+export function serveMember({ span, body, respond }: ServedRead, sessions: Sessions): void {
   const reader = new ByteReader(body);
   const tenant = reader.text();
   const isMeant = clientsIn(tenant, span);
@@ -75,6 +75,6 @@ export function serveMember({ span, body, answer }: ServedRead, sessions: Sessio
     .subscribersOf(tenant)
     ?.pick(reader.text(), reader.u32(), reader.u8(), reader.u8() === 1, isMeant);
   const writer = new ByteWriter(64);
-  if (member !== undefined) writeTarget(writer, addressee(member));
-  answer(writer.view());
+  if (member !== undefined) writeTarget(writer, insertTarget(member));
+  respond(writer.view());
 }

@@ -11,7 +11,7 @@ import type { InboxCoprocessor } from '../inbox.js';
 import type { Sessions } from '../state/sessions.js';
 
 /** A question that is not answered within one sweep is asked again when the sweeps return to its note. */
-const ANSWER_MS = 1000;
+const RESPONSE_MS = 1000;
 const KEYS = new InboxKeys();
 
 export interface SweepContext {
@@ -38,9 +38,9 @@ export function sweepPublishers(context: SweepContext, { publishers, meta }: Inb
     const { tenant, clientId, instance, packetId, number } = note;
     const body = new ByteWriter(64).text(tenant).text(clientId).u53(instance).u16(packetId).u53(number);
     const span = onlyKey(KEYS.client(tenant, clientId));
-    reads.ask({ kind: READ.NOTE, span, body: body.view(), timeoutMs: ANSWER_MS }, answer => {
-      if (answer === undefined || answer.body.length === 0) return;
-      const stamp = { ...note, lastAttachment: new ByteReader(answer.body).u53(), nowMs: nowMs() };
+    reads.request({ kind: READ.NOTE, span, body: body.view(), timeoutMs: RESPONSE_MS }, response => {
+      if (response === undefined || response.body.length === 0) return;
+      const stamp = { ...note, lastAttachment: new ByteReader(response.body).u53(), nowMs: nowMs() };
       proposer.submitTo(key, number === 0 ? forgetCommand([note]) : releaseCommand(stamp, packetId, number));
     });
   }
@@ -50,14 +50,18 @@ export function sweepPublishers(context: SweepContext, { publishers, meta }: Inb
  * Answers READ.NOTE with nothing if the note is still needed, and otherwise with a number that exceeds the
  * `lastAttachment` of all the publisher's earlier connections. A note without a number lasts as long as its session.
  */
-export function serveNote({ body, replica, answer }: ServedRead, sessions: Sessions, engine: KvReader): void {
+export function serveNote(
+  { body, replica, respond }: ServedRead,
+  sessions: Sessions,
+  engine: KvReader,
+): void {
   const reader = new ByteReader(body);
   const session = sessions.load(reader.text(), reader.text(), engine);
   const [instance, packetId, number] = [reader.u53(), reader.u16(), reader.u53()];
   const isNeeded =
     session?.instance === instance &&
     (number === 0 || readProgress(engine.get(KEYS.received(session, packetId))).number === number);
-  if (isNeeded) return answer();
+  if (isNeeded) return respond();
   const { meta } = replica.state!.coprocessor as InboxCoprocessor;
-  answer(new ByteWriter(8).u53(session?.lastAttachment ?? meta.newest + 1).view());
+  respond(new ByteWriter(8).u53(session?.lastAttachment ?? meta.newest + 1).view());
 }

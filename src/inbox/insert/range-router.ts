@@ -19,7 +19,7 @@ import type { Chunk, Stamp } from '../format/message-commands.js';
 import { EVERYBODY, readChunk } from '../format/message-commands.js';
 import { readWillDone } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { Attachments, Connection } from '../push/attachments.js';
+import type { Attachments, GatewayConnection } from '../push/attachments.js';
 import type { Sessions } from '../state/sessions.js';
 import { Delivery, type DeliveryContext } from './delivery.js';
 import { sweepPublishers } from './note-sweep.js';
@@ -69,7 +69,7 @@ export class RangeRouter {
   private readonly insertion = new InsertReader();
   private readonly lines = new PublisherLines();
   /** The connections whose further messages are refused, because they have detached or are about to be closed. */
-  private readonly closed = new WeakSet<Connection>();
+  private readonly closed = new WeakSet<GatewayConnection>();
   private readonly deliveryContext: DeliveryContext;
 
   constructor(proposer: RangeProposer<InboxCoprocessor>, sessions: Sessions, context: RouterContext) {
@@ -155,7 +155,7 @@ export class RangeRouter {
   }
 
   /** Sends a command behind its connection's messages. Returns false if forwarding it keeps that order anyway. */
-  private sendInOrder(routed: RangeRequest, connection: Connection): boolean {
+  private sendInOrder(routed: RangeRequest, connection: GatewayConnection): boolean {
     const { tenant, clientId, attachment } = connection;
     const name = nameOf(tenant, clientId);
     const isDetach = routed.command[0] === INBOX_COMMAND.DETACH;
@@ -185,7 +185,7 @@ export class RangeRouter {
 
   // -- Messages ------------------------------------------------------------------------------------------------
 
-  private stampOf({ tenant, clientId, instance, lastAttachment }: Connection): Stamp {
+  private stampOf({ tenant, clientId, instance, lastAttachment }: GatewayConnection): Stamp {
     return { tenant, clientId, instance, lastAttachment, nowMs: this.context.nowMs() };
   }
 

@@ -40,7 +40,7 @@ import { readSubscriptionValue } from '../format/values.js';
 import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
-import { Session } from '../state/session.js';
+import { SessionRecord } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 import { readDelayedSlice } from './delayed-reader.js';
 
@@ -53,7 +53,7 @@ export interface SessionReaderOptions {
   readonly nowMs: () => number;
   /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */
   readonly memory: () => Sessions | undefined;
-  readonly queueOf: (session: Session) => StoredQueue;
+  readonly queueOf: (session: SessionRecord) => StoredQueue;
 }
 
 /** After this wait for its leaders, a store answers from its replicas as they are. */
@@ -99,7 +99,7 @@ export class SessionReader implements Responder<StoreKind> {
     const bounds = boundsOfClients(filter);
     const ranked = wanted && { ...bounds, candidates: (tenant: string) => longestOf(tenant, wanted.min) };
     const startMs = nowMs();
-    const itemsOf = (session: Session): Found[] => {
+    const itemsOf = (session: SessionRecord): Found[] => {
       const { tenant, clientId, queueMessages, isAttached } = session;
       if (session.isExpired(startMs) || (isAttached && filter.connected === false)) return [];
       if (!clientId.includes(filter.contains ?? '')) return [];
@@ -121,7 +121,7 @@ export class SessionReader implements Responder<StoreKind> {
       const subscribers = sessions?.subscribersOf(tenant);
       return subscribers === undefined ? sessions && [] : subscribers.clientsOf(topic, CANDIDATES_MAX);
     });
-    const itemsOf = (session: Session, fromFilter: string, count: number) => {
+    const itemsOf = (session: SessionRecord, fromFilter: string, count: number) => {
       const { tenant, clientId, isAttached: connected } = session;
       const client = { tenant, clientId, connected, persistent: true };
       const found: SubscriptionView[] = [];
@@ -148,7 +148,7 @@ export class SessionReader implements Responder<StoreKind> {
     });
   }
 
-  private storedOf(session: Session): StoredSession {
+  private storedOf(session: SessionRecord): StoredSession {
     const { engine, memory } = this.options;
     const { tenant, clientId, isAttached, expirySeconds, detachedAtMs, dueMs } = session;
     const { start, end } = this.dataOf(session, DATA.FILTER);
@@ -187,7 +187,7 @@ export class SessionReader implements Responder<StoreKind> {
   }
 
   private rawQueue(
-    session: Session,
+    session: SessionRecord,
     fromSeq: number,
     { limit, payloadBytesMax }: RequestOf<'queue'>,
   ): ResponseOf<'queue'> {
@@ -217,12 +217,12 @@ export class SessionReader implements Responder<StoreKind> {
     return hasAny ? readDelayedSlice(engine, scan) : null;
   }
 
-  private dataOf(session: Session, kind: DataKind): Boundary {
+  private dataOf(session: SessionRecord, kind: DataKind): Boundary {
     const start = this.keys.data(session).u8(kind).copy();
     return { start, end: prefixEnd(start) };
   }
 
-  private load({ tenant, clientId }: ClientKey, spans: readonly Boundary[]): Session | undefined {
+  private load({ tenant, clientId }: ClientKey, spans: readonly Boundary[]): SessionRecord | undefined {
     for (const isByClient of [true, false]) {
       const key = this.keys.session({ tenant, clientId, isByClient });
       const record = spans.some(span => contains(span, key)) ? this.options.engine.get(key) : undefined;
@@ -232,8 +232,13 @@ export class SessionReader implements Responder<StoreKind> {
     return undefined;
   }
 
-  private sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
-    const session = new Session(tenant, clientId).read(this.reader.over(record));
+  private sessionOf(
+    tenant: string,
+    clientId: string,
+    isByClient: boolean,
+    record: Uint8Array,
+  ): SessionRecord {
+    const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
     session.isByClient = isByClient;
     return this.options.journal.restore(session);
   }
@@ -241,7 +246,7 @@ export class SessionReader implements Responder<StoreKind> {
   // -- Sessions in order ---------------------------------------------------------------------------------------
 
   /** Returns a source for each key layout (inbox/format/keys.ts) that may be in use, because each has its own order. */
-  private sources(): ClientSource<Session>[] {
+  private sources(): ClientSource<SessionRecord>[] {
     const { spans } = this;
     const tenants = this.options.memory()?.tenantStates.values();
     const mayHaveOld = tenants === undefined || [...tenants].some(({ byInstance }) => byInstance > 0);
@@ -250,7 +255,11 @@ export class SessionReader implements Responder<StoreKind> {
     );
   }
 
-  private *sessionsFrom(key: ClientKey, isByClient: boolean, spans: readonly Boundary[]): Iterable<Session> {
+  private *sessionsFrom(
+    key: ClientKey,
+    isByClient: boolean,
+    spans: readonly Boundary[],
+  ): Iterable<SessionRecord> {
     const { keys } = this;
     const first = copyOf(
       isByClient ? keys.client(key.tenant, key.clientId) : keys.session({ ...key, isByClient }),
@@ -267,12 +276,16 @@ export class SessionReader implements Responder<StoreKind> {
       }
   }
 
-  private *sessionsIn(tenant: string, { start, end }: Boundary, isByClient: boolean): Iterable<Session> {
+  private *sessionsIn(
+    tenant: string,
+    { start, end }: Boundary,
+    isByClient: boolean,
+  ): Iterable<SessionRecord> {
     const { engine } = this.options;
     let next: Uint8Array | undefined = start;
     for (let entries = ENTRIES_FIRST; next !== undefined; entries = Math.min(2 * entries, ENTRIES_MAX)) {
       const span: Boundary = { start: next, end };
-      const found: Session[] = [];
+      const found: SessionRecord[] = [];
       let left = entries;
       next = undefined;
       const visit = (key: Uint8Array, clientId: string | undefined, value: Uint8Array) => {

@@ -25,14 +25,14 @@ import {
 import { PushBatches, type PushTarget } from './push-batches.js';
 
 /** A connection of this gateway that owns a session. */
-export interface Connection extends Client {
+export interface GatewayConnection extends Client {
   readonly attachment: number;
   readonly instance: number;
   readonly lastAttachment: number;
   readonly expirySeconds: number;
 }
 
-interface Attachment extends Connection, PushTarget {
+interface Attachment extends GatewayConnection, PushTarget {
   /** The pull that serves the connection, or undefined once nobody takes its messages. */
   pull: Pull | undefined;
   /** True once the thread has reported the end of the connection. */
@@ -123,11 +123,11 @@ export class Attachments {
   }
 
   /** Returns a connection from its ATTACH until its DETACH has been applied or it has lost its session. */
-  get(attachment: number): Connection | undefined {
+  get(attachment: number): GatewayConnection | undefined {
     return this.byNumber.get(attachment);
   }
 
-  get connections(): Iterable<Connection> {
+  get connections(): Iterable<GatewayConnection> {
     return this.byNumber.values();
   }
 
@@ -145,7 +145,7 @@ export class Attachments {
   }
 
   /** Adds a connection. With a negative `peer` it is gone already, and only waits for its DETACH. */
-  add(peer: number, connection: Connection): void {
+  add(peer: number, connection: GatewayConnection): void {
     const { tenant, clientId, attachment, instance, lastAttachment, expirySeconds } = connection;
     const added = {
       tenant,
@@ -181,7 +181,7 @@ export class Attachments {
   }
 
   /** Stops the messages for a thread that has died, and returns its connections. */
-  peerLost(peer: number): Connection[] {
+  peerLost(peer: number): GatewayConnection[] {
     const orphans = [...this.byNumber.values()].filter(one => one.peer === peer && one.pull !== undefined);
     for (const orphan of orphans) this.leave(orphan);
     return orphans;

@@ -5,7 +5,7 @@ import { isReference, lifetimeOf } from '../../contract/queue-entry.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { expanded } from '../state/bodies.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 import type { Sessions } from '../state/sessions.js';
 import { type Deliveries, PushBatches, type PushTarget } from './push-batches.js';
 
@@ -48,7 +48,7 @@ export class Owner implements PushTarget {
    * Returns true if a replica with this session can continue the connection's messages. One that is current and cannot has
    * lost writes, and would give new messages sequence numbers that the connection has already passed.
    */
-  fits(session: Session | undefined): boolean {
+  fits(session: SessionRecord | undefined): boolean {
     return session !== undefined && this.cursor <= session.nextSeq;
   }
 }
@@ -65,7 +65,7 @@ export interface DispatcherOptions {
   /** Returns true while frames for the peer are waiting because its ring or its window is full. */
   readonly congested: (peer: number) => boolean;
   /** Reports queued messages that have expired, so that they are removed like acknowledged ones. */
-  readonly expired: (session: Session, seqs: readonly number[]) => void;
+  readonly expired: (session: SessionRecord, seqs: readonly number[]) => void;
 }
 
 /**
@@ -121,7 +121,7 @@ export class Dispatcher {
   /**
    * Pushes a newly queued message if its connection is caught up. The frame is sent only when the turn has committed.
    */
-  queued(session: Session, seq: number, entry: Uint8Array): void {
+  queued(session: SessionRecord, seq: number, entry: Uint8Array): void {
     const owner = this.owners.get(session.attachment);
     if (owner === undefined || owner.credit === 0) return;
     if (owner.cursor !== seq || this.bytes > TURN_BYTES_MAX || (!owner.takesBatches && isReference(entry)))
@@ -137,7 +137,7 @@ export class Dispatcher {
     this.push(owner, session, seq, entry);
   }
 
-  private push(owner: Owner, { recipient }: Session, seq: number, entry: Uint8Array): void {
+  private push(owner: Owner, { recipient }: SessionRecord, seq: number, entry: Uint8Array): void {
     const credit = owner.takesBatches ? Math.min(owner.credit, creditFor(entry.length)) : 1;
     owner.credit -= credit;
     if (owner.takesBatches) return this.batches.add(owner, recipient, seq, entry, credit);
@@ -223,7 +223,7 @@ export class Dispatcher {
   }
 
   /** Returns the number of messages that were pushed. */
-  private pumpOne(owner: Owner, session: Session, { journal }: Sessions, reader: KvReader): number {
+  private pumpOne(owner: Owner, session: SessionRecord, { journal }: Sessions, reader: KvReader): number {
     const { nextSeq, sentSeq } = session;
     let sent = 0;
     let pushedSeq = 0;
@@ -236,9 +236,9 @@ export class Dispatcher {
         sent++;
         pushedSeq = seq;
       }
-      const hasRoom = owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.bytes <= PUMP_BYTES_MAX;
-      if (!hasRoom) last = seq;
-      return hasRoom;
+      const hasCapacity = owner.credit > 0 && sent < PUMP_MESSAGES_MAX && this.bytes <= PUMP_BYTES_MAX;
+      if (!hasCapacity) last = seq;
+      return hasCapacity;
     });
     owner.cursor = last + 1;
     // The connection may hold back its answers until `last` arrives, unless the client has finished the whole queue.

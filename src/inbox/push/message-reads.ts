@@ -24,14 +24,14 @@ export interface MessageReadsContext {
  */
 export class MessageReads {
   private readonly context: MessageReadsContext;
-  private readonly answer = new ByteWriter(4096);
+  private readonly response = new ByteWriter(4096);
 
   constructor(context: MessageReadsContext) {
     this.context = context;
-    context.reads.serve(READ.MESSAGES, ({ body, answer }) => {
+    context.reads.serve(READ.MESSAGES, ({ body, respond }) => {
       this.read(body);
-      answer(this.answer.view());
-      this.answer.reset();
+      respond(this.response.view());
+      this.response.reset();
     });
   }
 
@@ -41,14 +41,14 @@ export class MessageReads {
     const client = attachments.get(attachment);
     if (client === undefined) return reply(peer, callId, Uint8Array.of(STATUS.GONE));
     if (attachments.isServedLocally(attachment) && this.read(request))
-      reply(peer, callId, this.answer.view());
+      reply(peer, callId, this.response.view());
     else {
       const span = onlyKey(sessions().keys.client(client.tenant, client.clientId));
-      reads.ask({ kind: READ.MESSAGES, span, body: copyOf(request) }, answer =>
-        reply(peer, callId, answer?.body ?? Uint8Array.of(STATUS.NO_QUORUM)),
+      reads.request({ kind: READ.MESSAGES, span, body: copyOf(request) }, response =>
+        reply(peer, callId, response?.body ?? Uint8Array.of(STATUS.NO_QUORUM)),
       );
     }
-    this.answer.reset();
+    this.response.reset();
   }
 
   /** Writes the reply from the local replicas to `answer`, and returns true if it has all messages. */
@@ -57,12 +57,12 @@ export class MessageReads {
     const { attached, journal } = this.context.sessions();
     const reader = new ByteReader(request);
     const session = attached.get(reader.u53());
-    this.answer.u8(session === undefined ? STATUS.GONE : STATUS.OK);
+    this.response.u8(session === undefined ? STATUS.GONE : STATUS.OK);
     if (session === undefined) return false;
     let isComplete = true;
     for (let left = readSeqCount(reader); left > 0; left--) {
       const entry = journal.get(session, readSeq(reader), engine);
-      this.answer.blob(entry === undefined ? NO_BYTES : messageOf(entry, engine));
+      this.response.blob(entry === undefined ? NO_BYTES : messageOf(entry, engine));
       isComplete &&= entry !== undefined;
     }
     return isComplete;

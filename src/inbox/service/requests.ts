@@ -27,7 +27,7 @@ import { ChunkedFanout } from '../insert/chunked-fanout.js';
 import { FullRanges } from '../insert/full-ranges.js';
 import { RangeRouter } from '../insert/range-router.js';
 import { waitsForRanges } from '../insert/waiting-inserts.js';
-import type { Attachments, Connection } from '../push/attachments.js';
+import type { Attachments, GatewayConnection } from '../push/attachments.js';
 import { MessageReads } from '../push/message-reads.js';
 import type { Sessions } from '../state/sessions.js';
 import type { InboxServiceOptions } from './service.js';
@@ -126,7 +126,7 @@ export class InboxRequests implements RangeProposerOwner {
   handle(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (op === OP.INBOX_PULL) return this.attachments.grant(peer, this.pull.over(body));
     if (op === OP.INBOX_READ) return this.messageReads.handle(peer, callId, body.raw(body.remaining));
-    if (op === OP.INBOX_HAS_ROOM) return this.askHasRoom(peer, callId, body);
+    if (op === OP.INBOX_HAS_CAPACITY) return this.requestHasCapacity(peer, callId, body);
     if (op === OP.INBOX_INSERT) return this.handleInsert(peer, callId, body);
     const kind = COMMAND_OF[op]!;
     if (kind === INBOX_COMMAND.DELAYED_DELETE && this.proposer.directory.version < DELAYED_VERSION)
@@ -163,8 +163,10 @@ export class InboxRequests implements RangeProposerOwner {
     this.proposer.end(kind === INBOX_COMMAND.ACKED);
   }
 
-  private askHasRoom(peer: number, callId: number, body: ByteReader): void {
-    this.parts.backlogs.askHasRoom(body.raw(body.remaining), reply => this.replyWith(peer, callId, reply));
+  private requestHasCapacity(peer: number, callId: number, body: ByteReader): void {
+    this.parts.backlogs.requestHasCapacity(body.raw(body.remaining), reply =>
+      this.replyWith(peer, callId, reply),
+    );
   }
 
   /** Returns true for a DETACH or ACKED of a connection that has lost its session. It would go to all ranges. */
@@ -238,7 +240,7 @@ export class InboxRequests implements RangeProposerOwner {
   }
 
   /** Detaches a session whose connection is gone. */
-  private detachOrphan({ attachment, expirySeconds }: Connection, will: number): void {
+  private detachOrphan({ attachment, expirySeconds }: GatewayConnection, will: number): void {
     const nowMs = this.options.nowMs();
     const detached = { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER };
     this.submit(command => writeDetach(command.u8(INBOX_COMMAND.DETACH), detached));

@@ -30,7 +30,7 @@ import { Sweeper } from '../background/sweeper.js';
 import { ThreadCalls } from '../background/thread-calls.js';
 import { Backlogs, type BacklogsContext } from '../backlog/backlogs.js';
 import { ProposalLimits } from '../backlog/proposal-limits.js';
-import { RoomGrants, type RoomGrantsContext } from '../backlog/room-grants.js';
+import { CapacityGrants, type CapacityGrantsContext } from '../backlog/room-grants.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { Client } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -46,13 +46,13 @@ import { Dispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import type { Session } from '../state/session.js';
+import type { SessionRecord } from '../state/session.js';
 import { Sessions } from '../state/sessions.js';
 import { InboxRequests } from './requests.js';
 
 export interface InboxServiceOptions
   extends RangeFiltersOptions,
-    Pick<RoomGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
+    Pick<CapacityGrantsContext, 'freeDiskBytes' | 'sharedUsage'>,
     Pick<BacklogsContext, 'onFillingQueues'> {
   /** True for the only store of a node without a cluster. */
   readonly isOnlyStore: boolean;
@@ -65,7 +65,7 @@ export interface InboxServiceOptions
   readonly hashKeys: HashKeys;
   readonly log: Log;
   /** Called on one replica when a session ends. */
-  readonly onSessionEnded?: ((session: Session, reason: SessionEnd) => void) | undefined;
+  readonly onSessionEnded?: ((session: SessionRecord, reason: SessionEnd) => void) | undefined;
   /** The peers that publish wills: mqtt threads, or other nodes' stores if this node has none. The list may change. */
   readonly mqttPeers: readonly number[];
   /** The mqtt threads that may choose between this store and others of its node. */
@@ -112,7 +112,7 @@ export class InboxService implements ApplyListener {
   proposer!: RangeProposer<InboxCoprocessor>;
   attachments!: Attachments;
   rangeFilters!: RangeFilters;
-  roomGrants!: RoomGrants;
+  capacityGrants!: CapacityGrants;
   private backlogs!: Backlogs;
   private pullServer!: PullServer;
   private restart!: Restart;
@@ -165,7 +165,7 @@ export class InboxService implements ApplyListener {
   }
 
   /** Describes a session's queue with the bounds that this gateway's next proposal would give it. */
-  queueOf(session: Session, isDiskFull: boolean): StoredQueue {
+  queueOf(session: SessionRecord, isDiskFull: boolean): StoredQueue {
     const { directory } = this.proposer;
     const key = this.memory.keys.client(session.tenant, session.clientId);
     const range = directory.find(key);
@@ -196,8 +196,8 @@ export class InboxService implements ApplyListener {
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
     this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
     const replicaOf = (client: Client) => this.sweeper.replicaOf(client);
-    const grants = new RoomGrants({ ...options, proposer, memory: this.memory, limits: this.limits });
-    this.roomGrants = grants;
+    const grants = new CapacityGrants({ ...options, proposer, memory: this.memory, limits: this.limits });
+    this.capacityGrants = grants;
     this.backlogs = new Backlogs({ ...options, reads, limits: this.limits, grants, sessions, replicaOf });
     this.requests.open({
       store,
@@ -272,11 +272,11 @@ export class InboxService implements ApplyListener {
 
   // -- Events of the local replicas ----------------------------------------------------------------------------
 
-  readonly queued = (session: Session, seq: number, entry: Uint8Array): void => {
+  readonly queued = (session: SessionRecord, seq: number, entry: Uint8Array): void => {
     this.dispatcher.queued(session, seq, entry);
   };
 
-  filling(session: Session): void {
+  filling(session: SessionRecord): void {
     this.backlogs.note(session);
   }
 
@@ -302,7 +302,7 @@ export class InboxService implements ApplyListener {
   };
 
   /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */
-  sessionEnded(session: Session, reason: SessionEnd): void {
+  sessionEnded(session: SessionRecord, reason: SessionEnd): void {
     if (!this.sweeper.sweeps(this.sweeper.replicaOf(session))) return;
     this.options.onSessionEnded?.(session, reason);
     const { tenant, clientId, queueMessages: messages, expirySeconds } = session;
@@ -331,7 +331,7 @@ export class InboxService implements ApplyListener {
     this.sweeper.publish(sessions, options.engine);
     this.groupReturns.loop.turned();
     this.dueMessages.loop.turned();
-    this.keySpaceReports.flush(this.proposer.directory.genesis);
+    this.keySpaceReports.flush(this.proposer.directory.keySpaceId);
     if (this.isComplete) this.servedReports?.flush(this.proposer.directory, options.store());
     this.rangeFilters.turned();
     if (out.count > 0) out.sendAll(options.send);
@@ -399,7 +399,7 @@ export class InboxService implements ApplyListener {
     this.requests.fullRanges.update(this.options.clusterView?.(), this.options.store());
     this.attachments.tick();
     this.pullServer.tick();
-    this.roomGrants.tick();
+    this.capacityGrants.tick();
     if (!this.proposer.isBehind) this.dueMessages.tick();
   }
 
@@ -412,7 +412,7 @@ export class InboxService implements ApplyListener {
     this.requests.second();
     if (this.hasStarted) this.restart.second();
     this.threads.tick();
-    this.roomGrants.second();
+    this.capacityGrants.second();
     this.backlogs.second();
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);

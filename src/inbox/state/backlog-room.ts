@@ -1,19 +1,19 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { localKey, SERVICE } from '../../kv/keys.js';
-import type { RoomGrant } from '../format/queue-commands.js';
+import type { CapacityGrant } from '../format/queue-commands.js';
 import { readGrantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import { chargesValue, readChargesValue } from '../format/values.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 
-const KIND_ROOM = 0x72;
+const KIND_CAPACITY = 0x72;
 
 // All replicas must decide alike, so a change of these numbers needs a new range version.
 
 /** A queued message takes about this much of the disk besides its entry: its key, and the unused part of its page. */
 const OVERHEAD_BYTES = 160;
 /** A backlog may grow until it is this many times as large as the room that is left. */
-export const SIZE_PER_ROOM = 8;
+export const SIZE_PER_CAPACITY = 8;
 /** A session's record counts its messages in 32 bits. */
 const MESSAGES_MAX = 2 ** 31;
 
@@ -24,18 +24,18 @@ export function diskBytesOf(messages: number, bytes: number): number {
 
 /** Returns the size of the largest entry that a backlog may still take. It is negative beyond the backlog's bound. */
 export function growthBytesOf(
-  { queueMessages, queueBytes }: Session,
-  roomBytes: number,
-  sizePerRoom = SIZE_PER_ROOM,
+  { queueMessages, queueBytes }: SessionRecord,
+  capacityBytes: number,
+  sizePerCapacity = SIZE_PER_CAPACITY,
 ): number {
   if (queueMessages >= MESSAGES_MAX) return -1;
-  return roomBytes - diskBytesOf(queueMessages, queueBytes) / sizePerRoom - OVERHEAD_BYTES;
+  return capacityBytes - diskBytesOf(queueMessages, queueBytes) / sizePerCapacity - OVERHEAD_BYTES;
 }
 
-const NO_GRANT: RoomGrant = { baseBytes: 0, roomBytes: 0, creditBytes: 0, shares: WHOLE_BUDGET };
+const NO_GRANT: CapacityGrant = { baseBytes: 0, capacityBytes: 0, creditBytes: 0, shares: WHOLE_BUDGET };
 
 function keyOf(rangeId: number): Uint8Array {
-  return localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_ROOM).copy();
+  return localKey(new ByteWriter(16), SERVICE.SESSIONS, rangeId, KIND_CAPACITY).copy();
 }
 
 /**
@@ -45,7 +45,7 @@ function keyOf(rangeId: number): Uint8Array {
  * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So
  * the largest backlogs stop first and leave room for smaller ones, and no replica needs to rank them.
  */
-export class BacklogRoom {
+export class BacklogCapacity {
   grant = NO_GRANT;
   /** The total of all charges. Space that has been freed comes back with the next grant. */
   chargedBytes = 0;
@@ -65,12 +65,12 @@ export class BacklogRoom {
 
   get leftBytes(): number {
     const { spentBytes, grant } = this;
-    return spentBytes < grant.creditBytes ? grant.roomBytes - spentBytes : 0;
+    return spentBytes < grant.creditBytes ? grant.capacityBytes - spentBytes : 0;
   }
 
   /** Charges an entry that takes `bytes`, or returns false if the session's backlog has reached its bound. */
-  take(session: Session, bytes: number, sizePerRoom: number): boolean {
-    if (bytes > growthBytesOf(session, this.leftBytes, sizePerRoom)) return false;
+  take(session: SessionRecord, bytes: number, sizePerCapacity: number): boolean {
+    if (bytes > growthBytesOf(session, this.leftBytes, sizePerCapacity)) return false;
     this.chargedBytes += diskBytesOf(1, bytes);
     this.isDirty = true;
     return true;
@@ -87,7 +87,7 @@ export class BacklogRoom {
   /** Gives a new range half of the unspent credit, so that its backlogs lose nothing before its first grant. */
   split(child: number, writer: KvWriter): void {
     const creditBytes = Math.max(0, Math.floor((this.grant.creditBytes - this.spentBytes) / 2));
-    const grant = { ...this.grant, baseBytes: 0, roomBytes: Math.max(0, this.leftBytes), creditBytes };
+    const grant = { ...this.grant, baseBytes: 0, capacityBytes: Math.max(0, this.leftBytes), creditBytes };
     writer.put(keyOf(child), chargesValue(this.value, 0, grant));
   }
 

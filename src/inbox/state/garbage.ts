@@ -3,7 +3,7 @@ import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
+import { CAPACITY_VERSION } from '../../kv/replicated/records.js';
 import { removeSome } from '../../kv/replicated/spans.js';
 import { DATA, KIND } from '../format/keys.js';
 import type { DueEntries } from '../format/session-commands.js';
@@ -12,7 +12,7 @@ import { garbageValue, readGarbageValue } from '../format/values.js';
 import { returnableTo } from './group-messages.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** The command that ends a session deletes at most this many of its entries. */
@@ -37,7 +37,7 @@ export class Garbage {
   }
 
   /** Takes the first step for a session that has been removed. If it `hasMoved`, another store has its messages. */
-  add(session: Session, hasMoved: boolean, writer: KvWriter): void {
+  add(session: SessionRecord, hasMoved: boolean, writer: KvWriter): void {
     const { queueMessages, hasGroupMessages } = session;
     const messages = hasMoved ? 0 : queueMessages;
     const mayReturn = hasGroupMessages && messages > 0;
@@ -50,7 +50,7 @@ export class Garbage {
   /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
   collect({ entries }: DueEntries, writer: KvWriter): void {
     const count = entries.length;
-    const isFast = count <= FEW_SESSIONS && this.meta.version >= ROOM_VERSION;
+    const isFast = count <= FEW_SESSIONS && this.meta.version >= CAPACITY_VERSION;
     const entriesMax = isFast ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
     for (const { key } of entries) {
       if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, writer))

@@ -6,7 +6,7 @@ import { isEmpty } from '../../kv/kv.js';
 import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from '../format/keys.js';
 import { readReturnDone } from '../format/queue-commands.js';
 import { expanded } from './bodies.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 
 /** A detached session whose queue may hold messages of shared groups. Only its range's leader uses the last two fields. */
 export interface AwayMember extends Client {
@@ -42,14 +42,14 @@ export class GroupMessages {
   private readonly keys = new InboxKeys();
 
   /** Updates `awayMembers` after a session was loaded, attached or detached, or has got its first group message. */
-  track({ tenant, clientId, hasGroupMessages, isAttached }: Session): void {
+  track({ tenant, clientId, hasGroupMessages, isAttached }: SessionRecord): void {
     if (!hasGroupMessages) return;
     const name = nameOf(tenant, clientId);
     if (isAttached) this.awayMembers.delete(name);
     else this.awayMembers.set(name, { tenant, clientId, searchedSeq: 0, groups: new Map() });
   }
 
-  untrack({ tenant, clientId, hasGroupMessages }: Session): void {
+  untrack({ tenant, clientId, hasGroupMessages }: SessionRecord): void {
     if (hasGroupMessages) this.awayMembers.delete(nameOf(tenant, clientId));
   }
 

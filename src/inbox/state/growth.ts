@@ -6,29 +6,29 @@ import {
   type QueueSettings,
   queuePolicyOf,
 } from '../../base/queue-policy.js';
-import { type MessageHead, NO_ROOM } from '../../contract/message.js';
+import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import { POLICY_VERSION } from '../../kv/replicated/records.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
-import { SIZE_PER_ROOM } from './backlog-room.js';
+import { SIZE_PER_CAPACITY } from './backlog-room.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, type Session } from './session.js';
+import { NOT_GROWN, type SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** Sessions whose clients have stopped reading may grow until this share of the budget is used. */
 export const STALLED_SHARE = 1 / 2;
 
-export function policyOf(session: Session, node: QueueSettings): QueuePolicy {
+export function policyOf(session: SessionRecord, node: QueueSettings): QueuePolicy {
   return queuePolicyOf(node, session.isAttached ? 'connected' : 'away', session.queueLimits);
 }
 
-export function awayMsOf(session: Session, nowMs: number): number {
+export function awayMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached ? 0 : Math.max(0, nowMs - session.detachedAtMs);
 }
 
 /** Returns the size that a connected session's queue may reach within the budget, whatever room the disk has. */
 export function budgetPartOf(
-  { isStalled }: Session,
+  { isStalled }: SessionRecord,
   budgetBytes: number,
   { readers, stopsStalled }: BudgetShares,
   stalledBytes = Math.floor(budgetBytes * STALLED_SHARE),
@@ -64,7 +64,7 @@ export class Growth {
   }
 
   /** While their tenant has no room for more dead letters, a source keeps the space that it has, or one letter. */
-  limitsOf(session: Session, bytes: number): QueueLimits {
+  limitsOf(session: SessionRecord, bytes: number): QueueLimits {
     const limits = session.queueLimits ?? this.settings;
     if (!session.holdsLetters || this.hasQuota(session)) return limits;
     return { ...limits, queueBytesMax: Math.min(limits.queueBytesMax, Math.max(session.queueBytes, bytes)) };
@@ -72,12 +72,12 @@ export class Growth {
 
   /** Lets a queue that has reached its limits grow by an entry, or returns the bound that prevents it. */
   grow(
-    session: Session,
+    session: SessionRecord,
     policy: QueuePolicy,
     entry: Uint8Array,
-    sizePerRoom = SIZE_PER_ROOM,
+    sizePerCapacity = SIZE_PER_CAPACITY,
   ): QueueBound | undefined {
-    const { room } = this.meta;
+    const { capacity } = this.meta;
     const bound = boundOf(policy, awayMsOf(session, this.message?.publishedAtMs ?? 0));
     if (bound === 'limits' || bound === 'absence') return bound;
     if (!this.hasQuota(session)) return 'quota';
@@ -86,9 +86,9 @@ export class Growth {
     if (budgetBytes > 0) this.sessions.backlogged.add(session);
     if (
       session.queueBytes + bytes >
-      budgetPartOf(session, budgetBytes, room.grant.shares, budgetBytes && this.settings.stalledBytes)
+      budgetPartOf(session, budgetBytes, capacity.grant.shares, budgetBytes && this.settings.stalledBytes)
     ) {
-      if (bound !== 'disk' || !room.take(session, this.isCharged ? entry.length : bytes, sizePerRoom))
+      if (bound !== 'disk' || !capacity.take(session, this.isCharged ? entry.length : bytes, sizePerCapacity))
         return bound;
       this.isCharged = true;
     }
@@ -97,17 +97,19 @@ export class Growth {
   }
 
   /** Records where a queue begins to grow. For one that has grown at an earlier range version, that is an estimate. */
-  mark(session: Session, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
+  mark(session: SessionRecord, { queueMessagesMax, queueBytesMax }: QueueLimits): void {
     if (session.grownFromBytes !== NOT_GROWN || this.meta.version < POLICY_VERSION) return;
     const share = Math.min(1, queueMessagesMax / Math.max(1, session.queueMessages));
     this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
   }
 
   /** Returns false if the tenant's quota has no room for the session's queue to grow. */
-  private hasQuota(session: Session): boolean {
-    const noRoom = this.message?.noRoom ?? 0;
-    if (noRoom === 0 || this.meta.version < POLICY_VERSION) return true;
-    if (session.holdsLetters) return (noRoom & NO_ROOM.LETTERS) === 0;
-    return (noRoom & (session.isAttached && !session.isOwn ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS)) === 0;
+  private hasQuota(session: SessionRecord): boolean {
+    const noCapacity = this.message?.noCapacity ?? 0;
+    if (noCapacity === 0 || this.meta.version < POLICY_VERSION) return true;
+    if (session.holdsLetters) return (noCapacity & NO_CAPACITY.LETTERS) === 0;
+    return (
+      (noCapacity & (session.isAttached && !session.isOwn ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS)) === 0
+    );
   }
 }

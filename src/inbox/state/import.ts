@@ -2,7 +2,7 @@ import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import { type ImportProgress, peekSource, peekStepBody } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { RETURNS_VERSION } from '../../kv/replicated/records.js';
@@ -17,7 +17,7 @@ import type { BodyPins } from './body-pins.js';
 import type { SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /**
@@ -81,8 +81,8 @@ export class SessionImporter {
   }
 
   private begin(
-    session: Session,
-    { will, subscriptions, received, owed, partlyDelivered }: SessionExport,
+    session: SessionRecord,
+    { will, subscriptions, received, pendingPubrels, partlyDelivered }: SessionExport,
     writer: KvWriter,
   ): void {
     const { keys } = this.sessions;
@@ -96,11 +96,11 @@ export class SessionImporter {
       for (const [packetId, delivered] of partlyDelivered ?? [])
         writer.put(keys.received(session, packetId), bytesOf(delivered));
     for (const packetId of received) writer.put(keys.received(session, packetId), NO_BYTES);
-    for (const seq of owed) writer.put(keys.seq(session, DATA.OWED, seq), NO_BYTES);
+    for (const seq of pendingPubrels) writer.put(keys.seq(session, DATA.PENDING_PUBREL, seq), NO_BYTES);
     this.lifecycle.schedule(session, writer);
   }
 
-  private subscribe(session: Session, subscription: Subscription, writer: KvWriter): void {
+  private subscribe(session: SessionRecord, subscription: StoredSubscription, writer: KvWriter): void {
     const { keys, value } = this.sessions;
     const key = keys.filter(session, subscription.filter);
     if (writer.get(key) !== undefined) return;
@@ -134,7 +134,7 @@ export class SessionImporter {
    * of a connected client are appended instead, because its cursor has passed their positions.
    */
   private takeQueue(
-    session: Session,
+    session: SessionRecord,
     source: number,
     entries: readonly QueuedEntry[],
     writer: KvWriter,
@@ -152,7 +152,7 @@ export class SessionImporter {
     this.sessions.touch(session);
   }
 
-  private isWanted(message: Uint8Array, subscriptions: readonly Subscription[]): boolean {
+  private isWanted(message: Uint8Array, subscriptions: readonly StoredSubscription[]): boolean {
     const { topic } = readMessage(new ByteReader(message), this.message);
     const name = Buffer.from(topic).toString('utf8');
     return subscriptions.some(({ filter }) => {

@@ -2,7 +2,12 @@ import { type ByteReader, type ByteWriter, NO_BYTES } from '../../base/bytes.js'
 import { STATUS } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
-import { type Addressee, InsertOutcome, InsertReader, isToBeDrawn } from '../../contract/inbox-messages.js';
+import {
+  InsertOutcome,
+  InsertReader,
+  type InsertTarget,
+  isToBeDrawn,
+} from '../../contract/inbox-messages.js';
 import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
@@ -35,7 +40,7 @@ import { EntryBuilder } from './entry-builder.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 import { clientsIn, keysOfChunk } from './subscriber-chunks.js';
 import type { MatchedSession, Subscribers } from './subscribers.js';
@@ -66,7 +71,7 @@ export class Insertion {
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
     const { source, tenant, packetId, deduplicationId } = this.request
       .over(input)
-      .readAddressees(!this.meta.replay?.ignoresDeduplicationIds);
+      .readTargets(!this.meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     const session = source === 0 ? undefined : this.sessions.attachedIn(this.meta, source);
     if (source !== 0 && session === undefined) return outcome.end(STATUS.GONE);
@@ -81,7 +86,7 @@ export class Insertion {
     outcome.end(STATUS.OK);
   }
 
-  private insertAndMark(session: Session, chunk: Chunk, writer: KvWriter): void {
+  private insertAndMark(session: SessionRecord, chunk: Chunk, writer: KvWriter): void {
     const { keys, journal } = this.sessions;
     const { packetId } = this.request;
     const stored = journal.getReceipt(session, packetId, writer);
@@ -134,7 +139,7 @@ export class Insertion {
     chunk: Chunk,
     delivered: DeliveredSet,
     writer: KvWriter,
-  ): readonly Addressee[] {
+  ): readonly InsertTarget[] {
     const { request } = this;
     const state = this.sessions.tenantStates.get(tenant);
     if (request.isForAll && state !== undefined)
@@ -144,13 +149,13 @@ export class Insertion {
         this.clientFilter(tenant, delivered, this.meta.partOf(state.span)),
         writer,
       );
-    if (chunk.from !== '' || request.addressees.length === 0) return NONE;
+    if (chunk.from !== '' || request.targets.length === 0) return NONE;
     const served = withMembers(
-      unserved(delivered, request.addressees),
+      unserved(delivered, request.targets),
       this.sessions.subscribersOf(tenant),
       request,
     );
-    this.toAddressees(tenant, served, writer);
+    this.toTargets(tenant, served, writer);
     return served;
   }
 
@@ -160,9 +165,9 @@ export class Insertion {
   insertPart(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const { publishers, meta, sessions } = this;
     const { scope, stamp, chunk } = readPartHead(input);
-    const { tenant, packetId, isForAll, deduplicationId, addressees } = this.request
+    const { tenant, packetId, isForAll, deduplicationId, targets } = this.request
       .over(input)
-      .readAddressees(!meta.replay?.ignoresDeduplicationIds);
+      .readTargets(!meta.replay?.ignoresDeduplicationIds);
     const outcome = this.outcome.begin(output);
     if (stamp !== undefined && !publishers.admits(stamp, writer)) return outcome.end(STATUS.GONE);
     if (meta.placements.isMovedOut(tenant)) return outcome.end(STATUS.NO_QUORUM);
@@ -177,10 +182,10 @@ export class Insertion {
     if (note.number > number) return outcome.end(STATUS.GONE);
     const delivered = join(before.delivered, deliveredIn(note, number));
     if (isForAll) this.toSubscribers(tenant, chunk, this.clientFilter(tenant, delivered, scope), writer);
-    const served = addressees.filter(
+    const served = targets.filter(
       one => contains(scope, sessions.keys.client(tenant, one.clientId)) && !hasServed(delivered, one),
     );
-    this.toAddressees(tenant, served, writer);
+    this.toTargets(tenant, served, writer);
     if (isMarked)
       publishers.addNote(
         stamp,
@@ -231,13 +236,13 @@ export class Insertion {
     }
   }
 
-  private toAddressees(tenant: string, all: readonly Addressee[], writer: KvWriter): void {
+  private toTargets(tenant: string, all: readonly InsertTarget[], writer: KvWriter): void {
     this.entries.begin(all.length);
     this.queue.beginMessage(this.request);
-    for (const one of all) this.outcome.add(one.clientId, this.toAddressee(tenant, one, writer));
+    for (const one of all) this.outcome.add(one.clientId, this.toTarget(tenant, one, writer));
   }
 
-  private toAddressee(tenant: string, one: Addressee, writer: KvWriter): InsertResult {
+  private toTarget(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {
     const { request } = this;
     if (one.clientId !== DELAYED_ADDRESS || this.meta.version < DELAYED_VERSION)
       return this.toClient(tenant, one, writer);
@@ -245,7 +250,7 @@ export class Insertion {
     return this.sessions.delayed.insert(tenant, request.bytes.subarray(payloadStart, payloadEnd), writer);
   }
 
-  private toClient(tenant: string, one: Addressee, writer: KvWriter): InsertResult {
+  private toClient(tenant: string, one: InsertTarget, writer: KvWriter): InsertResult {
     const { clientId, group } = one;
     const { entries, meta, queue } = this;
     const isMember = group !== '' && clientId !== '' && !meta.replay;
@@ -261,7 +266,7 @@ export class Insertion {
   }
 
   /** Returns the set of clients to which the current request has delivered the message. */
-  private deliveredOf(chunk: Chunk, served: readonly Addressee[], within?: Boundary): DeliveredSet {
+  private deliveredOf(chunk: Chunk, served: readonly InsertTarget[], within?: Boundary): DeliveredSet {
     const { tenant, isForAll } = this.request;
     const scope = within ?? this.sessions.keys.ofTenant(tenant);
     const span = keysOfChunk(tenant, chunk, scope);
@@ -281,10 +286,10 @@ export class Insertion {
  * the range reports GONE for it.
  */
 function withMembers(
-  all: readonly Addressee[],
+  all: readonly InsertTarget[],
   subscribers: Subscribers | undefined,
   { message: { qos, retain } }: InsertReader,
-): Addressee[] {
+): InsertTarget[] {
   return all.map(one =>
     isToBeDrawn(one) ? { ...one, qos, ...subscribers?.pick(one.group, one.draw, qos, retain) } : one,
   );

@@ -7,14 +7,14 @@ import { RECORD } from '../../kv/replicated/records.js';
 import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
 import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
-import { Session } from './session.js';
+import { SessionRecord } from './session.js';
 import { copyCounters, getKeyed, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
 
 export interface JournalLimits {
   /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
   readonly recordsBytes: number;
   readonly tailsBytes: number;
-  /** A tail of this size is written to its keys, because that must fit into one turn. `Tail.hasRoom` has an exception. */
+  /** A tail of this size is written to its keys, because that must fit into one turn. `Tail.hasCapacity` has an exception. */
   readonly tailBytesMax: number;
   /** One turn of a checkpoint writes about this much. */
   readonly stepBytes: number;
@@ -106,7 +106,7 @@ export class QueueJournal implements StoreJournal {
   }
 
   /** Updates the counters of a session that was read from its stored record. */
-  restore(session: Session): Session {
+  restore(session: SessionRecord): SessionRecord {
     const tail = this.tailOf(session);
     if (tail !== undefined) copyCounters(tail, session);
     return session;
@@ -227,7 +227,7 @@ export class QueueJournal implements StoreJournal {
     const tail = this.tailOf(owner) ?? this.open(owner);
     if (tail === undefined) return undefined;
     if (owner.tail === undefined) tail.cacheIn(owner);
-    return tail.hasRoom(this.limits.tailBytesMax) ? tail : undefined;
+    return tail.hasCapacity(this.limits.tailBytesMax) ? tail : undefined;
   }
 
   private open(owner: QueueOwner): Tail | undefined {
@@ -394,7 +394,7 @@ export class QueueJournal implements StoreJournal {
   private writeCounters(tail: Tail, writer: KvWriter): void {
     const key = this.keys.session(tail);
     const record = writer.get(key);
-    const session = record && new Session(tail.tenant, tail.clientId).read(new ByteReader(record));
+    const session = record && new SessionRecord(tail.tenant, tail.clientId).read(new ByteReader(record));
     assert(session?.instance === tail.instance, 'a tail belongs to a stored session');
     copyCounters(tail, session);
     session.write(this.scratch.reset());

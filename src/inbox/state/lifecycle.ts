@@ -17,7 +17,7 @@ import {
   type KeyKind,
   KIND,
   nameOf,
-  OWED_FROM,
+  PENDING_PUBREL_FROM,
   packetIdOf,
   type SessionAddress,
 } from '../format/keys.js';
@@ -38,7 +38,7 @@ import { Garbage } from './garbage.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import { NEVER_EXPIRES, type Session } from './session.js';
+import { NEVER_EXPIRES, type SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** One command deletes at most this many sessions of a tenant that has moved out. */
@@ -54,7 +54,7 @@ export interface LifecycleListener {
   /** Reports that a connection has lost its session through a command that the connection did not send. */
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */
-  sessionEnded(session: Session, reason: SessionEnd): void;
+  sessionEnded(session: SessionRecord, reason: SessionEnd): void;
   readonly dropped: DropSink;
 }
 
@@ -85,7 +85,7 @@ export class SessionLifecycle {
     let session = this.sessions.load(tenant, clientId, writer);
     if (session?.isAttached && isSame(session, owner)) {
       // The same ATTACH was proposed again because its first output was lost.
-      this.answer(output, session, !session.isNew, nowMs, writer);
+      this.respond(output, session, !session.isNew, nowMs, writer);
       return;
     }
     if (session !== undefined && isSuperseded(session, seen, nowMs))
@@ -109,16 +109,21 @@ export class SessionLifecycle {
     if (this.meta.version >= FENCE_VERSION) session.connectedMs = nowMs;
     this.sessions.addAttached(session);
     this.storeRequest(session, request, input, writer);
-    this.answer(output, session, isPresent, nowMs, writer);
+    this.respond(output, session, isPresent, nowMs, writer);
   }
 
   /** Takes a session from a connection that has not detached. */
-  private lose(session: Session, nowMs: number, writer: KvWriter): void {
+  private lose(session: SessionRecord, nowMs: number, writer: KvWriter): void {
     this.listener.sessionLost(session.attachment);
     this.publishers.fence(session, nowMs, writer);
   }
 
-  private storeRequest(session: Session, request: AttachRequest, will: ByteReader, writer: KvWriter): void {
+  private storeRequest(
+    session: SessionRecord,
+    request: AttachRequest,
+    will: ByteReader,
+    writer: KvWriter,
+  ): void {
     const { hasWill, expirySeconds } = request;
     session.expirySeconds = expirySeconds;
     session.hasWill = hasWill;
@@ -129,17 +134,17 @@ export class SessionLifecycle {
     writer.put(this.willKey(KIND.WILL, session), willValue(this.sessions.value, session.clientId, will));
   }
 
-  private answer(
+  private respond(
     output: ByteWriter,
-    session: Session,
+    session: SessionRecord,
     isPresent: boolean,
     nowMs: number,
     reader: KvReader,
   ): void {
     const { attachment, nextSeq, sentSeq } = session;
     const receipts = isPresent ? this.receiptsOf(session, reader) : [];
-    const received = receipts.filter(receipt => receipt < OWED_FROM);
-    const owed = receipts.slice(received.length).map(receipt => receipt - OWED_FROM);
+    const received = receipts.filter(receipt => receipt < PENDING_PUBREL_FROM);
+    const pendingPubrels = receipts.slice(received.length).map(receipt => receipt - PENDING_PUBREL_FROM);
     const subscriptions = isPresent ? this.sessions.subscriptions(session, reader) : [];
     const attached = {
       attachment,
@@ -148,14 +153,14 @@ export class SessionLifecycle {
       received,
       nextSeq,
       sentSeq,
-      owed,
+      pendingPubrels,
       hasQueueLimits: session.queueLimits !== undefined,
     };
     writeAttachDone(output, attached, session, this.lastQueuedSeq(session, nowMs, reader));
   }
 
   /** Returns the last message that the dispatcher would push, or 0. The end of a long queue is assumed to be one. */
-  private lastQueuedSeq(session: Session, nowMs: number, reader: KvReader): number {
+  private lastQueuedSeq(session: SessionRecord, nowMs: number, reader: KvReader): number {
     if (session.queueMessages === 0) return 0;
     if (session.queueMessages > SCANNED_MAX) return session.nextSeq - 1;
     let last = 0;
@@ -167,7 +172,7 @@ export class SessionLifecycle {
   }
 
   /** Returns a session's receipts in ascending order, without the partial marks. */
-  private receiptsOf(session: Session, reader: KvReader): number[] {
+  private receiptsOf(session: SessionRecord, reader: KvReader): number[] {
     const { keys, journal } = this.sessions;
     const receipts = [...journal.receiptsOf(session)];
     const marks = keys.data(session).u8(DATA.RECEIVED).copy();
@@ -175,16 +180,16 @@ export class SessionLifecycle {
       if (delivered.length === 0) receipts.push(packetIdOf(key));
       return true;
     });
-    const releases = keys.data(session).u8(DATA.OWED).copy();
+    const releases = keys.data(session).u8(DATA.PENDING_PUBREL).copy();
     reader.scan(releases, prefixEnd(releases), key => {
-      receipts.push(OWED_FROM + readOrdered53(key, releases.length));
+      receipts.push(PENDING_PUBREL_FROM + readOrdered53(key, releases.length));
       return true;
     });
     return receipts.sort((one, other) => one - other);
   }
 
   /** Prepares an existing session for a new connection by cancelling its expiry and its will. */
-  private resume(session: Session, writer: KvWriter): void {
+  private resume(session: SessionRecord, writer: KvWriter): void {
     if (session.isAttached) session.sentSeq = session.nextSeq - 1;
     this.sessions.removeAttached(session);
     this.unschedule(session, writer);
@@ -214,7 +219,7 @@ export class SessionLifecycle {
    */
   detachStore(input: ByteReader, writer: KvWriter): void {
     const { store, incarnation, nowMs, isAlone } = readDetachStore(input);
-    const isAffected = (session: Session) =>
+    const isAffected = (session: SessionRecord) =>
       session.store === store && session.storeIncarnation !== incarnation;
     this.detachAll(isAffected, nowMs, TIMINGS.reconnectGraceMs, writer);
     if (isAlone) this.deferWillsAgain(nowMs, writer);
@@ -229,7 +234,7 @@ export class SessionLifecycle {
   }
 
   private detachAll(
-    isAffected: (session: Session) => boolean,
+    isAffected: (session: SessionRecord) => boolean,
     nowMs: number,
     graceMs: number,
     writer: KvWriter,
@@ -254,7 +259,7 @@ export class SessionLifecycle {
     }
   }
 
-  private detachSession(session: Session, nowMs: number, graceMs: number, writer: KvWriter): void {
+  private detachSession(session: SessionRecord, nowMs: number, graceMs: number, writer: KvWriter): void {
     this.sessions.removeAttached(session);
     session.attachment = 0;
     session.detachedAtMs = nowMs;
@@ -274,18 +279,22 @@ export class SessionLifecycle {
   }
 
   /** Schedules the expiry of a detached session. */
-  schedule(session: Session, writer: KvWriter): void {
+  schedule(session: SessionRecord, writer: KvWriter): void {
     const { dueMs } = session;
     if (dueMs >= 0) this.putDue(session, KIND.EXPIRY, dueMs, writer);
   }
 
-  private putDue(session: Session, kind: KeyKind, dueMs: number, writer: KvWriter): void {
+  private putDue(session: SessionRecord, kind: KeyKind, dueMs: number, writer: KvWriter): void {
     const { keys, value } = this.sessions;
     this.sessions.putDue(keys.due(session, kind, dueMs), deadlineValue(value, session.clientId), writer);
   }
 
   /** Extends the expiry of a detached session if the expiry interval and detach time in `other` give a later one. */
-  prolong(session: Session, left: Pick<Session, 'expirySeconds' | 'detachedAtMs'>, writer: KvWriter): void {
+  prolong(
+    session: SessionRecord,
+    left: Pick<SessionRecord, 'expirySeconds' | 'detachedAtMs'>,
+    writer: KvWriter,
+  ): void {
     const { dueMs } = session;
     if (session.isAttached || dueMs < 0) return;
     const isForEver = left.expirySeconds === NEVER_EXPIRES;
@@ -296,7 +305,7 @@ export class SessionLifecycle {
     this.sessions.touch(session);
   }
 
-  private unschedule(session: Session, writer: KvWriter): void {
+  private unschedule(session: SessionRecord, writer: KvWriter): void {
     const { dueMs } = session;
     if (dueMs >= 0) this.sessions.removeDue(this.sessions.keys.due(session, KIND.EXPIRY, dueMs), writer);
   }
@@ -307,7 +316,7 @@ export class SessionLifecycle {
     return this.sessions.keys.ofInstance(address, kind);
   }
 
-  private scheduleWill(session: Session, dueMs: number, writer: KvWriter): void {
+  private scheduleWill(session: SessionRecord, dueMs: number, writer: KvWriter): void {
     session.willDueMs = dueMs;
     this.sessions.touch(session);
     this.putDue(session, KIND.WILL_DUE, dueMs, writer);
@@ -315,7 +324,7 @@ export class SessionLifecycle {
       this.sessions.deferredWills.set(nameOf(session.tenant, session.clientId), session);
   }
 
-  private unscheduleWill(session: Session, writer: KvWriter): void {
+  private unscheduleWill(session: SessionRecord, writer: KvWriter): void {
     const { tenant, clientId, willDueMs } = session;
     this.sessions.deferredWills.delete(nameOf(tenant, clientId));
     if (willDueMs === 0) return;
@@ -325,7 +334,7 @@ export class SessionLifecycle {
 
   /** Stores and schedules the will of an imported session. */
   importWill(
-    session: Session,
+    session: SessionRecord,
     delaySeconds: number,
     dueMs: number,
     value: Uint8Array,
@@ -340,7 +349,7 @@ export class SessionLifecycle {
   /**
    * Separates a will from its session for publication. The client id cannot attach until the will has been published.
    */
-  private fireWill(session: Session, writer: KvWriter): void {
+  private fireWill(session: SessionRecord, writer: KvWriter): void {
     const { tenant, clientId, instance, isByClient } = session;
     const will = copyOf(writer.get(this.willKey(KIND.WILL, session))!);
     writer.remove(this.willKey(KIND.WILL, session));
@@ -378,7 +387,7 @@ export class SessionLifecycle {
   // -- Ending sessions -----------------------------------------------------------------------------------------
 
   /** Ends a session. A pending will fires at once, because the session's end cuts the will delay short. */
-  private end(session: Session, writer: KvWriter, hasMoved = false): void {
+  private end(session: SessionRecord, writer: KvWriter, hasMoved = false): void {
     this.unschedule(session, writer);
     if (session.hasWill) this.fireWill(session, writer);
     // A connection that loses its session to a clean start may have sent any of the messages.
@@ -419,7 +428,7 @@ export class SessionLifecycle {
    * the grace period of their wills starts in the new store group.
    */
   private detachTenant(tenant: string, nowMs: number, writer: KvWriter): void {
-    const isAffected = (session: Session) => session.tenant === tenant && this.meta.holds(session);
+    const isAffected = (session: SessionRecord) => session.tenant === tenant && this.meta.holds(session);
     for (const session of this.sessions.attached.values())
       if (isAffected(session)) session.isWillDeferred = session.hasWill;
     this.detachAll(isAffected, nowMs, STOP_GRACE_MS, writer);
@@ -439,11 +448,11 @@ export class SessionLifecycle {
   }
 }
 
-function isSuperseded(session: Session, seen: number, connectedMs: number): boolean {
+function isSuperseded(session: SessionRecord, seen: number, connectedMs: number): boolean {
   return seen !== SEEN_ALL && (session.lastAttachment > seen || isNewer(session.connectedMs, connectedMs));
 }
 
-function isSame(session: Session, owner: ClaimId): boolean {
+function isSame(session: SessionRecord, owner: ClaimId): boolean {
   return (
     session.store === owner.store &&
     session.storeIncarnation === owner.storeIncarnation &&

@@ -25,7 +25,7 @@ import {
   writePublisherName,
 } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
-import { Session } from './session.js';
+import { SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 const KIND_PUBLISHER = 0x70;
@@ -96,7 +96,7 @@ export class PublisherDedup {
    * have messages of it. While the tenant lies in one range, its next connection leaves no stamp, so the halves of a
    * later split would not know that connection otherwise.
    */
-  fence(session: Session, nowMs: number, writer: KvWriter): void {
+  fence(session: SessionRecord, nowMs: number, writer: KvWriter): void {
     if (this.meta.replay) return;
     writer.put(this.keyOf(session), publisherValue(this.value, session.lastAttachment + 1, nowMs));
     this.mayHaveAny = true;
@@ -187,7 +187,7 @@ export class PublisherDedup {
       writer.remove(key);
       writer.remove(Buffer.concat([copies.start, key.subarray(this.span.start.length)]));
       const record = writer.get(keys.session(name));
-      const session = record && new Session(tenant, name.clientId).read(new ByteReader(record));
+      const session = record && new SessionRecord(tenant, name.clientId).read(new ByteReader(record));
       if (session?.instance !== name.instance) continue;
       const stored = journal.getReceipt(session, name.packetId, writer);
       if (stored?.length === 0) continue;

@@ -1,4 +1,4 @@
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 
 /** One pass over more queues than this would make a turn too long. */
 const RANKED_QUEUES_MAX = 500_000;
@@ -11,7 +11,7 @@ const RESIZED_MAX = 32_768; // @tiny 1 4
  */
 export class QueueLengths {
   private readonly lengths = new Map<string, number>();
-  private resized: Session[] = [];
+  private resized: SessionRecord[] = [];
 
   of(clientId: string): number {
     this.catchUp();
@@ -24,7 +24,7 @@ export class QueueLengths {
   }
 
   /** Notes that a session's `queueMessages` has changed. */
-  noteResized(session: Session): void {
+  noteResized(session: SessionRecord): void {
     session.isResized = true;
     if (this.resized.push(session) === RESIZED_MAX) this.catchUp();
   }

@@ -16,22 +16,22 @@ import { entryBytes, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
 import { BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
-import { type Client, DATA, OWED_FROM } from '../format/keys.js';
+import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { readReturn } from '../format/queue-commands.js';
-import { SIZE_PER_ROOM } from './backlog-room.js';
+import { SIZE_PER_CAPACITY } from './backlog-room.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, type Session } from './session.js';
+import { NOT_GROWN, type SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** A queue whose publishers wait takes this much beyond its limit of bytes, for the messages that are under way. */
 const OVERFLOW_BYTES_MAX = 64 * 1024 * 1024;
 
 /** Receives each message that is queued for an attached session. Sessions with the same options share the entry. */
-export type QueuedSink = (session: Session, seq: number, entry: Uint8Array) => void;
+export type QueuedSink = (session: SessionRecord, seq: number, entry: Uint8Array) => void;
 
 /** Is told of accepted messages that a client does not get, and that no reply reports. */
 export type DropSink = (client: Client, reason: Drop, messages: number) => void;
@@ -40,7 +40,7 @@ export interface QueueListener {
   readonly queued: QueuedSink;
   readonly dropped: DropSink;
   /** Is told of each message for a queue that has reached half of its limits. */
-  filling(session: Session): void;
+  filling(session: SessionRecord): void;
 }
 
 /** Maintains the message queues of sessions and their QoS 2 state. */
@@ -98,7 +98,7 @@ export class Queue {
     return INSERT_RESULT.QUEUED;
   }
 
-  markGroupMessages(session: Session): void {
+  markGroupMessages(session: SessionRecord): void {
     if (session.hasGroupMessages) return;
     session.hasGroupMessages = true;
     this.sessions.touch(session);
@@ -106,7 +106,7 @@ export class Queue {
   }
 
   /** Appends an imported entry to a session's queue, subject to the queue limits. */
-  append(session: Session, value: Uint8Array, writer: KvWriter): void {
+  append(session: SessionRecord, value: Uint8Array, writer: KvWriter): void {
     const { journal } = this.sessions;
     journal.endMessage();
     this.beginMessage(undefined);
@@ -116,7 +116,7 @@ export class Queue {
   }
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
-  enqueue(session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+  enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
     const bytes = entryBytes(entry);
     const limits = this.growth.limitsOf(session, bytes);
     if (
@@ -134,7 +134,7 @@ export class Queue {
   /** Like `enqueue`, for a queue that has reached its limits. */
   private enqueueBeyond(
     limits: QueueLimits,
-    session: Session,
+    session: SessionRecord,
     entry: Uint8Array,
     writer: KvWriter,
   ): InsertResult {
@@ -154,7 +154,12 @@ export class Queue {
   }
 
   /** Drops the oldest messages of a full queue until the entry fits. */
-  private displace(limits: QueueLimits, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+  private displace(
+    limits: QueueLimits,
+    session: SessionRecord,
+    entry: Uint8Array,
+    writer: KvWriter,
+  ): InsertResult {
     const bytes = entryBytes(entry);
     for (let count = 0; ; count++) {
       const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes);
@@ -169,11 +174,20 @@ export class Queue {
   }
 
   /** Stores a message in a full queue, and lets its thread hold back further ones (mqtt/publish/queue-gates.ts). */
-  private overflow(policy: QueuePolicy, session: Session, entry: Uint8Array, writer: KvWriter): InsertResult {
+  private overflow(
+    policy: QueuePolicy,
+    session: SessionRecord,
+    entry: Uint8Array,
+    writer: KvWriter,
+  ): InsertResult {
     // The repeat of a message that is marked as received would be ignored.
     const isLastChance = session.isAttached && (this.request?.packetId ?? 0) !== 0;
     const fits = session.queueBytes < policy.limits.queueBytesMax + OVERFLOW_BYTES_MAX;
-    if (!fits && !isLastChance && this.growth.grow(session, policy, entry, 2 * SIZE_PER_ROOM) !== undefined) {
+    if (
+      !fits &&
+      !isLastChance &&
+      this.growth.grow(session, policy, entry, 2 * SIZE_PER_CAPACITY) !== undefined
+    ) {
       session.dropped++;
       return INSERT_RESULT.OVER_BUDGET;
     }
@@ -182,7 +196,7 @@ export class Queue {
   }
 
   /** Like `enqueue`, but without the queue limits. */
-  private store(session: Session, entry: Uint8Array, bytes: number, writer: KvWriter): void {
+  private store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void {
     const isInJournal = this.sessions.journal.append(session, entry);
     const seq = session.nextSeq++;
     if (!isInJournal) this.writeKey(session, seq, entry, writer);
@@ -192,7 +206,7 @@ export class Queue {
   }
 
   /** Stores an imported entry in a session's queue under the given sequence number. */
-  put(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
+  put(session: SessionRecord, seq: number, entry: Uint8Array, writer: KvWriter): void {
     const limits = session.queueLimits ?? this.growth.settings;
     if (admissionOf(limits, session.queueMessages, session.queueBytes, entryBytes(entry)) !== 'fits')
       this.growth.mark(session, limits);
@@ -201,18 +215,18 @@ export class Queue {
     if (isReference(entry)) this.sessions.journal.bodies.count(copyOf(entry), 1);
   }
 
-  private writeKey(session: Session, seq: number, entry: Uint8Array, writer: KvWriter): void {
+  private writeKey(session: SessionRecord, seq: number, entry: Uint8Array, writer: KvWriter): void {
     this.sessions.writeThrough(session, writer);
     writer.put(this.sessions.keys.seq(session, DATA.QUEUED, seq), entry);
   }
 
-  private dropOldest(session: Session, writer: KvWriter): boolean {
+  private dropOldest(session: SessionRecord, writer: KvWriter): boolean {
     const oldest = this.sessions.journal.oldestSeq(session, writer);
     return oldest >= 0 && this.unqueue(session, oldest, writer);
   }
 
   /** Removes a message from a session's queue. Returns false if the message is not there. */
-  private unqueue(session: Session, seq: number, writer: KvWriter): boolean {
+  private unqueue(session: SessionRecord, seq: number, writer: KvWriter): boolean {
     const { sessions } = this;
     const entry = sessions.journal.get(session, seq, writer);
     if (entry === undefined) return false;
@@ -245,13 +259,14 @@ export class Queue {
   }
 
   /** Removes the messages, or the receipts, of consecutive sequence numbers. */
-  private finishRun(session: Session, first: number, count: number, writer: KvWriter): void {
+  private finishRun(session: SessionRecord, first: number, count: number, writer: KvWriter): void {
     const { journal } = this.sessions;
     const bytes =
       count > 1 && this.meta.version >= BODIES_VERSION ? journal.removeRun(session, first, count) : 0;
     if (bytes > 0) return this.sessions.countQueued(session, -count, -bytes);
     for (let seq = first; seq < first + count; seq++)
-      if (!this.unqueue(session, seq, writer)) journal.removeReceipt(session, OWED_FROM + seq, writer);
+      if (!this.unqueue(session, seq, writer))
+        journal.removeReceipt(session, PENDING_PUBREL_FROM + seq, writer);
   }
 
   /** Applies RETURN. */
@@ -262,7 +277,12 @@ export class Queue {
       this.returnListed(session, session.sentSeq, seqs, writer);
   }
 
-  private returnListed(session: Session, sentSeq: number, seqs: readonly number[], writer: KvWriter): void {
+  private returnListed(
+    session: SessionRecord,
+    sentSeq: number,
+    seqs: readonly number[],
+    writer: KvWriter,
+  ): void {
     for (const seq of seqs) {
       const entry = this.sessions.journal.get(session, seq, writer);
       if (entry === undefined || returnableTo(entry, seq, sentSeq) === '') continue;
@@ -283,8 +303,11 @@ export class Queue {
     for (let left = readSeqCount(input); left > 0; left--) {
       const seq = readSeq(input);
       this.unqueue(session, seq, writer);
-      if (seq < session.nextSeq && journal.getReceipt(session, OWED_FROM + seq, writer) === undefined)
-        journal.addReceipt(session, OWED_FROM + seq, writer);
+      if (
+        seq < session.nextSeq &&
+        journal.getReceipt(session, PENDING_PUBREL_FROM + seq, writer) === undefined
+      )
+        journal.addReceipt(session, PENDING_PUBREL_FROM + seq, writer);
     }
   }
 

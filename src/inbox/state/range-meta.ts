@@ -7,7 +7,7 @@ import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
 import type { Replay } from '../../kv/replicated/replay.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import { joinProgress, progressBytes, readProgress } from '../format/progress.js';
-import { BacklogRoom } from './backlog-room.js';
+import { BacklogCapacity } from './backlog-room.js';
 
 const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);
@@ -23,7 +23,7 @@ export class RangeMeta {
   readonly placements: Placements;
   /** The deduplication ids that the range has seen recently, each with its Progress. */
   readonly seenIds: SeenIds;
-  readonly room: BacklogRoom;
+  readonly capacity: BacklogCapacity;
   boundary = ALL;
   version = 0;
   /** Set only until the range is converted. */
@@ -39,7 +39,7 @@ export class RangeMeta {
   constructor(rangeId: number) {
     this.rangeId = rangeId;
     this.placements = new Placements(SERVICE.SESSIONS, rangeId);
-    this.room = new BacklogRoom(rangeId);
+    this.capacity = new BacklogCapacity(rangeId);
     this.seenIds = new SeenIds(SERVICE.SESSIONS, rangeId);
   }
 
@@ -71,7 +71,7 @@ export class RangeMeta {
   }
 
   finish(writer: KvWriter): void {
-    this.room.finish(writer);
+    this.capacity.finish(writer);
     if (this.isDirty) writer.put(this.keyOf(this.rangeId), this.value.reset().u53(this.newest).view());
     this.isDirty = false;
   }
@@ -82,7 +82,7 @@ export class RangeMeta {
     this.isDirty = false;
     this.newest = this.newestOf(this.rangeId, reader);
     this.placements.reset(reader);
-    this.room.reset(reader);
+    this.capacity.reset(reader);
   }
 
   absorb(absorbed: number, writer: KvWriter): void {

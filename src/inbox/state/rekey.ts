@@ -5,7 +5,7 @@ import { removeSome } from '../../kv/replicated/spans.js';
 import { KIND } from '../format/keys.js';
 import { deadlineValue } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { Sessions } from './sessions.js';
 
 /** One REKEY command converts at most this many whole sessions, and fewer if they have many entries. */
@@ -26,7 +26,7 @@ export function rekey(sessions: Sessions, meta: RangeMeta, tenant: string, write
 }
 
 /** Converts the keys of one session and returns the number of its entries. */
-function move(sessions: Sessions, session: Session, writer: KvWriter): number {
+function move(sessions: Sessions, session: SessionRecord, writer: KvWriter): number {
   const { keys } = sessions;
   const { tenant, clientId, dueMs, willDueMs } = session;
   const client = copyOf(keys.client(tenant, clientId));

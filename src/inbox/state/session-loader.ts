@@ -1,5 +1,5 @@
 import { readUtf8 } from '../../base/short-text.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { KeySpans } from '../../kv/key-spans.js';
 import { compareKeys, copyOf, kindAt, readOrdered53, SERVICE, tenantOf } from '../../kv/keys.js';
@@ -14,7 +14,7 @@ import {
 import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { readSubscriptionValue, readWillValue } from '../format/values.js';
 import { clientOf, walkClients } from './client-walk.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { FiredWill, Sessions } from './sessions.js';
 
 /** One turn loads or forgets about this many entries. */
@@ -23,7 +23,7 @@ const ALL = wholeService(SERVICE.SESSIONS);
 
 /** Receives the stored entries of which `Sessions` keeps something in memory. */
 export interface EntryVisitor {
-  session(session: Session, subscriptions: readonly Subscription[]): void;
+  session(session: SessionRecord, subscriptions: readonly StoredSubscription[]): void;
   deadline(key: Uint8Array): void;
   firedWill(will: FiredWill): void;
   /** Receives the client of each message that was returned to a shared group. */
@@ -138,7 +138,7 @@ export class SessionLoader implements StoreCache {
     const { sessions } = this;
     const tenant = tenantOf(span.start);
     // Subscription entries sort before their session's record, and some may belong to sessions that have ended.
-    let filters: { readonly instance: number; readonly subscription: Subscription }[] = [];
+    let filters: { readonly instance: number; readonly subscription: StoredSubscription }[] = [];
     let client: string | undefined;
     let next: Uint8Array | undefined;
     walkClients(reader, span, (key, at, value) => {
@@ -175,7 +175,7 @@ export class SessionLoader implements StoreCache {
     const { keys, sessions } = this;
     const start = keys.ofKind(tenant, KIND.DATA).end;
     const at = kindAt(start);
-    const found: Session[] = [];
+    const found: SessionRecord[] = [];
     reader.scan(start, keys.ofKind(tenant, KIND.CLIENTS).start, (key, value) => {
       if (key[at] === KIND.SESSION)
         found.push(sessions.sessionOf(tenant, readUtf8(key, at + 1), false, value));

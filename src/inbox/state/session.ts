@@ -6,7 +6,7 @@ import { recipientOf } from '../../contract/inbox-push.js';
 import type { Tail } from './tail.js';
 
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
-export class Session {
+export class SessionRecord {
   readonly tenant: string;
   readonly clientId: string;
   /** True if the queue holds the dead letters of a sink or a queue. */

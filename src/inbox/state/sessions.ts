@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import type { ClientCounters } from '../../contract/stored-clients.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
@@ -15,7 +15,7 @@ import { DelayedMessages } from './delayed-messages.js';
 import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, Session } from './session.js';
+import { NOT_GROWN, SessionRecord } from './session.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
 import { Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';
@@ -43,9 +43,9 @@ export class Sessions {
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
   /** The sessions that have a connection, by attachment number. */
-  readonly attached = new Map<number, Session>();
+  readonly attached = new Map<number, SessionRecord>();
   /** The attached sessions that have reached the queue limits. No command reads it, because replicas differ in it. */
-  readonly backlogged = new Set<Session>();
+  readonly backlogged = new Set<SessionRecord>();
   /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
   readonly deferredWills = new Map<string, Client>();
   /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
@@ -58,7 +58,7 @@ export class Sessions {
   messages = 0;
   private readonly hashKeys: HashKeys;
   private readonly stored: ClientCounters | undefined;
-  private dirty: Session[] = [];
+  private dirty: SessionRecord[] = [];
   /** The number of sessions that were loaded since the cache was last trimmed. */
   private loaded = 0;
 
@@ -84,31 +84,31 @@ export class Sessions {
 
   // -- Sessions ------------------------------------------------------------------------------------------------
 
-  attachedIn(range: RangeMeta, attachment: number): Session | undefined {
+  attachedIn(range: RangeMeta, attachment: number): SessionRecord | undefined {
     const session = this.attached.get(attachment);
     return session !== undefined && range.holds(session) ? session : undefined;
   }
 
   /** Records that a session has got the connection `session.attachment`. */
-  addAttached(session: Session): void {
+  addAttached(session: SessionRecord): void {
     assert(session.isAttached && !session.hasEnded, 'an attached session has a number and has not ended');
     this.attached.set(session.attachment, session);
     this.countAttached(session, 1);
     this.groupMessages.track(session);
   }
 
-  removeAttached(session: Session): void {
+  removeAttached(session: SessionRecord): void {
     if (this.attached.delete(session.attachment)) this.countAttached(session, -1);
   }
 
-  private countAttached(session: Session, sign: 1 | -1): void {
+  private countAttached(session: SessionRecord, sign: 1 | -1): void {
     const tally = this.tallies.of(session);
     tally.attached += sign;
     tally.addUncounted(session, -1, sign < 0);
     tally.addUncounted(session, 1, sign > 0);
   }
 
-  load(tenant: string, clientId: string, reader: KvReader): Session | undefined {
+  load(tenant: string, clientId: string, reader: KvReader): SessionRecord | undefined {
     const tenantState = this.tenantStates.get(tenant);
     if (tenantState === undefined) return undefined;
     return (
@@ -123,26 +123,26 @@ export class Sessions {
     clientId: string,
     isByClient: boolean,
     reader: KvReader,
-  ): Session | undefined {
+  ): SessionRecord | undefined {
     const key = this.keys.session({ tenant, clientId, isByClient });
     const record = this.loader.has(key) ? reader.get(key) : undefined;
     return record && this.cache(this.sessionOf(tenant, clientId, isByClient, record));
   }
 
-  sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): Session {
-    const session = new Session(tenant, clientId).read(this.reader.over(record));
+  sessionOf(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): SessionRecord {
+    const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
     session.isByClient = isByClient;
     return this.journal.restore(session);
   }
 
-  private cache(session: Session): Session {
+  private cache(session: SessionRecord): SessionRecord {
     this.tenantStateOf(session.tenant).cache(session);
     this.loaded++;
     return session;
   }
 
-  create(tenant: string, clientId: string, range: RangeMeta): Session {
-    const session = new Session(tenant, clientId);
+  create(tenant: string, clientId: string, range: RangeMeta): SessionRecord {
+    const session = new SessionRecord(tenant, clientId);
     session.instance = range.nextNumber();
     session.isByClient = !range.replay?.keysByInstance;
     this.countSession(session, 1);
@@ -150,7 +150,7 @@ export class Sessions {
   }
 
   /** Deletes a session's record and removes its subscriptions from the index. Its other entries stay in storage. */
-  remove(session: Session, writer: KvWriter): void {
+  remove(session: SessionRecord, writer: KvWriter): void {
     assert(!session.hasEnded, 'a session ends once');
     // All replicas must delete the same entries in the same steps, whatever their journals hold.
     this.journal.writeTail(session, writer);
@@ -162,7 +162,7 @@ export class Sessions {
     session.hasEnded = true;
   }
 
-  private drop(session: Session): void {
+  private drop(session: SessionRecord): void {
     const tenantState = this.tenantStateOf(session.tenant);
     tenantState.evict(session.clientId);
     this.countSession(session, -1);
@@ -170,7 +170,7 @@ export class Sessions {
     if (tenantState.isEmpty) this.tenantStates.delete(session.tenant);
   }
 
-  private countSession(session: Session, sign: 1 | -1): void {
+  private countSession(session: SessionRecord, sign: 1 | -1): void {
     const { tenant, clientId, isByClient, queueMessages, queueBytes } = session;
     const tally = this.tallies.of(session);
     tally.sessions += sign;
@@ -192,7 +192,7 @@ export class Sessions {
   }
 
   /** Adds to the number and size of a session's queued messages. The amounts may be negative. */
-  countQueued(session: Session, messages: number, bytes: number): void {
+  countQueued(session: SessionRecord, messages: number, bytes: number): void {
     const tally = this.tallies.of(session);
     const hasUncounted = session.grownFromBytes !== NOT_GROWN || session.holdsLetters;
     if (hasUncounted) tally.addUncounted(session, -1);
@@ -207,7 +207,7 @@ export class Sessions {
   }
 
   /** Sets `Session.grownFromBytes`. */
-  markGrowth(session: Session, fromBytes: number): void {
+  markGrowth(session: SessionRecord, fromBytes: number): void {
     const tally = this.tallies.of(session);
     tally.addUncounted(session, -1);
     session.grownFromBytes = fromBytes;
@@ -216,20 +216,20 @@ export class Sessions {
   }
 
   /** Prepares a direct change to the keys of a session's queue. */
-  writeThrough(session: Session, writer: KvWriter): void {
+  writeThrough(session: SessionRecord, writer: KvWriter): void {
     this.journal.writeTail(session, writer);
     this.touch(session);
   }
 
   /** Marks a session to be written at the end of the transaction. */
-  touch(session: Session): void {
+  touch(session: SessionRecord): void {
     if (session.isDirty) return;
     session.isDirty = true;
     this.dirty.push(session);
   }
 
   /** Returns the first `countMax` sessions of a tenant whose records lie in `span`. */
-  someOf(tenant: string, span: Boundary, countMax: number, writer: KvWriter): Session[] {
+  someOf(tenant: string, span: Boundary, countMax: number, writer: KvWriter): SessionRecord[] {
     // Write pending records first. Replicas end their transactions at different points, but must all scan the same
     // entries.
     this.finish(writer);
@@ -264,9 +264,9 @@ export class Sessions {
   // -- Subscriptions -------------------------------------------------------------------------------------------
 
   /** Reads all subscriptions of a session from storage. */
-  subscriptions(session: Session, reader: KvReader): Subscription[] {
+  subscriptions(session: SessionRecord, reader: KvReader): StoredSubscription[] {
     const prefix = this.keys.data(session).u8(DATA.FILTER).copy();
-    const out: Subscription[] = [];
+    const out: StoredSubscription[] = [];
     reader.scan(
       prefix,
       prefixEnd(prefix),
@@ -275,7 +275,7 @@ export class Sessions {
     return out;
   }
 
-  subscribed(session: Session, subscription: Subscription): void {
+  subscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
     this.tallies.of(session).subscriptions++;
     const tenantState = this.tenantStateOf(tenant);
@@ -284,7 +284,7 @@ export class Sessions {
     this.onSubscription?.(session, subscription.filter, 1);
   }
 
-  unsubscribed(session: Session, subscription: Subscription): void {
+  unsubscribed(session: SessionRecord, subscription: StoredSubscription): void {
     const { tenant, clientId } = session;
     this.tallies.of(session).subscriptions--;
     const tenantState = this.tenantStateOf(tenant);

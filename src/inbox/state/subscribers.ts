@@ -1,6 +1,6 @@
 import { hashText } from '../../base/hash.js';
 import type { InsertReader } from '../../contract/inbox-messages.js';
-import { OPTION, type Subscription } from '../../contract/subscription.js';
+import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import type { HashKeys } from '../../topic/hash.js';
 import {
   groupKey,
@@ -12,7 +12,7 @@ import {
 import { TopicTrie } from '../../topic/trie.js';
 import type { Chunk } from '../format/message-commands.js';
 import { RECENT_MATCH_MIN, RecentMatches } from './recent-matches.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import { boundOf, SubscriberChunks } from './subscriber-chunks.js';
 
 /** The members of a shared group that have persistent sessions. */
@@ -31,7 +31,7 @@ export class MatchedSession {
   retain = false;
   ids: readonly number[] = NONE;
   /** Spares the next message the look-up of the session, as long as that is cached. */
-  session: Session | undefined;
+  session: SessionRecord | undefined;
 
   constructor(clientId: string) {
     this.clientId = clientId;
@@ -77,7 +77,7 @@ export class Subscribers {
     return this.trie.sizeFilters === 0 && this.groups.size === 0;
   }
 
-  add(clientId: string, subscription: Subscription): void {
+  add(clientId: string, subscription: StoredSubscription): void {
     const parsed = parseFilter(subscription.filter, PROTOCOL_TOPIC_LIMITS);
     if (parsed.kind === 'invalid') return;
     const text = textOf(clientId, subscription);
@@ -87,7 +87,7 @@ export class Subscribers {
   }
 
   /** Removes a subscription. Its options and identifier must equal those with which it was added. */
-  remove(clientId: string, subscription: Subscription): void {
+  remove(clientId: string, subscription: StoredSubscription): void {
     const parsed = parseFilter(subscription.filter, PROTOCOL_TOPIC_LIMITS);
     if (parsed.kind === 'invalid') return;
     if (parsed.kind === 'shared') return this.leave(parsed, clientId);
@@ -285,7 +285,7 @@ const NO_MEMBERS: ReadonlyMap<string, string> = new Map();
 const OPTIONS_AT = 0x40;
 const OWN_COPY_BIT = 0x10;
 
-function textOf(clientId: string, { options, subscriptionId }: Subscription): string {
+function textOf(clientId: string, { options, subscriptionId }: StoredSubscription): string {
   const ownCopy = (options & OPTION.OWN_COPY) === 0 ? 0 : OWN_COPY_BIT;
   const first = String.fromCharCode(OPTIONS_AT | ownCopy | (options & 15));
   return `${first}${subscriptionId === 0 ? '' : subscriptionId.toString(36)}\0${clientId}`;

@@ -85,7 +85,7 @@ export class Tail implements SessionAddress, QueueCounters {
    * Returns false if the tail must be written to its keys before it changes again. A client that reads is likely to
    * acknowledge a moderate backlog before the next checkpoint, so those messages need no keys at all.
    */
-  hasRoom(bytesMax: number): boolean {
+  hasCapacity(bytesMax: number): boolean {
     const isRead = this.removed !== undefined || this.firstSeq > this.storedBelow;
     const isModerate = this.queueBytes + this.queueMessages * this.keyBytes < READ_FACTOR * bytesMax;
     // The queue's size bounds the further removals too. If they counted, each tail would end before its client had read

@@ -6,7 +6,7 @@ import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../
 import { DATA, InboxKeys, KIND } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
-import { Session } from './session.js';
+import { SessionRecord } from './session.js';
 
 /** The totals of some sessions. `messages` and `bytes` are those of their queues. */
 export class Tally {
@@ -24,7 +24,7 @@ export class Tally {
   letterSessions = 0;
 
   /** Adds the bytes of a session that do not count against its tenant's quota, or subtracts them. */
-  addUncounted(session: Session, sign: 1 | -1, isAttached = session.isAttached): void {
+  addUncounted(session: SessionRecord, sign: 1 | -1, isAttached = session.isAttached): void {
     if (session.holdsLetters) this.letterBytes += sign * session.queueBytes;
     else if (session.grownBytes === 0) return;
     else if (isAttached && !session.isOwn) this.grownConnectedBytes += sign * session.grownBytes;
@@ -95,7 +95,7 @@ export class Tallies {
   }
 
   /** Returns the tally to which the caller adds a change of `session`. */
-  of(session: Session): Tally {
+  of(session: SessionRecord): Tally {
     const { current } = this;
     if (current === undefined) return this.ignored;
     const { count } = current;
@@ -105,7 +105,7 @@ export class Tallies {
   }
 
   /** Drops the tally of a tenant whose last session in the current range has ended. */
-  ended({ tenant }: Session): void {
+  ended({ tenant }: SessionRecord): void {
     const byTenant = this.current?.count?.byTenant ?? this.current?.byTenant;
     if (byTenant?.get(tenant)?.sessions === 0) byTenant.delete(tenant);
   }
@@ -149,12 +149,12 @@ export class Tallies {
   private countTenant(tenant: string, count: Count, entriesMax: number, reader: KvReader): number {
     const { keys } = this;
     const { rest, byTenant } = count;
-    const found: Session[] = [];
+    const found: SessionRecord[] = [];
     let entries = 1;
     let next: Uint8Array | undefined;
     const visit = (key: Uint8Array, clientId: string | undefined, record: Uint8Array) => {
       if (clientId !== undefined) {
-        const session = new Session(tenant, clientId).read(this.reader.over(record));
+        const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
         session.isByClient = key[kindAt(key)] === KIND.CLIENTS;
         found.push(this.journal.restore(session));
       }
@@ -175,7 +175,7 @@ export class Tallies {
     return entries;
   }
 
-  private addSession(tally: Tally, session: Session, reader: KvReader): void {
+  private addSession(tally: Tally, session: SessionRecord, reader: KvReader): void {
     tally.sessions++;
     if (session.holdsLetters) tally.letterSessions++;
     if (session.isAttached) tally.attached++;

@@ -2,7 +2,7 @@ import type { Boundary } from '../../kv/kv.js';
 import { DUE_BYTES } from '../format/keys.js';
 import { Deadlines } from './deadlines.js';
 import { QueueLengths } from './queue-lengths.js';
-import type { Session } from './session.js';
+import type { SessionRecord } from './session.js';
 import type { Subscribers } from './subscribers.js';
 
 /** A store's in-memory state for one tenant, shared by all ranges that hold a part of the tenant. */
@@ -11,7 +11,7 @@ export class TenantState {
   /** The span that contains all keys of the tenant. */
   readonly span: Boundary;
   /** The sessions that are attached or were read recently, by client id. */
-  readonly byClient = new Map<string, Session>();
+  readonly byClient = new Map<string, SessionRecord>();
   /** The tenant's deadlines, by kind of entry: EXPIRY, WILL_DUE or GARBAGE. */
   readonly deadlines = new Map<number, Deadlines>();
   readonly queueLengths = new QueueLengths();
@@ -29,7 +29,7 @@ export class TenantState {
     return this.count + this.deadlines.size === 0;
   }
 
-  cache(session: Session): void {
+  cache(session: SessionRecord): void {
     this.evict(session.clientId);
     this.byClient.set(session.clientId, session);
     session.isCached = true;

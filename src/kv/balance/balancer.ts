@@ -139,7 +139,7 @@ export interface Retire {
 export interface Discard {
   readonly kind: 'discard';
   readonly range: number;
-  readonly genesis: number;
+  readonly keySpaceId: number;
 }
 
 /** Raises a range's version to one that all its current and possible stores support. */

@@ -29,7 +29,7 @@ export interface StoreStatus {
   /** Undefined for a store of release 0.4.0 or older. */
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
-  readonly roomBytes?: number | undefined;
+  readonly capacityBytes?: number | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;
@@ -74,7 +74,7 @@ export interface ReplicaStatus {
   /** The range's version, which all its replicas support. */
   readonly version: number;
   /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same genesis. */
-  readonly genesis: number;
+  readonly keySpaceId: number;
   /** True if the range was never written to. */
   readonly pristine: boolean;
   /** True while a membership change or a merge is in progress. */
@@ -180,7 +180,7 @@ export class Leaders {
       if (!status.alive) continue;
       for (const replica of status.replicas) {
         if (!replica.leads) continue;
-        geneses.add(replica.genesis);
+        geneses.add(replica.keySpaceId);
         const known = this.byRange.get(replica.range);
         if (known === undefined || replica.term > known.replica.term)
           this.byRange.set(replica.range, { status, replica });

@@ -36,11 +36,11 @@ export function knownReplicas({ stores }: ClusterView, service: number): Replica
  */
 export function recoverableKeys(
   view: ClusterView,
-  { range, genesis, epoch, boundary }: Pick<ReplicaStatus, 'range' | 'genesis' | 'epoch' | 'boundary'>,
+  { range, keySpaceId, epoch, boundary }: Pick<ReplicaStatus, 'range' | 'keySpaceId' | 'epoch' | 'boundary'>,
 ): Boundary | undefined {
   let { end } = boundary;
   for (const other of liveReplicas(view)) {
-    const isNewer = other.range !== range && other.genesis === genesis && other.epoch > epoch;
+    const isNewer = other.range !== range && other.keySpaceId === keySpaceId && other.epoch > epoch;
     if (!isNewer || !overlap(other.boundary, boundary)) continue;
     if (contains(other.boundary, boundary.start)) return undefined;
     if (compareKeys(other.boundary.start, end) < 0) end = other.boundary.start;

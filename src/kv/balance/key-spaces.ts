@@ -4,22 +4,22 @@ import { type ClusterView, type ReplicaStatus, type StoreStatus, serviceOf } fro
 /** The ranges of one service that descend from one bootstrap, as far as a store holds them. */
 export interface HeldKeySpace {
   readonly service: number;
-  readonly genesis: number;
+  readonly keySpaceId: number;
   /** True if any of the ranges was ever written to. */
   readonly isWritten: boolean;
 }
 
 /** Returns the distinct key spaces of some ranges. */
 export function keySpacesOf(
-  ranges: Iterable<Pick<Descriptor, 'boundary' | 'genesis' | 'pristine'> | undefined>,
+  ranges: Iterable<Pick<Descriptor, 'boundary' | 'keySpaceId' | 'pristine'> | undefined>,
 ): HeldKeySpace[] {
-  const byGenesis = new Map<number, HeldKeySpace>();
+  const byKeySpace = new Map<number, HeldKeySpace>();
   for (const range of ranges) {
-    if (range === undefined || byGenesis.get(range.genesis)?.isWritten === true) continue;
-    const { genesis, pristine } = range;
-    byGenesis.set(genesis, { service: serviceOf(range), genesis, isWritten: !pristine });
+    if (range === undefined || byKeySpace.get(range.keySpaceId)?.isWritten === true) continue;
+    const { keySpaceId, pristine } = range;
+    byKeySpace.set(keySpaceId, { service: serviceOf(range), keySpaceId, isWritten: !pristine });
   }
-  return [...byGenesis.values()];
+  return [...byKeySpace.values()];
 }
 
 /**

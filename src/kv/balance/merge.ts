@@ -67,14 +67,16 @@ export function isDueToMerge(input: BalancerInput, replica: ReplicaStatus): bool
 /** Returns the leader of the adjacent range, if that range has the same service and genesis and is not changing. */
 function neighbour(
   { view }: BalancerInput,
-  { boundary, genesis }: ReplicaStatus,
+  { boundary, keySpaceId }: ReplicaStatus,
   side: 'upper' | 'lower',
 ): Leadership | undefined {
   const leaders = leadersOf(view);
   const beside = side === 'upper' ? leaders.beginningAt(boundary.end) : leaders.endingAt(boundary.start);
   return beside.find(
     ({ replica }) =>
-      !replica.changing && replica.genesis === genesis && replica.boundary.start[0] === boundary.start[0],
+      !replica.changing &&
+      replica.keySpaceId === keySpaceId &&
+      replica.boundary.start[0] === boundary.start[0],
   );
 }
 

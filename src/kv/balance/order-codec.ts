@@ -46,7 +46,7 @@ export type RangeOrder = Extract<
 /** The optimising balancers pause for this long, which gives an operator time to type the next order. */
 export const STAND_BACK_MS = 60_000;
 
-export type OrderAnswer =
+export type OrderResponse =
   | { readonly kind: 'done' }
   /** The order has been started, and the cluster view will show its result. */
   | { readonly kind: 'begun' }
@@ -62,8 +62,8 @@ export interface TenantCount {
   readonly count: number;
 }
 
-export function refused(why: string): OrderAnswer {
-  return { kind: 'refused', why, leader: 0 };
+export function refused(reason: string): OrderResponse {
+  return { kind: 'refused', why: reason, leader: 0 };
 }
 
 export interface BalancerReport {
@@ -84,7 +84,7 @@ export interface BalancerReport {
 
 /** The maximum size of an encoded order or answer. */
 export const ORDER_BYTES_MAX = 16_384;
-const WHY_LENGTH_MAX = 1_000;
+const REASON_LENGTH_MAX = 1_000;
 const BALANCERS_MAX = 64;
 export const TENANTS_MAX = 20;
 
@@ -137,17 +137,17 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
 }
 
 /** Encodes an answer into a new buffer. */
-export function encodeAnswer(answer: OrderAnswer): Uint8Array {
-  return bytesOf(answer);
+export function encodeResponse(response: OrderResponse): Uint8Array {
+  return bytesOf(response);
 }
 
 /** Decodes an answer. It returns undefined for malformed input, and never throws. */
-export function decodeAnswer(bytes: Uint8Array): OrderAnswer | undefined {
+export function decodeResponse(bytes: Uint8Array): OrderResponse | undefined {
   const found = objectOf(bytes);
-  const { kind, why, leader, balancers, tenants, more } = found ?? {};
+  const { kind, why: reason, leader, balancers, tenants, more } = found ?? {};
   if (kind === 'done' || kind === 'begun') return { kind };
-  if (kind === 'refused' && typeof why === 'string' && why.length <= WHY_LENGTH_MAX)
-    return { kind, why, leader: isId(leader) ? leader : 0 };
+  if (kind === 'refused' && typeof reason === 'string' && reason.length <= REASON_LENGTH_MAX)
+    return { kind, why: reason, leader: isId(leader) ? leader : 0 };
   if (kind === 'tenants' && Array.isArray(tenants) && tenants.every(isTenantCount) && isCount(more))
     return { kind, tenants, more };
   if (kind !== 'balancers' || !Array.isArray(balancers) || balancers.length > BALANCERS_MAX) return undefined;
@@ -158,7 +158,7 @@ function isReport(value: unknown): value is BalancerReport {
   if (typeof value !== 'object' || value === null) return false;
   const { name, running, commands, failures, last, lastAgoMs, restsMs } = value as Record<string, unknown>;
   return (
-    [name, last].every(text => typeof text === 'string' && text.length <= WHY_LENGTH_MAX) &&
+    [name, last].every(text => typeof text === 'string' && text.length <= REASON_LENGTH_MAX) &&
     typeof running === 'boolean' &&
     [commands, failures, lastAgoMs, restsMs].every(
       figure => Number.isFinite(figure) && (figure as number) >= 0,

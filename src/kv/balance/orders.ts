@@ -15,7 +15,7 @@ import {
 } from './cluster-view.js';
 import { domainsOf, mayMove } from './failure-domains.js';
 import { recoverableKeys } from './holes.js';
-import { type OrderAnswer, type RangeOrder, refused } from './order-codec.js';
+import { type OrderResponse, type RangeOrder, refused } from './order-codec.js';
 
 /** The store and the manager's functions that executing an order needs. */
 export interface OrderContext {
@@ -39,7 +39,7 @@ interface LocalRange {
  * Executes an operator's order, or explains why it is refused. Operators are bound by the same rules as balancers:
  * except for `recover`, the range's log makes the final decision.
  */
-export function executeOrder(order: RangeOrder, context: OrderContext): OrderAnswer {
+export function executeOrder(order: RangeOrder, context: OrderContext): OrderResponse {
   const { store } = context;
   const name = formatRange(order.range);
   const replica = store.replica(order.range);
@@ -66,19 +66,23 @@ export function executeOrder(order: RangeOrder, context: OrderContext): OrderAns
   }
 }
 
-function notHere({ store, view }: OrderContext, name: string, leader: StoreStatus | undefined): OrderAnswer {
+function notHere(
+  { store, view }: OrderContext,
+  name: string,
+  leader: StoreStatus | undefined,
+): OrderResponse {
   const here = formatStore(view, store.id);
   if (leader === undefined || leader.store === store.id)
     return refused(`range ${name} has no leader now; "kv ranges" shows which of its stores are up`);
-  const why = `${here} does not lead range ${name}, ${formatStore(view, leader.store)} does`;
-  return { kind: 'refused', why, leader: leader.store };
+  const reason = `${here} does not lead range ${name}, ${formatStore(view, leader.store)} does`;
+  return { kind: 'refused', why: reason, leader: leader.store };
 }
 
 function transfer(
   { range, to }: RangeOrder & { readonly kind: 'transfer' },
   { replica, members }: LocalRange,
   context: OrderContext,
-): OrderAnswer {
+): OrderResponse {
   const { view, store } = context;
   const target = formatStore(view, to);
   if (to === store.id) return refused(`${target} leads range ${formatRange(range)} already`);
@@ -87,8 +91,8 @@ function transfer(
     return refused(
       `${target} holds no voter of range ${formatRange(range)}; ${formatMembers(view, members)} do`,
     );
-  const why = cannotServe(view, to);
-  if (why !== undefined) return refused(why);
+  const reason = cannotServe(view, to);
+  if (reason !== undefined) return refused(reason);
   return startedOrStale(context.execute({ kind: 'transfer', range, term: replica.raft.term, to }), range);
 }
 
@@ -96,7 +100,7 @@ function split(
   { range, key: wanted }: RangeOrder & { readonly kind: 'split' },
   { replica, descriptor }: LocalRange,
   context: OrderContext,
-): OrderAnswer {
+): OrderResponse {
   const { start, end } = descriptor.boundary;
   const key = wanted ?? context.splitKeyOf(range);
   const name = formatRange(range);
@@ -113,13 +117,13 @@ function split(
 }
 
 /** Merges a range with its upper neighbour. This store must lead both, and both must have the same stores. */
-function merge({ descriptor, members }: LocalRange, context: OrderContext): OrderAnswer {
+function merge({ descriptor, members }: LocalRange, context: OrderContext): OrderResponse {
   const { view, store } = context;
-  const { id: range, epoch, boundary, genesis } = descriptor;
+  const { id: range, epoch, boundary, keySpaceId } = descriptor;
   const name = formatRange(range);
   const beside = leadersOf(view)
     .beginningAt(boundary.end)
-    .find(({ replica }) => replica.genesis === genesis);
+    .find(({ replica }) => replica.keySpaceId === keySpaceId);
   if (beside === undefined || boundary.end[0] !== boundary.start[0])
     return refused(`no range with a leader begins where range ${name} ends`);
   const { status, replica } = beside;
@@ -157,7 +161,7 @@ function move(
   { range, from, to }: RangeOrder & { readonly kind: 'move' },
   { descriptor, members }: LocalRange,
   context: OrderContext,
-): OrderAnswer {
+): OrderResponse {
   const { view } = context;
   const name = formatRange(range);
   if (!members.some(({ store }) => store === from))
@@ -166,8 +170,8 @@ function move(
     );
   if (members.some(({ store }) => store === to))
     return refused(`${formatStore(view, to)} holds a replica of range ${name} already`);
-  const why = cannotServe(view, to);
-  if (why !== undefined) return refused(why);
+  const reason = cannotServe(view, to);
+  if (reason !== undefined) return refused(reason);
   if (statusOf(view, to)?.services.includes(descriptor.service) !== true)
     return refused(`${formatStore(view, to)} does not take ranges of this service`);
   if (!mayMove(view, members, from, to)) {
@@ -197,7 +201,7 @@ function recover(
   { descriptor, members }: LocalRange,
   leader: StoreStatus | undefined,
   { view, store }: OrderContext,
-): OrderAnswer {
+): OrderResponse {
   const name = formatRange(range);
   const voters = storesOf(members, MEMBER.VOTER);
   const living = electorsOf(view, range, members);
@@ -247,7 +251,7 @@ function cannotServe(view: ClusterView, store: number): string | undefined {
   return status.draining ? `${formatStore(view, store)} is about to leave` : undefined;
 }
 
-function startedOrStale(isTaken: boolean, range: number): OrderAnswer {
+function startedOrStale(isTaken: boolean, range: number): OrderResponse {
   return isTaken
     ? { kind: 'begun' }
     : refused(`range ${formatRange(range)} has changed just now: look at "kv ranges" and try again`);

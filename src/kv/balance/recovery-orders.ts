@@ -6,7 +6,7 @@ import type { RaftStore } from '../replicated/raft-store.js';
 import { RECOVERY_STEP } from '../replicated/transitions.js';
 import { type ClusterView, eligible, statusOf } from './cluster-view.js';
 import { holesIn, knownReplicas } from './holes.js';
-import { type OrderAnswer, refused, TENANTS_MAX } from './order-codec.js';
+import { type OrderResponse, refused, TENANTS_MAX } from './order-codec.js';
 import { versionOfNewRange } from './upgrade.js';
 
 /**
@@ -17,7 +17,7 @@ import { versionOfNewRange } from './upgrade.js';
  * recovery, although their last epochs may be unknown. So gateways move their commands to it, and a lost replica that
  * returns is removed (redundant.ts).
  */
-export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): OrderAnswer {
+export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): OrderResponse {
   const service = hole.start[0]!;
   const name = statusOf(view, store.id)?.name;
   if (!eligible(view, service).some(status => status.store === store.id))
@@ -31,7 +31,7 @@ export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): O
   const lostEpochs = known.filter(({ boundary }) => overlap(boundary, hole)).map(({ epoch }) => epoch);
   const descriptor = {
     ...first,
-    genesis: model?.genesis ?? first.genesis,
+    keySpaceId: model?.keySpaceId ?? first.keySpaceId,
     epoch: Math.max(counterAfterLoss(store.nowMs()), ...lostEpochs.map(epoch => epoch + RECOVERY_STEP)),
     version: model === undefined ? versionOfNewRange(view) : Math.max(...known.map(({ version }) => version)),
     pristine: false,
@@ -47,7 +47,7 @@ export function recreate(hole: Boundary, store: RaftStore, view: ClusterView): O
 }
 
 /** Lists the tenants that have data in the local replica of a range, the largest first. */
-export function tenantsOf(range: number, store: RaftStore): OrderAnswer {
+export function tenantsOf(range: number, store: RaftStore): OrderResponse {
   const all = store.replica(range)?.state?.coprocessor.countByTenant?.() ?? [];
   const tenants = all
     .sort((one, other) => other[1] - one[1])

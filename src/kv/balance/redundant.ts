@@ -19,13 +19,13 @@ export const redundant: Balancer = {
     const status = statusOf(view, self);
     let decision: Decision = NO_ACTION;
     for (const replica of status?.replicas ?? []) {
-      const { range, genesis, load } = replica;
+      const { range, keySpaceId, load } = replica;
       const isLost = isLeaderless(view, replica);
       const atMs = load.epochSinceMs + LEADERLESS_MS;
       if (isLeftOut(view, replica) || replacementOf(view, replica) !== undefined || (isLost && nowMs >= atMs))
         return { kind: 'retire', range, replica: replica.replica };
       if (isLost) decision = sooner(decision, { kind: 'later', atMs });
-      if (isEmptyTwin(view, replica)) return { kind: 'discard', range, genesis };
+      if (isEmptyTwin(view, replica)) return { kind: 'discard', range, keySpaceId };
     }
     return decision;
   },
@@ -71,9 +71,9 @@ function isEmptyTwin(view: ClusterView, replica: ReplicaStatus): boolean {
       replicas.some(
         other =>
           other.leads &&
-          other.genesis !== replica.genesis &&
+          other.keySpaceId !== replica.keySpaceId &&
           overlap(other.boundary, replica.boundary) &&
-          (!other.pristine || other.genesis < replica.genesis),
+          (!other.pristine || other.keySpaceId < replica.keySpaceId),
       ),
   );
 }

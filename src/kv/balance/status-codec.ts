@@ -36,7 +36,7 @@ export interface PublishedStore {
   readonly isFull: boolean;
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
-  readonly roomBytes?: number | undefined;
+  readonly capacityBytes?: number | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -83,7 +83,7 @@ const replicas = table<PublishedReplica>({
       term: found.term(),
       members: Array.from({ length: count }, (_, at) => memberOf(found.members(at))),
       membersAt: found.membersAt(),
-      genesis: found.genesis(),
+      keySpaceId: found.genesis(),
       pristine: found.pristine(),
       changing: found.changing(),
       catchingUp: found.catchingUp(),
@@ -123,7 +123,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   ReplicaRecord.addTerm(builder, status.term);
   ReplicaRecord.addMembers(builder, parts.members);
   ReplicaRecord.addMembersAt(builder, status.membersAt);
-  ReplicaRecord.addGenesis(builder, status.genesis);
+  ReplicaRecord.addGenesis(builder, status.keySpaceId);
   ReplicaRecord.addPristine(builder, status.pristine);
   ReplicaRecord.addChanging(builder, status.changing);
   ReplicaRecord.addBytes(builder, load.bytes);
@@ -144,7 +144,7 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
 const stores = table<PublishedStore>({
   write(
     builder,
-    { host, node, thread, zone, name, cores, draining, isFull, delays, roomBytes, services, version },
+    { host, node, thread, zone, name, cores, draining, isFull, delays, capacityBytes, services, version },
   ) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
@@ -164,7 +164,7 @@ const stores = table<PublishedStore>({
       delays?.flushMs ?? 0,
       delays?.stallMs ?? 0,
       delays?.slow ?? 0,
-      roomBytes ?? -1,
+      capacityBytes ?? -1,
     );
   },
   read(buffer) {
@@ -182,7 +182,7 @@ const stores = table<PublishedStore>({
         found.flushMs() === 0
           ? undefined
           : { flushMs: found.flushMs(), stallMs: found.stallMs(), slow: found.slow() },
-      roomBytes: found.room() >= 0 ? Math.floor(found.room()) : undefined,
+      capacityBytes: found.room() >= 0 ? Math.floor(found.room()) : undefined,
       services: [...bytesOf(found.servicesArray())],
       version: found.version(),
     };
@@ -264,7 +264,7 @@ function isReplica(status: PublishedReplica): boolean {
   const { boundary, members, load } = status;
   const figures = LOAD_FIGURES.map(figure => load[figure]);
   return (
-    [status.epoch, status.replica, status.genesis].every(isId) &&
+    [status.epoch, status.replica, status.keySpaceId].every(isId) &&
     [status.term, status.membersAt, load.epochSinceMs].every(isCount) &&
     [boundary.start, boundary.end, load.splitKey].every(({ length }) => length <= BOUNDARY_BYTES_MAX) &&
     Buffer.compare(boundary.start, boundary.end) < 0 &&

@@ -22,8 +22,8 @@ import {
   type BalancerReport,
   type DrainMode,
   decodeOrder,
-  encodeAnswer,
-  type OrderAnswer,
+  encodeResponse,
+  type OrderResponse,
   STAND_BACK_MS,
 } from './order-codec.js';
 import { executeOrder, formatCommand } from './orders.js';
@@ -114,9 +114,9 @@ export class StoreManager {
   }
 
   /** Publishes the state of the store's disk. Returns true if that is a change. */
-  setDisk(isFull: boolean, roomBytes: number | undefined): boolean {
-    if (isFull === this.status.isFull && roomBytes === this.status.roomBytes) return false;
-    this.status = { ...this.status, isFull, roomBytes };
+  setDisk(isFull: boolean, capacityBytes: number | undefined): boolean {
+    if (isFull === this.status.isFull && capacityBytes === this.status.capacityBytes) return false;
+    this.status = { ...this.status, isFull, capacityBytes };
     return true;
   }
 
@@ -198,34 +198,34 @@ export class StoreManager {
   order(bytes: Uint8Array): Uint8Array {
     const order = decodeOrder(bytes);
     if (order === undefined) {
-      const why = 'the store does not know that order: its node may run another version';
-      return encodeAnswer({ kind: 'refused', why, leader: 0 });
+      const reason = 'the store does not know that order: its node may run another version';
+      return encodeResponse({ kind: 'refused', why: reason, leader: 0 });
     }
     if (order.kind === 'stopping') {
       this.status = { ...this.status, services: this.status.draining ? this.status.services : [] };
-      return encodeAnswer(this.handOver());
+      return encodeResponse(this.handOver());
     }
-    if (order.kind === 'drain') return encodeAnswer(this.drain(order.wanted));
+    if (order.kind === 'drain') return encodeResponse(this.drain(order.wanted));
     if (order.kind === 'balancers')
-      return encodeAnswer({ kind: 'balancers', balancers: this.balancerReports() });
+      return encodeResponse({ kind: 'balancers', balancers: this.balancerReports() });
     const { store, env, loadOf } = this.options;
-    if (order.kind === 'tenants') return encodeAnswer(tenantsOf(order.range, store));
-    if (order.kind === 'recreate') return encodeAnswer(recreate(order, store, this.statuses.view()));
+    if (order.kind === 'tenants') return encodeResponse(tenantsOf(order.range, store));
+    if (order.kind === 'recreate') return encodeResponse(recreate(order, store, this.statuses.view()));
     if (order.kind === 'stand-back') {
       this.balancerLoop.pauseOptional(env.clock.monotonicMs() + STAND_BACK_MS);
-      return encodeAnswer({ kind: 'done' });
+      return encodeResponse({ kind: 'done' });
     }
-    const answer = executeOrder(order, {
+    const response = executeOrder(order, {
       store,
       membersOf,
       view: this.statuses.view(),
       splitKeyOf: range => loadOf(range).splitKey,
       execute: command => this.execute(command, ++this.lastSequence),
     });
-    return encodeAnswer(answer);
+    return encodeResponse(response);
   }
 
-  private drain(wanted: DrainMode): OrderAnswer {
+  private drain(wanted: DrainMode): OrderResponse {
     const draining = wanted !== 'no';
     const services = wanted === 'for-good' ? [] : this.options.status.services;
     this.status = { ...this.status, draining, services };
@@ -236,7 +236,7 @@ export class StoreManager {
    * Transfers the leadership of each range to the most up-to-date voter that `accepts` allows. This store is no longer
    * eligible to get it back.
    */
-  private handOver(accepts = (_status: StoreStatus, _hasCommitted: boolean) => true): OrderAnswer {
+  private handOver(accepts = (_status: StoreStatus, _hasCommitted: boolean) => true): OrderResponse {
     const view = this.statuses.view();
     let left = 0;
     for (const replica of this.options.store.replicas) {
@@ -363,7 +363,7 @@ export class StoreManager {
   private settleRangeRequest(nowMs: number): void {
     if (this.rangeRequest === undefined) return;
     const { command } = this.rangeRequest;
-    if (hasTakenEffect(command, this.options.store) || this.overlapsOtherGenesis(command))
+    if (hasTakenEffect(command, this.options.store) || this.overlapsOtherKeySpace(command))
       this.end(true, nowMs);
     else if (nowMs >= this.rangeRequest.untilMs) this.end(false, nowMs);
   }
@@ -372,14 +372,14 @@ export class StoreManager {
    * Returns whether a new member's store holds the same keys from another bootstrap. It cannot install the snapshot
    * until that range is gone, and commands for other ranges must not wait for this.
    */
-  private overlapsOtherGenesis(command: Command): boolean {
+  private overlapsOtherKeySpace(command: Command): boolean {
     if (command.kind !== 'change') return false;
     const own = this.options.store.replica(command.range)?.descriptor;
     if (own?.changing !== true) return false;
     const view = this.statuses.view();
     return own.members.some(({ store }) =>
       statusOf(view, store)?.replicas.some(
-        other => other.genesis !== own.genesis && overlap(other.boundary, own.boundary),
+        other => other.keySpaceId !== own.keySpaceId && overlap(other.boundary, own.boundary),
       ),
     );
   }

@@ -250,7 +250,7 @@ export class StoreStatuses {
       draining: store?.draining ?? false,
       isFull: store?.isFull ?? false,
       delays: store?.delays,
-      roomBytes: store?.roomBytes,
+      capacityBytes: store?.capacityBytes,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
       node: store?.node || id,

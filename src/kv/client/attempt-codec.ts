@@ -1,10 +1,10 @@
 import type { VarintReader, VarintWriter } from '../../base/varint.js';
 import { OUTCOME, type Outcome } from '../replicated/commands.js';
-import { ASK, type Ask, type Attempt } from './client.js';
+import { type Attempt, CALL_KIND, type CallKind } from './client.js';
 import type { RangeLocation } from './range-cache.js';
 
 /** A store's answer to one attempt. */
-export interface AttemptAnswer {
+export interface AttemptResponse {
   /** The sequence number of the attempt. */
   readonly sequence: number;
   readonly outcome: Outcome;
@@ -18,18 +18,18 @@ const LOCATIONS_MAX = 16;
 const STORES_MAX = 128;
 /** The minimum encoded sizes of an attempt, an answer and a location. */
 const ATTEMPT_BYTES_MIN = 7;
-const ANSWER_BYTES_MIN = 4;
+const RESPONSE_BYTES_MIN = 4;
 const LOCATION_BYTES_MIN = 9;
 
 /** Appends an attempt to a batch. A batch is a plain sequence of attempts that all belong to one session. */
 export function writeAttempt(
   writer: VarintWriter,
-  { range, epoch, ask, sequence, lowest, body }: Attempt,
+  { range, epoch, callKind, sequence, lowest, body }: Attempt,
 ): void {
   writer
     .number(range)
     .number(epoch)
-    .byte(ask)
+    .byte(callKind)
     .number(sequence)
     .number(sequence - lowest)
     .blob(body);
@@ -40,22 +40,22 @@ export function readAttempt(reader: VarintReader, session: number): Attempt | un
   if (reader.remaining < ATTEMPT_BYTES_MIN - 1) reader.broken = true;
   const range = reader.number();
   const epoch = reader.number();
-  const ask = reader.byte() as Ask;
+  const callKind = reader.byte() as CallKind;
   const sequence = reader.number();
   const lowest = sequence - reader.number();
   const body = reader.blob();
-  if (range === 0 || epoch === 0 || lowest <= 0 || ask > ASK.QUERY) reader.broken = true;
-  return reader.broken ? undefined : { range, epoch, ask, session, sequence, lowest, body };
+  if (range === 0 || epoch === 0 || lowest <= 0 || callKind > CALL_KIND.QUERY) reader.broken = true;
+  return reader.broken ? undefined : { range, epoch, callKind, session, sequence, lowest, body };
 }
 
 /** Appends an answer to a batch. */
-export function writeAnswer(
+export function writeResponse(
   writer: VarintWriter,
-  { sequence, outcome, output, locations }: AttemptAnswer,
+  { sequence, outcome, output, locations }: AttemptResponse,
 ): void {
   writer.number(sequence).byte(outcome).blob(output).number(locations.length);
-  for (const { range, epoch, boundary, genesis, pristine, term, leader, stores } of locations) {
-    writer.number(range).number(epoch).blob(boundary.start).blob(boundary.end).number(genesis);
+  for (const { range, epoch, boundary, keySpaceId, pristine, term, leader, stores } of locations) {
+    writer.number(range).number(epoch).blob(boundary.start).blob(boundary.end).number(keySpaceId);
     writer
       .byte(pristine ? 1 : 0)
       .number(term)
@@ -69,8 +69,8 @@ export function writeAnswer(
  * Reads an answer, whose `output` is a view and whose locations are copies. For malformed input it marks the reader
  * `broken` and returns undefined.
  */
-export function readAnswer(reader: VarintReader): AttemptAnswer | undefined {
-  if (reader.remaining < ANSWER_BYTES_MIN) reader.broken = true;
+export function readResponse(reader: VarintReader): AttemptResponse | undefined {
+  if (reader.remaining < RESPONSE_BYTES_MIN) reader.broken = true;
   const sequence = reader.number();
   const outcome = reader.byte() as Outcome;
   const output = reader.blob();
@@ -86,7 +86,7 @@ function readLocation(reader: VarintReader): RangeLocation {
     range: reader.number(),
     epoch: reader.number(),
     boundary: { start: new Uint8Array(reader.blob()), end: new Uint8Array(reader.blob()) },
-    genesis: reader.number(),
+    keySpaceId: reader.number(),
     pristine: reader.flag(),
     term: reader.number(),
     leader: reader.number(),

@@ -5,7 +5,7 @@ import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import { type Descriptor, ROLE } from '../replicated/descriptor.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import type { RangeSink } from '../replicated/replica.js';
-import { ASK, type Attempt } from './client.js';
+import { type Attempt, CALL_KIND } from './client.js';
 import { LoadMeter } from './load-meter.js';
 import type { RangeLocation } from './range-cache.js';
 import type { AttemptCaller } from './store-server.js';
@@ -70,17 +70,17 @@ export class Attempts implements RangeSink {
 
   attempt(attempt: Attempt, caller: AttemptCaller): void {
     const store = this.store!;
-    const { range, epoch, ask, session, sequence, lowest, body } = attempt;
+    const { range, epoch, callKind, session, sequence, lowest, body } = attempt;
     const replica = store.replica(range);
-    if (replica !== undefined && ask !== ASK.MUTATE) this.load.asked(range);
-    if (this.underWay >= ATTEMPTS_MAX) return answer(caller, sequence, OUTCOME.OVERLOADED);
+    if (replica !== undefined && callKind !== CALL_KIND.MUTATE) this.load.onRequest(range);
+    if (this.underWay >= ATTEMPTS_MAX) return respond(caller, sequence, OUTCOME.OVERLOADED);
     const descriptor = replica?.descriptor;
     if (descriptor === undefined || descriptor.epoch !== epoch) {
-      answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
+      respond(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
       return;
     }
     this.underWay++;
-    if (ask === ASK.MUTATE) {
+    if (callKind === CALL_KIND.MUTATE) {
       this.remember(session, sequence, caller);
       store.propose(range, epoch, session, sequence, body, lowest);
     } else {
@@ -115,32 +115,32 @@ export class Attempts implements RangeSink {
     ofSession.delete(sequence);
     if (ofSession.size === 0) this.commands.delete(session);
     this.underWay--;
-    if (outcome === OUTCOME.DONE) answer(caller, sequence, outcome, bytes.subarray(start, end));
-    else answer(caller, sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
+    if (outcome === OUTCOME.DONE) respond(caller, sequence, outcome, bytes.subarray(start, end));
+    else respond(caller, sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
   }
 
   readable(range: number, context: number): void {
     const query = this.take(context);
     if (query === undefined) return;
     const startedMs = this.clock.monotonicMs();
-    this.answerQuery(range, query);
+    this.respondToQuery(range, query);
     this.load.ran(range, this.clock.monotonicMs() - startedMs);
   }
 
-  private answerQuery(range: number, query: Query): void {
+  private respondToQuery(range: number, query: Query): void {
     const { attempt, caller } = query;
     const { sequence, epoch, body } = attempt;
     const input = this.input.over(body, 0, body.length);
     const isRead = this.store!.query(range, epoch, input, this.output.reset());
-    if (isRead) answer(caller, sequence, OUTCOME.DONE, this.output.view());
-    else answer(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
+    if (isRead) respond(caller, sequence, OUTCOME.DONE, this.output.view());
+    else respond(caller, sequence, OUTCOME.WRONG_RANGE, NO_BYTES, this.locationsAround(range));
   }
 
   readRefused(range: number, context: number, reason: RefusalReason | 'wrong-range'): void {
     const query = this.take(context);
     if (query === undefined) return;
     const outcome = outcomeOf(reason);
-    answer(query.caller, query.attempt.sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
+    respond(query.caller, query.attempt.sequence, outcome, NO_BYTES, this.locationsFor(outcome, range));
   }
 
   changed(): void {
@@ -189,14 +189,14 @@ export class Attempts implements RangeSink {
   }
 }
 
-function answer(
+function respond(
   caller: AttemptCaller,
   sequence: number,
   outcome: Outcome,
   output: Uint8Array = NO_BYTES,
   locations: readonly RangeLocation[] = [],
 ): void {
-  caller.answer({ sequence, outcome, output, locations });
+  caller.respond({ sequence, outcome, output, locations });
 }
 
 /** Maps a refused read to an outcome. A read has no effect, so the client can always retry it. */
@@ -206,7 +206,7 @@ function outcomeOf(reason: RefusalReason | 'wrong-range'): Outcome {
 }
 
 export function locationOf(descriptor: Descriptor, term: number, leader: number): RangeLocation {
-  const { id: range, epoch, boundary, genesis, pristine, members } = descriptor;
+  const { id: range, epoch, boundary, keySpaceId, pristine, members } = descriptor;
   const stores = members.filter(({ role }) => role !== ROLE.LEAVING).map(({ store }) => store);
-  return { range, epoch, boundary, genesis, pristine, term, leader, stores };
+  return { range, epoch, boundary, keySpaceId, pristine, term, leader, stores };
 }

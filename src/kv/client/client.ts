@@ -3,19 +3,19 @@ import type { Clock, Random } from '../../base/env.js';
 import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import type { RangeCache, RangeLocation } from './range-cache.js';
 
-export const ASK = {
+export const CALL_KIND = {
   /** A command, which is applied at most once however often it is sent. */
   MUTATE: 0,
   /** A linearizable query, which sees every write that completed before it was made. */
   QUERY: 1,
 } as const;
-export type Ask = (typeof ASK)[keyof typeof ASK];
+export type CallKind = (typeof CALL_KIND)[keyof typeof CALL_KIND];
 
 /** One attempt of a call, as it is sent to a store. */
 export interface Attempt {
   readonly range: number;
   readonly epoch: number;
-  readonly ask: Ask;
+  readonly callKind: CallKind;
   readonly session: number;
   /** The sequence number, which a call keeps for as long as one of its attempts may have been applied. */
   readonly sequence: number;
@@ -58,12 +58,12 @@ export const CLIENT_LIMITS: ClientLimits = { callsMax: 16_384, retryMinMs: 5, re
 interface Call {
   sequence: number;
   readonly key: Uint8Array;
-  readonly ask: Ask;
+  readonly callKind: CallKind;
   readonly body: Uint8Array;
   readonly deadlineMs: number;
   readonly sink: CallSink;
   /** The store whose answer is awaited, or 0 if no attempt is in flight. */
-  asked: number;
+  requested: number;
   /** The store that was tried last, or 0 if no location was known so far. */
   tried: number;
   /** The earliest time for the next attempt. */
@@ -126,7 +126,7 @@ export class KvClient {
   /**
    * Starts a call, without copying `key` or `body`. If too many are in flight, it returns false and never calls `sink`.
    */
-  call(ask: Ask, key: Uint8Array, body: Uint8Array, deadlineMs: number, sink: CallSink): boolean {
+  call(callKind: CallKind, key: Uint8Array, body: Uint8Array, deadlineMs: number, sink: CallSink): boolean {
     if (this.calls.size >= this.limits.callsMax) return false;
     const sequence = ++this.lastSequence;
     const dueMs = this.clock.monotonicMs();
@@ -134,11 +134,11 @@ export class KvClient {
     const call: Call = {
       sequence,
       key,
-      ask,
+      callKind,
       body,
       deadlineMs,
       sink,
-      asked: 0,
+      requested: 0,
       tried: 0,
       dueMs,
       tries: 0,
@@ -146,12 +146,12 @@ export class KvClient {
     };
     this.calls.set(sequence, call);
     this.attempt(call);
-    this.wakeMs = Math.min(this.wakeMs, deadlineMs, call.asked === 0 ? call.dueMs : deadlineMs);
+    this.wakeMs = Math.min(this.wakeMs, deadlineMs, call.requested === 0 ? call.dueMs : deadlineMs);
     return true;
   }
 
   /** Handles a store's answer. `outcome` is one of OUTCOME, and `locations` are corrections for the range cache. */
-  answered(
+  onResponse(
     store: number,
     sequence: number,
     outcome: Outcome,
@@ -161,10 +161,10 @@ export class KvClient {
     for (const location of locations) this.ranges.correct(location);
     const call = this.calls.get(sequence);
     // A rejection of an abandoned attempt says nothing about later attempts, but a success always counts.
-    const isCurrent = call?.asked === store;
+    const isCurrent = call?.requested === store;
     if (call === undefined || (!isCurrent && outcome !== OUTCOME.DONE && outcome !== OUTCOME.DONE_BEFORE))
       return;
-    call.asked = 0;
+    call.requested = 0;
     switch (outcome) {
       case OUTCOME.DONE:
         this.end(call);
@@ -195,8 +195,8 @@ export class KvClient {
   /** Retries the calls that await an answer from `store`, after the stream to it has broken. */
   lost(store: number, mayHaveArrived: (sequence: number) => boolean): void {
     for (const call of this.calls.values()) {
-      if (call.asked !== store) continue;
-      call.asked = 0;
+      if (call.requested !== store) continue;
+      call.requested = 0;
       if (mayHaveArrived(call.sequence)) call.isUncertain = true;
       this.retry(call);
     }
@@ -206,7 +206,7 @@ export class KvClient {
   rangesChanged(): void {
     const nowMs = this.clock.monotonicMs();
     for (const call of this.calls.values()) {
-      if (call.asked !== 0) continue;
+      if (call.requested !== 0) continue;
       const leader = this.ranges.find(call.key)?.leader ?? 0;
       if (call.tried !== 0 && (leader === 0 || leader === call.tried)) continue;
       call.dueMs = nowMs;
@@ -220,12 +220,12 @@ export class KvClient {
     let wakeMs = Number.POSITIVE_INFINITY;
     for (const call of this.calls.values()) {
       if (nowMs >= call.deadlineMs) {
-        if (call.asked !== 0) call.isUncertain = true;
+        if (call.requested !== 0) call.isUncertain = true;
         this.giveUp(call, 'deadline');
         continue;
       }
-      if (call.asked === 0 && nowMs >= call.dueMs) this.attempt(call);
-      wakeMs = Math.min(wakeMs, call.deadlineMs, call.asked === 0 ? call.dueMs : call.deadlineMs);
+      if (call.requested === 0 && nowMs >= call.dueMs) this.attempt(call);
+      wakeMs = Math.min(wakeMs, call.deadlineMs, call.requested === 0 ? call.dueMs : call.deadlineMs);
     }
     this.wakeMs = wakeMs;
   }
@@ -233,7 +233,7 @@ export class KvClient {
   /** Ends all calls in flight and sends no further attempts. */
   close(): void {
     for (const call of this.calls.values()) {
-      if (call.asked !== 0) call.isUncertain = true;
+      if (call.requested !== 0) call.isUncertain = true;
       this.giveUp(call, 'deadline');
     }
     this.wakeMs = Number.POSITIVE_INFINITY;
@@ -247,13 +247,13 @@ export class KvClient {
     if (location !== undefined && store !== 0) {
       if (call.tries > 0 && !call.isUncertain) this.renumber(call);
       const { range, epoch } = location;
-      const { ask, sequence, body } = call;
+      const { callKind, sequence, body } = call;
       while (!this.calls.has(this.lowest)) this.lowest++;
       const { session, lowest } = this;
-      call.asked = store;
+      call.requested = store;
       call.tried = store;
-      if (this.wire.send(store, { range, epoch, ask, session, sequence, lowest, body })) return;
-      call.asked = 0;
+      if (this.wire.send(store, { range, epoch, callKind, session, sequence, lowest, body })) return;
+      call.requested = 0;
     }
     this.retry(call);
   }
@@ -274,7 +274,7 @@ export class KvClient {
 
   private giveUp(call: Call, reason: NotDone): void {
     this.end(call);
-    if (call.isUncertain && call.ask === ASK.MUTATE) call.sink.unknown();
+    if (call.isUncertain && call.callKind === CALL_KIND.MUTATE) call.sink.unknown();
     else call.sink.notDone(reason);
   }
 

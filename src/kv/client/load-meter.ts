@@ -21,7 +21,7 @@ export class LoadMeter {
     this.nowMs = nowMs;
   }
 
-  asked(range: number): void {
+  onRequest(range: number): void {
     const counts = this.byRange.get(range) ?? this.begin(range);
     counts.queries++;
   }

@@ -7,7 +7,7 @@ export interface RangeLocation {
   readonly range: number;
   readonly epoch: number;
   readonly boundary: Boundary;
-  readonly genesis: number;
+  readonly keySpaceId: number;
   readonly pristine: boolean;
   /** The leader's term. Of two locations, the one with the later term is trusted. */
   readonly term: number;
@@ -61,11 +61,11 @@ export class RangeCache {
       if (known === undefined || isNewer(location, known)) this.published.set(location.range, location);
     }
     // A key space that no live store holds may be replaced by a new one, which its corrections must not hide.
-    const geneses = new Set(Array.from(this.published.values(), ({ genesis }) => genesis));
+    const geneses = new Set(Array.from(this.published.values(), ({ keySpaceId }) => keySpaceId));
     for (const [range, location] of this.corrections) {
       const published = this.published.get(range);
       const isObsolete =
-        published === undefined ? !geneses.has(location.genesis) : !isNewer(location, published);
+        published === undefined ? !geneses.has(location.keySpaceId) : !isNewer(location, published);
       if (isObsolete) this.corrections.delete(range);
     }
     this.isStale = true;
@@ -145,11 +145,11 @@ export function locationsIn({ stores }: ClusterView): RangeLocation[] {
   return stores
     .filter(({ alive }) => alive)
     .flatMap(({ store, replicas }) =>
-      replicas.map(({ range, epoch, boundary, genesis, pristine, leads, term, members, version }) => ({
+      replicas.map(({ range, epoch, boundary, keySpaceId, pristine, leads, term, members, version }) => ({
         range,
         epoch,
         boundary,
-        genesis,
+        keySpaceId,
         pristine,
         term,
         version,
@@ -169,9 +169,9 @@ function isNewer(one: RangeLocation, other: RangeLocation): boolean {
 }
 
 function byPrecedence(one: RangeLocation, other: RangeLocation): number {
-  if (one.genesis !== other.genesis) {
+  if (one.keySpaceId !== other.keySpaceId) {
     if (one.pristine !== other.pristine) return one.pristine ? 1 : -1;
-    return one.genesis - other.genesis;
+    return one.keySpaceId - other.keySpaceId;
   }
   return other.epoch - one.epoch || other.term - one.term || one.range - other.range;
 }

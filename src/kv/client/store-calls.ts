@@ -3,21 +3,21 @@ import type { BidiStream } from '../../rpc/bidi-stream.js';
 import type { Client } from '../../rpc/client.js';
 import type { RpcFailure } from '../../rpc/failure.js';
 import type { Outcome } from '../replicated/commands.js';
-import type { AttemptAnswer } from './attempt-codec.js';
-import { readAnswer, writeAttempt } from './attempt-codec.js';
+import type { AttemptResponse } from './attempt-codec.js';
+import { readResponse, writeAttempt } from './attempt-codec.js';
 import type { Attempt, ClientWire } from './client.js';
 import { type kvService, serverIdOf } from './service.js';
 
 type KvRpc = Client<typeof kvService.methods>;
 
 /** Receives the answers to attempts, and learns of their loss. `KvClient` implements it. */
-export interface AnswerSink {
-  answered(
+export interface ResponseSink {
+  onResponse(
     store: number,
     sequence: number,
     outcome: Outcome,
     output: Uint8Array,
-    locations: AttemptAnswer['locations'],
+    locations: AttemptResponse['locations'],
   ): void;
   lost(store: number, mayHaveArrived: (sequence: number) => boolean): void;
 }
@@ -59,7 +59,7 @@ export class StoreCalls implements ClientWire {
   private readonly soon: (run: () => void) => void;
   private readonly links = new Map<number, Link>();
   private isScheduled = false;
-  sink: AnswerSink | undefined;
+  sink: ResponseSink | undefined;
 
   /** `soon` runs a callback once, after the current turn of the event loop. */
   constructor(rpc: KvRpc, session: number, soon: (run: () => void) => void) {
@@ -87,7 +87,7 @@ export class StoreCalls implements ClientWire {
     const stream = this.rpc.calls.open(
       { key: serverIdOf(store) },
       {
-        message: bytes => this.onAnswers(link, bytes),
+        message: bytes => this.onResponses(link, bytes),
         room: () => {
           link.isFull = false;
           sendWaiting(link);
@@ -117,19 +117,19 @@ export class StoreCalls implements ClientWire {
     }
   }
 
-  private onAnswers(link: Link, bytes: Uint8Array): void {
+  private onResponses(link: Link, bytes: Uint8Array): void {
     const reader = new VarintReader(bytes);
     while (reader.remaining > 0) {
-      const answer = readAnswer(reader);
-      if (answer === undefined) {
+      const response = readResponse(reader);
+      if (response === undefined) {
         // After a malformed answer, the rest of the stream cannot be parsed.
         link.stream.cancel();
         this.over(link, true);
         return;
       }
       link.open--;
-      const { sequence, outcome, output, locations } = answer;
-      this.sink?.answered(link.store, sequence, outcome, output, locations);
+      const { sequence, outcome, output, locations } = response;
+      this.sink?.onResponse(link.store, sequence, outcome, output, locations);
     }
   }
 

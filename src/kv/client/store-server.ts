@@ -1,11 +1,11 @@
 import { VarintReader, VarintWriter } from '../../base/varint.js';
 import type { BidiWriter } from '../../rpc/handler.js';
-import { type AttemptAnswer, readAttempt, writeAnswer } from './attempt-codec.js';
+import { type AttemptResponse, readAttempt, writeResponse } from './attempt-codec.js';
 import type { Attempt } from './client.js';
 
 /** Receives the answer to an attempt exactly once, immediately or later. */
 export interface AttemptCaller {
-  answer(answer: AttemptAnswer): void;
+  respond(response: AttemptResponse): void;
 }
 
 /** Handles the requests that reach one store. */
@@ -15,7 +15,7 @@ export interface StoreHandler {
   /** Handles a client's attempt. The handler may keep `attempt.body`. */
   attempt(attempt: Attempt, caller: AttemptCaller): void;
   /** Handles an unvalidated order, and calls `answered` once, now or later, with at most `ORDER_BYTES_MAX` bytes. */
-  steer(order: Uint8Array, answered: (answer: Uint8Array) => void): void;
+  steer(order: Uint8Array, onResponse: (response: Uint8Array) => void): void;
 }
 
 /** A caller's stream is paused while this many of its attempts are unanswered. */
@@ -57,10 +57,10 @@ export class CallsHandler implements AttemptCaller {
     this.setPaused();
   }
 
-  answer(answer: AttemptAnswer): void {
+  respond(response: AttemptResponse): void {
     this.open--;
     if (this.isOver) return;
-    writeAnswer(this.batch, answer);
+    writeResponse(this.batch, response);
     if (this.isScheduled) return;
     this.isScheduled = true;
     this.soon(() => this.flush());

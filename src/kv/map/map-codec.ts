@@ -77,13 +77,13 @@ export interface MapListRequest {
 }
 
 /** Returns the reason why a string is not a valid key, or undefined if it is valid. */
-export function mapKeyFault(key: string): string | undefined {
+export function mapKeyError(key: string): string | undefined {
   if (key === '') return 'a key must not be empty';
-  return prefixFault(key);
+  return prefixError(key);
 }
 
 /** Returns the reason why no key can start with `prefix`, or undefined if the prefix is valid. */
-export function prefixFault(prefix: string): string | undefined {
+export function prefixError(prefix: string): string | undefined {
   const bytes = Buffer.from(prefix);
   if (bytes.length > MAP_KEY_BYTES_MAX)
     return `a key has at most ${MAP_KEY_BYTES_MAX} bytes, not ${bytes.length}`;
@@ -249,7 +249,7 @@ const STORED_VERSION = 1;
 
 // -- Answers ---------------------------------------------------------------------------------------------------
 
-export type MapAnswer =
+export type MapResponse =
   | { readonly kind: 'put'; readonly revision: number }
   /** `revision` is the deleted entry's revision, or 0 if the key did not exist. */
   | { readonly kind: 'deleted'; readonly revision: number }
@@ -272,16 +272,16 @@ export type MapAnswer =
   | { readonly kind: 'garbled' };
 
 /** Decodes an answer. The result shares no bytes with the input. */
-export function decodeMapAnswer(bytes: Uint8Array): MapAnswer {
+export function decodeMapResponse(bytes: Uint8Array): MapResponse {
   const reader = new VarintReader(bytes);
   const version = reader.byte();
-  const answer = version === MAP_VERSION ? readAnswer(reader, reader.byte() as MapStatus) : GARBLED;
-  return reader.isDone ? answer : GARBLED;
+  const response = version === MAP_VERSION ? readResponse(reader, reader.byte() as MapStatus) : GARBLED;
+  return reader.isDone ? response : GARBLED;
 }
 
-const GARBLED: MapAnswer = { kind: 'garbled' };
+const GARBLED: MapResponse = { kind: 'garbled' };
 
-function readAnswer(reader: VarintReader, status: MapStatus): MapAnswer {
+function readResponse(reader: VarintReader, status: MapStatus): MapResponse {
   switch (status) {
     case MAP_STATUS.PUT:
       return { kind: 'put', revision: reader.number() };
@@ -311,7 +311,7 @@ function readAnswer(reader: VarintReader, status: MapStatus): MapAnswer {
   }
 }
 
-function readListed(reader: VarintReader): MapAnswer {
+function readListed(reader: VarintReader): MapResponse {
   const next = copyOf(reader.blob());
   const withValues = reader.flag();
   const entries: MapEntry[] = [];
@@ -328,7 +328,7 @@ function readListed(reader: VarintReader): MapAnswer {
 
 const ENTRY_BYTES_MIN = 4;
 /** Starts an answer. The caller appends the fields that belong to the status. */
-export function beginAnswer(writer: VarintWriter, status: MapStatus): VarintWriter {
+export function beginResponse(writer: VarintWriter, status: MapStatus): VarintWriter {
   return writer.reset().byte(MAP_VERSION).byte(status);
 }
 

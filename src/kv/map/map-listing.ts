@@ -1,17 +1,17 @@
 import { assert } from '../../base/assert.js';
 import {
-  decodeMapAnswer,
+  decodeMapResponse,
   encodeList,
   LIST_BYTES_MAX,
   LIST_ENTRIES_MAX,
-  type MapAnswer,
   type MapEntry,
+  type MapResponse,
   mapKey,
-  prefixFault,
+  prefixError,
 } from './map-codec.js';
 
 export interface MapListingOptions {
-  /** Lists only keys with this prefix, which must pass {@link prefixFault}. By default all keys are listed. */
+  /** Lists only keys with this prefix, which must pass {@link prefixError}. By default all keys are listed. */
   readonly prefix?: string;
   /** Lists only keys after this one. */
   readonly after?: string;
@@ -31,7 +31,7 @@ export type ListStep =
       readonly last: string | undefined;
     }
   /** The listing has failed and cannot continue. */
-  | { readonly kind: 'failed'; readonly answer: MapAnswer };
+  | { readonly kind: 'failed'; readonly response: MapResponse };
 
 /**
  * Lists entries across any number of ranges. The caller sends `request()` to the range that holds `key`, passes the
@@ -53,7 +53,7 @@ export class MapListing {
 
   constructor(options: MapListingOptions = {}) {
     const { prefix = '', after, entriesMax = Number.POSITIVE_INFINITY, withValues = false } = options;
-    assert(prefixFault(prefix) === undefined, 'the prefix of a listing is valid');
+    assert(prefixError(prefix) === undefined, 'the prefix of a listing is valid');
     this.prefix = prefix;
     this.pageEntries = Math.min(Math.max(options.pageEntries ?? LIST_ENTRIES_MAX, 1), LIST_ENTRIES_MAX);
     this.withValues = withValues;
@@ -78,13 +78,13 @@ export class MapListing {
   }
 
   take(output: Uint8Array): ListStep {
-    const answer = decodeMapAnswer(output);
-    if (answer.kind !== 'listed') return { kind: 'failed', answer };
-    const { entries, next } = answer;
+    const response = decodeMapResponse(output);
+    if (response.kind !== 'listed') return { kind: 'failed', response };
+    const { entries, next } = response;
     const isOver = next.length === 0;
     // An answer that makes no progress is an error, because the listing would never end.
     if (entries.length > this.left || (!isOver && Buffer.compare(next, this.key) <= 0))
-      return { kind: 'failed', answer: { kind: 'garbled' } };
+      return { kind: 'failed', response: { kind: 'garbled' } };
     this.left -= entries.length;
     this.last = entries.at(-1)?.key ?? this.last;
     this.more = !isOver && this.left === 0;

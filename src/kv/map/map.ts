@@ -12,7 +12,7 @@ import {
   type RangeSplit,
 } from '../kv.js';
 import {
-  beginAnswer,
+  beginResponse,
   type Change,
   MAP_STATUS,
   type MapQuery,
@@ -81,7 +81,7 @@ export class MapCoprocessor implements Coprocessor {
   private isDirty = false;
   private readonly key = new ByteWriter(32);
   private readonly value = new VarintWriter(1024);
-  private readonly answer = new VarintWriter(1024);
+  private readonly response = new VarintWriter(1024);
 
   constructor(rangeId: number, limits: MapLimits = MAP_LIMITS) {
     this.rangeId = rangeId;
@@ -112,12 +112,12 @@ export class MapCoprocessor implements Coprocessor {
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void {
     const command = readCommand(input.bytes, input.position, input.end);
     input.position = input.end;
-    const { answer } = this;
-    if (command.kind === 'unread') beginAnswer(answer, command.status);
-    else if (!this.covers(command.change.key)) beginAnswer(answer, MAP_STATUS.OUTSIDE);
+    const { response } = this;
+    if (command.kind === 'unread') beginResponse(response, command.status);
+    else if (!this.covers(command.change.key)) beginResponse(response, MAP_STATUS.OUTSIDE);
     else if (command.kind === 'put') this.put(command.change, command.value, writer);
     else this.remove(command.change, writer);
-    output.raw(answer.bytes, 0, answer.length);
+    output.raw(response.bytes, 0, response.length);
   }
 
   private covers(key: Uint8Array): boolean {
@@ -126,12 +126,12 @@ export class MapCoprocessor implements Coprocessor {
   }
 
   private put({ key, nowMs, expected }: Change, value: Uint8Array, writer: KvWriter): void {
-    const { meta, answer } = this;
+    const { meta, response } = this;
     const previous = writer.get(key);
     const previousBytes = previous === undefined ? 0 : key.length + previous.length;
     const has = previous === undefined ? 0 : entryOf(previous).revision;
     if (expected >= 0 && expected !== has) {
-      beginAnswer(answer, MAP_STATUS.CONFLICT).number(has);
+      beginResponse(response, MAP_STATUS.CONFLICT).number(has);
       return;
     }
     const stored = writeStored(this.value, meta.revision + 1, nowMs, value);
@@ -140,7 +140,7 @@ export class MapCoprocessor implements Coprocessor {
       (previous !== undefined || meta.entries < meta.entriesMax) &&
       (growth <= 0 || meta.bytes + growth <= meta.bytesMax);
     if (!fits) {
-      beginAnswer(answer, MAP_STATUS.FULL);
+      beginResponse(response, MAP_STATUS.FULL);
       return;
     }
     meta.revision++;
@@ -149,18 +149,18 @@ export class MapCoprocessor implements Coprocessor {
     this.isDirty = true;
     this.sample.put(key, key.length + stored.length);
     writer.put(key, stored);
-    beginAnswer(answer, MAP_STATUS.PUT).number(meta.revision);
+    beginResponse(response, MAP_STATUS.PUT).number(meta.revision);
   }
 
   private remove({ key, expected }: Change, writer: KvWriter): void {
-    const { meta, answer } = this;
+    const { meta, response } = this;
     const previous = writer.get(key);
     const has = previous === undefined ? 0 : entryOf(previous).revision;
     if (expected >= 0 && expected !== has) {
-      beginAnswer(answer, MAP_STATUS.CONFLICT).number(has);
+      beginResponse(response, MAP_STATUS.CONFLICT).number(has);
       return;
     }
-    beginAnswer(answer, MAP_STATUS.DELETED).number(has);
+    beginResponse(response, MAP_STATUS.DELETED).number(has);
     if (previous === undefined) return;
     meta.entries--;
     meta.bytes -= key.length + previous.length;
@@ -184,36 +184,36 @@ export class MapCoprocessor implements Coprocessor {
   // -- Queries -------------------------------------------------------------------------------------------------
 
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void {
-    const question = readQuery(input.bytes, input.position, input.end);
+    const request = readQuery(input.bytes, input.position, input.end);
     input.position = input.end;
-    const { answer } = this;
-    if (question.kind === 'unread') beginAnswer(answer, question.status);
-    else if (!this.covers(question.kind === 'get' ? question.key : question.from))
-      beginAnswer(answer, MAP_STATUS.OUTSIDE);
-    else if (question.kind === 'get') this.get(question.key, reader);
+    const { response } = this;
+    if (request.kind === 'unread') beginResponse(response, request.status);
+    else if (!this.covers(request.kind === 'get' ? request.key : request.from))
+      beginResponse(response, MAP_STATUS.OUTSIDE);
+    else if (request.kind === 'get') this.get(request.key, reader);
     else {
-      const entries = this.list(question, reader);
-      output.raw(answer.bytes, 0, answer.length).raw(entries.bytes, 0, entries.length);
+      const entries = this.list(request, reader);
+      output.raw(response.bytes, 0, response.length).raw(entries.bytes, 0, entries.length);
       return;
     }
-    output.raw(answer.bytes, 0, answer.length);
+    output.raw(response.bytes, 0, response.length);
   }
 
   private get(key: Uint8Array, reader: KvReader): void {
     const stored = reader.get(key);
     if (stored === undefined) {
-      beginAnswer(this.answer, MAP_STATUS.ABSENT);
+      beginResponse(this.response, MAP_STATUS.ABSENT);
       return;
     }
     const { revision, modifiedAtMs, value } = entryOf(stored);
-    beginAnswer(this.answer, MAP_STATUS.FOUND).number(revision).number(modifiedAtMs).blob(value);
+    beginResponse(this.response, MAP_STATUS.FOUND).number(revision).number(modifiedAtMs).blob(value);
   }
 
   /** Writes the header of a LISTED answer, and returns the encoded entries that follow it. */
-  private list(question: Extract<MapQuery, { kind: 'list' }>, reader: KvReader): VarintWriter {
-    const { from, entriesMax, bytesMax, withValues } = question;
-    const isCut = Buffer.compare(this.boundary.end, question.end) < 0;
-    const end = isCut ? this.boundary.end : question.end;
+  private list(request: Extract<MapQuery, { kind: 'list' }>, reader: KvReader): VarintWriter {
+    const { from, entriesMax, bytesMax, withValues } = request;
+    const isCut = Buffer.compare(this.boundary.end, request.end) < 0;
+    const end = isCut ? this.boundary.end : request.end;
     let next: Uint8Array = isCut ? end : NO_BYTES;
     let count = 0;
     let scanned = 0;
@@ -231,7 +231,7 @@ export class MapCoprocessor implements Coprocessor {
       count++;
       return true;
     });
-    beginAnswer(this.answer, MAP_STATUS.LISTED)
+    beginResponse(this.response, MAP_STATUS.LISTED)
       .blob(next)
       .byte(withValues ? 1 : 0)
       .number(count);

@@ -15,7 +15,7 @@ export const GATEWAY_MESSAGE = {
   /** Layout: u53 call, u8 kind, u8 READ_MODE, span, body (range-reads.ts). */
   READ: 3,
   /** Layout: u53 call, u8 isServed, and if so the range's boundary and the body. */
-  READ_ANSWER: 4,
+  READ_RESPONSE: 4,
   /** Layout: the fields of `Address` and of `Entry` (proposal-server.ts). */
   PROPOSE: 5,
   /** Layout: u53 session, u53 sequence, u8 OUTCOME, output. */

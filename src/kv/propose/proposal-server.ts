@@ -25,7 +25,7 @@ export interface Address {
 interface Gateway {
   readonly store: number;
   readonly boundary: Boundary;
-  readonly askedMs: number;
+  readonly requestedMs: number;
 }
 
 type LocalQueues = (session: number) => Pick<ProposalQueue, 'outcome'> | undefined;
@@ -83,7 +83,7 @@ export class ProposalServer {
       rangeEpoch: body.u53(),
     };
     const [session, sequence, lowest] = [body.u53(), body.u53(), body.u53()];
-    this.gateways.set(session, { store: from, boundary: address.boundary, askedMs: this.nowMs });
+    this.gateways.set(session, { store: from, boundary: address.boundary, requestedMs: this.nowMs });
     this.serve(address, { session, sequence, lowest, commands: body.raw(body.remaining) }, false);
   }
 
@@ -93,17 +93,17 @@ export class ProposalServer {
     const replica = store.replica(address.range);
     const state = replica?.state;
     if (replica === undefined || state === undefined || state.descriptor.epoch < address.rangeEpoch)
-      return this.answer(session, sequence, OUTCOME.NOT_LEADER);
+      return this.respond(session, sequence, OUTCOME.NOT_LEADER);
     // The state of a transaction that is not durable yet proves nothing.
     const isDurable = !store.isCommitting;
     if (isDurable && state.sessions.lookup(session, sequence) !== SEQUENCE_STATE.NEW) {
       const leader = replica.leaderStore;
       if (this.repeat(replica, session, sequence)) return;
       if (isOwn && leader !== 0) this.send(leader, address, entry);
-      else this.answer(session, sequence, OUTCOME.NOT_LEADER);
+      else this.respond(session, sequence, OUTCOME.NOT_LEADER);
     } else if (isDurable && state.descriptor.epoch > address.epoch)
-      this.answer(session, sequence, OUTCOME.WRONG_RANGE);
-    else if (!isOwn && !replica.isLeader) this.answer(session, sequence, OUTCOME.NOT_LEADER);
+      this.respond(session, sequence, OUTCOME.WRONG_RANGE);
+    else if (!isOwn && !replica.isLeader) this.respond(session, sequence, OUTCOME.NOT_LEADER);
     else {
       replica.proposeInOrder(session, sequence, lowest, address.epoch, commands);
       store.touch(replica);
@@ -113,9 +113,9 @@ export class ProposalServer {
   /** Answers an entry that was applied before. It returns false if the leader may know more than this replica. */
   private repeat(replica: Replica | undefined, session: number, sequence: number): boolean {
     const output = this.kept.get(session, sequence);
-    if (output !== undefined) this.answer(session, sequence, OUTCOME.DONE, output);
+    if (output !== undefined) this.respond(session, sequence, OUTCOME.DONE, output);
     else if (this.wire !== undefined && replica?.isLeader === false) return false;
-    else this.answer(session, sequence, OUTCOME.DONE_BEFORE);
+    else this.respond(session, sequence, OUTCOME.DONE_BEFORE);
     return true;
   }
 
@@ -126,13 +126,13 @@ export class ProposalServer {
       const isOfService = replica === undefined || this.directory.replicas.includes(replica);
       if (this.wire !== undefined && isOfService && this.localQueueOf(session) === undefined)
         this.kept.keep(session, sequence, replica?.state?.sessions.floorOf(session) ?? 0, output, this.nowMs);
-      this.answer(session, sequence, outcome, output);
+      this.respond(session, sequence, outcome, output);
     } else if (outcome !== OUTCOME.DONE_BEFORE || !this.repeat(replica, session, sequence))
       // The queue asks again, and `serve` then finds out what is final.
-      this.answer(session, sequence, outcome === OUTCOME.EARLY ? outcome : OUTCOME.UNKNOWN);
+      this.respond(session, sequence, outcome === OUTCOME.EARLY ? outcome : OUTCOME.UNKNOWN);
   }
 
-  private answer(session: number, sequence: number, outcome: Outcome, output: Uint8Array = NO_BYTES): void {
+  private respond(session: number, sequence: number, outcome: Outcome, output: Uint8Array = NO_BYTES): void {
     const gateway = this.gateways.get(session);
     if (gateway === undefined)
       return this.localQueueOf(session)?.outcome(sequence, outcome, output, 0, output.length);
@@ -151,7 +151,7 @@ export class ProposalServer {
   tick(): void {
     const { nowMs } = this;
     this.kept.expire(nowMs);
-    for (const [session, { askedMs }] of this.gateways)
-      if (nowMs - askedMs > TIMINGS.refuseAfterMs) this.gateways.delete(session);
+    for (const [session, { requestedMs }] of this.gateways)
+      if (nowMs - requestedMs > TIMINGS.refuseAfterMs) this.gateways.delete(session);
   }
 }

@@ -42,7 +42,7 @@ export class RangeDirectory {
   private local: readonly Replica[] | undefined;
   private listed: readonly RangeLocation[] | undefined;
   private listedVersion = 0;
-  private listedGenesis = 0;
+  private listedKeySpaceId = 0;
   /** The time at which the members of each range were last asked for its leader. */
   private readonly probedMs = new Map<number, number>();
   /** Rises whenever the ranges or their serving replicas may have changed. */
@@ -98,8 +98,8 @@ export class RangeDirectory {
   }
 
   /** Identifies the bootstrap that the listed ranges descend from, or is 0 if none is listed. */
-  get genesis(): number {
-    return this.ranges.length === 0 ? 0 : this.listedGenesis;
+  get keySpaceId(): number {
+    return this.ranges.length === 0 ? 0 : this.listedKeySpaceId;
   }
 
   /** True if ranges may be served by other stores. */
@@ -144,10 +144,10 @@ export class RangeDirectory {
   /** Updates and returns the version. It never falls within one key space, though an outdated status may say so. */
   private noteVersion(locations: readonly RangeLocation[]): number {
     if (locations.length === 0) return this.listedVersion;
-    const { genesis } = locations[0]!;
+    const { keySpaceId } = locations[0]!;
     const lowest = Math.min(...locations.map(({ version }) => version ?? 0));
-    this.listedVersion = genesis === this.listedGenesis ? Math.max(lowest, this.listedVersion) : lowest;
-    this.listedGenesis = genesis;
+    this.listedVersion = keySpaceId === this.listedKeySpaceId ? Math.max(lowest, this.listedVersion) : lowest;
+    this.listedKeySpaceId = keySpaceId;
     return this.listedVersion;
   }
 
@@ -208,7 +208,7 @@ export function findAt<T>(
 
 /** Returns the entry that stands for the unknown ranges of `boundary`. */
 export function unknownRange(boundary: Boundary): RangeLocation {
-  return { range: 0, epoch: 0, boundary, genesis: 0, pristine: true, term: 0, leader: 0, stores: [] };
+  return { range: 0, epoch: 0, boundary, keySpaceId: 0, pristine: true, term: 0, leader: 0, stores: [] };
 }
 
 function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLocation[] {
@@ -226,8 +226,8 @@ function withGaps(locations: readonly RangeLocation[], all: Boundary): RangeLoca
 }
 
 function writeLocation(writer: ByteWriter, location: RangeLocation): void {
-  const { range, epoch, boundary, genesis, pristine, term, leader, version = 0, stores } = location;
-  writeSpan(writer.u53(range).u53(epoch), boundary).u53(genesis).u8(Number(pristine));
+  const { range, epoch, boundary, keySpaceId, pristine, term, leader, version = 0, stores } = location;
+  writeSpan(writer.u53(range).u53(epoch), boundary).u53(keySpaceId).u8(Number(pristine));
   writer.u53(term).u53(leader).u8(version).u8(stores.length);
   for (const store of stores) writer.u53(store);
 }
@@ -237,7 +237,7 @@ function readLocation(reader: ByteReader): RangeLocation {
     range: reader.u53(),
     epoch: reader.u53(),
     boundary: readSpan(reader),
-    genesis: reader.u53(),
+    keySpaceId: reader.u53(),
     pristine: reader.u8() === 1,
     term: reader.u53(),
     leader: reader.u53(),

@@ -24,7 +24,7 @@ export interface ReadRequest {
   readonly staleAfterMs?: number;
 }
 
-export interface ReadAnswer {
+export interface ReadResponse {
   /** The part of the requested span that the answer covers. A walk continues at its end. */
   readonly span: Boundary;
   /** The boundary of the range that has answered. */
@@ -41,7 +41,7 @@ export interface ServedRead {
   readonly body: Uint8Array;
   readonly replica: Replica;
   /** Sends the answer, of which the bytes are copied. It may be called later, or never. */
-  answer(body?: Uint8Array): void;
+  respond(body?: Uint8Array): void;
 }
 
 /** Handles a request between turns. A request may arrive several times, and at several replicas. */
@@ -54,11 +54,11 @@ const SILENCE_MS = 1_000;
 interface Call {
   readonly id: number;
   readonly request: ReadRequest;
-  readonly done: (answer: ReadAnswer | undefined) => void;
+  readonly done: (response: ReadResponse | undefined) => void;
   readonly dueMs: number;
   readonly staleMs: number;
   /** The store that was asked last, or 0. */
-  asked: number;
+  requested: number;
   repeatMs: number;
 }
 
@@ -87,17 +87,17 @@ export class RangeReads {
     this.barrier = barrier;
     this.lastId = Math.floor(randomU53(store.env.random) / 2);
     wire.on(GATEWAY_MESSAGE.READ, (from, body) => this.receive(from, body));
-    wire.on(GATEWAY_MESSAGE.READ_ANSWER, (_, body) => this.answered(body));
+    wire.on(GATEWAY_MESSAGE.READ_RESPONSE, (_, body) => this.onResponse(body));
   }
 
   // -- Asking --------------------------------------------------------------------------------------------------
 
   /** Asks one range. `done` is called once and never from within this call, with undefined after a time-out. */
-  ask(request: ReadRequest, done: (answer: ReadAnswer | undefined) => void): void {
+  request(request: ReadRequest, done: (response: ReadResponse | undefined) => void): void {
     const { timeoutMs = TIMINGS.refuseAfterMs, staleAfterMs = Number.POSITIVE_INFINITY } = request;
     const nowMs = this.nowMs;
     const [dueMs, staleMs] = [nowMs + timeoutMs, nowMs + staleAfterMs];
-    const call = { id: ++this.lastId, request, done, dueMs, staleMs, asked: 0, repeatMs: nowMs };
+    const call = { id: ++this.lastId, request, done, dueMs, staleMs, requested: 0, repeatMs: nowMs };
     this.calls.set(call.id, call);
     this.send(call, nowMs);
   }
@@ -106,30 +106,31 @@ export class RangeReads {
    * Asks all ranges of the span at once. The answers cover disjoint parts of it, and `done` receives the parts whose
    * requests have timed out.
    */
-  askEach(
+  requestEach(
     request: ReadRequest,
-    each: (answer: ReadAnswer) => void,
+    each: (response: ReadResponse) => void,
     done: (missing: readonly Boundary[]) => void,
   ): void {
     const missing: Boundary[] = [];
     let open = 0;
-    const askPart = (span: Boundary) => {
+    const requestPart = (span: Boundary) => {
       open++;
-      this.ask({ ...request, span }, answer => {
-        if (answer === undefined) missing.push(span);
+      this.request({ ...request, span }, response => {
+        if (response === undefined) missing.push(span);
         else {
-          each(answer);
-          if (compareKeys(answer.span.end, span.end) < 0) askAll({ start: answer.span.end, end: span.end });
+          each(response);
+          if (compareKeys(response.span.end, span.end) < 0)
+            requestAll({ start: response.span.end, end: span.end });
         }
         if (--open === 0) done(missing);
       });
     };
-    const askAll = (span: Boundary) => {
+    const requestAll = (span: Boundary) => {
       const ranges = this.directory.ranges.filter(({ boundary }) => overlap(boundary, span));
-      if (ranges.length === 0) askPart(span);
-      for (const { boundary } of ranges) askPart(intersection(boundary, span));
+      if (ranges.length === 0) requestPart(span);
+      for (const { boundary } of ranges) requestPart(intersection(boundary, span));
     };
-    askAll(request.span);
+    requestAll(request.span);
   }
 
   private get nowMs(): number {
@@ -149,8 +150,8 @@ export class RangeReads {
     const location = directory.find(span.start);
     const server = this.serverFor(call.request);
     const isStale = nowMs >= call.staleMs;
-    if (location !== undefined && (server === 0 || server === call.asked)) directory.probe(location);
-    call.asked = server;
+    if (location !== undefined && (server === 0 || server === call.requested)) directory.probe(location);
+    call.requested = server;
     call.repeatMs = server === 0 ? nowMs : Math.min(nowMs + SILENCE_MS, isStale ? Infinity : call.staleMs);
     const mode = isStale ? READ_MODE.STALE : atLeader ? READ_MODE.LEADER : READ_MODE.CURRENT;
     writeSpan(wire.begin().u53(call.id).u8(kind).u8(mode), span).raw(body);
@@ -158,7 +159,7 @@ export class RangeReads {
     for (const store of stores) if (store !== 0) wire.send(store, GATEWAY_MESSAGE.READ);
   }
 
-  private answered(reader: ByteReader): void {
+  private onResponse(reader: ByteReader): void {
     const call = this.calls.get(reader.u53());
     if (call === undefined) return;
     if (reader.u8() === 0) {
@@ -179,7 +180,7 @@ export class RangeReads {
     if (this.seenChanges === this.directory.changes) return;
     this.seenChanges = this.directory.changes;
     for (const call of this.calls.values())
-      if (this.serverFor(call.request) !== call.asked) this.send(call, this.nowMs);
+      if (this.serverFor(call.request) !== call.requested) this.send(call, this.nowMs);
   }
 
   tick(): void {
@@ -212,16 +213,16 @@ export class RangeReads {
     const run = (isCurrent: boolean) => {
       if (!isCurrent || !mayServe()) {
         directory.tell(from, span);
-        return wire.send(from, GATEWAY_MESSAGE.READ_ANSWER, wire.begin().u53(id).u8(0));
+        return wire.send(from, GATEWAY_MESSAGE.READ_RESPONSE, wire.begin().u53(id).u8(0));
       }
       const { boundary } = replica!.descriptor!;
-      const answer = (bytes: Uint8Array = NO_BYTES) =>
+      const response = (bytes: Uint8Array = NO_BYTES) =>
         wire.send(
           from,
-          GATEWAY_MESSAGE.READ_ANSWER,
+          GATEWAY_MESSAGE.READ_RESPONSE,
           writeSpan(wire.begin().u53(id).u8(1), boundary).raw(bytes),
         );
-      handler?.({ from, span: intersection(boundary, span), body, replica: replica!, answer });
+      handler?.({ from, span: intersection(boundary, span), body, replica: replica!, respond: response });
     };
     if (mode === READ_MODE.STALE || !mayServe()) run(true);
     else this.barrier.afterIn(replica!, run);

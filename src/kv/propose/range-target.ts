@@ -34,14 +34,14 @@ export class RangeTarget implements ProposalTarget {
   /** Looks the range up again. Call it whenever the directory has changed. */
   update(): void {
     const { origin, directory } = this;
-    const { epoch, boundary, genesis } = origin;
+    const { epoch, boundary, keySpaceId } = origin;
     const first = directory.find(boundary.start);
     this.isCurrent = first !== undefined && isSameRange(first, origin);
     const known = this.isCurrent
       ? []
       : directory.ranges.filter(one => one.range !== 0 && overlap(one.boundary, boundary));
-    this.isDiscarded = known.some(one => one.genesis !== genesis);
-    const heirs = known.filter(one => one.genesis === genesis && one.epoch > epoch);
+    this.isDiscarded = known.some(one => one.keySpaceId !== keySpaceId);
+    const heirs = known.filter(one => one.keySpaceId === keySpaceId && one.epoch > epoch);
     const location = this.isCurrent ? first : (heirs.find(one => this.routeTo(one) !== '') ?? heirs[0]);
     this.location = location;
     this.route = location === undefined ? '' : this.routeTo(location);

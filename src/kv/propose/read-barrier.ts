@@ -40,7 +40,7 @@ export class ReadBarrier {
   /** The readers of single replicas: those that wait for a request, for its answer, and for the end of the turn. */
   private readonly gatheredIn = new Map<Replica, RangeReader[]>();
   private readonly requestsIn = new Map<number, RangeReader[]>();
-  private answered: { readonly readers: RangeReader[]; readonly isCurrent: boolean }[] = [];
+  private completed: { readonly readers: RangeReader[]; readonly isCurrent: boolean }[] = [];
   private lastContext = 0;
 
   /** `ranges` returns the replicas that are read, or undefined while some of them are missing. */
@@ -73,22 +73,22 @@ export class ReadBarrier {
 
   /** True if `flush` or `turned` has work to do. */
   get pending(): boolean {
-    return this.mustAskAll || this.gatheredIn.size + this.answered.length > 0;
+    return this.mustRequestAll || this.gatheredIn.size + this.completed.length > 0;
   }
 
-  private get mustAskAll(): boolean {
+  private get mustRequestAll(): boolean {
     return this.gathered.length > 0 && this.ranges() !== undefined;
   }
 
   /** Runs the readers of single replicas, after the outcomes of the turn have been reported. */
   turned(): void {
-    if (this.answered.length === 0) return;
-    for (const { readers, isCurrent } of this.answered.splice(0)) for (const run of readers) run(isCurrent);
+    if (this.completed.length === 0) return;
+    for (const { readers, isCurrent } of this.completed.splice(0)) for (const run of readers) run(isCurrent);
   }
 
   private settleIn(context: number, isCurrent: boolean): void {
     const readers = this.requestsIn.get(context);
-    if (this.requestsIn.delete(context)) this.answered.push({ readers: readers!, isCurrent });
+    if (this.requestsIn.delete(context)) this.completed.push({ readers: readers!, isCurrent });
   }
 
   flush(): void {
@@ -97,7 +97,7 @@ export class ReadBarrier {
       this.store.read(rangeId, this.lastContext, 'lease');
     }
     if (this.gatheredIn.size > 0) this.gatheredIn.clear();
-    if (!this.mustAskAll) return;
+    if (!this.mustRequestAll) return;
     const context = --this.lastContext;
     const open = new Map(this.ranges()!.map(({ rangeId, descriptor }) => [rangeId, descriptor?.epoch ?? 0]));
     this.requests.set(context, { readers: this.gathered, open });

@@ -6,8 +6,8 @@ export interface WriteBarrierWire {
   /** Returns the peer numbers of the other nodes' store threads. */
   peers(): Iterable<number>;
   /** Asks a peer to answer once all writes that are pending on its node have been applied. */
-  ask(peer: number, round: number): void;
-  answer(peer: number, round: number, marks: Marks): void;
+  request(peer: number, round: number): void;
+  respond(peer: number, round: number, marks: Marks): void;
 }
 
 /** The rings from the other threads of the store's node. */
@@ -106,15 +106,15 @@ export class WriteBarrier {
     this.lastNumber = (this.lastNumber % ROUND_MAX) + 1;
     const number = this.lastNumber;
     const missing = new Set(this.wire.peers());
-    for (const peer of missing) this.wire.ask(peer, number);
+    for (const peer of missing) this.wire.request(peer, number);
     missing.add(SELF);
     const dueMs = this.nowMs() + WAIT_MS;
     this.round = { number, missing, marks: new Map(), runs: this.gathered, dueMs };
     this.gathered = [];
-    this.asked(SELF, number);
+    this.onRequest(SELF, number);
   }
 
-  asked(peer: number, round: number): void {
+  onRequest(peer: number, round: number): void {
     this.requests.push({ peer, round, isRead: this.rings.mark(), dueMs: this.nowMs() + WAIT_MS });
   }
 
@@ -130,11 +130,11 @@ export class WriteBarrier {
   }
 
   private isDone({ peer, round }: BarrierRequest): void {
-    if (peer === SELF) this.answered(SELF, round, NO_MARKS);
-    else this.wire.answer(peer, round, this.store.marks());
+    if (peer === SELF) this.onResponse(SELF, round, NO_MARKS);
+    else this.wire.respond(peer, round, this.store.marks());
   }
 
-  answered(peer: number, number: number, marks: Marks): void {
+  onResponse(peer: number, number: number, marks: Marks): void {
     const { round } = this;
     if (round?.number !== number) return;
     for (const [range, index] of marks) round.marks.set(range, Math.max(round.marks.get(range) ?? 0, index));

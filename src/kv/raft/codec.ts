@@ -1,6 +1,6 @@
 import { VarintReader, type VarintWriter } from '../../base/varint.js';
 import { decodeConfiguration } from './configuration-codec.js';
-import { MESSAGE, type Message, type Proposal, type VoteAnswer } from './message.js';
+import { MESSAGE, type Message, type Proposal, type VoteResponse } from './message.js';
 import { ENTRY, type Entry, type EntryKind, REFUSAL_REASONS } from './ready.js';
 
 /**
@@ -25,22 +25,22 @@ export function encodeMessage(writer: VarintWriter, message: Message): void {
     case MESSAGE.VOTE:
       writer.number(message.lastIndex).number(message.lastTerm).byte(flag(message.force));
       break;
-    case MESSAGE.PRE_VOTE_ANSWER:
-    case MESSAGE.VOTE_ANSWER:
+    case MESSAGE.PRE_VOTE_RESPONSE:
+    case MESSAGE.VOTE_RESPONSE:
       writer.byte(message.isRestored ? GRANTED_BY_RESTORED : flag(message.granted));
       break;
     case MESSAGE.APPEND:
       writer.number(message.previousIndex).number(message.previousTerm).number(message.commit);
       writeEntries(writer, message.entries, message.previousTerm);
       break;
-    case MESSAGE.APPEND_ANSWER:
+    case MESSAGE.APPEND_RESPONSE:
       writer.number(message.match).number(message.rejected);
       writer.number(message.hintIndex).number(message.hintTerm);
       break;
     case MESSAGE.HEARTBEAT:
       writer.number(message.round).number(message.commit).byte(flag(message.quiesce));
       break;
-    case MESSAGE.HEARTBEAT_ANSWER:
+    case MESSAGE.HEARTBEAT_RESPONSE:
       writer.number(message.round);
       break;
     case MESSAGE.TIMEOUT_NOW:
@@ -53,7 +53,7 @@ export function encodeMessage(writer: VarintWriter, message: Message): void {
     case MESSAGE.READ:
       writer.number(message.context).byte(flag(message.lease));
       break;
-    case MESSAGE.READ_ANSWER:
+    case MESSAGE.READ_RESPONSE:
       writer.number(message.context).number(message.index);
       break;
     case MESSAGE.REFUSE:
@@ -116,12 +116,12 @@ function readBody(
         lastTerm: reader.number(),
         force: reader.flag(),
       };
-    case MESSAGE.PRE_VOTE_ANSWER:
-    case MESSAGE.VOTE_ANSWER:
+    case MESSAGE.PRE_VOTE_RESPONSE:
+    case MESSAGE.VOTE_RESPONSE:
       return { kind, from, to, term, ...readGrant(reader) };
     case MESSAGE.APPEND:
       return readAppend(reader, from, to, term);
-    case MESSAGE.APPEND_ANSWER: {
+    case MESSAGE.APPEND_RESPONSE: {
       const match = reader.number();
       const rejected = reader.number();
       return { kind, from, to, term, match, rejected, hintIndex: reader.number(), hintTerm: reader.number() };
@@ -136,7 +136,7 @@ function readBody(
         commit: reader.number(),
         quiesce: reader.flag(),
       };
-    case MESSAGE.HEARTBEAT_ANSWER:
+    case MESSAGE.HEARTBEAT_RESPONSE:
       return { kind, from, to, term, round: reader.number() };
     case MESSAGE.TIMEOUT_NOW:
       return { kind, from, to, term };
@@ -144,7 +144,7 @@ function readBody(
       return { kind, from, to, term, proposals: readProposals(reader) };
     case MESSAGE.READ:
       return { kind, from, to, term, context: reader.number(), lease: reader.flag() };
-    case MESSAGE.READ_ANSWER:
+    case MESSAGE.READ_RESPONSE:
       return { kind, from, to, term, context: reader.number(), index: reader.number() };
     case MESSAGE.REFUSE:
       return readRefuse(reader, from, to, term);
@@ -154,7 +154,7 @@ function readBody(
   }
 }
 
-function readGrant(reader: VarintReader): Pick<VoteAnswer, 'granted' | 'isRestored'> {
+function readGrant(reader: VarintReader): Pick<VoteResponse, 'granted' | 'isRestored'> {
   const value = reader.byte();
   if (value > GRANTED_BY_RESTORED) reader.broken = true;
   return value === GRANTED_BY_RESTORED ? { granted: true, isRestored: true } : { granted: value === 1 };

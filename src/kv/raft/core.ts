@@ -45,13 +45,13 @@ export interface PendingRead {
 }
 
 /** A read that this follower has forwarded to the leader. */
-export interface AskedRead {
+export interface ForwardedRead {
   readonly context: number;
-  readonly askedMs: number;
+  readonly requestedMs: number;
 }
 
 /** The ids of forwarded reads start at a random multiple of this number. */
-const ASKED_MAX = 2 ** 21;
+const REQUESTED_MAX = 2 ** 21;
 
 /**
  * Holds a replica's Raft state and its pending output. The protocol's rules are functions on this state, in one file
@@ -122,13 +122,13 @@ export class Core {
    * The reads forwarded to the leader, keyed by an id that is never reused, even after a restart. Otherwise a late
    * answer to an old read could be mistaken for the answer to a new one.
    */
-  readonly askedReads = new Map<number, AskedRead>();
-  private lastAsked: number;
+  readonly forwardedReads = new Map<number, ForwardedRead>();
+  private lastForwarded: number;
   forwards: Proposal[] = [];
   forwardBytes = 0;
-  /** The highest match index that is to be acknowledged to `answerTo`. */
-  answerMatch = 0;
-  answerTo: ReplicaId = NOBODY;
+  /** The highest match index that is to be acknowledged to `respondTo`. */
+  responseMatch = 0;
+  respondTo: ReplicaId = NOBODY;
   /** The log is known to match that of this term's leader up to this index. */
   confirmedIndex = 0;
 
@@ -155,14 +155,14 @@ export class Core {
     this.nowMs = this.timerStartMs = this.busyMs = this.clock.monotonicMs();
     // A restarted replica may have acknowledged a leader just before, so it withholds its vote. Term 0 had no leader.
     this.loyalUntilMs = term === 0 ? Number.NEGATIVE_INFINITY : this.nowMs + timing.electionTimeoutMinMs;
-    this.lastAsked = this.random.u32() * ASKED_MAX;
+    this.lastForwarded = this.random.u32() * REQUESTED_MAX;
     this.drawTimeout();
   }
 
   /** Records a read that is forwarded to the leader, and returns the id to send it under. */
-  ask(context: number): number {
-    this.askedReads.set(++this.lastAsked, { context, askedMs: this.nowMs });
-    return this.lastAsked;
+  request(context: number): number {
+    this.forwardedReads.set(++this.lastForwarded, { context, requestedMs: this.nowMs });
+    return this.lastForwarded;
   }
 
   readClock(): void {
@@ -247,17 +247,17 @@ export class Core {
 
   /** Queues an acknowledgement to the leader. One turn's acknowledgements are combined into the highest. */
   confirm(leader: ReplicaId, match: number): void {
-    this.answerMatch = this.answerTo === leader ? Math.max(this.answerMatch, match) : match;
-    this.answerTo = leader;
+    this.responseMatch = this.respondTo === leader ? Math.max(this.responseMatch, match) : match;
+    this.respondTo = leader;
     if (match > this.confirmedIndex) this.confirmedIndex = match;
   }
 
   sendConfirmation(): void {
-    const { answerMatch: match, answerTo: to, id: from, term } = this;
+    const { responseMatch: match, respondTo: to, id: from, term } = this;
     if (to === NOBODY) return;
-    this.answerTo = NOBODY;
+    this.respondTo = NOBODY;
     this.send(
-      { kind: MESSAGE.APPEND_ANSWER, from, to, term, match, rejected: 0, hintIndex: 0, hintTerm: 0 },
+      { kind: MESSAGE.APPEND_RESPONSE, from, to, term, match, rejected: 0, hintIndex: 0, hintTerm: 0 },
       true,
     );
   }
@@ -279,7 +279,7 @@ export class Core {
   setTerm(term: number, vote: ReplicaId): void {
     this.term = term;
     this.vote = vote;
-    this.answerTo = NOBODY;
+    this.respondTo = NOBODY;
     this.confirmedIndex = 0;
   }
 
@@ -294,7 +294,7 @@ export class Core {
     this.timerStartMs = this.nowMs;
     this.drawTimeout();
     if (wasLeader) this.dropLeadership(reason);
-    if (isNewLeader) this.dropAskedReads('not-leader');
+    if (isNewLeader) this.dropForwardedReads('not-leader');
   }
 
   private dropLeadership(reason: RefusalReason): void {
@@ -311,9 +311,9 @@ export class Core {
   }
 
   /** Refuses the reads that were forwarded to a replica that may no longer be the leader. */
-  dropAskedReads(reason: RefusalReason): void {
-    for (const { context } of this.askedReads.values()) this.refuse('read', 0, context, reason);
-    this.askedReads.clear();
+  dropForwardedReads(reason: RefusalReason): void {
+    for (const { context } of this.forwardedReads.values()) this.refuse('read', 0, context, reason);
+    this.forwardedReads.clear();
   }
 
   /** Becomes the leader of the current term, with fresh progress for all followers. */
@@ -327,7 +327,7 @@ export class Core {
     this.round = 0;
     this.roundStartMs = Number.NEGATIVE_INFINITY;
     this.busyMs = this.nowMs;
-    this.dropAskedReads('not-leader');
+    this.dropForwardedReads('not-leader');
     this.alignProgress(this.log.lastIndex + 1);
   }
 

@@ -5,10 +5,10 @@ import { type Core, ROLE } from './core.js';
 import {
   MESSAGE,
   type PreVote,
-  type PreVoteAnswer,
+  type PreVoteResponse,
   type TimeoutNow,
   type Vote,
-  type VoteAnswer,
+  type VoteResponse,
 } from './message.js';
 import { tally } from './quorum.js';
 import { ENTRY } from './ready.js';
@@ -18,7 +18,7 @@ import { appendOwn } from './replication.js';
 export function campaign(core: Core): void {
   core.isQuiescent = false;
   core.leader = NOBODY;
-  core.dropAskedReads('not-leader');
+  core.dropForwardedReads('not-leader');
   core.timerStartMs = core.nowMs;
   core.drawTimeout();
   if (!core.mayCampaign) return;
@@ -105,14 +105,14 @@ export function onPreVote(core: Core, message: PreVote): void {
     term > core.term ||
     (term === core.term && (core.vote === to || (core.vote === NOBODY && core.leader === NOBODY)));
   const granted = isFree && !standsByLeader(core) && log.isUpToDate(lastIndex, lastTerm);
-  answer(core, { kind: MESSAGE.PRE_VOTE_ANSWER, from, to, term: granted ? term : core.term, granted });
+  respond(core, { kind: MESSAGE.PRE_VOTE_RESPONSE, from, to, term: granted ? term : core.term, granted });
 }
 
-function answer(core: Core, message: PreVoteAnswer | VoteAnswer): void {
+function respond(core: Core, message: PreVoteResponse | VoteResponse): void {
   core.send(message.granted && core.isRestored ? { ...message, isRestored: true } : message, true);
 }
 
-export function onPreVoteAnswer(core: Core, message: PreVoteAnswer): void {
+export function onPreVoteResponse(core: Core, message: PreVoteResponse): void {
   const { term, granted } = message;
   if (core.role !== ROLE.PRE_CANDIDATE || term !== (granted ? core.term + 1 : core.term)) return;
   countVote(core, message);
@@ -128,14 +128,14 @@ export function onVote(core: Core, { from: to, term, lastIndex, lastTerm }: Vote
     core.vote = to;
     core.timerStartMs = core.nowMs;
   }
-  answer(core, { kind: MESSAGE.VOTE_ANSWER, from: core.id, to, term, granted });
+  respond(core, { kind: MESSAGE.VOTE_RESPONSE, from: core.id, to, term, granted });
 }
 
-export function onVoteAnswer(core: Core, message: VoteAnswer): void {
+export function onVoteResponse(core: Core, message: VoteResponse): void {
   if (core.role === ROLE.CANDIDATE) countVote(core, message);
 }
 
-function countVote(core: Core, { from, granted, isRestored }: PreVoteAnswer | VoteAnswer): void {
+function countVote(core: Core, { from, granted, isRestored }: PreVoteResponse | VoteResponse): void {
   if (core.votes.has(from) || !isVoter(core.log.configurations.current, from)) return;
   if (isRestored) core.restoredVotes.add(from);
   else core.votes.set(from, granted);
@@ -145,6 +145,6 @@ function countVote(core: Core, { from, granted, isRestored }: PreVoteAnswer | Vo
 /** Starts an election at the leader's request. It skips the pre-vote, and voters ignore the current leader. */
 export function onTimeoutNow(core: Core, { from }: TimeoutNow): void {
   if (core.isLeader || core.leader !== from || !core.mayCampaign) return;
-  core.dropAskedReads('not-leader');
+  core.dropForwardedReads('not-leader');
   startElection(core, true);
 }

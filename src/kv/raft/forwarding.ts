@@ -68,8 +68,8 @@ export function onRefuse(core: Core, { what, session, sequence, reason, leader }
     core.refusals.push({ what, session, sequence, reason, leader, isCertain: false });
     return;
   }
-  const asked = core.askedReads.get(sequence);
-  if (asked === undefined) return;
-  core.askedReads.delete(sequence);
-  core.refusals.push({ what, session, sequence: asked.context, reason, leader, isCertain: true });
+  const read = core.forwardedReads.get(sequence);
+  if (read === undefined) return;
+  core.forwardedReads.delete(sequence);
+  core.refusals.push({ what, session, sequence: read.context, reason, leader, isCertain: true });
 }

@@ -4,17 +4,17 @@ import type { Entry, RefusalReason } from './ready.js';
 /** The message types. Their numbers are part of the wire format (codec.ts). */
 export const MESSAGE = {
   PRE_VOTE: 1,
-  PRE_VOTE_ANSWER: 2,
+  PRE_VOTE_RESPONSE: 2,
   VOTE: 3,
-  VOTE_ANSWER: 4,
+  VOTE_RESPONSE: 4,
   APPEND: 5,
-  APPEND_ANSWER: 6,
+  APPEND_RESPONSE: 6,
   HEARTBEAT: 7,
-  HEARTBEAT_ANSWER: 8,
+  HEARTBEAT_RESPONSE: 8,
   TIMEOUT_NOW: 9,
   PROPOSE: 10,
   READ: 11,
-  READ_ANSWER: 12,
+  READ_RESPONSE: 12,
   REFUSE: 13,
   LOG_END: 14,
 } as const;
@@ -37,8 +37,8 @@ export interface PreVote extends Envelope {
 }
 
 /** Answers a pre-vote. `term` is the candidate's if the vote is granted, and the sender's own otherwise. */
-export interface PreVoteAnswer extends Envelope {
-  readonly kind: typeof MESSAGE.PRE_VOTE_ANSWER;
+export interface PreVoteResponse extends Envelope {
+  readonly kind: typeof MESSAGE.PRE_VOTE_RESPONSE;
   readonly granted: boolean;
   /** Set if a restored replica grants the vote, which then counts only in a unanimous election (restore.ts). */
   readonly isRestored?: true;
@@ -54,8 +54,8 @@ export interface Vote extends Envelope {
   readonly force: boolean;
 }
 
-export interface VoteAnswer extends Envelope {
-  readonly kind: typeof MESSAGE.VOTE_ANSWER;
+export interface VoteResponse extends Envelope {
+  readonly kind: typeof MESSAGE.VOTE_RESPONSE;
   readonly granted: boolean;
   readonly isRestored?: true;
 }
@@ -69,8 +69,8 @@ export interface Append extends Envelope {
   readonly entries: readonly Entry[];
 }
 
-export interface AppendAnswer extends Envelope {
-  readonly kind: typeof MESSAGE.APPEND_ANSWER;
+export interface AppendResponse extends Envelope {
+  readonly kind: typeof MESSAGE.APPEND_RESPONSE;
   /** The follower's durable log matches the leader's up to this index. It is 0 in a rejection. */
   readonly match: number;
   /** The `previousIndex` of the rejected append, or 0 if the append was accepted. */
@@ -92,8 +92,8 @@ export interface Heartbeat extends Envelope {
   readonly quiesce: boolean;
 }
 
-export interface HeartbeatAnswer extends Envelope {
-  readonly kind: typeof MESSAGE.HEARTBEAT_ANSWER;
+export interface HeartbeatResponse extends Envelope {
+  readonly kind: typeof MESSAGE.HEARTBEAT_RESPONSE;
   readonly round: number;
 }
 
@@ -129,8 +129,8 @@ export interface Read extends Envelope {
   readonly lease: boolean;
 }
 
-export interface ReadAnswer extends Envelope {
-  readonly kind: typeof MESSAGE.READ_ANSWER;
+export interface ReadResponse extends Envelope {
+  readonly kind: typeof MESSAGE.READ_RESPONSE;
   readonly context: number;
   readonly index: number;
 }
@@ -149,16 +149,16 @@ export interface Refuse extends Envelope {
 /** A message between the replicas of a group. It is plain data, and the enclosing frame names the group. */
 export type Message =
   | PreVote
-  | PreVoteAnswer
+  | PreVoteResponse
   | Vote
-  | VoteAnswer
+  | VoteResponse
   | Append
-  | AppendAnswer
+  | AppendResponse
   | Heartbeat
-  | HeartbeatAnswer
+  | HeartbeatResponse
   | LogEnd
   | TimeoutNow
   | Propose
   | Read
-  | ReadAnswer
+  | ReadResponse
   | Refuse;

@@ -31,7 +31,7 @@ export class Progress {
   /** True if the last append may be lost, so that another one must be sent even if it is empty. */
   mustPoke = false;
   /** The send time of the last probing or empty append. */
-  askedMs = Number.NEGATIVE_INFINITY;
+  requestedMs = Number.NEGATIVE_INFINITY;
   /** The last index and the size of each unacknowledged append, oldest first, starting at `windowHead`. */
   private readonly windowEnds: number[] = [];
   private readonly windowSizes: number[] = [];
@@ -64,7 +64,7 @@ export class Progress {
   sent(lastIndex: number, bytes: number, nowMs: number): void {
     if (this.feed === FEED.PROBE) {
       this.isProbing = true;
-      this.askedMs = nowMs;
+      this.requestedMs = nowMs;
       return;
     }
     this.next = lastIndex + 1;

@@ -41,7 +41,7 @@ export function quiesceIfIdle(core: Core): void {
  */
 export function isNoNews(core: Core, message: Message): boolean {
   if (message.kind === MESSAGE.HEARTBEAT) return message.quiesce;
-  if (message.kind !== MESSAGE.HEARTBEAT_ANSWER) return false;
+  if (message.kind !== MESSAGE.HEARTBEAT_RESPONSE) return false;
   return core.isLeader && message.term === core.term && message.round > 0;
 }
 

@@ -8,7 +8,7 @@ import { followConfiguration, proposeChange, type WantedMembers } from './member
 import type { Message } from './message.js';
 import { FEED, type Progress } from './progress.js';
 import { excuse, quiesceIfIdle, wake } from './quiescence.js';
-import { askLeader, confirmReads, expireAskedReads, leaseUntilMs, takeRead } from './reads.js';
+import { confirmReads, expireForwardedReads, leaseUntilMs, requestLeader, takeRead } from './reads.js';
 import { ENTRY, type HardState, type Ready, type SnapshotMeta } from './ready.js';
 import { receive } from './reception.js';
 import { appendOwn, commitByQuorum, replicate } from './replication.js';
@@ -175,7 +175,7 @@ export class Raft {
     const { core } = this;
     if (core.isQuiescent) return;
     core.readClock();
-    if (core.askedReads.size > 0) expireAskedReads(core);
+    if (core.forwardedReads.size > 0) expireForwardedReads(core);
     if (core.isLeader) this.tickLeader();
     else if (core.nowMs - core.timerStartMs >= core.timeoutMs && core.nowMs >= core.loyalUntilMs)
       campaign(core);
@@ -220,7 +220,7 @@ export class Raft {
     const { core } = this;
     if (core.isLeader) takeRead(core, core.id, context, mode === 'lease');
     else if (core.leader === NOBODY) core.refuse('read', 0, context, 'not-leader');
-    else askLeader(core, context, mode === 'lease');
+    else requestLeader(core, context, mode === 'lease');
   }
 
   /**
@@ -415,7 +415,7 @@ export class Raft {
     // A failed transfer is retried only after the next heartbeat answer.
     else {
       follower.isProbing = true;
-      follower.askedMs = core.nowMs;
+      follower.requestedMs = core.nowMs;
     }
   }
 

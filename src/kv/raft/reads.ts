@@ -1,6 +1,6 @@
 import type { ReplicaId } from './configuration.js';
 import type { Core, PendingRead } from './core.js';
-import { MESSAGE, type Read, type ReadAnswer } from './message.js';
+import { MESSAGE, type Read, type ReadResponse } from './message.js';
 import { leaseMs } from './settings.js';
 
 /**
@@ -23,14 +23,14 @@ export function takeRead(core: Core, from: ReplicaId, context: number, lease: bo
   const { commitIndex } = core.log;
   // Before the first commit of its term a leader does not know how far its predecessors had committed.
   if (!core.hasCommittedInTerm) core.waitingReads.push({ from, context, index: 0, round: 0 });
-  else if (lease && core.nowMs < leaseUntilMs(core)) answerRead(core, from, context, commitIndex);
+  else if (lease && core.nowMs < leaseUntilMs(core)) respondToRead(core, from, context, commitIndex);
   else core.confirmingReads.push({ from, context, index: commitIndex, round: 0 });
 }
 
-function answerRead(core: Core, to: ReplicaId, context: number, index: number): void {
+function respondToRead(core: Core, to: ReplicaId, context: number, index: number): void {
   const { id: from, term } = core;
   if (to === from) core.reads.push({ context, index });
-  else core.send({ kind: MESSAGE.READ_ANSWER, from, to, term, context, index });
+  else core.send({ kind: MESSAGE.READ_RESPONSE, from, to, term, context, index });
 }
 
 /** Begins one heartbeat round for all reads of a turn, and answers those whose round a quorum has answered. */
@@ -49,19 +49,19 @@ export function confirmReads(core: Core): void {
   let count = 0;
   while (count < reads.length && reads[count]!.round <= confirmed) {
     const { from, context, index }: PendingRead = reads[count++]!;
-    answerRead(core, from, context, index);
+    respondToRead(core, from, context, index);
   }
   if (count > 0) core.confirmingReads = reads.slice(count);
 }
 
 /** Asks the leader for a read index. */
-export function askLeader(core: Core, context: number, lease: boolean): void {
-  if (core.askedReads.size >= core.limits.readsMax) {
+export function requestLeader(core: Core, context: number, lease: boolean): void {
+  if (core.forwardedReads.size >= core.limits.readsMax) {
     core.refuse('read', 0, context, 'overloaded');
     return;
   }
   const { id: from, leader: to, term } = core;
-  core.send({ kind: MESSAGE.READ, from, to, term, context: core.ask(context), lease });
+  core.send({ kind: MESSAGE.READ, from, to, term, context: core.request(context), lease });
 }
 
 export function onRead(core: Core, { from, context, lease }: Read): void {
@@ -73,19 +73,19 @@ export function onRead(core: Core, { from, context, lease }: Read): void {
  * Handles the leader's read index. It is valid even if the sender has lost leadership since, as it led after the
  * request.
  */
-export function onReadAnswer(core: Core, { context: number, index }: ReadAnswer): void {
-  const asked = core.askedReads.get(number);
-  if (asked === undefined) return;
-  core.askedReads.delete(number);
-  core.reads.push({ context: asked.context, index });
+export function onReadResponse(core: Core, { context: number, index }: ReadResponse): void {
+  const read = core.forwardedReads.get(number);
+  if (read === undefined) return;
+  core.forwardedReads.delete(number);
+  core.reads.push({ context: read.context, index });
 }
 
 /** Refuses forwarded reads that have timed out. The map holds the oldest first. */
-export function expireAskedReads(core: Core): void {
+export function expireForwardedReads(core: Core): void {
   const { electionTimeoutMaxMs } = core.timing;
-  for (const [number, { context, askedMs }] of core.askedReads) {
-    if (core.nowMs - askedMs < electionTimeoutMaxMs) return;
-    core.askedReads.delete(number);
+  for (const [number, { context, requestedMs }] of core.forwardedReads) {
+    if (core.nowMs - requestedMs < electionTimeoutMaxMs) return;
+    core.forwardedReads.delete(number);
     core.refuse('read', 0, context, 'not-leader');
   }
 }

@@ -2,17 +2,17 @@ import { NOBODY } from './configuration.js';
 import { type Core, ROLE } from './core.js';
 import {
   onPreVote,
-  onPreVoteAnswer,
+  onPreVoteResponse,
   onTimeoutNow,
   onVote,
-  onVoteAnswer,
+  onVoteResponse,
   standsByLeader,
 } from './election.js';
 import { onPropose, onRefuse } from './forwarding.js';
 import { MESSAGE, type Message } from './message.js';
 import { isNoNews, wake } from './quiescence.js';
-import { onRead, onReadAnswer } from './reads.js';
-import { onAppend, onAppendAnswer, onHeartbeat, onHeartbeatAnswer } from './replication.js';
+import { onRead, onReadResponse } from './reads.js';
+import { onAppend, onAppendResponse, onHeartbeat, onHeartbeatResponse } from './replication.js';
 import { onLogEnd } from './restore.js';
 
 function isCampaign(message: Message): boolean {
@@ -37,10 +37,10 @@ function followTerm(core: Core, message: Message): boolean {
   if (kind === MESSAGE.VOTE && !message.force && standsByLeader(core)) return false;
   const isLeaders = kind === MESSAGE.APPEND || kind === MESSAGE.HEARTBEAT;
   if (term > core.term) {
-    if (kind === MESSAGE.PRE_VOTE_ANSWER && message.granted) return true;
+    if (kind === MESSAGE.PRE_VOTE_RESPONSE && message.granted) return true;
     core.becomeFollower(term, isLeaders ? from : NOBODY);
   } else if (term < core.term) {
-    return answerOld(core, message);
+    return respondToOld(core, message);
   }
   if (isLeaders) {
     if (core.isLeader) return false;
@@ -51,17 +51,17 @@ function followTerm(core: Core, message: Message): boolean {
 }
 
 /** Tells a stale sender the current term. It returns true for messages that are valid in any term. */
-function answerOld(core: Core, { kind, from: to }: Message): boolean {
+function respondToOld(core: Core, { kind, from: to }: Message): boolean {
   const { id: from, term } = core;
   if (kind === MESSAGE.APPEND || kind === MESSAGE.HEARTBEAT) {
-    core.send({ kind: MESSAGE.HEARTBEAT_ANSWER, from, to, term, round: 0 });
+    core.send({ kind: MESSAGE.HEARTBEAT_RESPONSE, from, to, term, round: 0 });
   } else if (kind === MESSAGE.VOTE) {
-    core.send({ kind: MESSAGE.VOTE_ANSWER, from, to, term, granted: false });
+    core.send({ kind: MESSAGE.VOTE_RESPONSE, from, to, term, granted: false });
   }
   return (
     kind === MESSAGE.PROPOSE ||
     kind === MESSAGE.READ ||
-    kind === MESSAGE.READ_ANSWER ||
+    kind === MESSAGE.READ_RESPONSE ||
     kind === MESSAGE.REFUSE
   );
 }
@@ -70,30 +70,30 @@ function dispatch(core: Core, message: Message): void {
   switch (message.kind) {
     case MESSAGE.APPEND:
       return onAppend(core, message);
-    case MESSAGE.APPEND_ANSWER:
-      return onAppendAnswer(core, message);
+    case MESSAGE.APPEND_RESPONSE:
+      return onAppendResponse(core, message);
     case MESSAGE.HEARTBEAT:
       return onHeartbeat(core, message);
-    case MESSAGE.HEARTBEAT_ANSWER:
-      return onHeartbeatAnswer(core, message);
+    case MESSAGE.HEARTBEAT_RESPONSE:
+      return onHeartbeatResponse(core, message);
     case MESSAGE.LOG_END:
       return onLogEnd(core, message);
     case MESSAGE.PROPOSE:
       return onPropose(core, message);
     case MESSAGE.PRE_VOTE:
       return onPreVote(core, message);
-    case MESSAGE.PRE_VOTE_ANSWER:
-      return onPreVoteAnswer(core, message);
+    case MESSAGE.PRE_VOTE_RESPONSE:
+      return onPreVoteResponse(core, message);
     case MESSAGE.VOTE:
       return onVote(core, message);
-    case MESSAGE.VOTE_ANSWER:
-      return onVoteAnswer(core, message);
+    case MESSAGE.VOTE_RESPONSE:
+      return onVoteResponse(core, message);
     case MESSAGE.TIMEOUT_NOW:
       return onTimeoutNow(core, message);
     case MESSAGE.READ:
       return onRead(core, message);
-    case MESSAGE.READ_ANSWER:
-      return onReadAnswer(core, message);
+    case MESSAGE.READ_RESPONSE:
+      return onReadResponse(core, message);
     case MESSAGE.REFUSE:
       return onRefuse(core, message);
   }

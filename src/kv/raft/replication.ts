@@ -1,6 +1,12 @@
 import type { Core } from './core.js';
 import { entryBytes } from './log.js';
-import { type Append, type AppendAnswer, type Heartbeat, type HeartbeatAnswer, MESSAGE } from './message.js';
+import {
+  type Append,
+  type AppendResponse,
+  type Heartbeat,
+  type HeartbeatResponse,
+  MESSAGE,
+} from './message.js';
 import { FEED, type Progress } from './progress.js';
 import type { Entry, EntryKind } from './ready.js';
 import { checkCommit } from './restore.js';
@@ -95,7 +101,7 @@ function poke(core: Core, follower: Progress): void {
     return;
   }
   follower.isProbing = true;
-  follower.askedMs = core.nowMs;
+  follower.requestedMs = core.nowMs;
   const commit = Math.min(log.commitIndex, previousIndex);
   const { id: to } = follower;
   core.send({
@@ -138,7 +144,7 @@ export function onAppend(core: Core, message: Append): void {
   const { id, term } = core;
   core.send(
     {
-      kind: MESSAGE.APPEND_ANSWER,
+      kind: MESSAGE.APPEND_RESPONSE,
       from: id,
       to: from,
       term,
@@ -156,7 +162,7 @@ function learnCommit(core: Core, commit: number): void {
   if (commit > log.commitIndex && commit <= log.lastIndex) log.commitIndex = commit;
 }
 
-export function onAppendAnswer(core: Core, message: AppendAnswer): void {
+export function onAppendResponse(core: Core, message: AppendResponse): void {
   const follower = core.progress.get(message.from);
   if (!core.isLeader || !follower) return;
   const { log } = core;
@@ -183,10 +189,10 @@ export function onHeartbeat(core: Core, { from, round, commit, quiesce }: Heartb
     return;
   }
   if (round === 0 && !quiesce) return;
-  core.send({ kind: MESSAGE.HEARTBEAT_ANSWER, from: id, to: from, term, round });
+  core.send({ kind: MESSAGE.HEARTBEAT_RESPONSE, from: id, to: from, term, round });
 }
 
-export function onHeartbeatAnswer(core: Core, { from, round }: HeartbeatAnswer): void {
+export function onHeartbeatResponse(core: Core, { from, round }: HeartbeatResponse): void {
   const follower = core.progress.get(from);
   if (!core.isLeader || !follower) return;
   follower.heard(core.nowMs);
@@ -196,7 +202,8 @@ export function onHeartbeatAnswer(core: Core, { from, round }: HeartbeatAnswer):
     follower.ackedSentMs = Math.max(follower.ackedSentMs, core.roundSentMs(round));
   }
   // Heartbeat answers overtake append answers that wait for the disk, so a recent append is not assumed lost.
-  if (follower.match >= core.log.lastIndex || core.nowMs - follower.askedMs < core.timing.heartbeatMs) return;
+  if (follower.match >= core.log.lastIndex || core.nowMs - follower.requestedMs < core.timing.heartbeatMs)
+    return;
   follower.hurry();
 }
 

@@ -162,7 +162,7 @@ export function mergeCommand(source: Descriptor, target: Descriptor): Uint8Array
   // If the target later becomes a source itself, its epoch rises, which lets this preparation be rolled back.
   if (target.merging !== undefined || storesOf(source) !== storesOf(target)) return undefined;
   // A range's counters are comparable only with those of ranges from the same bootstrap.
-  if (source.genesis !== target.genesis) return undefined;
+  if (source.keySpaceId !== target.keySpaceId) return undefined;
   if (union(source.boundary, target.boundary) === undefined) return undefined;
   const command = beginCommand(new ByteWriter(32), COMMAND.PREPARE_MERGE, source.epoch);
   return command.u53(target.id).u53(target.epoch).u53(target.membersAt).view();

@@ -49,7 +49,7 @@ export interface Descriptor {
   /** The range id, from 1 to 2^53 - 2. It is never reused. */
   readonly id: number;
   /** Identifies the bootstrap that the range descends from. */
-  readonly genesis: number;
+  readonly keySpaceId: number;
   /** One of SERVICE in keys.ts. */
   readonly service: number;
   /** The range version that all replicas of the range support (RANGE_VERSION in records.ts). */
@@ -81,7 +81,7 @@ export const ABSORBED_MAX = 64;
 export function firstRange(boundary: Boundary, store: number, random: Random): Descriptor {
   return {
     id: randomId(random),
-    genesis: randomId(random),
+    keySpaceId: randomId(random),
     service: boundary.start[0]!,
     epoch: 1,
     boundary,
@@ -103,7 +103,7 @@ export function randomId(random: Random): number {
 }
 
 /** Returns the reason why a descriptor is invalid, or undefined if it is valid. */
-export function descriptorFault(descriptor: Descriptor): string | undefined {
+export function descriptorError(descriptor: Descriptor): string | undefined {
   const { id, epoch, boundary, members, nextReplica, absorbed } = descriptor;
   if (!(id >= 1 && id < Number.MAX_SAFE_INTEGER)) return 'its id is out of bounds';
   if (epoch < 1) return 'its epoch is not positive';
@@ -152,9 +152,9 @@ export function storesOf({ members }: Pick<Descriptor, 'members'>): string {
 }
 
 export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): ByteWriter {
-  const { id, genesis, service, version, epoch, boundary, members, membersAt, merging, absorbed } =
+  const { id, keySpaceId, service, version, epoch, boundary, members, membersAt, merging, absorbed } =
     descriptor;
-  writer.u8(version).u53(id).u53(genesis).u8(service).u53(epoch);
+  writer.u8(version).u53(id).u53(keySpaceId).u8(service).u53(epoch);
   writer.blob(boundary.start).blob(boundary.end);
   writer.u16(members.length);
   for (const { replica, store, role } of members) writer.u53(replica).u53(store).u8(role);
@@ -177,7 +177,7 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): Byt
 export function readDescriptor(reader: ByteReader): Descriptor {
   const version = readRangeVersion(reader);
   const id = reader.u53();
-  const genesis = reader.u53();
+  const keySpaceId = reader.u53();
   const service = reader.u8();
   const epoch = reader.u53();
   const boundary = { start: copyOf(reader.blob()), end: copyOf(reader.blob()) };
@@ -202,7 +202,7 @@ export function readDescriptor(reader: ByteReader): Descriptor {
   const pristine = (flags & FLAG.PRISTINE) !== 0;
   return {
     id,
-    genesis,
+    keySpaceId,
     service,
     version,
     epoch,

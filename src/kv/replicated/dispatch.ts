@@ -11,8 +11,8 @@ import type { Replica } from './replica.js';
 import type { ReplicaTable } from './replica-table.js';
 import {
   decodeChunk,
-  decodeChunkAnswer,
-  encodeChunkAnswer,
+  decodeChunkResponse,
+  encodeChunkResponse,
   PART,
   PROGRESS,
   type SnapshotSender,
@@ -26,11 +26,11 @@ const EARLY_TICKS_BETWEEN = 3;
 const AWAITED_TICKS = 100;
 
 /** The part of its descriptor that a replica includes in an inquiry. */
-type InquiredRange = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
+type InquiredRange = Pick<Descriptor, 'keySpaceId' | 'epoch' | 'boundary'>;
 
 function readInquiredRange(reader: VarintReader): InquiredRange {
   return {
-    genesis: reader.number(),
+    keySpaceId: reader.number(),
     epoch: reader.number(),
     boundary: { start: reader.blob(), end: reader.blob() },
   };
@@ -103,11 +103,11 @@ export class MessageDispatch {
       else this.host.defer(body.length, () => this.message(from, range, message));
     } else if (kind === ITEM.GONE) this.gone(range, body);
     else if (kind === ITEM.CHUNK) this.chunk(from, range, body);
-    else if (kind === ITEM.CHUNK_ANSWER) {
-      const answer = decodeChunkAnswer(body);
+    else if (kind === ITEM.CHUNK_RESPONSE) {
+      const response = decodeChunkResponse(body);
       const replica = this.table.byRange.get(range);
-      if (answer === undefined || replica === undefined) return;
-      this.sender.answered(replica, from, answer);
+      if (response === undefined || replica === undefined) return;
+      this.sender.onResponse(replica, from, response);
       this.host.touched(replica);
     } else if (kind === ITEM.INQUIRY) this.inquiry(from, range, body);
     else if (kind === ITEM.RUNS) this.host.runs(from, body);
@@ -171,8 +171,8 @@ export class MessageDispatch {
       if (store === 0 || store === this.own) continue;
       this.body.reset().number(id);
       if (descriptor !== undefined) {
-        const { genesis, epoch, boundary } = descriptor;
-        this.body.number(genesis).number(epoch).blob(boundary.start).blob(boundary.end);
+        const { keySpaceId, epoch, boundary } = descriptor;
+        this.body.number(keySpaceId).number(epoch).blob(boundary.start).blob(boundary.end);
       }
       this.frames.add(store, ITEM.INQUIRY, rangeId, this.body.view());
     }
@@ -258,12 +258,12 @@ export class MessageDispatch {
     const { transfer, number, part, bytes } = chunk;
     const isKnown = replica.install?.transfer === transfer || transfer === replica.lastTransfer;
     const isFree = replica.install === undefined || !replica.install.isCommitted;
-    if (!isKnown && number === 0 && part !== PART.QUESTION && isFree)
+    if (!isKnown && number === 0 && part !== PART.REQUEST && isFree)
       replica.install = new Install(range, transfer);
     const { install } = replica;
     if (install?.transfer !== transfer)
-      this.answer(replica, transfer, 0, isKnown ? PROGRESS.TAKEN : PROGRESS.UNKNOWN);
-    else if (part === PART.QUESTION) install.mustAnswer = true;
+      this.respond(replica, transfer, 0, isKnown ? PROGRESS.TAKEN : PROGRESS.UNKNOWN);
+    else if (part === PART.REQUEST) install.mustRespond = true;
     else if (!install.take(number, part === PART.LAST, bytes)) this.dropped++;
     this.host.touched(replica);
   }
@@ -272,7 +272,7 @@ export class MessageDispatch {
    * Runs between turns. It reports a snapshot's progress to the sender, and hands a complete snapshot to Raft once the
    * table admits it. It returns true if the replica has work to do.
    */
-  answerSnapshot(replica: Replica): boolean {
+  respondToSnapshot(replica: Replica): boolean {
     const { install } = replica;
     if (install === undefined) return false;
     if (install.isComplete && !install.isAdmitted && !install.isUnwanted && this.table.admits(replica)) {
@@ -282,18 +282,18 @@ export class MessageDispatch {
     const isTaken = install.isCommitted || install.isUnwanted;
     if (isTaken && replica.lastTransfer !== install.transfer) {
       replica.lastTransfer = install.transfer;
-      install.mustAnswer = true;
+      install.mustRespond = true;
     }
     const progress = isTaken ? PROGRESS.TAKEN : PROGRESS.UNDER_WAY;
-    if (install.mustAnswer) this.answer(replica, install.transfer, install.received, progress);
-    install.mustAnswer = false;
+    if (install.mustRespond) this.respond(replica, install.transfer, install.received, progress);
+    install.mustRespond = false;
     return install.isAdmitted || install.isUnwanted;
   }
 
-  private answer(replica: Replica, transfer: number, received: number, progress: number): void {
-    const answer = { from: replica.id, transfer, received, progress };
-    const body = encodeChunkAnswer(this.body, answer);
-    this.frames.add(replica.chunksFrom, ITEM.CHUNK_ANSWER, replica.rangeId, body);
+  private respond(replica: Replica, transfer: number, received: number, progress: number): void {
+    const response = { from: replica.id, transfer, received, progress };
+    const body = encodeChunkResponse(this.body, response);
+    this.frames.add(replica.chunksFrom, ITEM.CHUNK_RESPONSE, replica.rangeId, body);
   }
 }
 

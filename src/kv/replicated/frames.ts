@@ -11,7 +11,7 @@ export const ITEM = {
   /** One chunk of a snapshot. */
   CHUNK: 3,
   /** The receiver's progress with a snapshot. */
-  CHUNK_ANSWER: 4,
+  CHUNK_RESPONSE: 4,
   /** Asks whether the named replica is still a member. It is answered, with GONE, only if the replica is not. */
   INQUIRY: 5,
   /** The checkpoints of both stores (run-history.ts). Its range is 0, and older releases drop it. */

@@ -5,7 +5,7 @@ import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js
 import { copyOf, ordered53, recordKey } from '../keys.js';
 import { overlap, type SharedValues, type StoreParts } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
-import { type Descriptor, descriptorFault, readDescriptor, writeDescriptor } from './descriptor.js';
+import { type Descriptor, descriptorError, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readRangeVersion, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
 import { removeSome, type Span, stateSpans } from './spans.js';
@@ -26,7 +26,7 @@ function readSnapshotHead(reader: ByteReader): SnapshotHead {
 function parseRemoteHead(reader: ByteReader): SnapshotHead | undefined {
   try {
     const head = readSnapshotHead(reader);
-    return descriptorFault(head.descriptor) === undefined ? head : undefined;
+    return descriptorError(head.descriptor) === undefined ? head : undefined;
   } catch (error) {
     // The checksum proves that the chunk arrived intact, but not that the sender encoded it correctly.
     if (error instanceof AssertionError || error instanceof ShoalError) return undefined;
@@ -90,7 +90,7 @@ export class Install {
   /** True if Raft declined the snapshot, because the replica's log already has what it needs. */
   isUnwanted = false;
   /** True if the sender is due a progress report once the turn is durable. */
-  mustAnswer = false;
+  mustRespond = false;
   private phase: Phase = PHASE.RECEIVING;
   private placed = 0;
   private clear: Span[] = [];
@@ -137,7 +137,7 @@ export class Install {
 
   /** Accepts the chunk if it is the next in order, and ignores it otherwise. It returns false for a malformed chunk. */
   take(number: number, isLast: boolean, bytes: Uint8Array): boolean {
-    this.mustAnswer = true;
+    this.mustRespond = true;
     if (this.isCommitted || this.total > 0 || number !== this.received) return true;
     const reader = new ByteReader(bytes);
     const head = number === 0 ? parseRemoteHead(reader) : this.head;

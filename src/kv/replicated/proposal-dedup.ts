@@ -28,7 +28,7 @@ export const RUNS_MAX = 8192;
  */
 export const SESSIONS_MAX = 16_384;
 
-interface Session {
+interface ProposerSession {
   /** Sequence numbers up to this one are forgotten, unless a run contains them. */
   floor: number;
   /** The applied sequence numbers as (first, last) pairs, in rising order and with gaps between them. */
@@ -50,12 +50,12 @@ export class ProposalDedup {
   latest = 0;
   replay: Replay | undefined;
   private readonly rangeId: number;
-  private readonly byId = new Map<number, Session>();
+  private readonly byId = new Map<number, ProposerSession>();
   private readonly dirty = new Set<number>();
   private readonly key = new ByteWriter(32);
   private readonly value = new ByteWriter(256);
   private lastId = -1;
-  private last: Session | undefined;
+  private last: ProposerSession | undefined;
 
   constructor(rangeId: number) {
     this.rangeId = rangeId;
@@ -79,7 +79,7 @@ export class ProposalDedup {
     const record = new ByteReader();
     reader.scan(start, end, (key, value) => {
       readVersion(record.over(value));
-      const session: Session = { index: record.u53(), floor: record.u53(), runs: [] };
+      const session: ProposerSession = { index: record.u53(), floor: record.u53(), runs: [] };
       while (record.remaining > 0) {
         const first = record.u53();
         session.runs.push(first, first + record.u32());
@@ -163,7 +163,7 @@ export class ProposalDedup {
     this.finish(writer);
   }
 
-  private find(id: number): Session | undefined {
+  private find(id: number): ProposerSession | undefined {
     if (id !== this.lastId) {
       this.last = this.byId.get(id);
       this.lastId = id;
@@ -185,7 +185,7 @@ export class ProposalDedup {
     writer.remove(this.keyOf(oldest));
   }
 
-  private put(id: number, { floor, runs, index }: Session, writer: KvWriter): void {
+  private put(id: number, { floor, runs, index }: ProposerSession, writer: KvWriter): void {
     const value = this.value.reset().u8(RECORDS_VERSION).u53(index).u53(floor);
     for (let at = 0; at < runs.length; at += 2) value.u53(runs[at]!).u32(runs[at + 1]! - runs[at]!);
     writer.put(this.keyOf(id), value.view());
@@ -205,7 +205,7 @@ export function sessionSpan(rangeId: number): { readonly start: Uint8Array; read
 }
 
 /** Sets the session's floor, and drops the runs that end at or below it. */
-function raiseFloor(session: Session, floor: number): void {
+function raiseFloor(session: ProposerSession, floor: number): void {
   const { runs } = session;
   session.floor = floor;
   let below = 0;
@@ -214,7 +214,7 @@ function raiseFloor(session: Session, floor: number): void {
 }
 
 /** Adds the numbers from `first` to `last` to the session. The length of a run must fit in a u32. */
-function add(session: Session, first: number, last: number): void {
+function add(session: ProposerSession, first: number, last: number): void {
   const { runs } = session;
   let at = runs.length;
   while (at > 0 && runs[at - 2]! > first) at -= 2;

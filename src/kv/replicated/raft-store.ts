@@ -270,7 +270,7 @@ export class RaftStore implements ReplicaHost {
     const replica = this.replicaFor(range, session, sequence);
     const descriptor = replica?.descriptor;
     if (replica === undefined) return;
-    if (descriptor === undefined) return this.answer(range, session, sequence, OUTCOME.NOT_LEADER);
+    if (descriptor === undefined) return this.respond(range, session, sequence, OUTCOME.NOT_LEADER);
     const { epoch, membersAt } = descriptor;
     replica.proposeCommand(session, sequence, configureCommand(epoch, membersAt, places));
     this.touch(replica);
@@ -287,7 +287,7 @@ export class RaftStore implements ReplicaHost {
     const other = this.replica(target)?.descriptor;
     if (replica === undefined) return;
     const data = own && other && mergeCommand(own, other);
-    if (data === undefined) return this.answer(source, session, sequence, OUTCOME.REFUSED);
+    if (data === undefined) return this.respond(source, session, sequence, OUTCOME.REFUSED);
     replica.proposeCommand(session, sequence, data);
     this.touch(replica);
   }
@@ -345,11 +345,11 @@ export class RaftStore implements ReplicaHost {
 
   private replicaFor(range: number, session: number, sequence: number): Replica | undefined {
     const replica = this.replica(range);
-    if (replica === undefined) this.answer(range, session, sequence, OUTCOME.WRONG_RANGE);
+    if (replica === undefined) this.respond(range, session, sequence, OUTCOME.WRONG_RANGE);
     return replica;
   }
 
-  private answer(range: number, session: number, sequence: number, outcome: Outcome): void {
+  private respond(range: number, session: number, sequence: number, outcome: Outcome): void {
     this.sink.outcome(range, session, sequence, outcome, NO_BYTES, 0, 0);
   }
 
@@ -471,7 +471,7 @@ export class RaftStore implements ReplicaHost {
       if (replica.isDestroyed) continue;
       if (replica.take()) active.push(replica);
       // A complete snapshot may be waiting for other replicas to free its keys, so check it again.
-      else if (this.messageDispatch.answerSnapshot(replica)) this.dirty.add(replica);
+      else if (this.messageDispatch.respondToSnapshot(replica)) this.dirty.add(replica);
     }
     for (const replica of active) this.post(replica, replica.ready?.messages);
     this.frames.flush();
@@ -551,7 +551,7 @@ export class RaftStore implements ReplicaHost {
       const store = this.storeOf(replica, message.to);
       if (store === 0) continue;
       // A restored store must learn of its restore before it votes or counts votes.
-      if (message.kind <= MESSAGE.VOTE_ANSWER) this.sendRuns(store);
+      if (message.kind <= MESSAGE.VOTE_RESPONSE) this.sendRuns(store);
       this.frames.message(store, replica.rangeId, message);
     }
   }
@@ -564,7 +564,7 @@ export class RaftStore implements ReplicaHost {
       this.post(replica, ready?.afterDurable);
       replica.settle();
       for (const to of ready?.snapshotsWanted ?? []) this.sender.begin(replica, to, replica.memberStore(to));
-      this.messageDispatch.answerSnapshot(replica);
+      this.messageDispatch.respondToSnapshot(replica);
       this.dirty.add(replica);
     }
     this.settleTable();

@@ -42,9 +42,9 @@ interface RangeRequest {
   readonly purpose: string;
   readonly sinceMs: number;
   sequence: number;
-  askedMs: number;
+  requestedMs: number;
   /** The range that the step was last proposed to. */
-  asked: number;
+  requested: number;
   /** True if the target will never commit the merge, which must then be abandoned. */
   isAbandoned: boolean;
 }
@@ -58,7 +58,7 @@ export class Reconfigurer {
   readonly session: number;
   private readonly timing: ReconfigurerTiming;
   private readonly table: ReplicaTable;
-  private readonly asked: (replica: Replica) => void;
+  private readonly onRequest: (replica: Replica) => void;
   private readonly rangeRequests = new Map<number, RangeRequest>();
   /** The ranges that have lost entries, each with the epoch that it had when the recovery started. */
   private readonly recovering = new Map<number, { readonly epoch: number; readonly forced?: Recovery }>();
@@ -70,12 +70,12 @@ export class Reconfigurer {
     session: number,
     timing: ReconfigurerTiming,
     table: ReplicaTable,
-    asked: (replica: Replica) => void,
+    onRequest: (replica: Replica) => void,
   ) {
     this.session = session;
     this.timing = timing;
     this.table = table;
-    this.asked = asked;
+    this.onRequest = onRequest;
   }
 
   /** Abandons the prepared merge of `source` on an operator's request. */
@@ -96,7 +96,7 @@ export class Reconfigurer {
   /** Proposes a command once, without retries. The caller must ask again if it has no effect. */
   propose(replica: Replica, data: Uint8Array): void {
     replica.proposeCommand(this.session, ++this.sequence, data);
-    this.asked(replica);
+    this.onRequest(replica);
   }
 
   /** Takes the next step of a replica's merge, recovery or membership change. It returns false if there is none. */
@@ -131,7 +131,7 @@ export class Reconfigurer {
   /** Handles the outcome of one of the reconfigurer's own proposals. */
   outcome(range: number, sequence: number, outcome: Outcome): void {
     for (const rangeRequest of this.rangeRequests.values()) {
-      if (rangeRequest.sequence !== sequence || rangeRequest.asked !== range) continue;
+      if (rangeRequest.sequence !== sequence || rangeRequest.requested !== range) continue;
       // A COMMIT_MERGE that was refused or met another epoch can never succeed.
       const isFinal = outcome === OUTCOME.REFUSED || outcome === OUTCOME.WRONG_RANGE;
       if (isFinal && rangeRequest.purpose.startsWith('merge')) rangeRequest.isAbandoned = true;
@@ -148,8 +148,8 @@ export class Reconfigurer {
         purpose,
         sinceMs: nowMs,
         sequence,
-        askedMs: Number.NEGATIVE_INFINITY,
-        asked: 0,
+        requestedMs: Number.NEGATIVE_INFINITY,
+        requested: 0,
         isAbandoned: false,
       };
       this.rangeRequests.set(range, rangeRequest);
@@ -157,12 +157,12 @@ export class Reconfigurer {
     return rangeRequest;
   }
 
-  private ask(rangeRequest: RangeRequest, replica: Replica, data: Uint8Array, nowMs: number): void {
-    if (nowMs - rangeRequest.askedMs < this.timing.retryMs) return;
-    rangeRequest.askedMs = nowMs;
-    rangeRequest.asked = replica.rangeId;
+  private request(rangeRequest: RangeRequest, replica: Replica, data: Uint8Array, nowMs: number): void {
+    if (nowMs - rangeRequest.requestedMs < this.timing.retryMs) return;
+    rangeRequest.requestedMs = nowMs;
+    rangeRequest.requested = replica.rangeId;
     replica.proposeCommand(this.session, rangeRequest.sequence, data);
-    this.asked(replica);
+    this.onRequest(replica);
   }
 
   // -- Members -------------------------------------------------------------------------------------------------
@@ -188,7 +188,7 @@ export class Reconfigurer {
       if (joining.length === 0) return;
       raft.change({ voters, learners: [...learners, ...joining] }, 0, 0);
     }
-    this.asked(replica);
+    this.onRequest(replica);
   }
 
   private driveRecovery(replica: Replica, { descriptor }: RangeState, nowMs: number): void {
@@ -201,7 +201,7 @@ export class Reconfigurer {
       return;
     }
     const rangeRequest = this.rangeRequest(rangeId, 'recover', nowMs);
-    this.ask(rangeRequest, replica, recoverCommand(descriptor.epoch, recovery.forced), nowMs);
+    this.request(rangeRequest, replica, recoverCommand(descriptor.epoch, recovery.forced), nowMs);
   }
 
   // -- Merges --------------------------------------------------------------------------------------------------
@@ -219,7 +219,7 @@ export class Reconfigurer {
     if (isPast) {
       // The merge can no longer be committed. It was not committed either, or the source would be gone.
       const back = this.rangeRequest(rangeId, `back ${merging.at}`, nowMs);
-      this.ask(back, source, rollBackMergeCommand(descriptor.epoch, merging.at), nowMs);
+      this.request(back, source, rollBackMergeCommand(descriptor.epoch, merging.at), nowMs);
       return;
     }
     // The target's local replica lags. Once it catches up, it will show whether the merge was committed.
@@ -232,7 +232,7 @@ export class Reconfigurer {
       const timeoutMs = isGathered ? this.timing.mergeTimeoutMs : this.timing.gatherTimeoutMs;
       if (!rangeRequest.isAbandoned && nowMs - rangeRequest.sinceMs < timeoutMs) {
         if (isGathered)
-          this.ask(
+          this.request(
             rangeRequest,
             target,
             commitMergeCommand(descriptor, merging, source.mergeFingerprint),
@@ -243,7 +243,7 @@ export class Reconfigurer {
       this.abandoned.add(rangeId);
     }
     const fence = this.rangeRequest(rangeId, `fence ${merging.at}`, nowMs);
-    this.ask(fence, target, fenceCommand(targetEpoch), nowMs);
+    this.request(fence, target, fenceCommand(targetEpoch), nowMs);
   }
 }
 

@@ -64,7 +64,7 @@ export const BODIES_VERSION = 9;
 export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;
-export const ROOM_VERSION = 9;
+export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */

@@ -7,7 +7,7 @@ import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import type { HardState } from '../raft/ready.js';
 import {
   type Descriptor,
-  descriptorFault,
+  descriptorError,
   getDescriptor,
   memberOf,
   putDescriptor,
@@ -160,8 +160,8 @@ export class ReplicaTable implements TransitionHost {
 
   /** Creates this store's replica of a new range. All stores of the range must use the same descriptor. */
   bootstrap(writer: KvWriter, { descriptor, prepare, recoveredAtMs }: Creation): Replica {
-    const fault = descriptorFault(descriptor);
-    assert(fault === undefined, `a new range has a valid descriptor: ${fault}`);
+    const error = descriptorError(descriptor);
+    assert(error === undefined, `a new range has a valid descriptor: ${error}`);
     const member = descriptor.members.find(({ store }) => store === this.store);
     assert(
       member !== undefined && !this.byRange.has(descriptor.id),
@@ -231,7 +231,7 @@ export class ReplicaTable implements TransitionHost {
   admits({ rangeId, id, install }: Replica): boolean {
     const { descriptor, meta } = install!.head!;
     const { boundary, absorbed } = descriptor;
-    if (descriptor.id !== rangeId || descriptorFault(descriptor) !== undefined) return false;
+    if (descriptor.id !== rangeId || descriptorError(descriptor) !== undefined) return false;
     const { voters, outgoing, learners } = meta.configuration;
     const isWanted =
       memberOf(descriptor, id) !== undefined || [voters, outgoing, learners].flat().includes(id);

@@ -52,10 +52,10 @@ export interface Chunk {
 }
 
 /** A chunk is followed by more, is the last one, or is an empty request for the receiver's progress. */
-export const PART = { MORE: 0, LAST: 1, QUESTION: 2 } as const;
+export const PART = { MORE: 0, LAST: 1, REQUEST: 2 } as const;
 
 /** The receiver's report on its progress with a snapshot. */
-export interface ChunkAnswer {
+export interface ChunkResponse {
   /** The id of the receiving replica. */
   readonly from: ReplicaId;
   readonly transfer: number;
@@ -94,12 +94,12 @@ export function decodeChunk(body: Uint8Array): Chunk | undefined {
   return { from, to, transfer, number, part, bytes: copyOf(bytes) };
 }
 
-export function encodeChunkAnswer(writer: VarintWriter, answer: ChunkAnswer): Uint8Array {
-  const { from, transfer, received, progress } = answer;
+export function encodeChunkResponse(writer: VarintWriter, response: ChunkResponse): Uint8Array {
+  const { from, transfer, received, progress } = response;
   return writer.reset().number(from).number(transfer).number(received).byte(progress).view();
 }
 
-export function decodeChunkAnswer(body: Uint8Array): ChunkAnswer | undefined {
+export function decodeChunkResponse(body: Uint8Array): ChunkResponse | undefined {
   const reader = new VarintReader(body);
   const from = reader.number();
   const transfer = reader.number();
@@ -225,19 +225,19 @@ export class SnapshotSender {
   }
 
   /** Handles the receiver's progress report. */
-  answered(replica: Replica, store: number, answer: ChunkAnswer): void {
-    const transfer = this.transfers.find(({ id, store: to }) => id === answer.transfer && to === store);
-    if (transfer === undefined || transfer.replica !== replica || transfer.to !== answer.from) return;
-    if (answer.received > transfer.acked + transfer.window.length) return;
+  onResponse(replica: Replica, store: number, response: ChunkResponse): void {
+    const transfer = this.transfers.find(({ id, store: to }) => id === response.transfer && to === store);
+    if (transfer === undefined || transfer.replica !== replica || transfer.to !== response.from) return;
+    if (response.received > transfer.acked + transfer.window.length) return;
     transfer.heardMs = this.clock.monotonicMs();
-    const { progress } = answer;
+    const { progress } = response;
     if (progress === PROGRESS.TAKEN || (progress === PROGRESS.UNKNOWN && transfer.acked > 0)) {
       this.end(transfer, progress === PROGRESS.TAKEN);
       return;
     }
-    if (answer.received <= transfer.acked) return;
-    transfer.window.splice(0, answer.received - transfer.acked);
-    transfer.acked = answer.received;
+    if (response.received <= transfer.acked) return;
+    transfer.window.splice(0, response.received - transfer.acked);
+    transfer.acked = response.received;
     this.fill(transfer);
   }
 
@@ -254,7 +254,8 @@ export class SnapshotSender {
         this.end(transfer, false);
       else if (nowMs - Math.max(heardMs, sentMs) >= resendMs) {
         transfer.sentMs = nowMs;
-        for (const chunk of window.length > 0 ? window : [question(transfer)]) this.send(transfer, chunk);
+        for (const chunk of window.length > 0 ? window : [progressRequest(transfer)])
+          this.send(transfer, chunk);
       } else this.fill(transfer);
     }
   }
@@ -326,6 +327,6 @@ function release({ replica, to, snapshot, isRead }: Transfer): void {
 }
 
 /** Returns a progress request for a receiver that has all chunks but has not accepted the snapshot yet. */
-function question({ replica, to, id, acked }: Transfer): Chunk {
-  return { from: replica.id, to, transfer: id, number: acked, part: PART.QUESTION, bytes: NO_BYTES };
+function progressRequest({ replica, to, id, acked }: Transfer): Chunk {
+  return { from: replica.id, to, transfer: id, number: acked, part: PART.REQUEST, bytes: NO_BYTES };
 }

@@ -259,12 +259,12 @@ function commitMerge(state: RangeState, body: ByteReader, turn: Turn, host: Tran
 /** A recovery advances the epoch and replica ids by this much, past any value that the lost majority may have used. */
 export const RECOVERY_STEP = 2 ** 20;
 
-type Extent = Pick<Descriptor, 'genesis' | 'epoch' | 'boundary'>;
+type Extent = Pick<Descriptor, 'keySpaceId' | 'epoch' | 'boundary'>;
 
 /** Returns whether `newer` overlaps `older`, descends from the same bootstrap, and is ahead of it by a recovery. */
 export function isRecoveredOver(newer: Extent, older: Extent): boolean {
   return (
-    newer.genesis === older.genesis &&
+    newer.keySpaceId === older.keySpaceId &&
     newer.epoch - older.epoch >= RECOVERY_STEP / 2 &&
     overlap(newer.boundary, older.boundary)
   );

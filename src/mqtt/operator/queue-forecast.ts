@@ -6,7 +6,7 @@ import type { Forecast } from '../../clients/clients.js';
 import { dropped, later, maybe, type StoredQueue } from '../../clients/forecast.js';
 import { counted } from '../../clients/words.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { NO_ROOM } from '../../contract/message.js';
+import { NO_CAPACITY } from '../../contract/message.js';
 import { type BoundedQueue, limitKeysOf, remedyFor } from '../../contract/queue-remedies.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { roomBytesOf } from '../../tenants/queue-quota.js';
@@ -36,7 +36,11 @@ export class QueueForecast {
     this.growthBytes = Math.max(0, growthBytes ?? 0, (allowanceBytes ?? 0) - held.bytes);
     const isConnected = session !== undefined && !clientId.startsWith(BRIDGE_ID_PREFIX);
     const quota = stored && quotas.queuedBytesMax;
-    this.quotaBytes = roomBytesOf(account.others, quota, isConnected ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS);
+    this.quotaBytes = roomBytesOf(
+      account.others,
+      quota,
+      isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS,
+    );
     const bound =
       held.bound ?? (growthBytes !== undefined ? 'disk' : allowanceBytes === undefined ? 'limits' : 'budget');
     const isByQuota = (bound === 'disk' || bound === 'budget') && this.quotaBytes <= this.growthBytes;

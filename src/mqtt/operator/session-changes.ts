@@ -13,7 +13,12 @@ import {
   writeAttachment,
   writeDetach,
 } from '../../contract/inbox.js';
-import { OPTION, type Subscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import {
+  OPTION,
+  type StoredSubscription,
+  writeFilters,
+  writeSubscriptions,
+} from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { releaseClientId } from '../session/disconnect.js';
@@ -162,7 +167,7 @@ function subscribing(
 ): StoreRequest {
   const { features, limits, topicLimits } = account.policy;
   const filters = new Set(attached.subscriptions.map(({ filter }) => filter));
-  const granted: Subscription[] = [];
+  const granted: StoredSubscription[] = [];
   const codes = requests.map(({ filter, qos = 0, noLocal, retainAsPublished }) => {
     const refusal = unsupported(features, parseFilter(filter, topicLimits));
     if (refusal !== 0) return refusal;

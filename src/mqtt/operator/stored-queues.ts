@@ -15,13 +15,13 @@ import {
   writeQueueLimits,
 } from '../../contract/inbox.js';
 import {
-  addressee,
+  insertTarget,
   readInserted,
-  writeAddressees,
   writeInsert,
   writeSeqs,
+  writeTargets,
 } from '../../contract/inbox-messages.js';
-import { type Message, NO_ROOM } from '../../contract/message.js';
+import { type Message, NO_CAPACITY } from '../../contract/message.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
 import { Publication } from '../publish/publication.js';
 import type { Shard } from '../shard.js';
@@ -44,10 +44,10 @@ export async function append(
   ids: readonly number[],
 ): Promise<Appended> {
   const { tenant, clientId } = client;
-  const noCapacity = shard.tenants.accountOf(tenant).noCapacity & NO_ROOM.LETTERS;
+  const noCapacity = shard.tenants.accountOf(tenant).noCapacity & NO_CAPACITY.LETTERS;
   const write = (frame: ByteWriter) => {
     writeInsert(frame, tenant, 0, 0, '', false, message, noCapacity);
-    writeAddressees(frame, [addressee({ clientId, qos: 1, ids })]);
+    writeTargets(frame, [insertTarget({ clientId, qos: 1, ids })]);
   };
   const result = await call(shard, shard.router.storeOf(tenant), OP.INBOX_INSERT, write, readAppended);
   if (result === 'displaced') countFull(shard, client);

@@ -3,9 +3,9 @@ import { type CounterBlock, DROP, DROPS, HOST_HOPS, LINK_DROPS } from '../../bas
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
 import {
-  ASKS_NAME,
   countWithoutReply,
   isPacket,
+  REQUESTS_NAME,
   readStatuses,
   writeHostPublish,
 } from '../../contract/remote.js';
@@ -182,7 +182,7 @@ export class Egress {
     const writer = this.caller.begin(OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
-    const group = requestsName ? { keyBytes: offer!.keyBytes, take: offer!.take + ASKS_NAME } : offer;
+    const group = requestsName ? { keyBytes: offer!.keyBytes, take: offer!.take + REQUESTS_NAME } : offer;
     const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
     writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, deduplicationId, isStamped);

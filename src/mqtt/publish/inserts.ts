@@ -1,12 +1,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import { WAITS } from '../../contract/inbox.js';
-import {
-  BURST_MESSAGES_MAX,
-  BURST_QOS,
-  writeAddressees,
-  writeInsert,
-} from '../../contract/inbox-messages.js';
+import { BURST_MESSAGES_MAX, BURST_QOS, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
 import { Message } from '../../contract/message.js';
 import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import type { Caller } from '../peers/caller.js';
@@ -59,7 +54,7 @@ export class Inserts {
     writeInsert(writer, tenant.name, attachment, packetId, sourceName, spans !== null, message, noCapacity);
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!waits || hasSpans || targets.length > 0)
-      writeAddressees(writer, targets, publication.deduplicationId, hasSpans);
+      writeTargets(writer, targets, publication.deduplicationId, hasSpans);
     if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
     if (waits) writer.u8(WAITS);
     this.caller.send(store);

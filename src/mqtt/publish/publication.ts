@@ -1,7 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { REASON } from '../../codec/codec.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
-import type { Addressee } from '../../contract/inbox-messages.js';
+import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
 import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
 import type { FrameReply } from '../peers/frame-reply.js';
@@ -60,7 +60,7 @@ export class Publication extends MessageContent {
    */
   take = -1;
   /** The persistent member that was chosen for such a request, if `failure` is NAMED. */
-  member: Addressee | null = null;
+  member: InsertTarget | null = null;
   /**
    * True for a will. No client resends it, so the store accepts it even if another connection has the session by then.
    */

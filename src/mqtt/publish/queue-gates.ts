@@ -122,7 +122,7 @@ export class QueueGates {
     gate.isRequesting = true;
     caller
       .begin(
-        OP.INBOX_HAS_ROOM,
+        OP.INBOX_HAS_CAPACITY,
         callback(onResponse, () => onResponse()),
       )
       .text(gate.tenant)

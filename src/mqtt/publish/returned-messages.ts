@@ -3,7 +3,7 @@ import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { ASKS_NAME, TAKE } from '../../contract/remote.js';
+import { REQUESTS_NAME, TAKE } from '../../contract/remote.js';
 import type { Router } from '../routing/router.js';
 import type { Tenant } from '../tenant.js';
 import { ReportingPublisher } from './broker-publisher.js';
@@ -35,7 +35,7 @@ export function publishReturned(router: Router, peer: number, callId: number, re
   }
   const publish = () => publishAll(router, tenant, all, reply);
   if (all.reduce((sum, { costBytes }) => sum + costBytes, 0) < BACKLOG_BYTES) return publish();
-  probeGroup(router, tenant, key, TAKE.PROBE_ROOM, hasCapacity => {
+  probeGroup(router, tenant, key, TAKE.PROBE_CAPACITY, hasCapacity => {
     if (hasCapacity) publish();
     else hasConnectedMember(router, tenant, key, has => (has ? reply(STATUS.UNAVAILABLE) : publish()));
   });
@@ -91,12 +91,12 @@ export function probeGroup(
   router: Router,
   tenant: Tenant,
   key: string,
-  kind: typeof TAKE.PROBE_IDLE | typeof TAKE.PROBE_ROOM,
+  kind: typeof TAKE.PROBE_IDLE | typeof TAKE.PROBE_CAPACITY,
   done: (has: boolean) => void,
 ): void {
   const probe = probeFor(key);
   probe.onlyGroup = key;
-  probe.take = kind + ASKS_NAME;
+  probe.take = kind + REQUESTS_NAME;
   probe.qos = 1;
   probe.expirySeconds = 0;
   const publisher = new MovePublisher(router, ({ failure }) =>

@@ -5,7 +5,7 @@ import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { countLimitDrop, DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
-import { addressee, hasInserted, type Inserted, readInserted } from '../../contract/inbox-messages.js';
+import { hasInserted, type Inserted, insertTarget, readInserted } from '../../contract/inbox-messages.js';
 import { readExceededQuota } from '../../contract/retain.js';
 import type { EncodedSpans } from '../../contract/spans.js';
 import { isReturnedId } from '../../contract/will.js';
@@ -334,7 +334,7 @@ export class InsertCall extends AckCall {
   }
 }
 
-const DELAYED_TARGETS = [addressee({ clientId: DELAYED_ADDRESS, qos: 1 })];
+const DELAYED_TARGETS = [insertTarget({ clientId: DELAYED_ADDRESS, qos: 1 })];
 
 /** Stores the Envelope of a delayed message (contract/delayed.ts). */
 export class DelayedCall extends InsertCall {

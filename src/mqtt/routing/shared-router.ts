@@ -2,9 +2,9 @@ import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS, SHARD_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
-import { addressee, readTarget, writeTarget } from '../../contract/inbox-messages.js';
+import { insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { ASKS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
+import { REQUESTS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
 import { isReturnedId } from '../../contract/will.js';
 import { countDenied } from '../auth/read-acl.js';
@@ -88,7 +88,7 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      const requested = requestsName(publication, group) ? take + ASKS_NAME : take;
+      const requested = requestsName(publication, group) ? take + REQUESTS_NAME : take;
       this.sendOffer(publication, group.key, source, peer, requested, call);
       publication.waits++;
       return;
@@ -153,7 +153,7 @@ export class SharedRouter {
   }
 
   private store(publication: Publication, publisher: Source, member: InboxTarget): void {
-    if (publication.take < ASKS_NAME) return this.router.insertShared(publication, publisher, member);
+    if (publication.take < REQUESTS_NAME) return this.router.insertShared(publication, publisher, member);
     member.inboxConsumer?.expectNamed();
     publication.member = member;
     publication.refuse(STATUS.NAMED);
@@ -209,7 +209,7 @@ export class SharedRouter {
     else if (group.spans !== null && publication.qos > 0) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
-      const member = { ...addressee({ group: group.key, draw }), spans: group.spans };
+      const member = { ...insertTarget({ group: group.key, draw }), spans: group.spans };
       this.router.insertShared(publication, publisher, member);
     } else {
       this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
@@ -236,7 +236,7 @@ export class SharedRouter {
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
     if (take === TAKE.IDLE)
       return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
-    if (take === TAKE.PROBE_ROOM) return group.findWithCapacity();
+    if (take === TAKE.PROBE_CAPACITY) return group.findWithCapacity();
     return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
   }
 
@@ -267,7 +267,7 @@ export class SharedRouter {
     const publication = Publication.of(readMessage(reader, this.message));
     const group = tenant.groups.get(key);
     const member =
-      group === undefined ? undefined : this.pick(group, publication, sourceKey, take % ASKS_NAME);
+      group === undefined ? undefined : this.pick(group, publication, sourceKey, take % REQUESTS_NAME);
     if (member === undefined) {
       this.reply(peer, incarnation, callId, STATUS.LIMIT);
       return;
@@ -296,12 +296,12 @@ interface Waiting {
 
 /** Returns the kind of member to which a message for an unordered group is offered first. */
 function firstTakeOf({ take, deduplicationId }: Publication): number {
-  if (take >= 0) return take % ASKS_NAME;
+  if (take >= 0) return take % REQUESTS_NAME;
   return isReturnedId(deduplicationId) ? TAKE.IDLE : TAKE.WITH_CAPACITY;
 }
 
 function isProbe({ take }: Publication): boolean {
-  return take === TAKE.PROBE_IDLE + ASKS_NAME || take === TAKE.PROBE_ROOM + ASKS_NAME;
+  return take === TAKE.PROBE_IDLE + REQUESTS_NAME || take === TAKE.PROBE_CAPACITY + REQUESTS_NAME;
 }
 
 /** Returns true if the message's source has asked for one kind of member, and keeps the message if there is none. */
@@ -330,7 +330,7 @@ function requestsName(
   { isRemote, take, qos, deduplicationId }: Publication,
   { isStored }: TopicGroup,
 ): boolean {
-  if (take >= ASKS_NAME) return true;
+  if (take >= REQUESTS_NAME) return true;
   return !isRemote && isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
 }
 

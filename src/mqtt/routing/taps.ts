@@ -1,5 +1,5 @@
 import type { Forecast } from '../../clients/clients.js';
-import { addressee } from '../../contract/inbox-messages.js';
+import { insertTarget } from '../../contract/inbox-messages.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
 import { groupKey, matchesBytes } from '../../topic/topic.js';
 import type { Publication } from '../publish/publication.js';
@@ -120,7 +120,7 @@ export class Taps {
   }
 
   private store(publication: Publication, publisher: Source, clientId: string): void {
-    const owner = addressee({ clientId, qos: 1, retain: publication.retain });
+    const owner = insertTarget({ clientId, qos: 1, retain: publication.retain });
     if (publisher.awaitsTaps) return this.router.insertOne(publication, publisher, owner);
     const copy = publication.compactCopy().cloneForRepublish();
     copy.topic = publication.topic;

@@ -4,7 +4,7 @@ import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
-import { NO_ROOM } from '../../contract/message.js';
+import { NO_CAPACITY } from '../../contract/message.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import type { Publication } from '../publish/publication.js';
@@ -77,9 +77,9 @@ export class DropLog {
 function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
   const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
   if (!clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
-    return `${lift('limits')}, or ${lift(noCapacity & NO_ROOM.OTHERS ? 'quota' : 'disk')} if neither is set`;
+    return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if neither is set`;
   const isByQuota =
-    (noCapacity & NO_ROOM.LETTERS) !== 0 ||
+    (noCapacity & NO_CAPACITY.LETTERS) !== 0 ||
     letterBytesMaxOf(limits.deadLetterBytesMax, quotas.queuedBytesMax) < limits.deadLetterBytesMax;
   return `send the dead letters again, or ${lift(isByQuota ? 'quota' : 'limits')}`;
 }
@@ -98,7 +98,7 @@ function clientRemedyFor(
   const isConnected = dropBound === 'budget';
   const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
   if (bound === 'limits') return lift(bound);
-  const remedy = lift(noCapacity & (isConnected ? NO_ROOM.CONNECTED : NO_ROOM.OTHERS) ? 'quota' : bound);
+  const remedy = lift(noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound);
   return isConnected
     ? remedy
     : `${lift('absence')} if its client has been away for longer, and otherwise ${remedy}`;

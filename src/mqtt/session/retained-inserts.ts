@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
-import type { Addressee } from '../../contract/inbox-messages.js';
+import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Publication } from '../publish/publication.js';
 import type { Source } from '../publish/publisher.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
@@ -16,7 +16,7 @@ const GATHERED_TICKS_MAX = 10;
 
 /** A persistent session for which a retained message was found. */
 export interface Recipient {
-  readonly target: Addressee;
+  readonly target: InsertTarget;
   /** The insert goes through the session's own store, so that it precedes the session's DETACH. */
   readonly route: StoreRoute;
   readonly feed: {

@@ -14,7 +14,7 @@ import {
 } from '../../contract/inbox.js';
 import { writeMessage } from '../../contract/message.js';
 import type { Ownership } from '../../contract/session-dict.js';
-import type { Subscription as StoredSubscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import { writeWillOrigin } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
@@ -272,7 +272,7 @@ export class SessionOpener implements Claimant {
       subscriptions,
       received,
       sentSeq,
-      owed: pendingPubrels,
+      pendingPubrels,
     } = attached;
     for (const stored of subscriptions) {
       const filter = parseFilter(stored.filter, shard.topicLimits);

@@ -21,7 +21,7 @@ import {
 } from '../../contract/inbox.js';
 import {
   OPTION,
-  type Subscription as StoredSubscription,
+  type StoredSubscription,
   writeFilters,
   writeSubscriptions,
 } from '../../contract/subscription.js';

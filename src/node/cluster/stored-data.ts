@@ -119,7 +119,7 @@ function knownIn(group: Group): KnownKeySpace[] {
   const local = storesIn(group);
   const { stores } = group.statuses.view();
   const describe = (held: readonly HeldKeySpace[], isOwn: boolean) =>
-    held.map(({ service, genesis, isWritten }) => ({
+    held.map(({ service, keySpaceId: genesis, isWritten }) => ({
       name: nameOf(group.name, service),
       genesis,
       isWritten,

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { holdsEntry, InboxKeys, nameOf } from '../../inbox/format/keys.js';
 import { lacksBody } from '../../inbox/state/bodies.js';
 import { JournalRecord, type LineVisitor } from '../../inbox/state/journal-record.js';
-import { Session } from '../../inbox/state/session.js';
+import { SessionRecord } from '../../inbox/state/session.js';
 import { copyCounters, Tail } from '../../inbox/state/tail.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import type { Damage } from '../../kv/io/lmdb-check.js';
@@ -65,9 +65,9 @@ function confirmedOpenings(record: Uint8Array, reader: KvReader): Tail[] {
 }
 
 /** Returns the stored session to which a tail belongs, unless it has ended or is lost. */
-function sessionOf(tail: Tail, reader: KvReader): Session | undefined {
+function sessionOf(tail: Tail, reader: KvReader): SessionRecord | undefined {
   const stored = reader.get(new InboxKeys().session(tail));
-  const session = stored && new Session(tail.tenant, tail.clientId).read(new ByteReader(stored));
+  const session = stored && new SessionRecord(tail.tenant, tail.clientId).read(new ByteReader(stored));
   return session?.instance === tail.instance ? session : undefined;
 }
 

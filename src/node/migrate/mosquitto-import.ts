@@ -175,20 +175,20 @@ class Converter {
   /** Numbers the messages so that each has its old packet id, which is `(seq - 1) % 65535 + 1` (contract/inbox.ts). */
   private queueOf(deliveries: readonly Delivery[]) {
     const queue: QueuedEntry[] = [];
-    const owed: number[] = [];
+    const pendingPubrels: number[] = [];
     let seq = 0;
     let sentSeq = 0;
     for (const { message, packetId, qos, retain, ids, state } of deliveries) {
       seq += 1;
       if (packetId > 0) seq += (packetId - (seq % PACKET_IDS) + PACKET_IDS) % PACKET_IDS;
       if (state !== 'waiting') sentSeq = seq;
-      if (state === 'received') owed.push(seq);
+      if (state === 'received') pendingPubrels.push(seq);
       else if (!this.isExpired(message)) {
         writeMessage(writeTargetPart(this.writer.reset(), qos, retain, ids), this.messageOf(message, retain));
         queue.push({ seq, value: this.writer.copy() });
       }
     }
-    return { queue, owed, sentSeq, nextSeq: seq + 1 };
+    return { queue, pendingPubrels, sentSeq, nextSeq: seq + 1 };
   }
 
   private isExpired({ expiresAt }: StoredMessage): boolean {

@@ -90,7 +90,7 @@ export class OfflineStore {
         congested: () => false,
         rings: NO_RINGS,
         sendFrame: () => undefined,
-        writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+        writeBarrierWire: { peers: () => [], request: () => undefined, respond: () => undefined },
         flush: () => undefined,
         isGone: () => false,
       });

@@ -23,7 +23,7 @@ export function newestRanges(engines: readonly KvReader[], service: number): Sto
       applied: RangeLog.open(range.id, engine)?.applied ?? 0,
     })),
   );
-  if (new Set(all.filter(({ pristine }) => !pristine).map(({ genesis }) => genesis)).size > 1)
+  if (new Set(all.filter(({ pristine }) => !pristine).map(({ keySpaceId }) => keySpaceId)).size > 1)
     throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', 'the directories belong to different clusters', {
       remedy: 'Import them one after another.',
     });

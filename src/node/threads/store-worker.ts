@@ -359,7 +359,7 @@ class StoreWorker {
       if (this.diskGuard?.isTooFullForJournal) ranges.journal.drain();
       ranges.turn();
       this.diskGuard?.check(ranges.raft.failures);
-      this.host.setDisk(this.diskGuard?.isFull === true, ranges.inbox.roomGrants.publishedBytes);
+      this.host.setDisk(this.diskGuard?.isFull === true, ranges.inbox.capacityGrants.publishedBytes);
       this.host.turnAfterPause();
       this.loop.ignoresBell = ranges.raft.pacer.isPeriodic;
       this.kv.turned();
@@ -451,4 +451,4 @@ class StoreWorker {
 }
 
 const FINISHING_TURNS_MAX = 10_000;
-const NO_PEERS = { peers: () => [], ask: () => undefined, answer: () => undefined };
+const NO_PEERS = { peers: () => [], request: () => undefined, respond: () => undefined };

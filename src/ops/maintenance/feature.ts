@@ -2,7 +2,7 @@ import { MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { type NodeName, question } from '../../control/nodes.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
-import { type DrainMode, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
+import { type DrainMode, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { HostId } from '../../underlay/message.js';
 import { TIMERS } from '../storage/timers.js';
@@ -165,7 +165,7 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     );
     this.isSending = false;
     const isConfirmed = answers.every(answer => {
-      const decoded = answer.kind === 'ok' ? decodeAnswer(answer.value) : undefined;
+      const decoded = answer.kind === 'ok' ? decodeResponse(answer.value) : undefined;
       return decoded?.kind === 'done' || decoded?.kind === 'begun';
     });
     if (isConfirmed) this.confirmed = wanted;

@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/env.js';
-import { ASK, type Ask } from '../../kv/client/client.js';
+import { CALL_KIND, type CallKind } from '../../kv/client/client.js';
 import { encodeDelete, encodeGet, encodePut, mapKey } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
 import { RECORD_PREFIX, RecordsError } from '../../records/records.js';
@@ -10,14 +10,14 @@ const CALL_MS = 5_000;
 
 /** Returns the records' view of the cluster's map. */
 export function recordMap(access: MapAccess, clock: Clock): RecordMap {
-  const ask = async (kind: Ask, key: Uint8Array, body: Uint8Array) => {
+  const ask = async (kind: CallKind, key: Uint8Array, body: Uint8Array) => {
     const end = await call(access, kind, key, body, CALL_MS);
     if (end.kind !== 'answer') throw new RecordsError('unavailable', end.why);
     return end;
   };
   return {
     async get(key) {
-      const { answer } = await ask(ASK.QUERY, mapKey(key), encodeGet(key));
+      const { answer } = await ask(CALL_KIND.QUERY, mapKey(key), encodeGet(key));
       if (answer?.kind === 'absent') return { text: undefined, revision: 0 };
       if (answer?.kind !== 'found') throw invalidAnswer();
       return { text: textOf(answer.value), revision: answer.revision };
@@ -26,7 +26,7 @@ export function recordMap(access: MapAccess, clock: Clock): RecordMap {
       const change = { key, expected, nowMs: clock.wallMs() };
       const body =
         text === undefined ? encodeDelete(change) : encodePut({ ...change, value: Buffer.from(text) });
-      const { answer } = await ask(ASK.MUTATE, mapKey(key), body);
+      const { answer } = await ask(CALL_KIND.MUTATE, mapKey(key), body);
       if (answer?.kind === 'full')
         throw new RecordsError('full', "the cluster's map is full: delete something first");
       if (answer === undefined)
@@ -40,7 +40,7 @@ export function recordMap(access: MapAccess, clock: Clock): RecordMap {
     async *pages() {
       const listing = new MapListing({ prefix: RECORD_PREFIX, withValues: true });
       while (!listing.isDone) {
-        const { output } = await ask(ASK.QUERY, listing.key, listing.request());
+        const { output } = await ask(CALL_KIND.QUERY, listing.key, listing.request());
         const step = output && listing.take(output);
         if (step?.kind !== 'page') throw invalidAnswer();
         yield step.entries.map(({ key, value }) => [key, textOf(value!)] as const);

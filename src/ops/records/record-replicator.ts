@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
-import { mapKeyFault } from '../../kv/map/map-codec.js';
+import { mapKeyError } from '../../kv/map/map-codec.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import { Announcements } from '../../records/announcements.js';
 import { type CopyState, type CopyStatus, TICK_MS } from '../../records/lease.js';
@@ -163,7 +163,7 @@ export class RecordReplicator implements ClusterPart, Authority, Closable {
     if (host === context.self.id) return;
     const key = Buffer.from(bytes).toString();
     if (!key.startsWith(RECORD_PREFIX)) this.announcements.onHeard(host, decodeNumber(bytes));
-    else if (mapKeyFault(key) === undefined) replication.refresh(key);
+    else if (mapKeyError(key) === undefined) replication.refresh(key);
   }
 
   /** Stops replicating. The copy is stale from now on. */

@@ -2,14 +2,14 @@ import { z } from 'zod';
 import { type Data, model, time } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
-import { ASK, type Ask, type CallSink } from '../../kv/client/client.js';
+import { CALL_KIND, type CallKind, type CallSink } from '../../kv/client/client.js';
 import {
-  decodeMapAnswer,
+  decodeMapResponse,
   encodeDelete,
   encodeGet,
   encodePut,
   MAP_VALUE_BYTES_MAX,
-  type MapAnswer,
+  type MapResponse,
   mapKey,
 } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
@@ -51,7 +51,7 @@ const PAGES_MAX = 1_000;
 /** The client that sends calls to the ranges of the map. */
 export interface MapAccess {
   /** Starts a call. Returns false if too many calls are in flight. */
-  call(ask: Ask, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
+  call(ask: CallKind, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
 }
 
 type WallClock = Pick<Clock, 'wallMs'>;
@@ -85,14 +85,20 @@ export async function put(
   if (bytes.length > MAP_VALUE_BYTES_MAX)
     return refusal(413, `a value has ${MAP_VALUE_BYTES_MAX} bytes at most, not ${bytes.length}`);
   const change = { key, value: bytes, nowMs: clock.wallMs(), ...only(expected) };
-  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodePut(change), timeoutMs);
+  const end = await call(access, CALL_KIND.MUTATE, mapKey(change.key), encodePut(change), timeoutMs);
   if (!isResultLost(end)) return changed(end);
   // Only a full map refuses an unconditional put, so reading the key back can settle the outcome.
   return lostResult(expected === undefined && (await holds(access, change.key, bytes, timeoutMs)));
 }
 
 async function holds(access: MapAccess, key: string, value: Uint8Array, timeoutMs: number): Promise<boolean> {
-  const end = await call(access, ASK.QUERY, mapKey(key), encodeGet(key), Math.min(timeoutMs, READ_BACK_MS));
+  const end = await call(
+    access,
+    CALL_KIND.QUERY,
+    mapKey(key),
+    encodeGet(key),
+    Math.min(timeoutMs, READ_BACK_MS),
+  );
   return (
     end.kind === 'answer' && end.answer?.kind === 'found' && Buffer.compare(end.answer.value, value) === 0
   );
@@ -104,12 +110,12 @@ export async function remove(
   clock: WallClock,
 ): Promise<Answer<MapOutcome>> {
   const change = { key, nowMs: clock.wallMs(), ...only(expected) };
-  const end = await call(access, ASK.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
+  const end = await call(access, CALL_KIND.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
   return isResultLost(end) ? lostResult(expected === undefined) : changed(end);
 }
 
 export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Answer<MapFound>> {
-  const end = await call(access, ASK.QUERY, mapKey(key), encodeGet(key), timeoutMs);
+  const end = await call(access, CALL_KIND.QUERY, mapKey(key), encodeGet(key), timeoutMs);
   if (end.kind !== 'answer') return ok<MapFound>({ outcome: 'not-done', why: end.why });
   const { answer } = end;
   if (answer?.kind === 'absent') return ok<MapFound>({ outcome: 'absent' });
@@ -126,13 +132,13 @@ export async function list(
   const listing = new MapListing({ prefix, entriesMax, ...(after !== undefined && { after }) });
   const entries: MapListedEntry[] = [];
   for (let pages = 0; !listing.isDone; pages++) {
-    const end = await call(access, ASK.QUERY, listing.key, listing.request(), timeoutMs);
+    const end = await call(access, CALL_KIND.QUERY, listing.key, listing.request(), timeoutMs);
     if (end.kind !== 'answer') return ok<MapListed>({ outcome: 'not-done', why: end.why });
     const step = end.output === undefined ? undefined : listing.take(end.output);
     if (step?.kind !== 'page' || pages >= PAGES_MAX)
       return ok<MapListed>({
         outcome: 'not-done',
-        why: faultOf(step?.kind === 'failed' ? step.answer : undefined),
+        why: faultOf(step?.kind === 'failed' ? step.response : undefined),
       });
     for (const { key, revision, modifiedAtMs, bytes } of step.entries)
       entries.push({ key, revision, modifiedAtMs, bytes });
@@ -146,7 +152,7 @@ export type CallEnd =
   /** `output` is undefined if an earlier attempt applied the command and its result was lost. */
   | {
       readonly kind: 'answer';
-      readonly answer: MapAnswer | undefined;
+      readonly answer: MapResponse | undefined;
       readonly output: Uint8Array | undefined;
     }
   | { readonly kind: 'not-done' | 'unknown'; readonly why: string };
@@ -154,7 +160,7 @@ export type CallEnd =
 /** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
 export function call(
   access: MapAccess,
-  ask: Ask,
+  ask: CallKind,
   key: Uint8Array,
   body: Uint8Array,
   timeoutMs: number,
@@ -164,7 +170,7 @@ export function call(
       done: output => {
         // The output is copied, because the transport owns the buffer and listings keep views of it.
         const own = output === undefined ? undefined : new Uint8Array(output);
-        resolve({ kind: 'answer', output: own, answer: own && decodeMapAnswer(own) });
+        resolve({ kind: 'answer', output: own, answer: own && decodeMapResponse(own) });
       },
       notDone: reason => resolve({ kind: 'not-done', why: NOT_DONE[reason] }),
       unknown: () => resolve({ kind: 'unknown', why: UNKNOWN }),
@@ -204,7 +210,7 @@ function changed(end: CallEnd): Answer<MapOutcome> {
   return ok<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
 }
 
-function faultOf(answer: MapAnswer | undefined): string {
+function faultOf(answer: MapResponse | undefined): string {
   if (answer?.kind === 'conflict')
     return answer.revision === 0
       ? 'the key is not there'

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
-import { mapKeyFault, prefixFault } from '../../kv/map/map-codec.js';
+import { mapKeyError, prefixError } from '../../kv/map/map-codec.js';
 import {
   foundSchema,
   get,
@@ -21,7 +21,7 @@ const NO_MAP = refusal(
   'the map is kept by a cluster, and this node is in none: start it with cluster.seeds, or cluster.enabled: true',
 );
 
-const key = checkedText(mapKeyFault);
+const key = checkedText(mapKeyError);
 const timeoutMs = z.number().min(1).max(TIMEOUT_MS_MAX).default(TIMEOUT_MS);
 const expected = z
   .int()
@@ -65,7 +65,7 @@ export const MAP_ROUTES = [
     summary: "List keys of the cluster's map",
     isReadOnly: true,
     body: z.object({
-      prefix: checkedText(prefixFault).default(''),
+      prefix: checkedText(prefixError).default(''),
       after: key.optional(),
       entriesMax: z.int().min(1).max(LISTED_MAX).default(LISTED_MAX),
       timeoutMs,

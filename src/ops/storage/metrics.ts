@@ -1,7 +1,7 @@
 import type { CollectedMetric, Sample } from '../../control/metrics.js';
 import { collected } from '../../control/metrics.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
-import { type BalancerReport, decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
+import { type BalancerReport, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
 import { TIMERS } from './timers.js';
@@ -112,7 +112,7 @@ function balancerMetric(
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {
   const result = await TIMERS.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
-  const answer = result?.kind === 'ok' ? decodeAnswer(result.value) : undefined;
+  const answer = result?.kind === 'ok' ? decodeResponse(result.value) : undefined;
   return answer?.kind === 'balancers' ? answer.balancers : [];
 }
 

@@ -6,9 +6,9 @@ import { clean } from '../../control/finding.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type ClusterView, leadersOf, type StoreStatus, serviceOf } from '../../kv/balance/cluster-view.js';
 import {
-  decodeAnswer,
+  decodeResponse,
   encodeOrder,
-  type OrderAnswer,
+  type OrderResponse,
   type RangeOrder,
 } from '../../kv/balance/order-codec.js';
 import { changedRules, DEFAULT_RULES, type Rules } from '../../kv/balance/rules.js';
@@ -137,7 +137,7 @@ async function pauseBalancers(kv: KvSource, { stores }: ClusterView, timers: Tim
  * Sends an order to the leader, and follows one redirect to a new leader. Returns an error message if no usable answer
  * came.
  */
-async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promise<OrderAnswer | string> {
+async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promise<OrderResponse | string> {
   const bytes = encodeOrder(wanted);
   const first = await ask(kv, store, bytes);
   if (typeof first === 'string' || first.kind !== 'refused') return first;
@@ -146,13 +146,13 @@ async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promi
 }
 
 /** Sends an encoded order to a store. Returns an error message if no usable answer came. */
-export async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderAnswer | string> {
+export async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderResponse | string> {
   const { name } = storeName(kv.statuses.view(), store);
   const result = await kv.steer(store, bytes);
   if (result.kind !== 'ok')
     return `${name} did not answer (${result.kind}); look at "kv ranges" before you try again`;
   return (
-    decodeAnswer(result.value) ??
+    decodeResponse(result.value) ??
     `${name} gave an answer that this node does not know: compare their versions`
   );
 }

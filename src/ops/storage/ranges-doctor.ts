@@ -193,8 +193,8 @@ function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
   for (const { store, replicas } of view.stores)
     for (const replica of replicas) {
       if (replica.pristine) continue;
-      const known = byGenesis.get(replica.genesis);
-      if (known === undefined) byGenesis.set(replica.genesis, { replica, stores: new Set([store]) });
+      const known = byGenesis.get(replica.keySpaceId);
+      if (known === undefined) byGenesis.set(replica.keySpaceId, { replica, stores: new Set([store]) });
       else known.stores.add(store);
     }
   const spaces = [...byGenesis].sort(([one], [other]) => one - other);
@@ -221,7 +221,7 @@ function duplicateKeySpaces({ view }: KvDoctorInput): Finding[] {
 
 function doOverlap({ stores }: ClusterView, one: number, other: number): boolean {
   const replicas = stores.flatMap(store => store.replicas);
-  const of = (genesis: number) => replicas.filter(replica => replica.genesis === genesis);
+  const of = (genesis: number) => replicas.filter(replica => replica.keySpaceId === genesis);
   return of(one).some(left => of(other).some(right => overlap(left.boundary, right.boundary)));
 }
 

@@ -2,9 +2,9 @@ import type { Clock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
 import type { Finding } from '../../control/finding.js';
 import { rulesOf } from '../../kv/balance/rules-entry.js';
-import { ASK } from '../../kv/client/client.js';
+import { CALL_KIND } from '../../kv/client/client.js';
 import { SERVICE } from '../../kv/keys.js';
-import { encodeDelete, encodeGet, mapKey, mapKeyFault } from '../../kv/map/map-codec.js';
+import { encodeDelete, encodeGet, mapKey, mapKeyError } from '../../kv/map/map-codec.js';
 import { call, type MapAccess } from './map-commands.js';
 import { type RangeRow, rangesReport, serviceWords } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
@@ -69,12 +69,12 @@ async function probe(
 ): Promise<Probe> {
   const key = `${readUtf8(Buffer.from(start, 'hex'), 1)}\u0001`;
   const beganMs = clock.monotonicMs();
-  if (mapKeyFault(key) !== undefined) return { range: id, why: undefined, tookMs: 0 };
+  if (mapKeyError(key) !== undefined) return { range: id, why: undefined, tookMs: 0 };
   const end = pristine
-    ? await call(access, ASK.QUERY, mapKey(key), encodeGet(key), PROBE_MS_MAX)
+    ? await call(access, CALL_KIND.QUERY, mapKey(key), encodeGet(key), PROBE_MS_MAX)
     : await call(
         access,
-        ASK.MUTATE,
+        CALL_KIND.MUTATE,
         mapKey(key),
         encodeDelete({ key, nowMs: clock.wallMs(), expected: Number.MAX_SAFE_INTEGER }),
         PROBE_MS_MAX,

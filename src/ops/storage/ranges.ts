@@ -146,8 +146,8 @@ function replicasByRange({ stores }: ClusterView): Map<number, StoredReplica[]> 
  */
 function isSuperseded(old: ReplicaStatus, all: readonly ReplicaStatus[]): boolean {
   const newer = new KeySpans();
-  for (const { range, boundary, genesis, epoch, pristine } of all) {
-    const isNewer = genesis === old.genesis ? epoch > old.epoch : old.pristine && !pristine;
+  for (const { range, boundary, keySpaceId: genesis, epoch, pristine } of all) {
+    const isNewer = genesis === old.keySpaceId ? epoch > old.epoch : old.pristine && !pristine;
     if (isNewer && range !== old.range && overlap(boundary, old.boundary)) newer.add(boundary);
   }
   return newer.firstGapIn(old.boundary) === undefined;
@@ -185,7 +185,7 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {
-  const { range, boundary, epoch, version, genesis, pristine, load } = replica;
+  const { range, boundary, epoch, version, keySpaceId: genesis, pristine, load } = replica;
   const { bytes, sessions, writesPerSecond, applyMicros, queriesPerSecond, splitKey } = load;
   return {
     id: formatRange(range),

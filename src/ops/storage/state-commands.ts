@@ -10,10 +10,10 @@ import {
   writeRecord,
 } from '../../contract/state.js';
 import { type Answer, ok, refusal } from '../../control/answer.js';
-import { ASK } from '../../kv/client/client.js';
+import { CALL_KIND } from '../../kv/client/client.js';
 import { SERVICE } from '../../kv/keys.js';
 import { contains, wholeService } from '../../kv/kv.js';
-import { LIST_BYTES_MAX, prefixFault } from '../../kv/map/map-codec.js';
+import { LIST_BYTES_MAX, prefixError } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
 import { BOUNDARY_KEY_BYTES_MAX } from '../../kv/replicated/descriptor.js';
 import type { Records } from '../../records/records.js';
@@ -94,7 +94,7 @@ export async function readState(
   { service, store, reader, after, partial }: ReadRequest,
 ): Promise<Answer<StateRead>> {
   if (service === 'map') {
-    const fault = prefixFault(after);
+    const fault = prefixError(after);
     if (fault !== undefined) return refusal(400, `after: ${fault}`);
     return kv.access === undefined ? readRecords(records, after) : readMap(kv, kv.access, after, partial);
   }
@@ -170,7 +170,7 @@ async function readMap(
       listing.skipTo(hole.next);
       continue;
     }
-    const answer = await call(access, ASK.QUERY, listing.key, listing.request(), MAP_MS);
+    const answer = await call(access, CALL_KIND.QUERY, listing.key, listing.request(), MAP_MS);
     if (answer.kind !== 'answer') return refusal(504, `the map cannot be read: ${answer.why}`);
     const step = answer.output === undefined ? undefined : listing.take(answer.output);
     if (step?.kind !== 'page')

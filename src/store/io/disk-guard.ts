@@ -36,7 +36,7 @@ export class DiskGuard {
   private receivedBytes = 0;
   private readonly reader = new ByteReader();
   private readonly message = new Message();
-  private readonly answer = new ByteWriter(8);
+  private readonly response = new ByteWriter(8);
 
   constructor(
     engine: Pick<SnapshotEngine, 'freeBytes'>,
@@ -96,9 +96,9 @@ export class DiskGuard {
     this.receivedBytes += end - start;
     if (!this.isFull || !this.storesMessage(this.reader.over(bytes, start, end))) return false;
     const callId = this.reader.over(bytes, start + 1, end).u32();
-    const { answer } = this;
-    answer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(DISK_FULL);
-    this.wire.send(peer, answer.bytes, 0, answer.length);
+    const { response } = this;
+    response.reset().u8(OP.REPLY).u32(callId).u8(STATUS.UNAVAILABLE).u8(DISK_FULL);
+    this.wire.send(peer, response.bytes, 0, response.length);
     return true;
   }
 

@@ -177,9 +177,9 @@ export class StoreDriver implements Closable, StoreHandler {
     this.wake();
   }
 
-  steer(order: Uint8Array, answered: (answer: Uint8Array) => void): void {
+  steer(order: Uint8Array, onResponse: (response: Uint8Array) => void): void {
     if (this.isClosed) return;
-    answered(this.manager.order(order));
+    onResponse(this.manager.order(order));
     this.scheduleManager(MANAGER_SOON_MS);
     this.wake();
   }
@@ -216,8 +216,8 @@ export class StoreDriver implements Closable, StoreHandler {
   }
 
   /** Tells the other stores whether this one's disk is full, and how much room it has for backlogs. */
-  setDisk(isFull: boolean, roomBytes: number | undefined): void {
-    if (this.manager.setDisk(isFull, roomBytes)) this.scheduleManager(0);
+  setDisk(isFull: boolean, capacityBytes: number | undefined): void {
+    if (this.manager.setDisk(isFull, capacityBytes)) this.scheduleManager(0);
   }
 
   // -- Timers --------------------------------------------------------------------------------------------------

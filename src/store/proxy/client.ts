@@ -250,7 +250,7 @@ export class StoreProxyClient implements PendingWrites {
   }
 
   /** Handles a thread's reply to BACKEND_LOST. Returns false if the reply belongs to another call. */
-  answered(peer: number, callId: number): boolean {
+  onResponse(peer: number, callId: number): boolean {
     if (this.muted.get(peer) !== callId) return false;
     this.muted.delete(peer);
     return true;
@@ -301,15 +301,15 @@ export class StoreProxyClient implements PendingWrites {
 
   whenDone(run: () => void, timeoutMs: number): void {
     const dueMs = this.options.clock.monotonicMs() + timeoutMs;
-    const ask = () => {
+    const request = () => {
       this.lastRound = ROUND_BASE + ((this.lastRound + 1) % ROUND_BASE);
       this.rounds.set(this.lastRound, { run, dueMs });
       beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(this.lastRound);
       this.post();
     };
     if (this.backend === 0) run();
-    else if (this.waiting.length === 0) ask();
-    else this.hold({ peer: 0, frame: NO_FRAME, dueMs, barrier: ask });
+    else if (this.waiting.length === 0) request();
+    else this.hold({ peer: 0, frame: NO_FRAME, dueMs, barrier: request });
   }
 
   marks(): Marks {
@@ -317,12 +317,12 @@ export class StoreProxyClient implements PendingWrites {
   }
 
   /** Handles the backend's answer to a write barrier. Returns false if the round is not one of this client's. */
-  barrierAnswered(round: number, marks: Marks): boolean {
-    const asked = this.rounds.get(round);
-    if (asked === undefined) return false;
+  onBarrierResponse(round: number, marks: Marks): boolean {
+    const requested = this.rounds.get(round);
+    if (requested === undefined) return false;
     this.rounds.delete(round);
     for (const [range, index] of marks) this.known.set(range, Math.max(this.known.get(range) ?? 0, index));
-    asked.run();
+    requested.run();
     return true;
   }
 
@@ -372,7 +372,7 @@ const CANCELLABLE: ReadonlySet<number> = new Set([
   OP.INBOX_INSERT,
   OP.INBOX_PULL,
   OP.INBOX_READ,
-  OP.INBOX_HAS_ROOM,
+  OP.INBOX_HAS_CAPACITY,
   OP.INBOX_DELAYED_DELETE,
   OP.RETAIN_SET,
   OP.RETAIN_LOOKUP,

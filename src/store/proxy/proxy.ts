@@ -90,7 +90,7 @@ export class StoreProxy implements PendingWrites {
     const op = bytes[start] as Op;
     if (op === OP.REPLY) {
       const callId = reader.over(bytes, start + 1, end).u32();
-      return proxyClients.some(proxyClient => proxyClient.answered(peer, callId));
+      return proxyClients.some(proxyClient => proxyClient.onResponse(peer, callId));
     }
     const proxyClient = proxyClients.find(({ module }) => isOf(module, op));
     if (proxyClient === undefined) return false;
@@ -174,8 +174,8 @@ export class StoreProxy implements PendingWrites {
   }
 
   /** Handles a backend's answer to a write barrier. Returns false if the round belongs to the local store. */
-  barrierAnswered(round: number, marks: Marks): boolean {
-    return this.proxyClients.some(proxyClient => proxyClient.barrierAnswered(round, marks));
+  onBarrierResponse(round: number, marks: Marks): boolean {
+    return this.proxyClients.some(proxyClient => proxyClient.onBarrierResponse(round, marks));
   }
 }
 

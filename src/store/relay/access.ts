@@ -3,7 +3,7 @@ import type { Closable } from '../../base/scope.js';
 import { NODE_AGENT } from '../../contract/host-ports.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
-import { type Ask, type CallSink, KvClient } from '../../kv/client/client.js';
+import { type CallKind, type CallSink, KvClient } from '../../kv/client/client.js';
 import { RangeCache } from '../../kv/client/range-cache.js';
 import { kvService } from '../../kv/client/service.js';
 import { StoreCalls } from '../../kv/client/store-calls.js';
@@ -103,8 +103,8 @@ export class KvAccess implements Closable {
     this.calls = new StoreCalls(rpc.client(kvService), session, queueMicrotask);
     this.client = new KvClient(session, this.route, this.calls, env);
     this.calls.sink = {
-      answered: (store, sequence, outcome, output, locations) => {
-        this.client.answered(store, sequence, outcome, output, locations);
+      onResponse: (store, sequence, outcome, output, locations) => {
+        this.client.onResponse(store, sequence, outcome, output, locations);
         this.arm();
       },
       lost: (store, hasBegun) => {
@@ -116,9 +116,9 @@ export class KvAccess implements Closable {
   }
 
   /** As {@link KvClient.call}; the deadline is `timeoutMs` from now. */
-  call(ask: Ask, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean {
+  call(callKind: CallKind, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean {
     if (this.isClosed) return false;
-    const isTaken = this.client.call(ask, key, body, this.env.clock.monotonicMs() + timeoutMs, sink);
+    const isTaken = this.client.call(callKind, key, body, this.env.clock.monotonicMs() + timeoutMs, sink);
     this.arm();
     return isTaken;
   }

@@ -109,7 +109,7 @@ export class KvStoreThread {
           else reply.failed(result);
         }),
       state: ({ order }, reply) =>
-        this.ask(OP.KV_STATE, order, result => {
+        this.request(OP.KV_STATE, order, result => {
           if (result.kind === 'ok') reply.done(result.value);
           else reply.failed(result);
         }),
@@ -171,11 +171,11 @@ export class KvStoreThread {
   steer(order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
     if (order.length > ORDER_BYTES_MAX)
       return done(rpcFailure('aborted', `an order has at most ${ORDER_BYTES_MAX} bytes`));
-    this.ask(OP.KV_STEER, order, done);
+    this.request(OP.KV_STEER, order, done);
   }
 
   /** Sends a KV_STEER or KV_STATE request. `done` is called as for {@link steer}. */
-  ask(op: Op, order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
+  request(op: Op, order: Uint8Array, done: (result: RpcResult<Uint8Array>) => void): void {
     if (this.pendingOrders.size >= PENDING_ORDERS_MAX || this.congested || this.isGone)
       return done(rpcFailure('throttled', 'the store is too busy to take orders'));
     this.lastCall = (this.lastCall % 0xffff_ffff) + 1;
@@ -214,10 +214,10 @@ export class KvStoreThread {
 
   // -- From the store ----------------------------------------------------------------------------------------
 
-  answers(reader: ByteReader): void {
+  passResponses(reader: ByteReader): void {
     const caller = this.callers.get(readCaller(reader));
     // The bytes are copied, because the stream may keep them.
-    caller?.answers(rest(reader));
+    caller?.passResponses(rest(reader));
   }
 
   onCallerControl(reader: ByteReader): void {
@@ -283,7 +283,7 @@ class RelayedCaller implements BidiHandler<Uint8Array> {
     this.thread.callClosed(this.number);
   }
 
-  answers(bytes: Uint8Array): void {
+  passResponses(bytes: Uint8Array): void {
     if (this.isOver) return;
     this.isFull = !this.writer.send(bytes);
     this.updateFlow();

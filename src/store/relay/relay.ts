@@ -5,7 +5,7 @@ import type { Closable } from '../../base/scope.js';
 import { OP } from '../../contract/contract.js';
 import { readEntries, readFrameTo, readOpen } from '../../contract/kv-relay.js';
 import { isEstablished } from '../../kv/balance/bootstrap.js';
-import { decodeAnswer, encodeOrder } from '../../kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
 import { RULES_KEY } from '../../kv/balance/rules-entry.js';
 import {
   decodeReplica,
@@ -54,7 +54,7 @@ interface OwnStore {
  * | traffic | path |
  * | --- | --- |
  * | frames of stores | ring → StoreLinks → the remote server's stream `frames` → ring; within one node, ring → ring |
- * | requests of callers | stream `calls` → KV_CALL → the thread, and KV_ANSWERS back; the main thread numbers the callers |
+ * | requests of callers | stream `calls` → KV_CALL → the thread, and KV_RESPONSES back; the main thread numbers the callers |
  * | orders | `steer` → KV_STEER with a call id → its reply; only the ring for a local store |
  * | statuses and rules | KV_PUBLISH → map `stores` of agent `kv` → KV_MAP_CHANGED to every store thread, and `statuses` here |
  *
@@ -250,7 +250,7 @@ export class KvRelay implements Closable {
     // Ignores late frames from a thread that has been dropped.
     if (thread === undefined) return;
     if (op === OP.KV_FRAME) this.route(reader);
-    else if (op === OP.KV_ANSWERS) thread.answers(reader);
+    else if (op === OP.KV_RESPONSES) thread.passResponses(reader);
     else if (op === OP.KV_CALLER) thread.onCallerControl(reader);
     else if (op === OP.KV_PUBLISH) this.publish(readEntries(reader));
     else if (op === OP.REPLY) thread.onOrderReply(callId, reader);
@@ -316,11 +316,13 @@ export class KvRelay implements Closable {
   }
 
   /** Sends a store a request to export or import state (contract/state.ts). The promise never rejects. */
-  state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>> {
+  state(store: number, request: Uint8Array): Promise<RpcResult<Uint8Array>> {
     const own = this.byStore.get(store);
-    if (own !== undefined) return new Promise(resolve => own.thread.ask(OP.KV_STATE, ask, resolve));
+    if (own !== undefined) return new Promise(resolve => own.thread.request(OP.KV_STATE, request, resolve));
     const { uplink } = this;
-    return uplink === undefined ? NO_STORE : uplink.rpc.client(kvService).state.ask({ store, order: ask });
+    return uplink === undefined
+      ? NO_STORE
+      : uplink.rpc.client(kvService).state.ask({ store, order: request });
   }
 
   /** Transfers the leaderships of this node's stores and waits, except for those that no other store can take. */
@@ -337,7 +339,7 @@ export class KvRelay implements Closable {
     while (this.env.clock.monotonicMs() < endMs) {
       const result = await Promise.race([this.steer(store, STOPPING), timeout]);
       // Repeating the order helps only while a transfer is in progress.
-      if (result?.kind !== 'ok' || decodeAnswer(result.value)?.kind !== 'begun') break;
+      if (result?.kind !== 'ok' || decodeResponse(result.value)?.kind !== 'begun') break;
       await sleep(DRAIN_POLL_MS);
     }
     cancelTimeout.abort();

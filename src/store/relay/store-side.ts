@@ -81,11 +81,11 @@ export class KvThread implements Closable {
   };
 
   /** Sends answers to a caller. Returns false if the ring is congested, although the answers are still queued. */
-  answers(caller: number, bytes: Uint8Array): boolean {
+  passResponses(caller: number, bytes: Uint8Array): boolean {
     if (this.wire.depthBytes > DEPTH_BYTES_MAX) {
       this.callers.get(caller)?.closed();
       this.sendControl(caller, CALLER_WANTS.END);
-    } else this.send(writeCallerMessage(this.begin(OP.KV_ANSWERS), caller, bytes));
+    } else this.send(writeCallerMessage(this.begin(OP.KV_RESPONSES), caller, bytes));
     return !this.wire.congested;
   }
 
@@ -149,15 +149,15 @@ export class KvThread implements Closable {
       case OP.KV_CLUSTER_VIEW:
         return this.applyStatus(readClusterView(reader), host);
       case OP.KV_STEER:
-        return host.steer(rest(reader), answer => this.reply(callId, answer));
+        return host.steer(rest(reader), response => this.reply(callId, response));
       case OP.KV_STATE:
         if (this.transfer === undefined) return this.reply(callId, NO_BYTES);
-        return this.transfer.ask(rest(reader), answer => this.reply(callId, answer));
+        return this.transfer.request(rest(reader), response => this.reply(callId, response));
     }
   }
 
-  private reply(callId: number, answer: Uint8Array): void {
-    this.send(this.begin(OP.REPLY, callId).u8(STATUS.OK).raw(answer));
+  private reply(callId: number, response: Uint8Array): void {
+    this.send(this.begin(OP.REPLY, callId).u8(STATUS.OK).raw(response));
   }
 
   private applyStatus({ isSettled, self, hosts, bootstrapped }: StoreClusterView, host: StoreDriver): void {
@@ -214,7 +214,7 @@ class RelayedCaller implements BidiWriter<Uint8Array> {
   }
 
   send(bytes: Uint8Array): boolean {
-    return this.thread.answers(this.number, bytes);
+    return this.thread.passResponses(this.number, bytes);
   }
 
   pause(): void {

@@ -24,7 +24,7 @@ import { compareKeys, copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
-import { ROOM_VERSION } from '../../kv/replicated/records.js';
+import { CAPACITY_VERSION } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
 import { heldRanges, leadingRanges } from './held-ranges.js';
 import type { Notes } from './notes.js';
@@ -124,7 +124,7 @@ export class StateExport implements Closable {
       ranges.writeBarrier.after(() => {
         this.marks = ranges.marks();
       });
-    else if (leaving === undefined) this.askLeaders();
+    else if (leaving === undefined) this.requestLeaders();
     else this.collectNotes(leaving.tenant);
   }
 
@@ -141,7 +141,7 @@ export class StateExport implements Closable {
       : compareKeys(end, wanted.start) > 0;
   }
 
-  private askLeaders(): void {
+  private requestLeaders(): void {
     this.ranges.survey.statuses(SERVICE.SESSIONS, { span: this.span }, statuses => {
       if (statuses === undefined) this.waiting = STATE.ELSEWHERE;
       else this.marks = new Map(statuses.map(({ range, appliedIndex }) => [range, appliedIndex]));
@@ -152,7 +152,7 @@ export class StateExport implements Closable {
     this.ranges.survey.notes(tenant, notes => {
       this.notes = notes;
       if (notes === undefined) this.waiting = STATE.ELSEWHERE;
-      else this.askLeaders();
+      else this.requestLeaders();
     });
   }
 
@@ -188,7 +188,7 @@ export class StateExport implements Closable {
     }
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
-    const omitsLimits = leading.some(({ version }) => version < ROOM_VERSION);
+    const omitsLimits = leading.some(({ version }) => version < CAPACITY_VERSION);
     const part = { span: this.span, notes: this.notes, omitsLimits };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }

@@ -16,7 +16,7 @@ import { SERVICE } from '../../kv/keys.js';
 import type { StoreRanges } from '../store.js';
 import { StateExport } from './export.js';
 import { StateImport } from './import.js';
-import { answerTenantRequest, unansweredTenantRequest } from './tenants.js';
+import { pendingTenantRequest, respondToTenantRequest } from './tenants.js';
 
 /** The most exports that one store runs at once. Each of them holds a snapshot of the engine. */
 const EXPORTS_MAX = 4;
@@ -24,10 +24,10 @@ const IMPORTS_MAX = 4;
 /** An export is closed if no page has been requested for this long. */
 const IDLE_MS = 60_000;
 /** A request waits this long for the ranges, and a second more at most. The main thread waits five seconds. */
-const ANSWER_MS = 2_000;
+const RESPONSE_MS = 2_000;
 const NO_PROGRESS = { held: 0, steps: 0, taken: 0 };
 
-type Reply = (answer: Uint8Array) => void;
+type Reply = (response: Uint8Array) => void;
 
 /** A request that waits for the answers of ranges. */
 interface Deferred {
@@ -46,7 +46,7 @@ export class TransferHandler implements Closable {
   private lastExportId: number;
   /** The most recently started imports. */
   private imports: StateImport[] = [];
-  private readonly answer = new ByteWriter(256 * 1024);
+  private readonly response = new ByteWriter(256 * 1024);
 
   /** `nowMs` returns the time that this node's threads use for timestamps. */
   constructor(ranges: StoreRanges, clock: Pick<Clock, 'monotonicMs'>, nowMs: () => number) {
@@ -62,44 +62,44 @@ export class TransferHandler implements Closable {
    * Handles a request, and may retain its bytes. The answer is valid only during the call of `reply`, and is empty for
    * an unknown request.
    */
-  ask(bytes: Uint8Array, reply: Reply): void {
-    const { ranges, answer } = this;
+  request(bytes: Uint8Array, reply: Reply): void {
+    const { ranges, response } = this;
     const request = readStateRequest(new ByteReader(bytes));
     if (request === undefined) reply(NO_BYTES);
     else if (request.kind === STATE_REQUEST.READ) reply(this.read(request).view());
     else if (!ranges.survey.reaches(request.service))
-      reply(writeImportStatus(answer.reset(), { ...NO_PROGRESS, state: STATE.ELSEWHERE }).view());
+      reply(writeImportStatus(response.reset(), { ...NO_PROGRESS, state: STATE.ELSEWHERE }).view());
     else if (request.kind !== STATE_REQUEST.IMPORT)
-      answerTenantRequest(ranges, request, this.defer(reply, unansweredTenantRequest(request)));
+      respondToTenantRequest(ranges, request, this.defer(reply, pendingTenantRequest(request)));
     else if (request.piece.length > 0) reply(this.importPiece(request).view());
     else this.reportProgress(request, reply);
   }
 
   /** Returns a function that sends the answer. If that is not called in time, the request gets `fallback`. */
-  private defer(reply: Reply, fallback: ByteWriter): (answer: ByteWriter) => void {
-    const deferred = { reply, fallback: fallback.view(), dueMs: this.clock.monotonicMs() + ANSWER_MS };
+  private defer(reply: Reply, fallback: ByteWriter): (response: ByteWriter) => void {
+    const deferred = { reply, fallback: fallback.view(), dueMs: this.clock.monotonicMs() + RESPONSE_MS };
     this.deferred.add(deferred);
-    return answer => {
-      if (this.deferred.delete(deferred)) reply(answer.view());
+    return response => {
+      if (this.deferred.delete(deferred)) reply(response.view());
     };
   }
 
-  private read(ask: ReadRequest): ByteWriter {
-    const { service, reader } = ask;
+  private read(request: ReadRequest): ByteWriter {
+    const { service, reader } = request;
     const refused = (state: TransferState) =>
-      writeStatePage(this.answer.reset(), { state, reader, isLast: false, piece: NO_BYTES });
+      writeStatePage(this.response.reset(), { state, reader, isLast: false, piece: NO_BYTES });
     if (service !== SERVICE.SESSIONS && service !== SERVICE.RETAINED) return refused(STATE.ELSEWHERE);
     if (reader === 0 && this.exports.size >= EXPORTS_MAX) return refused(STATE.LATER);
-    const stateExport = reader === 0 ? this.begin(ask) : this.exports.get(reader);
+    const stateExport = reader === 0 ? this.begin(request) : this.exports.get(reader);
     if (stateExport === undefined) return refused(STATE.LOST);
     stateExport.lastRequestMs = this.clock.monotonicMs();
     const page = stateExport.next();
     if (page.isLast || (page.state !== STATE.OK && page.state !== STATE.LATER)) this.end(stateExport);
-    return writeStatePage(this.answer.reset(), page);
+    return writeStatePage(this.response.reset(), page);
   }
 
-  private begin(ask: ReadRequest): StateExport {
-    const stateExport = new StateExport(++this.lastExportId, ask, this.ranges, this.clock);
+  private begin(request: ReadRequest): StateExport {
+    const stateExport = new StateExport(++this.lastExportId, request, this.ranges, this.clock);
     this.exports.set(stateExport.id, stateExport);
     return stateExport;
   }
@@ -110,7 +110,7 @@ export class TransferHandler implements Closable {
   }
 
   private importPiece({ service, source, at, piece }: ImportRequest): ByteWriter {
-    const { ranges, answer } = this;
+    const { ranges, response } = this;
     let stateImport = this.imports.find(one => one.source === source && one.service === service);
     if (at === 0) {
       // A stream that restarts at offset 0 replaces the interrupted import from the same source.
@@ -119,16 +119,16 @@ export class TransferHandler implements Closable {
       this.imports.push(stateImport);
     }
     const taken = stateImport?.take(at, piece) ?? { state: STATE.LOST };
-    return writeImportStatus(answer.reset(), { ...NO_PROGRESS, ...taken });
+    return writeImportStatus(response.reset(), { ...NO_PROGRESS, ...taken });
   }
 
   private reportProgress({ service, source }: ImportRequest, reply: Reply): void {
     const statusOf = (status: ImportStatus) => writeImportStatus(new ByteWriter(32), status);
-    const answer = this.defer(reply, statusOf({ ...NO_PROGRESS, state: STATE.LATER }));
+    const respond = this.defer(reply, statusOf({ ...NO_PROGRESS, state: STATE.LATER }));
     this.ranges.survey.progress(
       service,
       source,
-      progress => progress && answer(statusOf({ ...progress, state: STATE.OK, taken: 0 })),
+      progress => progress && respond(statusOf({ ...progress, state: STATE.OK, taken: 0 })),
     );
   }
 

@@ -39,9 +39,9 @@ import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
 import {
   BODIES_VERSION,
+  CAPACITY_VERSION,
   DELAYED_VERSION,
   RETURNS_VERSION,
-  ROOM_VERSION,
 } from '../../kv/replicated/records.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
@@ -177,7 +177,7 @@ export class StateImport {
 
   /** An export of release 0.4.0 has no limits, so the broker's own sessions get their defaults until they are attached. */
   private limitsOf({ clientId, queueLimits }: SessionExport): QueueLimits | undefined {
-    if (this.ranges.inbox.proposer.directory.version < ROOM_VERSION) return undefined;
+    if (this.ranges.inbox.proposer.directory.version < CAPACITY_VERSION) return undefined;
     return queueLimits ?? (clientId.startsWith(BRIDGE_ID_PREFIX) ? ownLimits({}) : undefined);
   }
 

@@ -2,14 +2,14 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
-import type { Subscription } from '../../contract/subscription.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
 import type { DeliveredSet } from '../../inbox/format/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
 import { DATA, InboxKeys, KIND, packetIdOf, type SessionAddress } from '../../inbox/format/keys.js';
 import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
 import { readSubscriptionValue } from '../../inbox/format/values.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import { Session } from '../../inbox/state/session.js';
+import { SessionRecord } from '../../inbox/state/session.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
   compareKeys,
@@ -49,7 +49,7 @@ export const CURRENT_LAYOUT: StateLayout = {
   sessions: SERVICE.SESSIONS,
   retained: SERVICE.RETAINED,
   readSession: record => {
-    const session = new Session('', '').read(record);
+    const session = new SessionRecord('', '').read(record);
     if (session.isWillDeferred) session.willDueMs = 0;
     return session;
   },
@@ -261,9 +261,9 @@ export class StoredState {
    */
   private dataOf(address: SessionAddress) {
     const { start, end } = this.keys.allData(address);
-    const subscriptions: Subscription[] = [];
+    const subscriptions: StoredSubscription[] = [];
     const marks: Marks = new Map();
-    const owed: number[] = [];
+    const pendingPubrels: number[] = [];
     const queue: QueuedEntry[] = [];
     let bytes = 0;
     let next: Uint8Array | undefined;
@@ -273,7 +273,7 @@ export class StoredState {
       if (kind === DATA.FILTER) subscriptions.push(readSubscriptionValue(readUtf8(key, at), value));
       else if (kind === DATA.RECEIVED)
         marks.set(packetIdOf(key), value.length === 0 ? undefined : readProgress(value));
-      else if (kind === DATA.OWED) owed.push(readOrdered53(key, at));
+      else if (kind === DATA.PENDING_PUBREL) pendingPubrels.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
       else if (kind === DATA.QUEUED) {
         queue.push({ seq: readOrdered53(key, at), value: copyOf(value) });
@@ -283,7 +283,7 @@ export class StoredState {
     };
     this.engine.scan(start, end, visit);
     if (next !== undefined) this.engine.scan(endOfQueue(next), end, visit);
-    return { subscriptions, marks, owed, queue, next };
+    return { subscriptions, marks, pendingPubrels, queue, next };
   }
 
   /** Yields the rest of a queue in parts, each of which fits one import command. */

@@ -63,13 +63,13 @@ export class Survey {
     this.reads = reads;
     this.engine = raft.engine;
     reads.serve(READ.STATUS, read => this.serveStatus(read));
-    reads.serve(READ.PLACEMENTS, ({ replica, body, answer }) =>
-      answer(writeChanges(changesOf(replica, new ByteReader(body).u53()))),
+    reads.serve(READ.PLACEMENTS, ({ replica, body, respond }) =>
+      respond(writeChanges(changesOf(replica, new ByteReader(body).u53()))),
     );
-    reads.serve(READ.TENANTS, ({ span, answer }) => {
+    reads.serve(READ.TENANTS, ({ span, respond }) => {
       const names = new ByteWriter(256);
       for (const tenant of this.tenantsIn(SERVICE.SESSIONS, span)) names.text(tenant);
-      answer(names.view());
+      respond(names.view());
     });
     reads.serve(READ.NOTES, read => this.serveNotes(read));
   }
@@ -86,9 +86,9 @@ export class Survey {
     if (service === SERVICE.RETAINED || (tenant !== '' && isAllLocal))
       return done(replicas.map(replica => this.statusOf(replica, source, tenant)));
     const found: RangeStatus[] = [];
-    this.reads.askEach(
+    this.reads.requestEach(
       { kind: READ.STATUS, span, body: new ByteWriter(64).u53(source).text(tenant).view() },
-      answer => found.push(readStatus(answer.span.start, new ByteReader(answer.body))),
+      response => found.push(readStatus(response.span.start, new ByteReader(response.body))),
       missing =>
         done(
           missing.length > 0 ? undefined : found.sort((one, other) => compareKeys(one.start, other.start)),
@@ -114,12 +114,12 @@ export class Survey {
     return this.ranges.serviceOf(service).proposer.directory;
   }
 
-  private serveStatus({ replica, body, answer }: ServedRead): void {
+  private serveStatus({ replica, body, respond }: ServedRead): void {
     const query = new ByteReader(body);
     const source = query.u53();
     // The request is repeated, and is answered when the range has been counted.
     if (source !== 0 && !(replica.state!.coprocessor as InboxCoprocessor).tally.isExact) return;
-    answer(writeStatus(this.statusOf(replica, source, query.text())));
+    respond(writeStatus(this.statusOf(replica, source, query.text())));
   }
 
   private statusOf(replica: Replica, source: number, tenant: string): RangeStatus {
@@ -139,8 +139,9 @@ export class Survey {
     const first = this.directoryOf(service).replicaAt(wholeService(service).start);
     if (first !== undefined) return done(changesOf(first, since));
     const body = new ByteWriter(8).u53(since).view();
-    this.reads.ask({ kind: READ.PLACEMENTS, span: onlyKey(SESSIONS.start), body, staleAfterMs: 0 }, answer =>
-      done(answer && readChanges(new ByteReader(answer.body))),
+    this.reads.request(
+      { kind: READ.PLACEMENTS, span: onlyKey(SESSIONS.start), body, staleAfterMs: 0 },
+      response => done(response && readChanges(new ByteReader(response.body))),
     );
   }
 
@@ -153,12 +154,12 @@ export class Survey {
   }
 
   private firstTenantsIn(span: Boundary, done: Done<readonly string[]>): void {
-    this.reads.ask({ kind: READ.TENANTS, span }, answer => {
-      if (answer === undefined) return done(undefined);
+    this.reads.request({ kind: READ.TENANTS, span }, response => {
+      if (response === undefined) return done(undefined);
       const tenants: string[] = [];
-      for (const names = new ByteReader(answer.body); names.remaining > 0; ) tenants.push(names.text());
-      if (tenants.length > 0 || compareKeys(answer.span.end, span.end) >= 0) done(tenants);
-      else this.firstTenantsIn({ start: answer.span.end, end: span.end }, done);
+      for (const names = new ByteReader(response.body); names.remaining > 0; ) tenants.push(names.text());
+      if (tenants.length > 0 || compareKeys(response.span.end, span.end) >= 0) done(tenants);
+      else this.firstTenantsIn({ start: response.span.end, end: span.end }, done);
     });
   }
 
@@ -176,21 +177,21 @@ export class Survey {
     // Each page is of one range. A range that has absorbed its neighbour since the page before is read again.
     const read = (span: Boundary, from: Uint8Array, before?: Boundary) => {
       const body = new ByteWriter(128).text(tenant).raw(from).view();
-      this.reads.ask({ kind: READ.NOTES, span, body }, answer => {
-        if (answer === undefined) return done(undefined);
-        if (before !== undefined && !covers(before, answer.span)) return read(span, NO_BYTES);
-        const page = new ByteReader(Buffer.from(answer.body));
+      this.reads.request({ kind: READ.NOTES, span, body }, response => {
+        if (response === undefined) return done(undefined);
+        if (before !== undefined && !covers(before, response.span)) return read(span, NO_BYTES);
+        const page = new ByteReader(Buffer.from(response.body));
         const next = page.blob();
         while (page.remaining > 0) notes.add([page.blob(), page.blob()]);
-        if (next.length > 0) read(span, next, answer.span);
-        else if (compareKeys(answer.span.end, end) < 0) read({ start: answer.span.end, end }, NO_BYTES);
+        if (next.length > 0) read(span, next, response.span);
+        else if (compareKeys(response.span.end, end) < 0) read({ start: response.span.end, end }, NO_BYTES);
         else done(notes);
       });
     };
     read({ start, end }, NO_BYTES);
   }
 
-  private serveNotes({ replica, body, answer }: ServedRead): void {
+  private serveNotes({ replica, body, respond }: ServedRead): void {
     const query = new ByteReader(body);
     const { notes, next } = notesIn(
       replica.rangeId,
@@ -201,7 +202,7 @@ export class Survey {
     );
     const page = new ByteWriter(1024).blob(next ?? NO_BYTES);
     for (const [name, value] of notes) page.blob(name).blob(value);
-    answer(page.view());
+    respond(page.view());
   }
 }
 

@@ -22,21 +22,21 @@ const DELETIONS_AT_ONCE = 16;
  * Lists the store's tenants or placements, or proposes the next step of a tenant's move (contract/state.ts). It does
  * not reply if a range does not answer.
  */
-export function answerTenantRequest(
+export function respondToTenantRequest(
   ranges: StoreRanges,
   request: TenantRequest,
-  reply: (answer: ByteWriter) => void,
+  reply: (response: ByteWriter) => void,
 ): void {
   const { survey } = ranges;
   const { service } = request;
-  const answer = new ByteWriter(256);
+  const response = new ByteWriter(256);
   if (request.kind === STATE_REQUEST.TENANTS)
-    survey.tenants(service, request.after, tenants => tenants && reply(writeTenants(answer, tenants)));
+    survey.tenants(service, request.after, tenants => tenants && reply(writeTenants(response, tenants)));
   else if (request.kind === STATE_REQUEST.PLACEMENTS)
     survey.placements(
       service,
       request.since,
-      page => page && reply(writePlacements(answer, { ...page, state: stateOf(ranges, service) })),
+      page => page && reply(writePlacements(response, { ...page, state: stateOf(ranges, service) })),
     );
   else
     survey.statuses(service, { tenant: request.placement.tenant }, all => {
@@ -45,16 +45,16 @@ export function answerTenantRequest(
       if (state === STATE.OK) proposeNextStep(ranges, service, all, request.placement);
       const found = all.flatMap(({ placement }) => placement ?? []).sort(comparePlacement);
       const placements = found.length < all.length ? [] : found.slice(0, 1);
-      reply(writePlacements(answer, { state, change: 0, placements }));
+      reply(writePlacements(response, { state, change: 0, placements }));
     });
 }
 
 /** Returns the answer for a request whose ranges have not answered in time. */
-export function unansweredTenantRequest({ kind }: TenantRequest): ByteWriter {
-  const answer = new ByteWriter(16);
+export function pendingTenantRequest({ kind }: TenantRequest): ByteWriter {
+  const response = new ByteWriter(16);
   return kind === STATE_REQUEST.TENANTS
-    ? writeTenants(answer, [])
-    : writePlacements(answer, { state: STATE.LATER, change: 0, placements: [] });
+    ? writeTenants(response, [])
+    : writePlacements(response, { state: STATE.LATER, change: 0, placements: [] });
 }
 
 /** Returns STATE.OK if all ranges of the service can take a step of a move. */

@@ -4,7 +4,7 @@ import { OP } from '../../../src/contract/contract.js';
 import { writeSeq } from '../../../src/contract/inbox-messages.js';
 import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/backlog/backlog-usage.js';
 import { budgetPartOf } from '../../../src/inbox/state/growth.js';
-import { Session } from '../../../src/inbox/state/session.js';
+import { SessionRecord } from '../../../src/inbox/state/session.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { BACKLOG_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
@@ -19,9 +19,9 @@ const LIMITS = {
   connectedQueuesBytesMax: 10_000,
 } as const;
 
-const holding = (queueBytes: number, more: Partial<Session> = {}) =>
+const holding = (queueBytes: number, more: Partial<SessionRecord> = {}) =>
   Object.assign(
-    new Session('t', 'c'),
+    new SessionRecord('t', 'c'),
     { attachment: 1, isCached: true, queueMessages: 9, queueBytes, grownFromBytes: 0 },
     more,
   );
@@ -43,7 +43,7 @@ it.each([
   expect(partsOf(meter, backlogged)).toEqual([readingBytes, stalledBytes]);
 });
 
-function partsOf(meter: BudgetMeter, backlogged: Set<Session>): number[] {
+function partsOf(meter: BudgetMeter, backlogged: Set<SessionRecord>): number[] {
   const budget = LIMITS.connectedQueuesBytesMax;
   const [divider, usage] = [new BudgetDivider(), meter.measure(backlogged)];
   divider.sharesOf(usage, budget, 0);

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../../src/contract/inbox.js';
-import { addressee, writeAddressees, writeInsert } from '../../../src/contract/inbox-messages.js';
+import { insertTarget, writeInsert, writeTargets } from '../../../src/contract/inbox-messages.js';
 import { writeSpans } from '../../../src/contract/spans.js';
 import { WILL_ID_MIN } from '../../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../../src/inbox/format/commands.js';
@@ -44,7 +44,7 @@ function request(text: string, { source = 0, packetId = 0, will = 0, spans, memb
   return (writer: ByteWriter) => {
     writeInsert(writer, TENANT, source, packetId, 'bob', !isShared, message('t', text, { qos: 2 }));
     const target = member === undefined ? { draw } : { clientId: member, qos: 2 };
-    writeAddressees(writer, isShared ? [addressee({ ...target, group: GROUP })] : [], will, true);
+    writeTargets(writer, isShared ? [insertTarget({ ...target, group: GROUP })] : [], will, true);
     writeSpans(writer, spans ?? []);
     if (drawn !== undefined) writeSpans(writer.text(GROUP), drawn);
   };
@@ -132,7 +132,7 @@ function askWithoutNumber(store, from, spans) {
       true,
       message('t', 'x', { qos: 2 }),
     );
-    writeAddressees(command, [], 0, false);
+    writeTargets(command, [], 0, false);
     proposer.submitTo(start, command.view());
   }
   const mark = writeStamp(new ByteWriter().u8(INBOX_COMMAND.MARK), stamp).u16(from.packetId).u8(1);

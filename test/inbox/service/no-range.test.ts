@@ -6,7 +6,7 @@ import { attachRequest, readAttachReply } from '../inbox-calls.js';
 
 const NETWORK = {
   sendFrame: () => undefined,
-  writeBarrierWire: { peers: () => [], ask: () => undefined, answer: () => undefined },
+  writeBarrierWire: { peers: () => [], request: () => undefined, respond: () => undefined },
 };
 
 describe('a node of a cluster that has no range yet', () => {

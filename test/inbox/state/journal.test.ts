@@ -116,7 +116,7 @@ class Twins {
     const [seen, expected] = this.stores.map(store =>
       readAttachReply(store.call(1, OP.INBOX_ATTACH, request)),
     );
-    expect([seen!.received, seen!.owed]).toEqual([expected!.received, expected!.owed]);
+    expect([seen!.received, seen!.pendingPubrels]).toEqual([expected!.received, expected!.pendingPubrels]);
     const { attachment } = seen!;
     this.attachments.set(clientId, attachment);
     const subscription = to(random.pick(['#', 'x', 'y']), random.pick([1, 2]), random.pick([0, 0, 7, 8]));
@@ -270,7 +270,7 @@ describe('a store with a queue journal', () => {
     for (const waitMs of [0, 10_000]) {
       store.pass(waitMs);
       expect(attach(store, { clientId: 'p' }).received).toEqual([7, 9]);
-      expect(attach(store, { clientId: 'a' })).toMatchObject({ nextSeq: 4, owed: [1, 3] });
+      expect(attach(store, { clientId: 'a' })).toMatchObject({ nextSeq: 4, pendingPubrels: [1, 3] });
     }
     expect(store.ranges.journal.isEmpty).toBe(true);
   });

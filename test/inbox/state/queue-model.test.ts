@@ -34,7 +34,7 @@ class Model {
   private nextSeq = 1;
   /** The sequence numbers of the queued and in-flight messages. */
   private queue: number[] = [];
-  private owed: number[] = [];
+  private pendingPubrels: number[] = [];
   private credit = 0;
   /** The next sequence number that may be pushed. */
   private cursor = 1;
@@ -46,7 +46,7 @@ class Model {
 
   private attach(): void {
     const attached = attach(this.store, { clientId: 'c' });
-    expect(attached).toMatchObject({ nextSeq: this.nextSeq, owed: this.owed });
+    expect(attached).toMatchObject({ nextSeq: this.nextSeq, pendingPubrels: this.pendingPubrels });
     expect(attached.attachment).toBeGreaterThan(this.attachment);
     this.attachment = attached.attachment;
     this.credit = 0;
@@ -90,15 +90,15 @@ class Model {
 
   private finish(kind: 'ack' | 'receive', picks: number[]): void {
     const { store, attachment } = this;
-    const of = kind === 'ack' ? [...this.pushed, ...this.owed] : this.pushed;
+    const of = kind === 'ack' ? [...this.pushed, ...this.pendingPubrels] : this.pushed;
     const picked = picks.map(pick => of[pick % Math.max(of.length, 1)]);
     const seqs = [...new Set(picked.filter(seq => seq !== undefined))];
     if (kind === 'ack') acked(store, attachment, ...seqs);
     else store.ask(1, OP.INBOX_RECEIVED, writer => writeSeqs(writer, attachment, seqs));
     this.queue = this.queue.filter(seq => !seqs.includes(seq));
     this.pushed = this.pushed.filter(seq => !seqs.includes(seq));
-    if (kind === 'ack') this.owed = this.owed.filter(seq => !seqs.includes(seq));
-    else this.owed = [...this.owed, ...seqs].sort((a, b) => a - b);
+    if (kind === 'ack') this.pendingPubrels = this.pendingPubrels.filter(seq => !seqs.includes(seq));
+    else this.pendingPubrels = [...this.pendingPubrels, ...seqs].sort((a, b) => a - b);
   }
 
   private reattach(restart: boolean): void {

@@ -10,7 +10,7 @@ function fullAt(backlog: number, read: number): number {
   const tail = new Tail(1, { tenant: 't', clientId: 'c', instance: 1, isByClient: true, ...counters });
   tail.append(ENTRY);
   for (let seq = 1; seq <= read; seq++) tail.remove(seq, ENTRY.length);
-  while (tail.hasRoom(BYTES_MAX)) tail.append(ENTRY);
+  while (tail.hasCapacity(BYTES_MAX)) tail.append(ENTRY);
   return Math.round(tail.bytes / BYTES_MAX);
 }
 
@@ -28,7 +28,7 @@ it('a client that stays a moderate backlog behind gets all its messages from the
   const counters = { nextSeq: backlog + 1, queueMessages: backlog, queueBytes: backlog * ENTRY.length };
   const tail = new Tail(1, { tenant: 't', clientId: 'c', instance: 1, isByClient: true, ...counters });
   let seq = 1;
-  for (; seq <= 2 * backlog && tail.hasRoom(BYTES_MAX); seq++) {
+  for (; seq <= 2 * backlog && tail.hasCapacity(BYTES_MAX); seq++) {
     tail.append(ENTRY);
     tail.remove(seq, ENTRY.length);
   }

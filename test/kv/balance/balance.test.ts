@@ -65,12 +65,12 @@ describe('redundant', () => {
     const model = new Model(2);
     const mine = model.addRange('a', 'b', [1]);
     const theirs = model.addRange('a', 'b', [2]);
-    mine.genesis = 9;
-    theirs.genesis = 3;
+    mine.keySpaceId = 9;
+    theirs.keySpaceId = 3;
     expect(redundant.decide(model.input(1))).toEqual({ kind: 'content' });
     expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
     theirs.pristine = true;
-    expect(redundant.decide(model.input(2))).toEqual({ kind: 'discard', range: theirs.id, genesis: 3 });
+    expect(redundant.decide(model.input(2))).toEqual({ kind: 'discard', range: theirs.id, keySpaceId: 3 });
     const input = model.input(2);
     const changing = input.view.stores.map(status => ({
       ...status,
@@ -79,7 +79,7 @@ describe('redundant', () => {
     expect(redundant.decide({ ...input, view: { stores: changing } }).kind).toBe('discard');
     mine.pristine = true;
     expect(redundant.decide(model.input(2))).toEqual({ kind: 'content' });
-    expect(redundant.decide(model.input(1))).toEqual({ kind: 'discard', range: mine.id, genesis: 9 });
+    expect(redundant.decide(model.input(1))).toEqual({ kind: 'discard', range: mine.id, keySpaceId: 9 });
   });
 
   it('asks whether a replica of a leaderless range is still a member', () => {

@@ -43,7 +43,7 @@ interface ModelRange {
   version: number;
   epoch: number;
   boundary: Boundary;
-  genesis: number;
+  keySpaceId: number;
   pristine: boolean;
   members: Member[];
   membersAt: number;
@@ -112,7 +112,7 @@ export class Model {
       version: RANGE_VERSION_MIN,
       epoch: 1,
       boundary: between(start, end),
-      genesis: 7,
+      keySpaceId: 7,
       pristine: false,
       members: stores.map(store => ({ replica: ++this.ids, store, role: MEMBER.VOTER })),
       membersAt: 1,
@@ -159,7 +159,8 @@ export class Model {
   }
 
   replica(range: ModelRange, store: number): ReplicaStatus {
-    const { id, version, epoch, boundary, term, members, membersAt, genesis, pristine, leader, load } = range;
+    const { id, version, epoch, boundary, term, members, membersAt, keySpaceId, pristine, leader, load } =
+      range;
     const leads = leader === store;
     return {
       range: id,
@@ -171,7 +172,7 @@ export class Model {
       term,
       members,
       membersAt,
-      genesis,
+      keySpaceId,
       pristine,
       changing: false,
       catchingUp: false,

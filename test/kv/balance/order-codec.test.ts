@@ -2,12 +2,12 @@ import fc from 'fast-check';
 import { beforeEach, describe, expect, it } from 'vitest';
 import {
   DRAIN_MODES,
-  decodeAnswer,
   decodeOrder,
-  encodeAnswer,
+  decodeResponse,
   encodeOrder,
+  encodeResponse,
   type Order,
-  type OrderAnswer,
+  type OrderResponse,
 } from '../../../src/kv/balance/order-codec.js';
 import { cases } from '../../seed.js';
 import { registerKey } from '../replicated/cluster.js';
@@ -33,7 +33,7 @@ const order: fc.Arbitrary<Order> = fc.oneof(
   fc.record({ kind: fc.constantFrom('stopping' as const, 'stand-back' as const, 'balancers' as const) }),
 );
 
-const answer: fc.Arbitrary<OrderAnswer> = fc.oneof(
+const answer: fc.Arbitrary<OrderResponse> = fc.oneof(
   fc.record({ kind: fc.constantFrom('done' as const, 'begun' as const) }),
   fc.record({
     kind: fc.constant('tenants' as const),
@@ -63,7 +63,7 @@ describe('orders and answers', () => {
     fc.assert(
       fc.property(order, answer, (one, other) => {
         expect(decodeOrder(encodeOrder(one))).toEqual(one);
-        expect(decodeAnswer(encodeAnswer(other))).toEqual(other);
+        expect(decodeResponse(encodeResponse(other))).toEqual(other);
       }),
     );
   });
@@ -78,14 +78,14 @@ describe('orders and answers', () => {
 
   it('decode to nothing if they are damaged or unknown', () => {
     const damaged = fc
-      .tuple(fc.oneof(order.map(encodeOrder), answer.map(encodeAnswer)), fc.nat(4000), fc.nat(255))
+      .tuple(fc.oneof(order.map(encodeOrder), answer.map(encodeResponse)), fc.nat(4000), fc.nat(255))
       .map(([bytes, at, byte]) => bytes.with(at % bytes.length, byte));
     fc.assert(
       fc.property(fc.oneof(damaged, fc.uint8Array()), bytes => {
         const one = decodeOrder(bytes);
         if (one !== undefined) expect(decodeOrder(encodeOrder(one))).toEqual(one);
-        const other = decodeAnswer(bytes);
-        if (other !== undefined) expect(decodeAnswer(encodeAnswer(other))).toEqual(other);
+        const other = decodeResponse(bytes);
+        if (other !== undefined) expect(decodeResponse(encodeResponse(other))).toEqual(other);
       }),
       { numRuns: cases(100) },
     );
@@ -96,12 +96,12 @@ describe('orders and answers', () => {
     expect(other({ kind: 'merge', range: 5, calmly: true })).toEqual({ kind: 'merge', range: 5 });
     expect(decodeOrder(new Uint8Array(20_000).fill(0x20))).toBeUndefined();
     const figures = { commands: 0, failures: 0, lastAgoMs: 0, restsMs: 7 };
-    const told = encodeAnswer({
+    const told = encodeResponse({
       kind: 'balancers',
       balancers: [{ name: '', last: '', running: true, ...figures }],
     });
-    expect(decodeAnswer(told)).toBeDefined();
-    expect(decodeAnswer(Buffer.from(Buffer.from(told).toString().replace('7', '1e999')))).toBeUndefined();
+    expect(decodeResponse(told)).toBeDefined();
+    expect(decodeResponse(Buffer.from(Buffer.from(told).toString().replace('7', '1e999')))).toBeUndefined();
   });
 });
 
@@ -285,7 +285,7 @@ describe('an order', () => {
 
   it('that is malformed is refused', () => {
     const bytes = world.managers[0]!.order(Buffer.from('{"kind":"dance"}'));
-    expect(decodeAnswer(bytes)).toMatchObject({
+    expect(decodeResponse(bytes)).toMatchObject({
       kind: 'refused',
       why: expect.stringMatching(/another version/),
     });

@@ -34,7 +34,7 @@ const replica: fc.Arbitrary<PublishedReplica> = fc.record({
     maxLength: MEMBERS_MAX,
   }),
   membersAt: count,
-  genesis: id,
+  keySpaceId: id,
   pristine: fc.boolean(),
   changing: fc.boolean(),
   catchingUp: fc.boolean(),
@@ -62,7 +62,7 @@ const store: fc.Arbitrary<PublishedStore> = fc.record({
   cores: fc.integer({ min: 1, max: 1024 }),
   draining: fc.boolean(),
   isFull: fc.boolean(),
-  roomBytes: fc.option(fc.maxSafeNat(), { nil: undefined }),
+  capacityBytes: fc.option(fc.maxSafeNat(), { nil: undefined }),
   services: fc.array(fc.integer({ min: 0, max: 255 }), { maxLength: 32 }),
   version: fc.integer({ min: 2, max: 255 }),
 });

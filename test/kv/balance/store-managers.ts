@@ -1,8 +1,8 @@
 import {
-  decodeAnswer,
+  decodeResponse,
   encodeOrder,
   type Order,
-  type OrderAnswer,
+  type OrderResponse,
 } from '../../../src/kv/balance/order-codec.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import { Cluster, type Host, registerKey, SERVICE } from '../replicated/cluster.js';
@@ -88,9 +88,9 @@ export class StoreManagers {
     return this.cluster.hosts[index]!.store.id;
   }
 
-  order(index: number, order: Order): OrderAnswer {
+  order(index: number, order: Order): OrderResponse {
     this.look();
-    return decodeAnswer(this.managers[index]!.order(encodeOrder(order)))!;
+    return decodeResponse(this.managers[index]!.order(encodeOrder(order)))!;
   }
 
   /** Returns the index of the range's leader. */

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { ASK, type Attempt, KvClient, type NotDone } from '../../../src/kv/client/client.js';
+import { type Attempt, CALL_KIND, KvClient, type NotDone } from '../../../src/kv/client/client.js';
 import { RangeCache, type RangeLocation } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { cases } from '../../seed.js';
@@ -15,7 +15,7 @@ function location(more: Partial<RangeLocation> = {}): RangeLocation {
     range: 1,
     epoch: 1,
     boundary,
-    genesis: 7,
+    keySpaceId: 7,
     pristine: false,
     term: 1,
     leader: 1,
@@ -52,7 +52,7 @@ class Fixture {
     );
   }
 
-  ask(ask: number = ASK.MUTATE, deadlineMs = 1000): boolean {
+  ask(ask: number = CALL_KIND.MUTATE, deadlineMs = 1000): boolean {
     return this.client.call(ask, KEY, Buffer.from('x'), deadlineMs, {
       done: output => this.endings.push({ kind: 'done', output }),
       notDone: kind => this.endings.push({ kind }),
@@ -75,7 +75,7 @@ describe('KvClient', () => {
   it('ends all calls when it is closed, and reports whether each may have been applied', () => {
     const fixture = new Fixture();
     fixture.ask();
-    fixture.ask(ASK.QUERY);
+    fixture.ask(CALL_KIND.QUERY);
     fixture.takes = false;
     fixture.ask();
     fixture.client.close();
@@ -88,9 +88,9 @@ describe('KvClient', () => {
     expect(fixture.ask()).toBe(true);
     expect(fixture.last()).toMatchObject({
       store: 1,
-      attempt: { range: 1, epoch: 1, session: 9, sequence: 1, ask: ASK.MUTATE },
+      attempt: { range: 1, epoch: 1, session: 9, sequence: 1, ask: CALL_KIND.MUTATE },
     });
-    fixture.client.answered(1, 1, OUTCOME.DONE, Buffer.from('y'));
+    fixture.client.onResponse(1, 1, OUTCOME.DONE, Buffer.from('y'));
     expect(fixture.endings).toEqual([{ kind: 'done', output: Buffer.from('y') }]);
     expect(fixture.client.size).toBe(0);
     fixture.pass(2000);
@@ -101,14 +101,14 @@ describe('KvClient', () => {
     const fixture = new Fixture();
     fixture.ask();
     const locations = [location({ term: 2, leader: 3 })];
-    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING, locations);
+    fixture.client.onResponse(1, 1, OUTCOME.NOT_LEADER, NOTHING, locations);
     fixture.pass();
     expect(fixture.last()).toMatchObject({ store: 3, attempt: { sequence: 2 } });
     const halves = [
       location({ boundary: between('a', 'aa'), epoch: 2, term: 2, leader: 3 }),
       location({ range: 2, boundary: between('aa', 'b'), epoch: 2, leader: 2 }),
     ];
-    fixture.client.answered(3, 2, OUTCOME.WRONG_RANGE, NOTHING, halves);
+    fixture.client.onResponse(3, 2, OUTCOME.WRONG_RANGE, NOTHING, halves);
     fixture.pass();
     expect(fixture.last()).toMatchObject({ store: 2, attempt: { range: 2, epoch: 2, sequence: 3 } });
   });
@@ -119,7 +119,7 @@ describe('KvClient', () => {
       const fixture = new Fixture();
       fixture.ask();
       for (let i = 0; i < 40 && fixture.endings.length === 0; i++) {
-        fixture.client.answered(1, fixture.last().attempt.sequence, outcome, NOTHING);
+        fixture.client.onResponse(1, fixture.last().attempt.sequence, outcome, NOTHING);
         fixture.pass();
       }
       expect(fixture.endings).toEqual([{ kind: 'deadline' }]);
@@ -137,27 +137,27 @@ describe('KvClient', () => {
       fixture.pass(1000);
       return fixture.endings;
     };
-    expect(lost(ASK.MUTATE)).toEqual([{ kind: 'unknown' }]);
-    expect(lost(ASK.QUERY)).toEqual([{ kind: 'deadline' }]);
+    expect(lost(CALL_KIND.MUTATE)).toEqual([{ kind: 'unknown' }]);
+    expect(lost(CALL_KIND.QUERY)).toEqual([{ kind: 'deadline' }]);
   });
 
   it('stays uncertain when a later attempt is refused', () => {
     const fixture = new Fixture();
     fixture.ask();
-    fixture.client.answered(1, 1, OUTCOME.UNKNOWN, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.UNKNOWN, NOTHING);
     fixture.pass();
-    fixture.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.REFUSED, NOTHING);
     expect(fixture.endings).toEqual([{ kind: 'unknown' }]);
   });
 
   it('keeps its number from when it may have been done', () => {
     const fixture = new Fixture();
     fixture.ask();
-    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.NOT_LEADER, NOTHING);
     fixture.pass();
-    fixture.client.answered(1, 2, OUTCOME.UNKNOWN, NOTHING);
+    fixture.client.onResponse(1, 2, OUTCOME.UNKNOWN, NOTHING);
     fixture.pass();
-    fixture.client.answered(1, 2, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.onResponse(1, 2, OUTCOME.NOT_LEADER, NOTHING);
     fixture.pass();
     expect(fixture.sent.map(({ attempt }) => attempt.sequence)).toEqual([1, 2, 2, 2]);
   });
@@ -165,7 +165,7 @@ describe('KvClient', () => {
   it('ends a call whose sequence number the range has forgotten', () => {
     const fixture = new Fixture();
     fixture.ask();
-    fixture.client.answered(1, 1, OUTCOME.FORGOTTEN, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.FORGOTTEN, NOTHING);
     expect(fixture.endings).toEqual([{ kind: 'unknown' }]);
   });
 
@@ -173,15 +173,15 @@ describe('KvClient', () => {
     const fixture = new Fixture();
     fixture.ask();
     fixture.client.lost(1, () => true);
-    fixture.client.answered(1, 1, OUTCOME.NOT_LEADER, NOTHING);
-    fixture.client.answered(1, 1, OUTCOME.DONE, Buffer.from('late'));
+    fixture.client.onResponse(1, 1, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.DONE, Buffer.from('late'));
     expect(fixture.endings).toEqual([{ kind: 'done', output: Buffer.from('late') }]);
   });
 
   it('reports a refusal if no attempt can have been applied', () => {
     const fixture = new Fixture();
     fixture.ask();
-    fixture.client.answered(1, 1, OUTCOME.REFUSED, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.REFUSED, NOTHING);
     expect(fixture.endings).toEqual([{ kind: 'refused' }]);
   });
 
@@ -201,12 +201,12 @@ describe('KvClient', () => {
 
   it('retries at once at a new leader, but keeps its back-off for the old one', () => {
     const fixture = new Fixture();
-    fixture.ask(ASK.MUTATE, 10_000);
+    fixture.ask(CALL_KIND.MUTATE, 10_000);
     for (let tries = 0; tries < 10; tries++) {
-      fixture.client.answered(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
+      fixture.client.onResponse(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
       fixture.pass();
     }
-    fixture.client.answered(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.onResponse(1, fixture.last().attempt.sequence, OUTCOME.NOT_LEADER, NOTHING);
     const sent = fixture.sent.length;
     fixture.route.correct(location({ term: 2, stores: [1, 2] }));
     fixture.client.rangesChanged();
@@ -221,14 +221,14 @@ describe('KvClient', () => {
 
   it('says with each attempt which numbers have ended', () => {
     const fixture = new Fixture();
-    for (let calls = 1; calls <= 4; calls++) fixture.ask(ASK.MUTATE, 10_000);
+    for (let calls = 1; calls <= 4; calls++) fixture.ask(CALL_KIND.MUTATE, 10_000);
     expect(fixture.sent.map(({ attempt }) => attempt.lowest)).toEqual([1, 1, 1, 1]);
-    fixture.client.answered(1, 1, OUTCOME.DONE, NOTHING);
-    fixture.client.answered(1, 3, OUTCOME.DONE, NOTHING);
+    fixture.client.onResponse(1, 1, OUTCOME.DONE, NOTHING);
+    fixture.client.onResponse(1, 3, OUTCOME.DONE, NOTHING);
     fixture.ask();
     expect(fixture.last().attempt).toMatchObject({ sequence: 5, lowest: 2 });
-    fixture.client.answered(1, 2, OUTCOME.DONE, NOTHING);
-    fixture.client.answered(1, 4, OUTCOME.NOT_LEADER, NOTHING);
+    fixture.client.onResponse(1, 2, OUTCOME.DONE, NOTHING);
+    fixture.client.onResponse(1, 4, OUTCOME.NOT_LEADER, NOTHING);
     fixture.pass();
     expect(fixture.last().attempt).toMatchObject({ sequence: 6, lowest: 5 });
   });
@@ -238,7 +238,7 @@ describe('KvClient', () => {
     expect([fixture.ask(), fixture.ask(), fixture.ask()]).toEqual([true, true, false]);
     fixture.pass(1000);
     expect(fixture.endings.length).toBe(2);
-    expect(fixture.ask(ASK.MUTATE, 2000)).toBe(true);
+    expect(fixture.ask(CALL_KIND.MUTATE, 2000)).toBe(true);
   });
 });
 
@@ -273,15 +273,15 @@ describe('the answers of a KvClient', () => {
             if (fixture.sent.length > seen) {
               const { store, attempt } = fixture.sent[seen++]!;
               const { sequence } = attempt;
-              if (what === 0) fixture.client.answered(store, sequence, apply(sequence), NOTHING);
+              if (what === 0) fixture.client.onResponse(store, sequence, apply(sequence), NOTHING);
               else if (what === 1) {
                 apply(sequence);
                 fixture.client.lost(store, () => true);
-              } else if (what === 2) fixture.client.answered(store, sequence, OUTCOME.NOT_LEADER, NOTHING);
+              } else if (what === 2) fixture.client.onResponse(store, sequence, OUTCOME.NOT_LEADER, NOTHING);
               else {
                 held.push(attempt);
                 if (late) fixture.client.lost(store, () => true);
-                else fixture.client.answered(store, sequence, OUTCOME.UNKNOWN, NOTHING);
+                else fixture.client.onResponse(store, sequence, OUTCOME.UNKNOWN, NOTHING);
               }
             }
             fixture.pass();

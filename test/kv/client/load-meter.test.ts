@@ -11,7 +11,7 @@ describe('the load of a range', () => {
 
   function ask(queries: number, tookMs: number): void {
     for (let at = 0; at < queries; at++) {
-      meter.asked(RANGE);
+      meter.onRequest(RANGE);
       meter.ran(RANGE, tookMs);
     }
   }

@@ -17,7 +17,7 @@ function location(
     range,
     epoch: 1,
     boundary,
-    genesis: 7,
+    keySpaceId: 7,
     pristine: false,
     term: 1,
     leader: 1,
@@ -81,10 +81,10 @@ describe('RangeCache', () => {
 
   it('prefers the key space that holds data, then the one of the lower genesis', () => {
     const route = new RangeCache();
-    route.correct(location(1, 'a', 'b', { genesis: 9 }));
-    route.correct(location(2, 'a', 'b', { genesis: 3, pristine: true, epoch: 8 }));
+    route.correct(location(1, 'a', 'b', { keySpaceId: 9 }));
+    route.correct(location(2, 'a', 'b', { keySpaceId: 3, pristine: true, epoch: 8 }));
     expect(route.find(key('aa'))?.range).toBe(1);
-    route.correct(location(2, 'a', 'b', { genesis: 3, epoch: 9 }));
+    route.correct(location(2, 'a', 'b', { keySpaceId: 3, epoch: 9 }));
     expect(route.find(key('aa'))?.range).toBe(2);
   });
 

@@ -4,13 +4,13 @@ import { storeHandlers } from '../../../perf/kv-handlers.js';
 import { VarintReader, VarintWriter } from '../../../src/base/varint.js';
 import { ORDER_BYTES_MAX } from '../../../src/kv/balance/order-codec.js';
 import {
-  type AttemptAnswer,
-  readAnswer,
+  type AttemptResponse,
   readAttempt,
-  writeAnswer,
+  readResponse,
   writeAttempt,
+  writeResponse,
 } from '../../../src/kv/client/attempt-codec.js';
-import { ASK, type Attempt } from '../../../src/kv/client/client.js';
+import { type Attempt, CALL_KIND } from '../../../src/kv/client/client.js';
 import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
 import { OPEN_MAX, StoreCalls } from '../../../src/kv/client/store-calls.js';
 import { StoreLinks } from '../../../src/kv/client/store-links.js';
@@ -24,7 +24,7 @@ const attempt: fc.Arbitrary<Attempt> = fc
   .record({
     range: id,
     epoch: id,
-    ask: fc.constantFrom(ASK.MUTATE, ASK.QUERY),
+    ask: fc.constantFrom(CALL_KIND.MUTATE, CALL_KIND.QUERY),
     session: fc.constant(77),
     sequence: id,
     lowest: id,
@@ -37,13 +37,13 @@ const location = fc.record({
   boundary: fc
     .tuple(bytes, fc.uint8Array({ minLength: 1, maxLength: 9 }))
     .map(([start, more]) => ({ start, end: new Uint8Array([...start, ...more]) })),
-  genesis: id,
+  keySpaceId: id,
   pristine: fc.boolean(),
   term: id,
   leader: id,
   stores: fc.array(id, { maxLength: 5 }),
 });
-const answer: fc.Arbitrary<AttemptAnswer> = fc.record({
+const answer: fc.Arbitrary<AttemptResponse> = fc.record({
   sequence: id,
   outcome: fc.integer({ min: 0, max: OUTCOME.FORGOTTEN }),
   output: bytes,
@@ -60,9 +60,9 @@ describe('attempts and answers', () => {
         expect(attempts.map(() => readAttempt(reader, 77))).toEqual(attempts);
         expect(reader.isDone).toBe(true);
         writer.reset();
-        for (const one of answers) writeAnswer(writer, one);
+        for (const one of answers) writeResponse(writer, one);
         const other = new VarintReader(writer.copy());
-        expect(answers.map(() => readAnswer(other))).toEqual(answers);
+        expect(answers.map(() => readResponse(other))).toEqual(answers);
         expect(other.isDone).toBe(true);
       }),
     );
@@ -73,10 +73,10 @@ describe('attempts and answers', () => {
     fc.assert(
       fc.property(fc.array(answer, { minLength: 1 }), change, fc.nat(2000), (answers, changes, length) => {
         const writer = new VarintWriter(16);
-        for (const one of answers) writeAnswer(writer, one);
+        for (const one of answers) writeResponse(writer, one);
         const damaged = writer.copy();
         for (const [at, byte] of changes) damaged[at % damaged.length] = byte;
-        for (const read of [readAnswer, (reader: VarintReader) => readAttempt(reader, 1)]) {
+        for (const read of [readResponse, (reader: VarintReader) => readAttempt(reader, 1)]) {
           const reader = new VarintReader(damaged, 0, Math.min(length, damaged.length));
           let count = 0;
           while (reader.remaining > 0 && read(reader) !== undefined) count++;
@@ -110,12 +110,20 @@ class HeldStore {
 
   answer(at: number, outcome: number = OUTCOME.DONE): void {
     const { attempt: one, caller } = this.held[at]!;
-    caller.answer({ sequence: one.sequence, outcome, output: one.body, locations: [] });
+    caller.respond({ sequence: one.sequence, outcome, output: one.body, locations: [] });
   }
 }
 
 function attemptOf(sequence: number, body = ''): Attempt {
-  return { range: 1, epoch: 1, ask: ASK.MUTATE, session: 9, sequence, lowest: 1, body: Buffer.from(body) };
+  return {
+    range: 1,
+    epoch: 1,
+    callKind: CALL_KIND.MUTATE,
+    session: 9,
+    sequence,
+    lowest: 1,
+    body: Buffer.from(body),
+  };
 }
 
 class Caller {
@@ -126,7 +134,7 @@ class Caller {
   constructor(world: World, node: Node, watched: number) {
     this.calls = new StoreCalls(node.rpc.client(kvService), 9, run => world.after(0, run));
     this.calls.sink = {
-      answered: (store, sequence, outcome, output) =>
+      onResponse: (store, sequence, outcome, output) =>
         void this.heard.push(`${store} ${sequence} ${outcome} ${Buffer.from(output).toString()}`),
       lost: (store, hasBegun) => {
         this.heard.push(`lost ${store}`);

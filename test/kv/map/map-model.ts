@@ -3,7 +3,7 @@ import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { type Boundary, wholeService } from '../../../src/kv/kv.js';
 import { MapCoprocessor, type MapLimits } from '../../../src/kv/map/map.js';
-import { decodeMapAnswer, type MapAnswer } from '../../../src/kv/map/map-codec.js';
+import { decodeMapResponse, type MapResponse } from '../../../src/kv/map/map-codec.js';
 
 export const WHOLE = wholeService(SERVICE.MAP);
 
@@ -20,8 +20,8 @@ export class OneRange {
     this.coprocessor.reset(boundary, engine);
   }
 
-  mutate(command: Uint8Array): MapAnswer {
-    return decodeMapAnswer(this.tell(command));
+  mutate(command: Uint8Array): MapResponse {
+    return decodeMapResponse(this.tell(command));
   }
 
   /** As bytes. */
@@ -44,8 +44,8 @@ export class OneRange {
     return output.copy();
   }
 
-  query(question: Uint8Array): MapAnswer {
-    return decodeMapAnswer(this.ask(question));
+  query(question: Uint8Array): MapResponse {
+    return decodeMapResponse(this.ask(question));
   }
 
   /** Splits the range at `key`, and returns the new upper half. */

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import {
-  decodeMapAnswer,
+  decodeMapResponse,
   encodeDelete,
   encodeGet,
   encodePut,
@@ -9,7 +9,7 @@ import {
   MAP_STATUS,
   MAP_VALUE_BYTES_MAX,
   mapKey,
-  mapKeyFault,
+  mapKeyError,
 } from '../../../src/kv/map/map-codec.js';
 import { type ListStep, MapListing, type MapListingOptions } from '../../../src/kv/map/map-listing.js';
 import { cases } from '../../seed.js';
@@ -40,7 +40,7 @@ function listed(ranges: readonly OneRange[], options: MapListingOptions = {}): [
     expect(asked).toBeLessThan(1000);
     const range = ranges.find(other => other.holds(listing.key))!;
     const step: ListStep = listing.take(range.ask(listing.request()));
-    if (step.kind === 'failed') throw new Error(step.answer.kind);
+    if (step.kind === 'failed') throw new Error(step.response.kind);
     for (const { key, bytes, value } of step.entries) {
       keys.push(key);
       if (options.withValues) expect(value?.length).toBe(bytes);
@@ -90,8 +90,8 @@ describe('a map range', () => {
     expect(put(range, `${long}z`).kind).toBe('malformed');
     expect(put(range, 'a', new Uint8Array(MAP_VALUE_BYTES_MAX + 1)).kind).toBe('malformed');
     for (const key of ['', 'a\0b']) expect(put(range, key).kind).toBe('malformed');
-    expect(KEYS.map(mapKeyFault)).toEqual(KEYS.map(() => undefined));
-    for (const key of ['', `${long}z`, 'a\0b', '\ud800']) expect(mapKeyFault(key)).toMatch(/^a key /);
+    expect(KEYS.map(mapKeyError)).toEqual(KEYS.map(() => undefined));
+    for (const key of ['', `${long}z`, 'a\0b', '\ud800']) expect(mapKeyError(key)).toMatch(/^a key /);
   });
 
   it('rejects commands and queries for keys of another range', () => {
@@ -100,7 +100,7 @@ describe('a map range', () => {
     expect(put(range, 'm')).toEqual({ kind: 'outside' });
     expect(put(upper, 'a')).toEqual({ kind: 'outside' });
     expect(range.query(encodeGet('x'))).toEqual({ kind: 'outside' });
-    expect(decodeMapAnswer(upper.ask(new MapListing().request()))).toEqual({ kind: 'outside' });
+    expect(decodeMapResponse(upper.ask(new MapListing().request()))).toEqual({ kind: 'outside' });
     expect([range.coprocessor.entries, upper.coprocessor.entries]).toEqual([0, 0]);
   });
 
@@ -177,7 +177,7 @@ describe('a map range', () => {
   it('has a decoder for answers that accepts any bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), fc.boolean(), (bytes, isOurs) => {
-        const answer = decodeMapAnswer(isOurs ? Uint8Array.of(1, MAP_STATUS.LISTED, ...bytes) : bytes);
+        const answer = decodeMapResponse(isOurs ? Uint8Array.of(1, MAP_STATUS.LISTED, ...bytes) : bytes);
         const taken = new MapListing().take(bytes);
         if (answer.kind === 'garbled') expect(taken.kind).toBe('failed');
       }),
@@ -185,7 +185,7 @@ describe('a map range', () => {
     );
     const stuck = new MapListing({ prefix: 'a' });
     const back = Uint8Array.of(1, MAP_STATUS.LISTED, 1, 0x6d, 0, 0);
-    expect(stuck.take(back)).toEqual({ kind: 'failed', answer: { kind: 'garbled' } });
+    expect(stuck.take(back)).toEqual({ kind: 'failed', response: { kind: 'garbled' } });
   });
 });
 

@@ -3,7 +3,11 @@ import { NO_RINGS, WriteBarrier } from '../../../src/kv/propose/write-barrier.js
 
 it.each([2 ** 31 - 2, 2 ** 32 - 2])('a write barrier recognises its answers after %d rounds', lastNumber => {
   let sent = 0;
-  const wire = { peers: () => [5], ask: (_: number, round: number) => (sent = round >>> 0), answer() {} };
+  const wire = {
+    peers: () => [5],
+    request: (_: number, round: number) => (sent = round >>> 0),
+    respond() {},
+  };
   const store = { whenDone: (run: () => void) => run(), marks: () => new Map(), lacks: () => false };
   const barrier = new WriteBarrier(NO_RINGS, wire, store, () => 0);
   Object.assign(barrier, { lastNumber });
@@ -11,7 +15,7 @@ it.each([2 ** 31 - 2, 2 ** 32 - 2])('a write barrier recognises its answers afte
   for (let round = 1; round <= 3; round++) {
     barrier.after(() => passed++);
     barrier.polled();
-    barrier.answered(5, sent, new Map());
+    barrier.onResponse(5, sent, new Map());
     expect(passed).toBe(round);
     expect(sent, 'the higher numbers belong to the store proxy').toBeLessThan(2 ** 31);
   }

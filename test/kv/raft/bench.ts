@@ -84,9 +84,9 @@ export class Bench {
   static leading(timing: Partial<RaftTiming> = {}): Bench {
     const bench = new Bench(THREE, undefined, timing);
     bench.raft.campaign();
-    bench.raft.step({ kind: MESSAGE.PRE_VOTE_ANSWER, from: 2, to: 1, term: 1, granted: true });
+    bench.raft.step({ kind: MESSAGE.PRE_VOTE_RESPONSE, from: 2, to: 1, term: 1, granted: true });
     bench.obey();
-    bench.raft.step({ kind: MESSAGE.VOTE_ANSWER, from: 2, to: 1, term: 1, granted: true });
+    bench.raft.step({ kind: MESSAGE.VOTE_RESPONSE, from: 2, to: 1, term: 1, granted: true });
     bench.obey();
     expect(bench.raft.isLeader).toBe(true);
     return bench;
@@ -94,10 +94,10 @@ export class Bench {
 
   answer(from: ReplicaId, match: number): void {
     const none = { rejected: 0, hintIndex: 0, hintTerm: 0 };
-    this.raft.step({ kind: MESSAGE.APPEND_ANSWER, from, to: 1, term: this.raft.term, match, ...none });
+    this.raft.step({ kind: MESSAGE.APPEND_RESPONSE, from, to: 1, term: this.raft.term, match, ...none });
   }
 
   heard(from: ReplicaId, round: number): void {
-    this.raft.step({ kind: MESSAGE.HEARTBEAT_ANSWER, from, to: 1, term: this.raft.term, round });
+    this.raft.step({ kind: MESSAGE.HEARTBEAT_RESPONSE, from, to: 1, term: this.raft.term, round });
   }
 }

@@ -47,11 +47,11 @@ const append: fc.Arbitrary<Message> = fc
 
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE), ...envelope, lastIndex: u53, lastTerm: u53 }),
-  fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE_ANSWER), ...envelope, granted: flag }),
+  fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE_RESPONSE), ...envelope, granted: flag }),
   fc.record({ kind: fc.constant(MESSAGE.VOTE), ...envelope, lastIndex: u53, lastTerm: u53, force: flag }),
-  fc.record({ kind: fc.constant(MESSAGE.VOTE_ANSWER), ...envelope, granted: flag }),
+  fc.record({ kind: fc.constant(MESSAGE.VOTE_RESPONSE), ...envelope, granted: flag }),
   fc.record({
-    kind: fc.constantFrom(MESSAGE.PRE_VOTE_ANSWER, MESSAGE.VOTE_ANSWER),
+    kind: fc.constantFrom(MESSAGE.PRE_VOTE_RESPONSE, MESSAGE.VOTE_RESPONSE),
     ...envelope,
     granted: fc.constant(true),
     isRestored: fc.constant(true as const),
@@ -59,7 +59,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant(MESSAGE.LOG_END), ...envelope, lastIndex: u53, lastTerm: u53 }),
   append,
   fc.record({
-    kind: fc.constant(MESSAGE.APPEND_ANSWER),
+    kind: fc.constant(MESSAGE.APPEND_RESPONSE),
     ...envelope,
     match: u53,
     rejected: u53,
@@ -67,11 +67,11 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     hintTerm: u53,
   }),
   fc.record({ kind: fc.constant(MESSAGE.HEARTBEAT), ...envelope, round: u53, commit: u53, quiesce: flag }),
-  fc.record({ kind: fc.constant(MESSAGE.HEARTBEAT_ANSWER), ...envelope, round: u53 }),
+  fc.record({ kind: fc.constant(MESSAGE.HEARTBEAT_RESPONSE), ...envelope, round: u53 }),
   fc.record({ kind: fc.constant(MESSAGE.TIMEOUT_NOW), ...envelope }),
   fc.record({ kind: fc.constant(MESSAGE.PROPOSE), ...envelope, proposals: fc.array(rest, { maxLength: 5 }) }),
   fc.record({ kind: fc.constant(MESSAGE.READ), ...envelope, context: u53, lease: flag }),
-  fc.record({ kind: fc.constant(MESSAGE.READ_ANSWER), ...envelope, context: u53, index: u53 }),
+  fc.record({ kind: fc.constant(MESSAGE.READ_RESPONSE), ...envelope, context: u53, index: u53 }),
   fc.record({
     kind: fc.constant(MESSAGE.REFUSE),
     ...envelope,

@@ -44,15 +44,15 @@ function describeBody(message: Message): string {
       return `pre-vote? last ${message.lastIndex}/${message.lastTerm}`;
     case MESSAGE.VOTE:
       return `vote? last ${message.lastIndex}/${message.lastTerm}${message.force ? ' by the leader’s wish' : ''}`;
-    case MESSAGE.PRE_VOTE_ANSWER:
+    case MESSAGE.PRE_VOTE_RESPONSE:
       return `pre-vote ${message.granted ? 'yes' : 'no'}`;
-    case MESSAGE.VOTE_ANSWER:
+    case MESSAGE.VOTE_RESPONSE:
       return `vote ${message.granted ? 'yes' : 'no'}`;
     case MESSAGE.APPEND: {
       const { previousIndex, previousTerm, entries, commit } = message;
       return `append after ${previousIndex}/${previousTerm}: ${describeEntries(entries)}; commit ${commit}`;
     }
-    case MESSAGE.APPEND_ANSWER: {
+    case MESSAGE.APPEND_RESPONSE: {
       const { match, rejected, hintIndex, hintTerm } = message;
       return rejected > 0 ? `no ${rejected}; at most ${hintIndex}/${hintTerm}` : `has ${match}`;
     }
@@ -61,7 +61,7 @@ function describeBody(message: Message): string {
       if (quiesce) return `be quiet; commit ${commit}`;
       return round > 0 ? `heartbeat ${round}; commit ${commit}` : `commit ${commit}`;
     }
-    case MESSAGE.HEARTBEAT_ANSWER:
+    case MESSAGE.HEARTBEAT_RESPONSE:
       return message.round > 0 ? `heard ${message.round}` : 'no';
     case MESSAGE.LOG_END:
       return `log ends at ${message.lastIndex}/${message.lastTerm}`;
@@ -71,7 +71,7 @@ function describeBody(message: Message): string {
       return `propose ${message.proposals.map(({ session, sequence, data }) => `${session}.${sequence} ${describeData(ENTRY.COMMAND, data)}`).join(', ')}`;
     case MESSAGE.READ:
       return `read? by ${message.lease ? 'lease' : 'index'}`;
-    case MESSAGE.READ_ANSWER:
+    case MESSAGE.READ_RESPONSE:
       return `read at ${message.index}`;
     case MESSAGE.REFUSE:
       return `refused ${describeRefused(message)}: ${message.reason}, leader ${message.leader}`;

@@ -29,17 +29,17 @@ describe('votes', () => {
     const bench = new Bench({ voters: [1, 2, 3, 4, 5], outgoing: [], learners: [6] });
     bench.raft.campaign();
     for (const from of [2, 2, 2, 6, 7])
-      bench.raft.step({ kind: MESSAGE.PRE_VOTE_ANSWER, from, to: 1, term: 1, granted: true });
+      bench.raft.step({ kind: MESSAGE.PRE_VOTE_RESPONSE, from, to: 1, term: 1, granted: true });
     expect(bench.raft.role).toBe(ROLE.PRE_CANDIDATE);
-    bench.raft.step({ kind: MESSAGE.PRE_VOTE_ANSWER, from: 3, to: 1, term: 1, granted: true });
+    bench.raft.step({ kind: MESSAGE.PRE_VOTE_RESPONSE, from: 3, to: 1, term: 1, granted: true });
     expect(bench.raft.role).toBe(ROLE.CANDIDATE);
   });
 
   it('for an earlier candidacy do not count', () => {
     const bench = new Bench(THREE);
     bench.raft.campaign();
-    bench.raft.step({ kind: MESSAGE.PRE_VOTE_ANSWER, from: 2, to: 1, term: 9, granted: true });
-    bench.raft.step({ kind: MESSAGE.VOTE_ANSWER, from: 2, to: 1, term: 0, granted: true });
+    bench.raft.step({ kind: MESSAGE.PRE_VOTE_RESPONSE, from: 2, to: 1, term: 9, granted: true });
+    bench.raft.step({ kind: MESSAGE.VOTE_RESPONSE, from: 2, to: 1, term: 0, granted: true });
     expect([bench.raft.role, bench.raft.term]).toEqual([ROLE.PRE_CANDIDATE, 0]);
   });
 });
@@ -158,7 +158,7 @@ describe('a quiet group', () => {
       quiesce: true,
     });
     expect(follower.raft.isQuiescent).toBe(false);
-    expect(follower.obey()).toMatchObject([{ kind: MESSAGE.HEARTBEAT_ANSWER, round: 0 }]);
+    expect(follower.obey()).toMatchObject([{ kind: MESSAGE.HEARTBEAT_RESPONSE, round: 0 }]);
   });
 
   it('keeps its leader, which counts the silence against nobody when it wakes', () => {

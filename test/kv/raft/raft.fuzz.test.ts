@@ -45,7 +45,7 @@ const append = fc
 
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE), ...envelope, lastIndex: small, lastTerm: small }),
-  fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE_ANSWER), ...envelope, granted: fc.boolean() }),
+  fc.record({ kind: fc.constant(MESSAGE.PRE_VOTE_RESPONSE), ...envelope, granted: fc.boolean() }),
   fc.record({
     kind: fc.constant(MESSAGE.VOTE),
     ...envelope,
@@ -53,10 +53,10 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     lastTerm: small,
     force: fc.boolean(),
   }),
-  fc.record({ kind: fc.constant(MESSAGE.VOTE_ANSWER), ...envelope, granted: fc.boolean() }),
+  fc.record({ kind: fc.constant(MESSAGE.VOTE_RESPONSE), ...envelope, granted: fc.boolean() }),
   append,
   fc.record({
-    kind: fc.constant(MESSAGE.APPEND_ANSWER),
+    kind: fc.constant(MESSAGE.APPEND_RESPONSE),
     ...envelope,
     match: small,
     rejected: small,
@@ -70,7 +70,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     commit: small,
     quiesce: fc.boolean(),
   }),
-  fc.record({ kind: fc.constant(MESSAGE.HEARTBEAT_ANSWER), ...envelope, round: small }),
+  fc.record({ kind: fc.constant(MESSAGE.HEARTBEAT_RESPONSE), ...envelope, round: small }),
   fc.record({ kind: fc.constant(MESSAGE.TIMEOUT_NOW), ...envelope }),
   fc.record({
     kind: fc.constant(MESSAGE.PROPOSE),
@@ -80,7 +80,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     }),
   }),
   fc.record({ kind: fc.constant(MESSAGE.READ), ...envelope, context: small, lease: fc.boolean() }),
-  fc.record({ kind: fc.constant(MESSAGE.READ_ANSWER), ...envelope, context: small, index: small }),
+  fc.record({ kind: fc.constant(MESSAGE.READ_RESPONSE), ...envelope, context: small, index: small }),
   fc.record({
     kind: fc.constant(MESSAGE.REFUSE),
     ...envelope,

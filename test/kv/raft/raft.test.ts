@@ -19,8 +19,8 @@ describe('what waits for the disk', () => {
       quiesce: false,
     });
     const ready = bench.raft.ready()!;
-    expect(ready.messages.map(({ kind }) => kind)).toEqual([MESSAGE.HEARTBEAT_ANSWER]);
-    expect(ready.afterDurable.map(({ kind }) => kind)).toEqual([MESSAGE.APPEND_ANSWER]);
+    expect(ready.messages.map(({ kind }) => kind)).toEqual([MESSAGE.HEARTBEAT_RESPONSE]);
+    expect(ready.afterDurable.map(({ kind }) => kind)).toEqual([MESSAGE.APPEND_RESPONSE]);
   });
 
   it('is everything in a term that is not stored', () => {
@@ -53,7 +53,7 @@ describe('what waits for the disk', () => {
     bench.append(2, 1, [0, 0], [1]);
     bench.append(2, 1, [1, 1], [1, 1]);
     bench.append(2, 1, [3, 1], [1]);
-    expect(bench.obey()).toMatchObject([{ kind: MESSAGE.APPEND_ANSWER, match: 4 }]);
+    expect(bench.obey()).toMatchObject([{ kind: MESSAGE.APPEND_RESPONSE, match: 4 }]);
   });
 
   it('a leader’s entry counts when it is durable, and an earlier ready is durable with a later one', () => {
@@ -87,12 +87,12 @@ describe('what waits for the disk', () => {
     bench.write(second);
     bench.nowMs += 5_000;
     bench.raft.tick();
-    bench.raft.step({ kind: MESSAGE.PRE_VOTE_ANSWER, from: 2, to: 1, term: 5, granted: true });
-    bench.raft.step({ kind: MESSAGE.VOTE_ANSWER, from: 2, to: 1, term: 5, granted: true });
+    bench.raft.step({ kind: MESSAGE.PRE_VOTE_RESPONSE, from: 2, to: 1, term: 5, granted: true });
+    bench.raft.step({ kind: MESSAGE.VOTE_RESPONSE, from: 2, to: 1, term: 5, granted: true });
     bench.raft.ready();
     expect(bench.raft.isLeader).toBe(true);
     const none = { match: 0, rejected: 1, hintIndex: 0, hintTerm: 0 };
-    bench.raft.step({ kind: MESSAGE.APPEND_ANSWER, from: 3, to: 1, term: 5, ...none });
+    bench.raft.step({ kind: MESSAGE.APPEND_RESPONSE, from: 3, to: 1, term: 5, ...none });
     const said = bench.raft.ready()!.afterDurable;
     const sent = said.find((message): message is Append => message.kind === MESSAGE.APPEND);
     expect(sent!.entries.map(({ index, term }) => [index, term])).toEqual([
@@ -118,14 +118,14 @@ describe('a follower', () => {
     bench.log.compact(3, THREE);
     bench.raft.compacted(3);
     bench.append(2, 1, [1, 1], [1]);
-    expect(bench.obey()).toMatchObject([{ kind: MESSAGE.APPEND_ANSWER, match: 3, rejected: 0 }]);
+    expect(bench.obey()).toMatchObject([{ kind: MESSAGE.APPEND_RESPONSE, match: 3, rejected: 0 }]);
   });
 
   it('confirms to a leader in its term, or not at all', () => {
     const bench = new Bench(THREE);
     bench.append(2, 1, [0, 0], [1]);
     bench.raft.step({ kind: MESSAGE.VOTE, from: 3, to: 1, term: 2, lastIndex: 9, lastTerm: 1, force: true });
-    expect(bench.obey().filter(({ kind }) => kind === MESSAGE.APPEND_ANSWER)).toEqual([]);
+    expect(bench.obey().filter(({ kind }) => kind === MESSAGE.APPEND_RESPONSE)).toEqual([]);
   });
 
   it('without a vote does not campaign even when it is told to', () => {
@@ -147,7 +147,7 @@ describe('a follower that needs a snapshot', () => {
     bench.log.compact(3, THREE);
     bench.raft.compacted(3);
     bench.raft.step({
-      kind: MESSAGE.APPEND_ANSWER,
+      kind: MESSAGE.APPEND_RESPONSE,
       from: 3,
       to: 1,
       term: 1,
@@ -204,10 +204,10 @@ describe('starting', () => {
     old.raft.step(vote);
     expect([old.obey(), old.raft.term]).toEqual([[], 8]);
     old.raft.step({ ...vote, force: true });
-    expect(old.obey()).toMatchObject([{ kind: MESSAGE.VOTE_ANSWER, granted: true }]);
+    expect(old.obey()).toMatchObject([{ kind: MESSAGE.VOTE_RESPONSE, granted: true }]);
     const fresh = new Bench(THREE);
     fresh.raft.step(vote);
-    expect(fresh.obey()).toMatchObject([{ kind: MESSAGE.VOTE_ANSWER, granted: true }]);
+    expect(fresh.obey()).toMatchObject([{ kind: MESSAGE.VOTE_RESPONSE, granted: true }]);
   });
 
   it('adopts the term of a received snapshot', () => {
@@ -235,14 +235,14 @@ describe('memory', () => {
     const none = { match: 0, rejected: 102, hintIndex: 50, hintTerm: 1 };
     bench.raft.propose(1, 101, DATA);
     bench.obey();
-    bench.raft.step({ kind: MESSAGE.APPEND_ANSWER, from: 3, to: 1, term: 1, ...none });
+    bench.raft.step({ kind: MESSAGE.APPEND_RESPONSE, from: 3, to: 1, term: 1, ...none });
     // 3 had said that it has 101: it is believed, and asked there.
     bench.obey();
     expect([bench.raft.progress.get(3)!.match, asked]).toEqual([101, 0]);
     bench.raft.change({ voters: [1, 2, 3, 4], learners: [] }, 1, 102);
     bench.obey();
     bench.raft.step({
-      kind: MESSAGE.APPEND_ANSWER,
+      kind: MESSAGE.APPEND_RESPONSE,
       from: 4,
       to: 1,
       term: 1,

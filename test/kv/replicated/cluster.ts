@@ -276,7 +276,7 @@ export class Cluster {
     const members = on.map(({ store }, at) => ({ replica: at + 1, store: store.id, role: 0 }));
     return {
       id,
-      genesis: 1,
+      keySpaceId: 1,
       service: this.service,
       epoch: 1,
       membersAt: 1,

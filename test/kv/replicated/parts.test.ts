@@ -15,7 +15,7 @@ import {
 } from '../../../src/kv/replicated/commands.js';
 import {
   type Descriptor,
-  descriptorFault,
+  descriptorError,
   readDescriptor,
   writeDescriptor,
 } from '../../../src/kv/replicated/descriptor.js';
@@ -178,7 +178,7 @@ describe('applied sequence numbers', () => {
 
 const DESCRIPTOR: Descriptor = {
   id: 2 ** 50 + 3,
-  genesis: 9,
+  keySpaceId: 9,
   service: 0x72,
   epoch: 2 ** 40,
   version: 2,
@@ -206,7 +206,7 @@ describe('a descriptor', () => {
         ...descriptor,
         boundary: plainBytes(descriptor.boundary),
       });
-      expect(descriptorFault(read)).toBeUndefined();
+      expect(descriptorError(read)).toBeUndefined();
     }
   });
 
@@ -224,7 +224,7 @@ describe('a descriptor', () => {
       { members: [first, { ...second, role: 3 }] },
       { absorbed: Array.from({ length: 65 }, () => ({ range: 1, epoch: 1 })) },
     ];
-    for (const change of broken) expect(descriptorFault({ ...DESCRIPTOR, ...change })).toBeDefined();
+    for (const change of broken) expect(descriptorError({ ...DESCRIPTOR, ...change })).toBeDefined();
   });
 
   it('has neighbours on both sides', () => {

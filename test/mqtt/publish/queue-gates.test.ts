@@ -5,7 +5,7 @@ import { DROP } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
 import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
-import { ROOM_VERSION } from '../../../src/kv/replicated/records.js';
+import { CAPACITY_VERSION } from '../../../src/kv/replicated/records.js';
 import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
 import { setTaps } from '../../../src/mqtt/routing/taps.js';
 import { Members } from '../../../src/queue/members.js';
@@ -119,7 +119,7 @@ it('publishers wait even if many other sessions are full', () => {
 it('a publisher is disconnected during an upgrade, and waits after it', () => {
   const upgrading = new Broker();
   const range: InboxCoprocessor = upgrading.store.inbox.proposer.coprocessors[0];
-  range.setVersion(ROOM_VERSION - 1);
+  range.setVersion(CAPACITY_VERSION - 1);
   const frozen = vi.spyOn(range, 'setVersion').mockReturnValue();
   const sink = open(upgrading);
   const [before, after] = [broker.connect({ version: 4 }), broker.connect({ version: 4 })];
@@ -127,7 +127,7 @@ it('a publisher is disconnected during an upgrade, and waits after it', () => {
   expectAnswers(before, 2);
   expect(before.closed).toBe(true);
   frozen.mockRestore();
-  range.setVersion(ROOM_VERSION);
+  range.setVersion(CAPACITY_VERSION);
   broker.advance(2100);
   send(after, 'c');
   expectAnswers(after, 0);

@@ -27,7 +27,7 @@ describe('the data of a node', () => {
   it('is known from the disk before any status, also if the node keeps only a named group', () => {
     const { data } = node();
     expect([data.store, data.holdsData]).toEqual([0, false]);
-    data.opened(1, { store: 5, keySpaces: [{ service: SERVICE.SESSIONS, genesis: 8, isWritten: true }] });
+    data.opened(1, { store: 5, keySpaces: [{ service: SERVICE.SESSIONS, keySpaceId: 8, isWritten: true }] });
     expect([data.store, data.holdsData]).toEqual([5, true]);
     expect(data.keySpaces()[0]!.name).toBeGreaterThan(DEFAULT_NAME_MAX);
   });
@@ -36,7 +36,7 @@ describe('the data of a node', () => {
     const { state, data } = node();
     expect(data.keySpaces()).toBe(data.keySpaces());
     const ranges = [
-      { id: 1, stores: [1], more: { genesis: 3 } },
+      { id: 1, stores: [1], more: { keySpaceId: 3 } },
       { id: 2, to: 'k', stores: [2], more: { pristine: true } },
       { id: 3, from: 'k', stores: [2] },
     ];

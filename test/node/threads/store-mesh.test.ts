@@ -31,7 +31,7 @@ class World {
     onTestFinished(() => this.store.close());
     this.barrier = new WriteBarrier(
       this.store,
-      { peers: () => [], ask: () => undefined, answer: (_, round) => this.answers.push(round) },
+      { peers: () => [], request: () => undefined, respond: (_, round) => this.answers.push(round) },
       { whenDone: run => run(), marks: () => new Map(), lacks: () => false },
       () => this.nowMs,
     );
@@ -64,7 +64,7 @@ describe('a write barrier', () => {
   it('does not wait for the frames that follow it', () => {
     const world = new World(1);
     world.send(2, POLL_FRAMES_MAX);
-    world.barrier.asked(7, 1);
+    world.barrier.onRequest(7, 1);
     world.send(2, 300);
     world.turns(1);
     expect(world.answers).toEqual([1]);
@@ -76,7 +76,7 @@ describe('a write barrier', () => {
       const world = new World(1);
       world.send(2, 1);
       world[state] = true;
-      world.barrier.asked(7, 1);
+      world.barrier.onRequest(7, 1);
       world.turns(10);
       expect([world.answers, world.barrier.isWaiting]).toEqual([[], false]);
       world[state] = false;
@@ -88,7 +88,7 @@ describe('a write barrier', () => {
   it('does not wait for the frames of a thread that has died', () => {
     const world = new World(1);
     world.send(2, 1);
-    world.barrier.asked(7, 1);
+    world.barrier.onRequest(7, 1);
     world.store.remove(2);
     world.turns(1);
     expect(world.answers).toEqual([1]);
@@ -97,10 +97,10 @@ describe('a write barrier', () => {
   it('forgets a request that its sender has given up', () => {
     const world = new World(1);
     world.send(2, 1);
-    world.barrier.asked(7, 1);
+    world.barrier.onRequest(7, 1);
     world.nowMs = 1000;
     world.barrier.tick();
-    world.barrier.asked(7, 2);
+    world.barrier.onRequest(7, 2);
     world.turns(1);
     expect(world.answers).toEqual([2]);
   });

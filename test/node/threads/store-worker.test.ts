@@ -13,7 +13,7 @@ import { Message } from '../../../src/contract/message.js';
 import { readPageCount, writeLookup, writeRetain } from '../../../src/contract/retain.js';
 import { type HostRoute, readMatched, STORE_HOST } from '../../../src/contract/routes.js';
 import { writeSubscriptions } from '../../../src/contract/subscription.js';
-import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import { decodeStore, storeKey } from '../../../src/kv/balance/status-codec.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
@@ -240,7 +240,7 @@ describe('store workers', () => {
       writer.raw(encodeOrder({ kind: 'stopping' })),
     );
     expect(answer.u8()).toBe(STATUS.OK);
-    expect(decodeAnswer(answer.raw(answer.remaining))).toEqual({ kind: 'done' });
+    expect(decodeResponse(answer.raw(answer.remaining))).toEqual({ kind: 'done' });
     await node.stop();
   });
 

@@ -2,7 +2,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import type { CallSink } from '../../../src/kv/client/client.js';
-import { ASK } from '../../../src/kv/client/client.js';
+import { CALL_KIND } from '../../../src/kv/client/client.js';
 import type { MapAccess } from '../../../src/ops/storage/map-commands.js';
 import { examineKv } from '../../../src/ops/storage/ranges-probe.js';
 import { kvRoutes } from '../../../src/ops/storage/routes.js';
@@ -30,7 +30,7 @@ class Access implements MapAccess {
     const { end, range } = this;
     queueMicrotask(() => {
       if (end !== undefined) end(sink);
-      else if (ask !== ASK.MUTATE) sink.done(range.ask(body));
+      else if (ask !== CALL_KIND.MUTATE) sink.done(range.ask(body));
       else {
         const result = range.tell(body);
         sink.done(this.losesResults ? undefined : result);
@@ -175,14 +175,14 @@ describe('the doctor', () => {
     await ask('put', { key: 'a', value });
     access.asked.length = 0;
     const found = await examineKv(kv(false), CLOCK);
-    expect(access.asked).toEqual([ASK.MUTATE]);
+    expect(access.asked).toEqual([CALL_KIND.MUTATE]);
     expect(found.map(({ severity }) => severity)).toEqual(['note']);
     expect((await ask('list', {}))[1]).toMatchObject({ entries: [{ key: 'a', revision: 1 }] });
   });
 
   it('probes a pristine range with a read, so that an empty duplicate can still be removed', async () => {
     await examineKv(kv(true), CLOCK);
-    expect(access.asked).toEqual([ASK.QUERY]);
+    expect(access.asked).toEqual([CALL_KIND.QUERY]);
   });
 
   it('reports a write that was not accepted', async () => {

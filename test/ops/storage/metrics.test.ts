@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { encodeAnswer, type OrderAnswer } from '../../../src/kv/balance/order-codec.js';
+import { encodeResponse, type OrderResponse } from '../../../src/kv/balance/order-codec.js';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { kvMetrics } from '../../../src/ops/storage/metrics.js';
@@ -8,7 +8,7 @@ import { pictureOf, type RangeSpec } from './stores.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 
-function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answer?: OrderAnswer) {
+function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answer?: OrderResponse) {
   const statuses = new StoreStatuses(CLOCK);
   for (const { store, replicas, name } of pictureOf(3, ranges).stores) {
     const entry = {
@@ -35,7 +35,7 @@ function metricsOf(ranges: readonly RangeSpec[], alive: readonly number[], answe
     dropped: { out: 3, in: 4 },
     steer: async store =>
       store === 1 && answer !== undefined
-        ? { kind: 'ok', value: encodeAnswer(answer) }
+        ? { kind: 'ok', value: encodeResponse(answer) }
         : rpcFailure('unavailable', 'gone'),
     publish: () => undefined,
   });
@@ -52,7 +52,7 @@ describe('metrics of the replicated storage', () => {
   it('count ranges by how they are, and stores', async () => {
     const ranges = [
       { id: 40, to: 'k', stores: [1, 2, 3] },
-      { id: 41, from: 'k', stores: [3], more: { genesis: 9 } },
+      { id: 41, from: 'k', stores: [3], more: { keySpaceId: 9 } },
     ];
     const metrics = metricsOf(ranges, [1, 2]);
     expect(await values(metrics, 'stores')).toEqual({ alive: 2, draining: 0, lost: 1 });

@@ -161,7 +161,7 @@ describe('the findings about the replicated storage', () => {
   });
 
   it('report two key spaces that both hold data, but not while one is empty', () => {
-    const twin = { id: 41, stores: [3], more: { genesis: 9 } };
+    const twin = { id: 41, stores: [3], more: { keySpaceId: 9 } };
     const first = { ...WHOLE, stores: [1, 2] };
     const rules = { ...DEFAULT_RULES, voters: 1 };
     const { severity, what, remedy } = finding(pictureOf(3, [first, twin]), { rules });
@@ -170,7 +170,7 @@ describe('the findings about the replicated storage', () => {
       /^map exists twice, and both hold data: one on apply-0@a, apply-0@b \(genesis 7\), one on apply-0@c \(genesis 9\)/,
     );
     expect(remedy).toMatch(/^Neither copy is deleted automatically/);
-    const empty = { ...twin, more: { genesis: 9, pristine: true } };
+    const empty = { ...twin, more: { keySpaceId: 9, pristine: true } };
     expect(examine(pictureOf(3, [first, empty]), { rules })).toEqual([]);
     // Of parts that do not lie across each other.
     const parts = [

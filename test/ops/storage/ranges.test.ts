@@ -31,7 +31,7 @@ describe('ranges', () => {
     // The lost store may still have the only copy of some keys.
     expect(idsWith(at(2, { to: 'k' }))).toEqual(['14', '15']);
     expect(idsWith(at(4, { to: 'p' }))).toEqual(['14', '15']);
-    expect(idsWith({ ...WHOLE, more: { epoch: 3, genesis: 8 } })).toEqual(['14', '15']);
+    expect(idsWith({ ...WHOLE, more: { epoch: 3, keySpaceId: 8 } })).toEqual(['14', '15']);
   });
 
   it('take their state from the state of their voters', () => {

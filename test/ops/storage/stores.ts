@@ -58,7 +58,7 @@ function replicaOf(range: RangeSpec, store: number): ReplicaStatus {
     epoch: 1,
     term: 1,
     membersAt: 1,
-    genesis: 7,
+    keySpaceId: 7,
     pristine: false,
     changing: false,
     catchingUp: false,

@@ -20,7 +20,7 @@ import type { Thread } from './thread.js';
 const TICK_MS = 100;
 const MANAGER_MS = 500;
 /** Every node has all modules, so nothing is proxied. */
-const NO_PROXY = { barrierAnswered: () => false, lost() {} } as unknown as StoreProxy;
+const NO_PROXY = { onBarrierResponse: () => false, lost() {} } as unknown as StoreProxy;
 
 /** A disk whose flushes block its thread. */
 class Disk extends MemoryEngine {

@@ -1,6 +1,6 @@
 /** An operator who runs the product's doctor, and gives the commands that it prints. */
 import type { Finding } from '../../../src/control/finding.js';
-import { decodeAnswer, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { holesOf } from '../../../src/ops/storage/holes.js';
 import { namedStore, serviceWords } from '../../../src/ops/storage/ranges.js';
@@ -102,7 +102,7 @@ function give(world: DisasterWorld, at: StoreNode, verb: string, [first, second]
       ? [{ kind: 'recover', range: Number.parseInt(first!, 36), forced: false }]
       : holesOf(statuses.view(), at.disk.bootstrapped, service).map(hole => ({ kind: 'recreate', ...hole }));
   for (const order of orders) {
-    const answer = decodeAnswer(store.manager.order(encodeOrder(order)));
+    const answer = decodeResponse(store.manager.order(encodeOrder(order)));
     if (answer?.kind === 'refused') world.note('operator', answer.why);
   }
 }

@@ -93,7 +93,7 @@ export class SimRanges {
     this.depose(range);
     if (stores.length === 0) return;
     const store = wanted !== undefined && stores.includes(wanted) ? wanted : this.random.pick(stores);
-    const id = { genesis: GENESIS, epoch: range.epoch, term: ++range.term, boundary: range.boundary };
+    const id = { keySpaceId: GENESIS, epoch: range.epoch, term: ++range.term, boundary: range.boundary };
     range.leader = { store, id };
     this.world.note(
       store.thread.label,

@@ -28,7 +28,7 @@ export const MUTATIONS: readonly Mutation[] = [
       edit(
         'src/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
-        '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.VOTE_ANSWER ?',
+        '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.VOTE_RESPONSE ?',
       ),
     ],
   },
@@ -40,7 +40,7 @@ export const MUTATIONS: readonly Mutation[] = [
       edit(
         'src/kv/raft/core',
         '(mustBeDurable || !isKnown ?',
-        '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.APPEND_ANSWER ?',
+        '((mustBeDurable || !isKnown) && message.kind !== MESSAGE.APPEND_RESPONSE ?',
       ),
     ],
   },

@@ -41,19 +41,19 @@ function contentWords(message: Message): string {
       return `pre-vote? log ends at ${message.lastIndex} of t${message.lastTerm}`;
     case MESSAGE.VOTE:
       return `vote? log ends at ${message.lastIndex} of t${message.lastTerm}${message.force ? ', forced' : ''}`;
-    case MESSAGE.PRE_VOTE_ANSWER:
+    case MESSAGE.PRE_VOTE_RESPONSE:
       return `pre-vote ${message.granted ? 'granted' : 'refused'}`;
-    case MESSAGE.VOTE_ANSWER:
+    case MESSAGE.VOTE_RESPONSE:
       return `vote ${message.granted ? 'granted' : 'refused'}`;
     case MESSAGE.APPEND:
       return `append after ${message.previousIndex} of t${message.previousTerm}, commit ${message.commit}:${entriesWords(message.entries)}`;
-    case MESSAGE.APPEND_ANSWER:
+    case MESSAGE.APPEND_RESPONSE:
       return message.rejected === 0
         ? `append answer: match ${message.match}`
         : `append answer: ${message.rejected} does not fit, perhaps ${message.hintIndex} of t${message.hintTerm}`;
     case MESSAGE.HEARTBEAT:
       return `heartbeat ${message.round}, commit ${message.commit}${message.quiesce ? ', be quiet' : ''}`;
-    case MESSAGE.HEARTBEAT_ANSWER:
+    case MESSAGE.HEARTBEAT_RESPONSE:
       return `heartbeat answer ${message.round}`;
     case MESSAGE.LOG_END:
       return `log ends at ${message.lastIndex} of t${message.lastTerm}`;
@@ -63,7 +63,7 @@ function contentWords(message: Message): string {
       return `propose ${message.proposals.map(({ session, sequence }) => `${session}/${sequence}`).join(' ')}`;
     case MESSAGE.READ:
       return `read? ${message.context}${message.lease ? ' by lease' : ''}`;
-    case MESSAGE.READ_ANSWER:
+    case MESSAGE.READ_RESPONSE:
       return `read ${message.context} at ${message.index}`;
     case MESSAGE.REFUSE:
       return `refuse ${message.what} ${message.session}/${message.sequence}: ${message.reason}, leader ${message.leader}`;

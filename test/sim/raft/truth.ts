@@ -187,14 +187,14 @@ export class GroupTruth {
    */
   says(message: Message, seen: ReplicaStorage, durable: ReplicaStorage | undefined): void {
     const { kind, from, to, term } = message;
-    if (kind === MESSAGE.VOTE_ANSWER && message.granted) {
+    if (kind === MESSAGE.VOTE_RESPONSE && message.granted) {
       const key = `${from}/${term}`;
       const known = this.#granted.get(key) ?? to;
       if (known !== to) this.#fail(`votes: ${from} gives its vote of term ${term} to ${known} and to ${to}`);
       this.#granted.set(key, to);
       this.#mustKnow(durable, from, term, to);
     } else if (kind === MESSAGE.VOTE) this.#mustKnow(durable, from, term, from);
-    else if (kind === MESSAGE.APPEND_ANSWER && message.rejected === 0) {
+    else if (kind === MESSAGE.APPEND_RESPONSE && message.rejected === 0) {
       const { match } = message;
       const isThere = durable !== undefined && durable.lastIndex >= match;
       const own = seen.chain(match);

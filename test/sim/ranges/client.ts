@@ -1,5 +1,5 @@
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
-import { ASK, type Attempt, KvClient } from '../../../src/kv/client/client.js';
+import { type Attempt, CALL_KIND, KvClient } from '../../../src/kv/client/client.js';
 import { RangeCache } from '../../../src/kv/client/range-cache.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { OPERATION } from '../linearizability.js';
@@ -86,7 +86,7 @@ export class RangeClient implements Process {
       // remembers.
       if (isOpen && outcome === OUTCOME.FORGOTTEN)
         fail(`a range has forgotten number ${sequence}, which has no answer`);
-      this.#client.answered(parcel.store, sequence, outcome, output, locations);
+      this.#client.onResponse(parcel.store, sequence, outcome, output, locations);
     }
   }
 
@@ -139,7 +139,7 @@ export class RangeClient implements Process {
     const { value, expected } = operation;
     const body = encodeOperation(kind, key, value, expected);
     this.#byBody.set(body, operation);
-    const ask = kind === OPERATION.READ ? ASK.QUERY : ASK.MUTATE;
+    const ask = kind === OPERATION.READ ? CALL_KIND.QUERY : CALL_KIND.MUTATE;
     this.#client.call(ask, registerKey(key, this.#world.service), body, nowMs + settings.deadlineMs, {
       done: output => {
         this.#done.add(operation.sequence);

@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/env.js';
-import type { AttemptAnswer } from '../../../src/kv/client/attempt-codec.js';
+import type { AttemptResponse } from '../../../src/kv/client/attempt-codec.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import type { SimNode } from '../node.js';
 import type { SeededRandom } from '../random.js';
@@ -17,7 +17,7 @@ export type Parcel =
   | { readonly kind: 'gossip'; readonly entries: readonly GossipEntry[] }
   /** `hasCome` makes an attempt arrive once, as on a stream, even if the network duplicates the packet. */
   | { readonly kind: 'attempt'; readonly attempt: Attempt; readonly client: SimNode; hasCome: boolean }
-  | { readonly kind: 'answer'; readonly store: number; readonly answer: AttemptAnswer };
+  | { readonly kind: 'answer'; readonly store: number; readonly answer: AttemptResponse };
 
 const HEART = 'heart/';
 /** A host that was not heard of for this long is taken out of the view. */

@@ -1,4 +1,4 @@
-import { decodeAnswer, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder, type Order } from '../../../src/kv/balance/order-codec.js';
 import type { Rules } from '../../../src/kv/balance/rules.js';
 import { registerKey } from './store.js';
 import type { RangeWorld } from './world.js';
@@ -41,7 +41,7 @@ export function order(world: RangeWorld): void {
     () => ({ kind: 'balancers' }),
   ];
   const wanted = random.pick(kinds)();
-  const answer = decodeAnswer(store.manager.order(encodeOrder(wanted)));
+  const answer = decodeResponse(store.manager.order(encodeOrder(wanted)));
   const words = answer?.kind === 'refused' ? `refused: ${answer.why}` : (answer?.kind ?? 'no answer');
   world.note(store.node.label, `is ordered to ${wanted.kind} ${range.toString(36)}: ${words}`);
   store.node.settle();

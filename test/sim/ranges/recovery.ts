@@ -1,5 +1,5 @@
 import { statusOf } from '../../../src/kv/balance/cluster-view.js';
-import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import type { Attempt } from '../../../src/kv/client/client.js';
 import { type Boundary, overlap } from '../../../src/kv/kv.js';
 import type { Descriptor } from '../../../src/kv/replicated/descriptor.js';
@@ -178,7 +178,9 @@ export function recoverAll(world: RangeWorld): ReadonlySet<RangeStoreNode> {
     // This replica is stale, because another range has taken over some or all of its keys.
     if (led.some(other => overlap(other.replica.descriptor!.boundary, boundary))) continue;
     if (statusOf(store.manager.statuses.view(), store.store.id) === undefined) continue;
-    const answer = decodeAnswer(store.manager.order(encodeOrder({ kind: 'recover', range, forced: false })));
+    const answer = decodeResponse(
+      store.manager.order(encodeOrder({ kind: 'recover', range, forced: false })),
+    );
     const words = answer?.kind === 'refused' ? `refused: ${answer.why}` : answer?.kind;
     world.note(store.node.label, `is asked to recover range ${range.toString(36)}: ${words}`);
     asked.add(store);

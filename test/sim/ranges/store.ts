@@ -263,7 +263,7 @@ export class RangeStoreNode implements Process {
 
   #attempt(attempt: Attempt, client: SimNode): void {
     this.#attempts.attempt(attempt, {
-      answer: answer => {
+      respond: answer => {
         if (answer.outcome === OUTCOME.DONE || answer.outcome === OUTCOME.DONE_BEFORE)
           this.world.serves(attempt, this.node.label);
         const output = new Uint8Array(answer.output);

@@ -207,8 +207,8 @@ export class StoreNode implements Process {
 
   readonly #writeBarrierWire: WriteBarrierWire = {
     peers: () => this.#peers,
-    ask: (peer, round) => this.#toPeer(peer, { kind: 'fence', from: this.#peer, round }),
-    answer: (peer, round, marks) => this.#toPeer(peer, { kind: 'fenced', from: this.#peer, round, marks }),
+    request: (peer, round) => this.#toPeer(peer, { kind: 'fence', from: this.#peer, round }),
+    respond: (peer, round, marks) => this.#toPeer(peer, { kind: 'fenced', from: this.#peer, round, marks }),
   };
 
   /** The peer number of this store. A write barrier uses 0 for its own store. */
@@ -233,8 +233,8 @@ export class StoreNode implements Process {
     const { writeBarrier, raft } = this.ranges;
     if (parcel.kind === 'frame') raft.step(parcel.from, parcel.bytes);
     else if (parcel.kind === 'gossip') this.gossip.hear(parcel.entries);
-    else if (parcel.kind === 'fence') writeBarrier.asked(parcel.from, parcel.round);
-    else if (parcel.kind === 'fenced') writeBarrier.answered(parcel.from, parcel.round, parcel.marks);
+    else if (parcel.kind === 'fence') writeBarrier.onRequest(parcel.from, parcel.round);
+    else if (parcel.kind === 'fenced') writeBarrier.onResponse(parcel.from, parcel.round, parcel.marks);
     else if (parcel.kind === 'match') parcel.run();
     else this.front.packet(parcel.link, parcel.packet);
   }

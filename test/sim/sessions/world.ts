@@ -1,4 +1,4 @@
-import type { Session } from '../../../src/inbox/state/session.js';
+import type { SessionRecord } from '../../../src/inbox/state/session.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { recordSpan, SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { isEmpty } from '../../../src/kv/kv.js';
@@ -217,7 +217,7 @@ export class SessionWorld {
       const held = this.clients.filter(({ id }) =>
         proposer.directory.replicaAt(sessions.keys.client(TENANT, id)),
       );
-      const owners = new Map<string, Session>();
+      const owners = new Map<string, SessionRecord>();
       for (const session of sessions.attached.values()) owners.set(session.clientId, session);
       if (owners.size !== sessions.attached.size) return 'a session has two owners';
       for (const { id, link } of held)

@@ -171,7 +171,7 @@ describe('a frontend', () => {
     Object.assign(proxyClient, { lastRound: 2 ** 32 - 1 });
     ask(OP.INBOX_INSERT, 7);
     proxyClient.whenDone(() => undefined, 1000);
-    expect([round, proxyClient.barrierAnswered(round, new Map())]).toEqual([2 ** 31, true]);
+    expect([round, proxyClient.onBarrierResponse(round, new Map())]).toEqual([2 ** 31, true]);
   });
 
   it('tells its threads when the backend is lost, and then uses another', () => {
@@ -186,8 +186,8 @@ describe('a frontend', () => {
     const second = backendNow();
     ask(OP.INBOX_INSERT, 2); // sent before the thread has answered BACKEND_LOST
     expect(second.asked).toEqual([]);
-    expect(proxyClient.answered(MQTT, 2)).toBe(false);
-    expect(proxyClient.answered(MQTT, received[0]!.callId)).toBe(true);
+    expect(proxyClient.onResponse(MQTT, 2)).toBe(false);
+    expect(proxyClient.onResponse(MQTT, received[0]!.callId)).toBe(true);
     ask(OP.INBOX_INSERT, 3);
     expect(second.asked).toMatchObject([{ callId: 3 }]);
   });
@@ -215,7 +215,7 @@ describe('a frontend', () => {
     expect(received).toEqual([]);
     isStalled = true;
     pass(100);
-    proxyClient.answered(MQTT, received[0]!.callId);
+    proxyClient.onResponse(MQTT, received[0]!.callId);
     ask(OP.INBOX_INSERT, 2);
     pass(10_100);
     expect(received).toMatchObject([{ op: OP.BACKEND_LOST }, { op: OP.REPLY, callId: 2 }]);
@@ -228,7 +228,7 @@ describe('a frontend', () => {
     ask(OP.INBOX_INSERT, 1);
     expect(received[0]).toMatchObject({ op: OP.BACKEND_LOST });
     pass(1_200);
-    proxyClient.answered(MQTT, received[0]!.callId);
+    proxyClient.onResponse(MQTT, received[0]!.callId);
     ask(OP.INBOX_INSERT, 2);
     expect(backendNow().asked).toMatchObject([{ callId: 2 }]);
   });
@@ -249,7 +249,7 @@ describe('a frontend without a backend', () => {
     backends.delete(HOST_PEER + 1);
     proxyClient.lost(HOST_PEER + 1);
     proxyClient.hosts(list());
-    proxyClient.answered(MQTT, received[0]!.callId);
+    proxyClient.onResponse(MQTT, received[0]!.callId);
     received = [];
     ask(OP.INBOX_INSERT, 5);
     ask(OP.INBOX_DETACH, 6);

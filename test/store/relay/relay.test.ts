@@ -5,9 +5,9 @@ import { afterEach, describe, expect, it, vi } from 'vitest';
 import { ByteReader } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { CALL_EVENT, CALLER_WANTS } from '../../../src/contract/kv-relay.js';
-import { decodeOrder, encodeAnswer, type OrderAnswer } from '../../../src/kv/balance/order-codec.js';
+import { decodeOrder, encodeResponse, type OrderResponse } from '../../../src/kv/balance/order-codec.js';
 import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { ASK } from '../../../src/kv/client/client.js';
+import { CALL_KIND } from '../../../src/kv/client/client.js';
 import { kvService, serverIdOf } from '../../../src/kv/client/service.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { wholeService } from '../../../src/kv/kv.js';
@@ -109,7 +109,7 @@ describe('callers', () => {
     expect(calls.map(({ said }) => said)).toEqual(['a', 'b']);
     const [to, also] = calls.map(({ caller }) => caller);
     expect(to).not.toBe(also);
-    other.say(APPLY, OP.KV_ANSWERS, writer => writer.u32(also!).raw(Buffer.from('yes')));
+    other.say(APPLY, OP.KV_RESPONSES, writer => writer.u32(also!).raw(Buffer.from('yes')));
     world.run(20);
     expect([first.heard, second.heard]).toEqual([[], ['yes']]);
     first.stream.end();
@@ -121,7 +121,7 @@ describe('callers', () => {
       [also, CALL_EVENT.CLOSED],
     ]);
     // Frames for a closed caller are ignored.
-    other.say(APPLY, OP.KV_ANSWERS, writer => writer.u32(also!).raw(Buffer.from('late')));
+    other.say(APPLY, OP.KV_RESPONSES, writer => writer.u32(also!).raw(Buffer.from('late')));
     want(other, also!, CALLER_WANTS.PAUSE);
     want(other, to!, CALLER_WANTS.END);
     world.run(20);
@@ -233,7 +233,7 @@ describe('orders', () => {
 
   it('to hand over are given again until that is done', async () => {
     const { one } = two();
-    const says: OrderAnswer[] = [{ kind: 'begun' }, { kind: 'begun' }, { kind: 'done' }];
+    const says: OrderResponse[] = [{ kind: 'begun' }, { kind: 'begun' }, { kind: 'done' }];
     const isDrained = one.relay.drain(DEADLINE_MS);
     for (const say of says) {
       const [order] = await vi.waitUntil(() => {
@@ -244,7 +244,7 @@ describe('orders', () => {
       one.say(
         APPLY,
         OP.REPLY,
-        writer => writer.u8(STATUS.OK).raw(Buffer.from(encodeAnswer(say))),
+        writer => writer.u8(STATUS.OK).raw(Buffer.from(encodeResponse(say))),
         order!.callId,
       );
     }
@@ -379,7 +379,7 @@ describe('the cluster status of a node', () => {
           term: 1,
           members: [{ replica: 1, store: 22, role: 0 }],
           membersAt: 1,
-          genesis: 1,
+          keySpaceId: 1,
           pristine: false,
           changing: false,
           version: 2,
@@ -449,7 +449,7 @@ describe('the cluster status of a node', () => {
     const { access } = other.relay;
     const own: string[] = [];
     const ask = () =>
-      access!.call(ASK.MUTATE, Buffer.from('mx'), Buffer.from('x'), 10_000, {
+      access!.call(CALL_KIND.MUTATE, Buffer.from('mx'), Buffer.from('x'), 10_000, {
         done: () => own.push('done'),
         notDone: reason => own.push(reason),
         unknown: () => own.push('unknown'),

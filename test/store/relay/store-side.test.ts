@@ -4,9 +4,9 @@ import { ShoalError } from '../../../src/base/errors.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { CALL_EVENT, CALLER_WANTS } from '../../../src/contract/kv-relay.js';
 import { leadersOf } from '../../../src/kv/balance/cluster-view.js';
-import { decodeAnswer, encodeOrder } from '../../../src/kv/balance/order-codec.js';
+import { decodeResponse, encodeOrder } from '../../../src/kv/balance/order-codec.js';
 import { decodeReplica, decodeStore, replicaKey, storeKey } from '../../../src/kv/balance/status-codec.js';
-import { ASK } from '../../../src/kv/client/client.js';
+import { CALL_KIND } from '../../../src/kv/client/client.js';
 import type { KvWriter } from '../../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../../src/kv/keys.js';
@@ -110,7 +110,7 @@ describe('a store thread by itself', () => {
     const answer = (order: Uint8Array) => {
       const body = node.ask(OP.KV_STEER, writer => writer.raw(order))!;
       expect(body[0]).toBe(STATUS.OK);
-      return decodeAnswer(new Uint8Array(body.subarray(1)));
+      return decodeResponse(new Uint8Array(body.subarray(1)));
     };
     expect(answer(encodeOrder({ kind: 'split', range: own.rangeId, key: undefined }))).toMatchObject({
       kind: 'refused',
@@ -210,7 +210,7 @@ describe('callers', () => {
     node.tell(OP.KV_CALL, writer => writer.u32(7).raw(Buffer.from([1, 2, 3])));
     one.settle();
     expect(node.of(OP.KV_CALLER, 7)).toEqual([Buffer.from([CALLER_WANTS.END])]);
-    one.attempt(node, 7, ASK.QUERY, Buffer.from('x'));
+    one.attempt(node, 7, CALL_KIND.QUERY, Buffer.from('x'));
     one.settle();
     expect(node.answers(7)).toEqual([]);
     node.tell(OP.KV_CALL_EVENT, writer => writer.u32(7).u8(CALL_EVENT.CLOSED));
@@ -241,7 +241,7 @@ describe('callers', () => {
       depthBytes: 2 ** 27,
       schedule: () => undefined,
     });
-    expect(thread.answers(7, Buffer.from('answers'))).toBe(false);
+    expect(thread.passResponses(7, Buffer.from('answers'))).toBe(false);
     const end = new ByteWriter().u8(OP.KV_CALLER).u32(0).u32(7).u8(CALLER_WANTS.END).copy();
     expect(sent).toEqual([end]);
     thread.frame(1, Buffer.from('frame'));

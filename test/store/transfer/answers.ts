@@ -7,7 +7,7 @@ export function answerOf(
   world: { settle(): void; pass(ms: number): void },
 ): Buffer {
   let answer: Buffer | undefined;
-  handler.ask(Buffer.from(request), bytes => {
+  handler.request(Buffer.from(request), bytes => {
     answer = Buffer.from(bytes);
   });
   if (answer === undefined) world.settle();

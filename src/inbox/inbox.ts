@@ -47,7 +47,7 @@ import { RangeTally } from './state/tallies.js';
  * | --- | --- |
  * | inbox/format/keys.ts, inbox/format/commands.ts | the layouts of stored entries and of commands |
  * | state/range-meta.ts | a range's boundary, version and counter |
- * | state/session.ts | the record of one session |
+ * | inbox/state/session-record.ts | the record of one session |
  * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
  * | state/garbage.ts | deleting the entries of ended sessions |
  * | state/group-messages.ts, inbox/background/group-returns.ts | giving a member's messages to the rest of its shared group |
@@ -90,7 +90,7 @@ import { RangeTally } from './state/tallies.js';
  * | inbox/announce/served-reports.ts | telling mqtt threads which keys they should bring straight to this store |
  * | inbox/operator/session-reader.ts, inbox/operator/delayed-reader.ts | an operator's questions about sessions and delayed messages |
  * | inbox/backlog/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
- * | state/backlog-room.ts, inbox/backlog/room-grants.ts | the share of the disk into which backlogs may grow |
+ * | inbox/state/backlog-capacity.ts, inbox/backlog/capacity-grants.ts | the share of the disk into which backlogs may grow |
  * | inbox/backlog/backlog-usage.ts | what the queues of all stores of a node take |
  * | inbox/backlog/backlogs.ts, inbox/backlog/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
  * | inbox/operator/gauges.ts | the metrics of stored sessions |

@@ -7,9 +7,9 @@ import { readSessionExport, writeSessionExport } from '../../src/inbox/format/im
 import { progressBytes, readProgress } from '../../src/inbox/format/progress.js';
 import { writeGrant } from '../../src/inbox/format/queue-commands.js';
 import { ATTACH } from '../../src/inbox/format/session-commands.js';
-import { BacklogCapacity } from '../../src/inbox/state/backlog-room.js';
+import { BacklogCapacity } from '../../src/inbox/state/backlog-capacity.js';
 import { JournalRecord } from '../../src/inbox/state/journal-record.js';
-import { SessionRecord } from '../../src/inbox/state/session.js';
+import { SessionRecord } from '../../src/inbox/state/session-record.js';
 import { Tail } from '../../src/inbox/state/tail.js';
 import {
   decodeOrder,

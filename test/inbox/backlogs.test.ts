@@ -2,7 +2,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
-import { capacityOf } from '../../src/inbox/backlog/room-grants.js';
+import { capacityOf } from '../../src/inbox/backlog/capacity-grants.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { CAPACITY_VERSION } from '../../src/kv/replicated/records.js';
 import { message } from '../kv/store-harness.js';

@@ -7,7 +7,7 @@ import { RETURNED_ID_MIN } from '../../contract/will.js';
 import { type Client, nameOf } from '../format/keys.js';
 import { returnCommand, returnDoneCommand } from '../format/queue-commands.js';
 import { type AwayMember, type ReturnedMessage, returnableTo } from '../state/group-messages.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 import { type PartDone, type StepContext, StepLoop } from './step-loop.js';
 
 /** One step reads at most this many messages of a client, and stops when they exceed the size. */

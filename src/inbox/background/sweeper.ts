@@ -13,7 +13,7 @@ import { detachStoreCommand, dueCommand, rekeyCommand, writeWillDone } from '../
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../state/rekey.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 import type { ThreadCalls } from './thread-calls.js';

@@ -2,7 +2,7 @@
 
 import type { BudgetShares } from '../format/queue-commands.js';
 import { STALLED_SHARE } from '../state/growth.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 
 export interface BudgetUsage {
   /** The bytes by which the queues of connected sessions have grown. */

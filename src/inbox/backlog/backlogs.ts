@@ -13,13 +13,13 @@ import type { Replica } from '../../kv/replicated/replica.js';
 import { type Client, nameOf } from '../format/keys.js';
 import { WHOLE_BUDGET } from '../format/queue-commands.js';
 import { READ } from '../format/read-kinds.js';
-import { growthBytesOf } from '../state/backlog-room.js';
+import { growthBytesOf } from '../state/backlog-capacity.js';
 import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
-import { type CapacityGrants, capacityOf } from './room-grants.js';
+import { type CapacityGrants, capacityOf } from './capacity-grants.js';
 
 export interface BacklogsContext {
   readonly engine: KvReader;

@@ -93,7 +93,7 @@ export function readGrant(reader: ByteReader): CapacityGrant {
   };
 }
 
-/** ROOM grants disk space to a range's backlogs (state/backlog-room.ts): u53 range, CapacityGrant. */
+/** ROOM grants disk space to a range's backlogs (inbox/state/backlog-capacity.ts): u53 range, CapacityGrant. */
 export function grantCommand(range: number, grant: CapacityGrant): Uint8Array {
   return writeGrant(new ByteWriter(64).u8(INBOX_COMMAND.CAPACITY).u53(range), grant).view();
 }

@@ -92,7 +92,7 @@ export function readDelayedTotalsValue(value: Uint8Array): DelayedTotals {
   return { messages: READER.u53(), bytes: READER.u53(), firstDueMs: READER.u53() };
 }
 
-/** The disk space of a range's backlogs (state/backlog-room.ts): u53 chargedBytes, CapacityGrant. */
+/** The disk space of a range's backlogs (inbox/state/backlog-capacity.ts): u53 chargedBytes, CapacityGrant. */
 export function chargesValue(scratch: ByteWriter, chargedBytes: number, grant: CapacityGrant): Uint8Array {
   return writeGrant(scratch.reset().u53(chargedBytes), grant).view();
 }

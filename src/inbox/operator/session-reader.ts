@@ -40,7 +40,7 @@ import { readSubscriptionValue } from '../format/values.js';
 import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
-import { SessionRecord } from '../state/session.js';
+import { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { readDelayedSlice } from './delayed-reader.js';
 

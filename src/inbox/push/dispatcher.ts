@@ -5,7 +5,7 @@ import { isReference, lifetimeOf } from '../../contract/queue-entry.js';
 import { FrameBatch, type FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { expanded } from '../state/bodies.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { type Deliveries, PushBatches, type PushTarget } from './push-batches.js';
 

@@ -30,7 +30,7 @@ import { Sweeper } from '../background/sweeper.js';
 import { ThreadCalls } from '../background/thread-calls.js';
 import { Backlogs, type BacklogsContext } from '../backlog/backlogs.js';
 import { ProposalLimits } from '../backlog/proposal-limits.js';
-import { CapacityGrants, type CapacityGrantsContext } from '../backlog/room-grants.js';
+import { CapacityGrants, type CapacityGrantsContext } from '../backlog/capacity-grants.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { Client } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
@@ -46,7 +46,7 @@ import { Dispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionEnd } from '../state/lifecycle.js';
-import type { SessionRecord } from '../state/session.js';
+import type { SessionRecord } from '../state/session-record.js';
 import { Sessions } from '../state/sessions.js';
 import { InboxRequests } from './requests.js';
 

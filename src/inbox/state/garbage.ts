@@ -12,7 +12,7 @@ import { garbageValue, readGarbageValue } from '../format/values.js';
 import { returnableTo } from './group-messages.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /** The command that ends a session deletes at most this many of its entries. */

@@ -6,7 +6,7 @@ import { isEmpty } from '../../kv/kv.js';
 import { type Client, InboxKeys, NUMBER_BYTES, nameOf } from '../format/keys.js';
 import { readReturnDone } from '../format/queue-commands.js';
 import { expanded } from './bodies.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 
 /** A detached session whose queue may hold messages of shared groups. Only its range's leader uses the last two fields. */
 export interface AwayMember extends Client {

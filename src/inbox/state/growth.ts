@@ -10,9 +10,9 @@ import { type MessageHead, NO_CAPACITY } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import { POLICY_VERSION } from '../../kv/replicated/records.js';
 import type { BudgetShares, EntryLimits } from '../format/queue-commands.js';
-import { SIZE_PER_CAPACITY } from './backlog-room.js';
+import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, type SessionRecord } from './session.js';
+import { NOT_GROWN, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /** Sessions whose clients have stopped reading may grow until this share of the budget is used. */

@@ -17,7 +17,7 @@ import type { BodyPins } from './body-pins.js';
 import type { SessionLifecycle } from './lifecycle.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /**

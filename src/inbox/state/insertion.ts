@@ -40,7 +40,7 @@ import { EntryBuilder } from './entry-builder.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { Queue } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 import { clientsIn, keysOfChunk } from './subscriber-chunks.js';
 import type { MatchedSession, Subscribers } from './subscribers.js';

@@ -7,7 +7,7 @@ import { RECORD } from '../../kv/replicated/records.js';
 import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
 import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
-import { SessionRecord } from './session.js';
+import { SessionRecord } from './session-record.js';
 import { copyCounters, getKeyed, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
 
 export interface JournalLimits {

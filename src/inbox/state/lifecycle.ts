@@ -38,7 +38,7 @@ import { Garbage } from './garbage.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
-import { NEVER_EXPIRES, type SessionRecord } from './session.js';
+import { NEVER_EXPIRES, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /** One command deletes at most this many sessions of a tenant that has moved out. */

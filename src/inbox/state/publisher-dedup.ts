@@ -25,7 +25,7 @@ import {
   writePublisherName,
 } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
-import { SessionRecord } from './session.js';
+import { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 const KIND_PUBLISHER = 0x70;

@@ -1,4 +1,4 @@
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 
 /** One pass over more queues than this would make a turn too long. */
 const RANKED_QUEUES_MAX = 500_000;

@@ -19,12 +19,12 @@ import { BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js'
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { readReturn } from '../format/queue-commands.js';
-import { SIZE_PER_CAPACITY } from './backlog-room.js';
+import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, type SessionRecord } from './session.js';
+import { NOT_GROWN, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /** A queue whose publishers wait takes this much beyond its limit of bytes, for the messages that are under way. */

@@ -7,7 +7,7 @@ import { type Boundary, contains, covers, wholeService } from '../../kv/kv.js';
 import type { Replay } from '../../kv/replicated/replay.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import { joinProgress, progressBytes, readProgress } from '../format/progress.js';
-import { BacklogCapacity } from './backlog-room.js';
+import { BacklogCapacity } from './backlog-capacity.js';
 
 const KIND_COUNTER = 0x6e;
 const ALL = wholeService(SERVICE.SESSIONS);

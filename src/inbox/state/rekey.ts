@@ -5,7 +5,7 @@ import { removeSome } from '../../kv/replicated/spans.js';
 import { KIND } from '../format/keys.js';
 import { deadlineValue } from '../format/values.js';
 import type { RangeMeta } from './range-meta.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
 /** One REKEY command converts at most this many whole sessions, and fewer if they have many entries. */

@@ -14,7 +14,7 @@ import {
 import { type Client, DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { readSubscriptionValue, readWillValue } from '../format/values.js';
 import { clientOf, walkClients } from './client-walk.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { FiredWill, Sessions } from './sessions.js';
 
 /** One turn loads or forgets about this many entries. */

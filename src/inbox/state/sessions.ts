@@ -15,7 +15,7 @@ import { DelayedMessages } from './delayed-messages.js';
 import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
 import type { RangeMeta } from './range-meta.js';
-import { NOT_GROWN, SessionRecord } from './session.js';
+import { NOT_GROWN, SessionRecord } from './session-record.js';
 import { type EntryVisitor, SessionLoader } from './session-loader.js';
 import { Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';

@@ -12,7 +12,7 @@ import {
 import { TopicTrie } from '../../topic/trie.js';
 import type { Chunk } from '../format/message-commands.js';
 import { RECENT_MATCH_MIN, RecentMatches } from './recent-matches.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import { boundOf, SubscriberChunks } from './subscriber-chunks.js';
 
 /** The members of a shared group that have persistent sessions. */

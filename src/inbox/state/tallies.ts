@@ -6,7 +6,7 @@ import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../
 import { DATA, InboxKeys, KIND } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
-import { SessionRecord } from './session.js';
+import { SessionRecord } from './session-record.js';
 
 /** The totals of some sessions. `messages` and `bytes` are those of their queues. */
 export class Tally {

@@ -2,7 +2,7 @@ import type { Boundary } from '../../kv/kv.js';
 import { DUE_BYTES } from '../format/keys.js';
 import { Deadlines } from './deadlines.js';
 import { QueueLengths } from './queue-lengths.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 import type { Subscribers } from './subscribers.js';
 
 /** A store's in-memory state for one tenant, shared by all ranges that hold a part of the tenant. */

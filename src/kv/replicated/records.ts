@@ -49,10 +49,10 @@ export const RECORDS_VERSION = 2;
  *      a queue entry names its shared group, and can be returned to it (inbox/state/group-messages.ts), and
  *      a range stores delayed messages (inbox/state/delayed-messages.ts)
  *   9  a queue entry may refer to a message that is stored once (inbox/state/bodies.ts),
- *      a queue may grow within a share of the disk, or make its publishers wait (inbox/state/backlog-room.ts), and
+ *      a queue may grow within a share of the disk, or make its publishers wait (inbox/state/backlog-capacity.ts), and
  *      a replica pushes a message once for all connections of another gateway (inbox/push/pull-server.ts)
  *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/growth.ts),
- *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-room.ts), and
+ *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  */
 export const RANGE_VERSION = 10;

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { holdsEntry, InboxKeys, nameOf } from '../../inbox/format/keys.js';
 import { lacksBody } from '../../inbox/state/bodies.js';
 import { JournalRecord, type LineVisitor } from '../../inbox/state/journal-record.js';
-import { SessionRecord } from '../../inbox/state/session.js';
+import { SessionRecord } from '../../inbox/state/session-record.js';
 import { copyCounters, Tail } from '../../inbox/state/tail.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import type { Damage } from '../../kv/io/lmdb-check.js';

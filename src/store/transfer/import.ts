@@ -34,7 +34,7 @@ import {
   writeSessionExport,
 } from '../../inbox/format/import-commands.js';
 import { referenceTo } from '../../inbox/state/bodies.js';
-import { NEVER_EXPIRES } from '../../inbox/state/session.js';
+import { NEVER_EXPIRES } from '../../inbox/state/session-record.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
 import {

@@ -9,7 +9,7 @@ import { DATA, InboxKeys, KIND, packetIdOf, type SessionAddress } from '../../in
 import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
 import { readSubscriptionValue } from '../../inbox/format/values.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
-import { SessionRecord } from '../../inbox/state/session.js';
+import { SessionRecord } from '../../inbox/state/session-record.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
   compareKeys,

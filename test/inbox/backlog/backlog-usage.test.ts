@@ -4,7 +4,7 @@ import { OP } from '../../../src/contract/contract.js';
 import { writeSeq } from '../../../src/contract/inbox-messages.js';
 import { BudgetDivider, BudgetMeter, GRACE_MS } from '../../../src/inbox/backlog/backlog-usage.js';
 import { budgetPartOf } from '../../../src/inbox/state/growth.js';
-import { SessionRecord } from '../../../src/inbox/state/session.js';
+import { SessionRecord } from '../../../src/inbox/state/session-record.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { BACKLOG_VERSION } from '../../../src/kv/replicated/records.js';
 import { StoreCluster } from '../../kv/store-cluster.js';

@@ -1,4 +1,4 @@
-import type { SessionRecord } from '../../../src/inbox/state/session.js';
+import type { SessionRecord } from '../../../src/inbox/state/session-record.js';
 import { DEFAULT_RULES, type Rules } from '../../../src/kv/balance/rules.js';
 import { recordSpan, SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { isEmpty } from '../../../src/kv/kv.js';

@@ -5,7 +5,7 @@ import type { Replica } from '../../kv/replicated/replica.js';
 import type { CapacityGrant } from '../format/queue-commands.js';
 import { grantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import { type BacklogCapacity, diskBytesOf } from '../state/backlog-room.js';
+import { type BacklogCapacity, diskBytesOf } from '../state/backlog-capacity.js';
 import type { Sessions } from '../state/sessions.js';
 import { Tally } from '../state/tallies.js';
 import { BudgetDivider, BudgetMeter, exchangeUsage, type SharedUsageSlot } from './backlog-usage.js';

@@ -4,7 +4,7 @@ import { localKey, SERVICE } from '../../kv/keys.js';
 import type { CapacityGrant } from '../format/queue-commands.js';
 import { readGrantCommand, WHOLE_BUDGET } from '../format/queue-commands.js';
 import { chargesValue, readChargesValue } from '../format/values.js';
-import type { SessionRecord } from './session.js';
+import type { SessionRecord } from './session-record.js';
 
 const KIND_CAPACITY = 0x72;
 
@@ -39,7 +39,7 @@ function keyOf(rangeId: number): Uint8Array {
 }
 
 /**
- * The disk space into which a range's queues may grow beyond their limits. The leader grants it (inbox/backlog/room-grants.ts),
+ * The disk space into which a range's queues may grow beyond their limits. The leader grants it (inbox/backlog/capacity-grants.ts),
  * and each such message is charged to it. Its key is `L s range 0x72`.
  *
  * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So

@@ -17,9 +17,9 @@ import { growthBytesOf } from '../state/backlog-capacity.js';
 import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
+import { type CapacityGrants, capacityOf } from './capacity-grants.js';
 import { FillForecast, type FillSample } from './fill-forecast.js';
 import type { ProposalLimits } from './proposal-limits.js';
-import { type CapacityGrants, capacityOf } from './capacity-grants.js';
 
 export interface BacklogsContext {
   readonly engine: KvReader;

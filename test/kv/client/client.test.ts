@@ -88,7 +88,7 @@ describe('KvClient', () => {
     expect(fixture.ask()).toBe(true);
     expect(fixture.last()).toMatchObject({
       store: 1,
-      attempt: { range: 1, epoch: 1, session: 9, sequence: 1, ask: CALL_KIND.MUTATE },
+      attempt: { range: 1, epoch: 1, session: 9, sequence: 1, callKind: CALL_KIND.MUTATE },
     });
     fixture.client.onResponse(1, 1, OUTCOME.DONE, Buffer.from('y'));
     expect(fixture.endings).toEqual([{ kind: 'done', output: Buffer.from('y') }]);

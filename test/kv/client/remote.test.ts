@@ -24,7 +24,7 @@ const attempt: fc.Arbitrary<Attempt> = fc
   .record({
     range: id,
     epoch: id,
-    ask: fc.constantFrom(CALL_KIND.MUTATE, CALL_KIND.QUERY),
+    callKind: fc.constantFrom(CALL_KIND.MUTATE, CALL_KIND.QUERY),
     session: fc.constant(77),
     sequence: id,
     lowest: id,

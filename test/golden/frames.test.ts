@@ -200,7 +200,11 @@ golden.lines('batch of queued messages', () => {
 
 // -- Messages between mqtt threads -------------------------------------------------------------------------------
 
-golden.codes('rule for a member of a group', { ...TAKE, ASKS_NAME: REQUESTS_NAME });
+golden.codes(
+  'rule for a member of a group',
+  { ...TAKE, REQUESTS_NAME },
+  { PROBE_CAPACITY: 'PROBE_ROOM', REQUESTS_NAME: 'ASKS_NAME' },
+);
 golden.codes('scope of a flush', FLUSH);
 
 golden.lines('flush', () => [`frame: ${textOf(Uint8Array.of(OP.SHARD_FLUSH))} <call> <scope>`]);

@@ -173,8 +173,8 @@ golden.lines('frame between stores', () => {
   return lines;
 });
 
-golden.codes('kind of an item between stores', ITEM);
-golden.codes('part of a snapshot', PART);
+golden.codes('kind of an item between stores', ITEM, { CHUNK_RESPONSE: 'CHUNK_ANSWER' });
+golden.codes('part of a snapshot', PART, { REQUEST: 'QUESTION' });
 golden.codes('progress of a snapshot', PROGRESS);
 golden.format('chunk of a snapshot', varints(encodeChunk, decodeChunk), {
   from: 21,
@@ -436,7 +436,7 @@ world.step(
   label => label === 'gateway message',
 );
 
-golden.codes('kind of a gateway message', GATEWAY_MESSAGE);
+golden.codes('kind of a gateway message', GATEWAY_MESSAGE, { READ_RESPONSE: 'READ_ANSWER' });
 
 // -- Clients of the map, and balancers ---------------------------------------------------------------------------
 

@@ -98,7 +98,9 @@ function clientRemedyFor(
   const isConnected = dropBound === 'budget';
   const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
   if (bound === 'limits') return lift(bound);
-  const remedy = lift(noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound);
+  const remedy = lift(
+    noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound,
+  );
   return isConnected
     ? remedy
     : `${lift('absence')} if its client has been away for longer, and otherwise ${remedy}`;

@@ -61,7 +61,8 @@ function listenOnce(port: number, keep = false): Promise<boolean> {
   });
 }
 
-let slice: Promise<number> | undefined;
+const claimed: Promise<number>[] = [];
+let sliceCount = 1;
 let taken = 0;
 
 /** Reserves a slice of ports for this process by listening on its first port, and returns that port. */
@@ -75,12 +76,18 @@ async function claimSlice(): Promise<number> {
   throw new Error('no free slice of ports found');
 }
 
+/** Lets `freePort` go through more slices before it repeats a port. A file that runs dozens of nodes at once needs that. */
+export function usePortSlices(count: number): void {
+  sliceCount = count;
+}
+
 /** Returns a free port that no other test process is given. It lies below the range for outgoing connections. */
 export async function freePort(): Promise<number> {
-  slice ??= claimSlice();
-  const first = await slice;
   for (let attempt = 1; attempt < SLICE_PORTS; attempt++) {
-    const port = first + 1 + (taken++ % (SLICE_PORTS - 1));
+    const turn = taken++;
+    const slice = Math.floor(turn / (SLICE_PORTS - 1)) % sliceCount;
+    claimed[slice] ??= claimSlice();
+    const port = (await claimed[slice]) + 1 + (turn % (SLICE_PORTS - 1));
     if (await listenOnce(port)) return port;
   }
   throw new Error('no free port found');

@@ -1,0 +1,62 @@
+/**
+ * Compares today's build with the last releases by what clients get in drawn scenes (scenes/comparison.ts). With
+ * SHOALMQ_CLI, another build stands in for today's.
+ */
+import { resolve } from 'node:path';
+import { beforeAll, describe, expect, it, vi } from 'vitest';
+import { stringify } from 'yaml';
+import { usePortSlices } from '../../e2e/broker.js';
+import { lacksProgram } from '../../requirements.js';
+import { CASES, SEED, sized } from '../../seed.js';
+import { commandOf, FIFTH_RELEASE, lacksCommit, SIXTH_RELEASE } from '../old-releases.js';
+import { type Build, Comparison } from './scenes/comparison.js';
+import { drawScene, SUBJECTS } from './scenes/scene.js';
+
+const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE];
+const PRESENT: Build = { name: 'the present build', cli: resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js') };
+const SCENES = sized(1, 2) * SUBJECTS.length;
+
+vi.setConfig({ maxConcurrency: SUBJECTS.length });
+
+function replayOf(title: string): string {
+  const standIn = process.env.SHOALMQ_CLI === undefined ? '' : `SHOALMQ_CLI=${PRESENT.cli} `;
+  const vitest = 'npx vitest run --config test/vitest.config.ts release/scenes';
+  return `${standIn}SHOALMQ_SEED=${SEED} SHOALMQ_CASES=${CASES} ${vitest} -t ${title}`;
+}
+
+describe.skipIf(RELEASES.some(lacksCommit) || lacksProgram('ss'))(
+  'clients fare no worse than on a release',
+  () => {
+    let releases: Build[];
+    beforeAll(() => {
+      releases = RELEASES.map(commit => ({ name: commit, cli: commandOf(commit) }));
+      releases = releases.filter(({ cli }) => cli !== PRESENT.cli);
+      usePortSlices(SCENES);
+    });
+
+    for (let index = 0; index < SCENES; index++) {
+      const title = `scene-${index}`;
+      it.concurrent(title, async () => {
+        const scene = drawScene(index);
+        // Three clusters need a core for themselves, so only the search plays them side by side.
+        const isCompared = scene.nodes === 1 || CASES > 1;
+        const comparison = new Comparison(scene, isCompared ? releases : [], PRESENT);
+        const print = async () => [
+          stringify(scene, { collectionStyle: 'flow', lineWidth: 200 }),
+          ...(await comparison.diagnosis()),
+          `replay: ${replayOf(title)}`,
+        ];
+        try {
+          const faults = await comparison.play();
+          for (const note of comparison.notes) console.log(`${title}: ${note}`);
+          expect(faults, faults.join('\n')).toEqual([]);
+        } catch (error) {
+          console.error([title, ...(await print())].join('\n'), error);
+          throw error;
+        } finally {
+          await comparison.close();
+        }
+      });
+    }
+  },
+);

@@ -26,7 +26,7 @@ const OF_PRODUCT: readonly Fault[] = [
       edit('src/mqtt/connection/connection', 'this.shard.input.markResumed(this)', 'this.handleKeptInput()'),
       // The assertions would stop the thread before a client could see the fault.
       edit('src/mqtt/connection/connection', 'this.shard.input.source === this', 'true'),
-      edit('src/mqtt/tenant', 'ofMessage.name === ofReceiver.name', 'true'),
+      edit('src/mqtt/message/tenant', 'ofMessage.name === ofReceiver.name', 'true'),
     ],
   },
   {
@@ -39,7 +39,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a node that had stood still published the wills of clients that had moved',
     file: 'test/sim/devices/scripts.test',
     test: 'the new connection after a freeze',
-    edits: [edit('src/mqtt/session/fence', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
+    edits: [edit('src/mqtt/dispatch/fence', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
   },
   {
     about: 'a CONNECT whose socket was closed ended a newer session',

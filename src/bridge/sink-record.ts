@@ -4,7 +4,7 @@ import type { MessageProperties } from '../clients/clients.js';
 import { decodeProperties } from '../clients/message-view.js';
 import { Message, readMessage, writeMessage } from '../contract/message.js';
 import { decodeOrigin } from '../contract/origin.js';
-import type { Publication } from '../mqtt/publish/publication.js';
+import type { Publication } from '../mqtt/message/publication.js';
 
 export interface SinkRecord {
   /** A UUID that every attempt to write the message repeats. */

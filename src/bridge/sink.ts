@@ -18,7 +18,7 @@ import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
-import type { Publication } from '../mqtt/publish/publication.js';
+import type { Publication } from '../mqtt/message/publication.js';
 import { Backoff } from './backoff.js';
 import { BatchLimits } from './batch-limits.js';
 import { SEE_BRIDGES } from './forecast.js';

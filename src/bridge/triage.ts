@@ -7,7 +7,7 @@
  */
 import type { Clock } from '../base/env.js';
 import type { Fifo } from '../base/fifo.js';
-import type { Publication } from '../mqtt/publish/publication.js';
+import type { Publication } from '../mqtt/message/publication.js';
 
 export interface Candidate {
   readonly publication: Publication;

@@ -1,5 +1,5 @@
 /**
- * The publisher of a message, which travels and is stored with it if a tap matches its topic (mqtt/routing/taps.ts). A flag
+ * The publisher of a message, which travels and is stored with it if a tap matches its topic (mqtt/dispatch/taps.ts). A flag
  * of the frame or record announces it, so a client can neither forge it nor receive it.
  *
  * It precedes the message's properties, and is encoded as a user property whose name is the client id and whose value is

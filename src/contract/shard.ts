@@ -27,7 +27,7 @@ export function writePublish(
   writeDeduplicationId(writer, deduplicationId);
 }
 
-/** Says which messages must have arrived before a SHARD_FLUSH is answered (mqtt/peers/flusher.ts). */
+/** Says which messages must have arrived before a SHARD_FLUSH is answered (mqtt/publish/flusher.ts). */
 export const FLUSH = {
   /** The messages that precede the request on its ring. */
   RING: 0,
@@ -75,7 +75,7 @@ export class OfferReader {
   }
 }
 
-/** One or more plain PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/publish/burst.ts). */
+/** One or more plain PUBLISH packets for one topic, at [passStart, passEnd) of `buffer` (mqtt/message/burst.ts). */
 export interface Packets {
   qos: number;
   publishedAtMs: number;

@@ -23,9 +23,9 @@
  * object is reused. Otherwise it is kept: `Publisher` dispatches its messages in order as their topics become routed,
  * and acknowledges them in order as their `waits` reach 0. A wait is a frame whose reply must come first: INBOX_INSERT,
  * RETAIN_SET at QoS 1 and 2, or an offer to a shared group on another shard. Another shard is awaited only if it is
- * behind, or if the publisher could be told of a full queue (peers/forwarded.ts); otherwise it is enough that the frame
+ * behind, or if the publisher could be told of a full queue (mqtt/publish/forwarded.ts); otherwise it is enough that the frame
  * is on the ring, in order, because only transient sessions depend on it.
- * Consecutive packets to one topic take this path as one burst (publish/burst.ts).
+ * Consecutive packets to one topic take this path as one burst (mqtt/message/burst.ts).
  *
  * **Order.** SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`. A step begins when the messages
  * before it are dispatched, and later messages wait until it ends after its SUBACK. A will waits in the same way. While
@@ -56,7 +56,7 @@
  * **One owner.** CONNECT claims the client id (session/client-ids.ts) before it attaches the inbox, and releases the id only
  * after DETACH was answered, even if the client leaves in between (`SessionOpener.abandon`). A kick for a closing
  * connection is answered when that connection is gone. Two connections therefore never have the same session at once.
- * A connection that has published also keeps the id until its messages have arrived (peers/flusher.ts), so the messages
+ * A connection that has published also keeps the id until its messages have arrived (mqtt/publish/flusher.ts), so the messages
  * of the next connection cannot overtake them.
  *
  * **Shared groups.** The publishing shard picks a shard, weighted by live members, and there the next member with

@@ -11,14 +11,14 @@ import {
 } from '../contract/queues.js';
 import { mayReceive } from '../mqtt/auth/read-acl.js';
 import { sentLength } from '../mqtt/connection/sender.js';
-import { Publication } from '../mqtt/publish/publication.js';
+import { Publication } from '../mqtt/message/publication.js';
+import type { Subscription, Tenant } from '../mqtt/message/tenant.js';
 import { AWAITING } from '../mqtt/session/inflight-out.js';
 import { canDeliverNow, resumeSending } from '../mqtt/session/publish-out.js';
 import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/session/queue-subscriptions.js';
 import type { Session } from '../mqtt/session/session.js';
 import { drop, subscribeFor } from '../mqtt/session/subscribe.js';
 import type { Shard } from '../mqtt/shard.js';
-import type { Subscription, Tenant } from '../mqtt/tenant.js';
 import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
 

@@ -6,7 +6,7 @@ import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/bridge/sink
 import { bridges } from '../../src/config/bridges.js';
 import { Message } from '../../src/contract/message.js';
 import { encodeOrigin } from '../../src/contract/origin.js';
-import { Publication } from '../../src/mqtt/publish/publication.js';
+import { Publication } from '../../src/mqtt/message/publication.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 

@@ -15,7 +15,7 @@
  * | mosquitto.ts, split.ts | two further deployments: mosquitto, and a cluster whose tenant is split |
  */
 import { timingsAt } from '../../src/base/timings.js';
-import { REPLY_TIMEOUT_MS } from '../../src/mqtt/peers/egress.js';
+import { REPLY_TIMEOUT_MS } from '../../src/mqtt/dispatch/egress.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
 import { randomFor } from '../seed.js';

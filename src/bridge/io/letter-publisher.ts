@@ -4,8 +4,8 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { REASON_PROPERTY } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';
 import { decodeOrigin, encodeUserProperty, type Origin } from '../../contract/origin.js';
+import { Publication } from '../../mqtt/message/publication.js';
 import { BrokerPublisher } from '../../mqtt/publish/broker-publisher.js';
-import { Publication } from '../../mqtt/publish/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 
 const REASON_PREFIX = encodeUserProperty(REASON_PROPERTY, '').subarray(0, -2);

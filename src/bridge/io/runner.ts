@@ -5,7 +5,7 @@ import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
-import { setTaps, type Tap } from '../../mqtt/routing/taps.js';
+import { setTaps, type Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { Bridge } from '../bridge.js';
 import { openLocalStream } from './local-stream.js';

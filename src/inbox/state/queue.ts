@@ -173,7 +173,7 @@ export class Queue {
     return INSERT_RESULT.DROPPED_OLDEST;
   }
 
-  /** Stores a message in a full queue, and lets its thread hold back further ones (mqtt/publish/queue-gates.ts). */
+  /** Stores a message in a full queue, and lets its thread hold back further ones (mqtt/dispatch/queue-gates.ts). */
   private overflow(
     policy: QueuePolicy,
     session: SessionRecord,

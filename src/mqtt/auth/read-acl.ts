@@ -1,9 +1,9 @@
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/tenant.js';
 import type { Session } from '../session/session.js';
-import type { Subscription } from '../tenant.js';
 import { confirm, type Decision, failUndecided, whenDecided } from './async-acl.js';
 
 /** The most decisions that one session caches. */

@@ -1,10 +1,10 @@
 import { identityAfterReload } from '../../auth/auth.js';
 import { REASON } from '../../codec/codec.js';
 import type { Identity } from '../../plugin/plugin.js';
+import type { Subscription } from '../message/tenant.js';
 import { readsWholeQueue } from '../session/queue-subscriptions.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';
-import type { Subscription } from '../tenant.js';
 import { confirm, failUndecided, whenDecided } from './async-acl.js';
 import type { AuthVersions } from './listener-access.js';
 import { ReadAcl } from './read-acl.js';

@@ -40,7 +40,7 @@ import type { ClientSocket, CloseCause, Gatherer, SocketHandler } from '../../tr
 import { continueAuthentication } from '../auth/authentication.js';
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { reauthenticate } from '../auth/reauthentication.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
 import { Connect } from '../session/connect.js';
 import { endSession, onDisconnect, type WillPolicy } from '../session/disconnect.js';
 import { respondInOrder } from '../session/output-order.js';

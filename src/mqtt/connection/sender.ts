@@ -19,13 +19,13 @@ import {
   writePublish,
   writePublishHead,
 } from '../../codec/publish-encoder.js';
+import { Encoding } from '../message/encoding.js';
+import type { Publication } from '../message/publication.js';
+import { Slab } from '../message/slab.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
-import type { Publication } from '../publish/publication.js';
 import type { ConnectionStats } from './connection-stats.js';
-import { Encoding } from './encoding.js';
 import type { Outbox, Writer } from './outbox.js';
 import { SHARED_BYTES_MIN } from './output-memory.js';
-import { Slab } from './slab.js';
 
 const NO_IDS: readonly number[] = [];
 const ACK_SLAB_BYTES = 16 * 1024; // @tiny 64 256

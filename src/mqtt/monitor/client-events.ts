@@ -10,7 +10,7 @@ import {
   wantedEvents,
 } from '../../contract/events.js';
 import { Message } from '../../contract/message.js';
-import { Publication } from '../publish/publication.js';
+import { Publication } from '../message/publication.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { reasonName } from './packet-text.js';

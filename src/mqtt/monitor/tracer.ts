@@ -3,11 +3,11 @@ import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import type { Connection } from '../connection/connection.js';
-import { BurstParts } from '../publish/burst.js';
-import type { Publication } from '../publish/publication.js';
+import { BurstParts } from '../message/burst.js';
+import type { Publication } from '../message/publication.js';
+import type { Topic } from '../message/tenant.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import type { Topic } from '../tenant.js';
 import { PACKET_NAMES, publishText, receivedText, subscriptionText } from './packet-text.js';
 import { type Client, type EventFields, Trace, type TracedSocket } from './trace.js';
 

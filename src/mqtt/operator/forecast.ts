@@ -16,10 +16,10 @@ import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../t
 import type { ListenerAccess } from '../auth/listener-access.js';
 import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
 import { sentLength } from '../connection/sender.js';
-import { delayOf } from '../publish/delayed-publish.js';
-import { costOf } from '../publish/message-content.js';
+import { costOf } from '../message/message-content.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Filter } from '../routing/local-routes.js';
+import { delayOf } from '../session/delayed-publish.js';
 import { canDeliverNow } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';

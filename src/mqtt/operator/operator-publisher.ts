@@ -5,12 +5,12 @@ import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
 import { REASON } from '../../codec/codec.js';
 import type { Message } from '../../contract/message.js';
+import type { Gate } from '../dispatch/queue-gates.js';
+import { Publication } from '../message/publication.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
-import { delayOf, wrapIfDelayed } from '../publish/delayed-publish.js';
-import { Publication } from '../publish/publication.js';
 import { topicViolation } from '../publish/publish-checks.js';
-import type { Gate } from '../publish/queue-gates.js';
 import type { Router } from '../routing/router.js';
+import { delayOf, wrapIfDelayed } from '../session/delayed-publish.js';
 import type { Shard } from '../shard.js';
 import type { Policy } from '../tenants/policy.js';
 

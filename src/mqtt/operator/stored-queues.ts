@@ -23,7 +23,7 @@ import {
 } from '../../contract/inbox-messages.js';
 import { type Message, NO_CAPACITY } from '../../contract/message.js';
 import { writeSubscriptions } from '../../contract/subscription.js';
-import { Publication } from '../publish/publication.js';
+import { Publication } from '../message/publication.js';
 import type { Shard } from '../shard.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 import { withClientId } from './session-changes.js';

@@ -6,14 +6,14 @@ import { Message, readMessage } from '../../contract/message.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
 import { readWillOrigin } from '../../contract/will.js';
+import { statusOf } from '../dispatch/store-calls.js';
+import { Publication } from '../message/publication.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Router } from '../routing/router.js';
+import { wrapIfDelayed } from '../session/delayed-publish.js';
 import { RetainWillStep } from '../session/will.js';
 import type { Shard } from '../shard.js';
-import type { Tenant } from '../tenant.js';
-import { wrapIfDelayed } from './delayed-publish.js';
-import { Publication } from './publication.js';
 import { Publisher } from './publisher.js';
-import { statusOf } from './store-calls.js';
 
 /** Publishes on the broker's own behalf: wills, `$SYS` topics, and messages that a member of a shared group left behind. */
 export class BrokerPublisher extends Publisher {

@@ -1,12 +1,12 @@
 import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
+import type { Gate } from '../dispatch/queue-gates.js';
+import { Publication } from '../message/publication.js';
+import type { Topic } from '../message/tenant.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
-import type { Topic } from '../tenant.js';
-import { Publication } from './publication.js';
-import type { Gate } from './queue-gates.js';
 import { Step } from './step.js';
 
 /** The origin of a message, as far as routing needs to know it. */

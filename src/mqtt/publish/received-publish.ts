@@ -8,9 +8,9 @@ import {
 } from '../../base/metrics.js';
 import { PUBLISH } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
-import type { Topic } from '../tenant.js';
-import { extendBurst } from './burst.js';
-import type { Publication } from './publication.js';
+import { extendBurst } from '../message/burst.js';
+import type { Publication } from '../message/publication.js';
+import type { Topic } from '../message/tenant.js';
 import { passThroughEnd } from './publish-checks.js';
 
 /** Fills `publication` with the PUBLISH in `view`. */

@@ -4,11 +4,11 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { REQUESTS_NAME, TAKE } from '../../contract/remote.js';
+import { mustBeRepeated } from '../dispatch/store-calls.js';
+import { Publication } from '../message/publication.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Router } from '../routing/router.js';
-import type { Tenant } from '../tenant.js';
 import { ReportingPublisher } from './broker-publisher.js';
-import { Publication } from './publication.js';
-import { mustBeRepeated } from './store-calls.js';
 
 /** A request whose messages take this much memory is a part of a backlog. */
 const BACKLOG_BYTES = 64 * 1024; // @tiny 512 4096

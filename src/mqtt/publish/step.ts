@@ -1,4 +1,4 @@
-import { costOf } from './message-content.js';
+import { costOf } from '../message/message-content.js';
 
 /**
  * An operation that is ordered among the messages of a source, such as a SUBSCRIBE or UNSUBSCRIBE. It begins when all

@@ -4,9 +4,9 @@ import { WANTS } from '../../contract/interest.js';
 import { readResult, readResultCount } from '../../contract/results.js';
 import { ROUTE_RESULT, type Route, writeRouteChange } from '../../contract/routes.js';
 import { groupKey, type ParsedFilter } from '../../topic/topic.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
-import type { Tenant } from '../tenant.js';
 import type { ThreadFilters } from './thread-filters.js';
 
 /** A filter without its share prefix. */

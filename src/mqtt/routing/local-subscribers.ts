@@ -5,10 +5,17 @@ import type { HashKeys } from '../../topic/hash.js';
 import { HeldValues } from '../../topic/paged.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
-import { withoutDeniedReaders } from '../auth/denied-readers.js';
-import { NOBODY, NONE, SubscriberList, type Subscription, type Tenant, type Topic } from '../tenant.js';
+import { onePerCopy } from '../dispatch/deliver.js';
+import {
+  NOBODY,
+  NONE,
+  SubscriberList,
+  type Subscription,
+  type Tenant,
+  type Topic,
+} from '../message/tenant.js';
 import { AgingCache } from './aging-cache.js';
-import { onePerCopy } from './deliver.js';
+import { withoutDeniedReaders } from './denied-readers.js';
 import { FOR_INBOX } from './thread-filters.js';
 
 /** A merged list with fewer subscriptions is built for each topic, because that is as fast as remembering it. */

@@ -8,13 +8,13 @@ import type { LevelHashes } from '../../topic/fingerprint.js';
 import { type HashKeys, mix } from '../../topic/hash.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
+import type { TopicGroup } from '../message/shared-group.js';
+import type { Receivers, Topic } from '../message/tenant.js';
 import { type Caller, callback } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
-import type { Receivers, Topic } from '../tenant.js';
 import { AgingCache } from './aging-cache.js';
 import type { Waiter } from './cache-lease.js';
-import { bytesOf, receiversOf } from './receivers.js';
-import type { TopicGroup } from './shared-group.js';
+import { bytesOf, receiversOf } from './matched-receivers.js';
 import type { ThreadFilters } from './thread-filters.js';
 
 /** A longer walk over a tenant's unusual filters is left to the match thread, so that it delays no other client. */

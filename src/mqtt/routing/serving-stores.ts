@@ -3,7 +3,7 @@ import { type EncodedSpans, readSpans, WHOLE_TENANT } from '../../contract/spans
 import { compareKeys, copyOf, KIND_CLIENT, prefixEnd, rawText, SERVICE, tenantKey } from '../../kv/keys.js';
 import { type Boundary, covers, onlyKey } from '../../kv/kv.js';
 import { findAt } from '../../kv/propose/range-directory.js';
-import type { Tenant } from '../tenant.js';
+import type { Tenant } from '../message/tenant.js';
 
 interface ServedSpan extends Boundary {
   readonly store: number;

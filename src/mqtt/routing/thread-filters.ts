@@ -4,8 +4,8 @@ import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import { TextScratch } from '../../topic/level-key.js';
 import { SharedSlots, sharedSlotsMemory } from '../../topic/shared-slots.js';
 import { ValueList } from '../../topic/value-list.js';
+import type { Tenant, Topic } from '../message/tenant.js';
 import type { Links } from '../peers/thread-peers.js';
-import type { Tenant, Topic } from '../tenant.js';
 
 /** The head has the version in its first row. Each further row lists the codes of shapes, and ends at a 0. */
 const VERSION = 0;

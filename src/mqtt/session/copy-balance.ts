@@ -1,5 +1,5 @@
 import { hashBytes, hashKeys } from '../../topic/hash.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
 
 /** A copy that cannot be noted any more may be delivered twice. */
 const MESSAGES_MAX = 16_384;

@@ -1,8 +1,8 @@
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Shard } from '../shard.js';
-import type { Tenant } from '../tenant.js';
 import { Session } from './session.js';
 
 /** A part of the broker that consumes a session's messages. It acknowledges them with PUBACK, as a client does. */

@@ -1,5 +1,5 @@
+import type { LocalGroup } from '../message/shared-group.js';
 import { hasConnectedMember } from '../publish/returned-messages.js';
-import type { LocalGroup } from '../routing/shared-group.js';
 import type { Session } from './session.js';
 
 /**

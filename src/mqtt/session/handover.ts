@@ -1,7 +1,7 @@
 import { matches, overlaps } from '../../topic/topic.js';
 import { subscriptionsTo } from '../auth/read-acl.js';
-import type { Publication } from '../publish/publication.js';
-import { merge, type Subscription } from '../tenant.js';
+import type { Publication } from '../message/publication.js';
+import { merge, type Subscription } from '../message/tenant.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { deliverQos0 } from './publish-out.js';
@@ -32,7 +32,7 @@ interface Held {
  *
  * 1. The routes are added, so that every publisher serves both paths. Topics that leave the live path are still
  *    delivered live, and the copies of both paths are noted.
- * 2. A flush of the cluster (peers/flusher.ts) brings in the live copies of what the inbox had delivered before.
+ * 2. A flush of the cluster (mqtt/publish/flusher.ts) brings in the live copies of what the inbox had delivered before.
  * 3. Live copies for topics that enter the live path are held from now on. A second flush puts the messages that were
  *    not held, and those that were delivered live before step 1, into the inbox's log.
  * 4. The inbox stores the change, and its delivery pauses. A third flush brings in the live copies of all messages that

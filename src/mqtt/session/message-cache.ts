@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { bodyBytes, bodyId, bodyLifetime, REFERENCE_BYTES } from '../../contract/queue-entry.js';
-import { Publication } from '../publish/publication.js';
+import { Publication } from '../message/publication.js';
 
 /** The unsent messages of a thread's persistent sessions take at most this much, or that much near the memory limit. */
 const CACHE_BYTES_MAX = 16 * 1024 * 1024; // @tiny 1024 16384

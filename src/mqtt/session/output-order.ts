@@ -1,5 +1,5 @@
 import { Fifo } from '../../base/fifo.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
 import { Step } from '../publish/step.js';
 import { HeldMessages, type Verdict } from './held-messages.js';
 import { isWindowFull } from './publish-out.js';

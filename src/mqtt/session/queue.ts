@@ -1,6 +1,6 @@
 import type { QueuedCopy } from '../auth/read-acl.js';
-import type { Publication } from '../publish/publication.js';
-import type { Subscription } from '../tenant.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/tenant.js';
 import type { QueueBudget } from './queue-budget.js';
 import type { Session } from './session.js';
 

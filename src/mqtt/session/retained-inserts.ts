@@ -1,11 +1,11 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import type { InsertTarget } from '../../contract/inbox-messages.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
+import { assertSameTenant, type Tenant, Topic } from '../message/tenant.js';
 import type { Source } from '../publish/publisher.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
-import { assertSameTenant, type Tenant, Topic } from '../tenant.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
 const PENDING_BYTES_MAX = 2 * 1024 * 1024; // @tiny 256 4096

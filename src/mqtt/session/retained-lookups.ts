@@ -3,10 +3,10 @@ import { duplicate } from '../../base/word-copy.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
+import { Publication } from '../message/publication.js';
+import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
-import { Publication } from '../publish/publication.js';
 import type { Shard } from '../shard.js';
-import { assertSameTenant, type Tenant } from '../tenant.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */

@@ -1,4 +1,4 @@
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
 import { hashOfPayload } from './copy-balance.js';
 import type { Start } from './retained-request.js';
 

@@ -6,10 +6,10 @@
  * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
  */
 import { TAKE } from '../../contract/remote.js';
+import type { LocalGroup } from '../message/shared-group.js';
+import type { Subscription } from '../message/tenant.js';
 import { probeGroup } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
-import type { LocalGroup } from '../routing/shared-group.js';
-import type { Subscription } from '../tenant.js';
 import { WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
 import type { Session } from './session.js';
 

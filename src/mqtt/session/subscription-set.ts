@@ -1,4 +1,4 @@
-import type { Subscription } from '../tenant.js';
+import type { Subscription } from '../message/tenant.js';
 
 const FEW_MAX = 8; // @tiny 1 2
 

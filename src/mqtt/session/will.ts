@@ -6,10 +6,10 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { Message } from '../../contract/message.js';
 import { SET_BY } from '../../contract/retain.js';
 import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
-import { Publication } from '../publish/publication.js';
+import { countRefusal, failureOfWill } from '../dispatch/store-calls.js';
+import { Publication } from '../message/publication.js';
 import type { Publisher } from '../publish/publisher.js';
 import { Step } from '../publish/step.js';
-import { countRefusal, failureOfWill } from '../publish/store-calls.js';
 
 export interface Will extends WillMessage {
   /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). */
@@ -54,7 +54,7 @@ export class DeduplicationIds {
  * Stores a will with a deduplication id as a retained message before it is delivered. Repeated deliveries are dropped, so a client
  * that subscribes between two attempts can receive the will only as a retained message.
  *
- * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (peers/flusher.ts).
+ * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (mqtt/publish/flusher.ts).
  */
 export class RetainWillStep extends Step {
   private readonly publications: readonly Publication[];

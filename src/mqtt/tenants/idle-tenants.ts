@@ -1,7 +1,7 @@
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { AckCall } from '../publish/store-calls.js';
+import { AckCall } from '../dispatch/store-calls.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Router } from '../routing/router.js';
-import type { Tenant } from '../tenant.js';
 
 /** Call `findIdleTenants` at this interval. An unused tenant is found after one to two intervals. */
 export const IDLE_SEARCH_MS = 10_000;

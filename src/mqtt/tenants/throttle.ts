@@ -1,7 +1,7 @@
 import { TokenBucket } from '../../tenants/shared-rate.js';
 import { RATE } from '../../tenants/tenants.js';
 import type { Connection } from '../connection/connection.js';
-import type { Publication } from '../publish/publication.js';
+import type { Publication } from '../message/publication.js';
 import { resumeSending } from '../session/publish-out.js';
 import type { TenantAccount } from './account.js';
 

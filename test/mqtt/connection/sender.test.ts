@@ -4,7 +4,7 @@ import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics
 import { Message } from '../../../src/contract/message.js';
 import { Outbox } from '../../../src/mqtt/connection/outbox.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
-import { Publication } from '../../../src/mqtt/publish/publication.js';
+import { Publication } from '../../../src/mqtt/message/publication.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Sink } from './sink.js';
 

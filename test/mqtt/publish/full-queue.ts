@@ -1,5 +1,5 @@
 import { ownLimits } from '../../../src/base/queue-limits.js';
-import { setTaps } from '../../../src/mqtt/routing/taps.js';
+import { setTaps } from '../../../src/mqtt/dispatch/taps.js';
 import type { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 

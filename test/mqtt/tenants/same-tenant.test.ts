@@ -3,7 +3,7 @@ import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
-import { Publication } from '../../../src/mqtt/publish/publication.js';
+import { Publication } from '../../../src/mqtt/message/publication.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -98,7 +98,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-ambushes',
     edits: [
       edit(
-        'src/mqtt/publish/store-calls',
+        'src/mqtt/dispatch/store-calls',
         'this.publication.isWill ? 0',
         'this.publication.isWill || (this.publisher.ended && this.mark === 0) ? 0',
       ),
@@ -122,7 +122,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-delays',
     edits: [
       edit(
-        'src/mqtt/publish/due-messages',
+        'src/mqtt/session/due-messages',
         'publication.deduplicationId = deduplicationId',
         'publication.deduplicationId = 0',
       ),

@@ -1,0 +1,107 @@
+import type { Log } from '../../base/env.js';
+import { DROP, DROPS } from '../../base/metrics.js';
+import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
+import type { FullQueue } from '../../contract/events.js';
+import { NO_CAPACITY } from '../../contract/message.js';
+import { remedyFor } from '../../contract/queue-remedies.js';
+import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
+import type { Publication } from '../message/publication.js';
+import type { Session } from '../session/session.js';
+import type { TenantAccount } from '../tenants/account.js';
+
+const WINDOW_MS = 60_000;
+/** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
+const NAMED_MAX = 20;
+
+/** A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. */
+type DropBound = Extract<QueueBound, 'limits' | 'budget'>;
+
+type Account = Pick<TenantAccount, 'policy' | 'noCapacity'>;
+
+/** Counts and reports a message that the queue of a transient session has dropped. */
+export function countQueueDrop(session: Session, publication: Publication, bound: DropBound): void {
+  const { shard, connection } = session;
+  shard.counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
+  connection.queueDropped++;
+  session.router.dropLog?.queueFull(session.tenant.name, session.clientId, bound);
+  shard.monitor?.droppedFor(connection, publication, 'queue_full');
+}
+
+/** Logs the sessions whose queues are full, each at most once a minute, and reports them for the alarm. */
+export class DropLog {
+  private readonly log: Log;
+  private readonly accountOf: (tenant: string) => Account;
+  private readonly nowMs: () => number;
+  report: ((queue: FullQueue) => void) | undefined;
+  private readonly named = new Set<string>();
+  private sinceMs = 0;
+
+  constructor(log: Log, accountOf: (tenant: string) => Account, nowMs: () => number) {
+    this.log = log;
+    this.accountOf = accountOf;
+    this.nowMs = nowMs;
+  }
+
+  /** Reports that a session's full queue has dropped a message. `isRefusal` says that a store has dropped the new one. */
+  queueFull(tenant: string, clientId: string, bound: DropBound, isRefusal = false): void {
+    const nowMs = this.nowMs();
+    if (nowMs - this.sinceMs >= WINDOW_MS) {
+      this.named.clear();
+      this.sinceMs = nowMs;
+    }
+    if (this.named.size >= NAMED_MAX) return;
+    const name = `${tenant}\0${clientId}`;
+    if (this.named.has(name)) return;
+    this.named.add(name);
+    const account = this.accountOf(tenant);
+    const { queueMessagesMax, queueBytesMax, queueDropPolicy, connectedQueuesBytesMax } =
+      account.policy.limits;
+    const values =
+      bound === 'budget' ? { connectedQueuesBytesMax } : { queueMessagesMax, queueBytesMax, queueDropPolicy };
+    // The limits of the node and of the tenant do not apply to the sessions of queues and bridges.
+    const isOwn = clientId.startsWith(BRIDGE_ID_PREFIX);
+    const remedy = isOwn
+      ? ownRemedyFor(clientId, account)
+      : clientRemedyFor(clientId, account, bound, isRefusal);
+    this.log.warn(
+      { tenant, clientId, ...(!isOwn && values) },
+      `a session is losing messages because its queue is full; ${remedy}`,
+    );
+    this.report?.({ tenant, clientId, remedy, failsPublishers: isRefusal && !isOwn });
+  }
+}
+
+/** This thread does not know whether the queue of a bridge or of jobs may grow. */
+function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity }: Account): string {
+  const lift = (bound: QueueBound) => remedyFor(bound, { clientId, hasOwnLimits: true, node: limits });
+  if (!clientId.startsWith(DEAD_LETTERS_ID_PREFIX))
+    return `${lift('limits')}, or ${lift(noCapacity & NO_CAPACITY.OTHERS ? 'quota' : 'disk')} if neither is set`;
+  const isByQuota =
+    (noCapacity & NO_CAPACITY.LETTERS) !== 0 ||
+    letterBytesMaxOf(limits.deadLetterBytesMax, quotas.queuedBytesMax) < limits.deadLetterBytesMax;
+  return `send the dead letters again, or ${lift(isByQuota ? 'quota' : 'limits')}`;
+}
+
+/** A store's refusal does not say for how long a client has been away. */
+function clientRemedyFor(
+  clientId: string,
+  { policy, noCapacity }: Account,
+  dropBound: DropBound,
+  isRefusal: boolean,
+): string {
+  const { limits: node, queueLimits } = policy;
+  const lift = (bound: QueueBound) =>
+    remedyFor(bound, { clientId, hasOwnLimits: queueLimits !== undefined, node });
+  if (!isRefusal) return lift(dropBound);
+  const isConnected = dropBound === 'budget';
+  const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
+  if (bound === 'limits') return lift(bound);
+  const remedy = lift(
+    noCapacity & (isConnected ? NO_CAPACITY.CONNECTED : NO_CAPACITY.OTHERS) ? 'quota' : bound,
+  );
+  return isConnected
+    ? remedy
+    : `${lift('absence')} if its client has been away for longer, and otherwise ${remedy}`;
+}

@@ -1,0 +1,138 @@
+import { OP, STATUS } from '../../contract/contract.js';
+import type { Publication } from '../message/publication.js';
+import type { Topic } from '../message/tenant.js';
+import { callback } from '../peers/caller.js';
+import type { Publisher, Source } from '../publish/publisher.js';
+import type { Router } from '../routing/router.js';
+
+/** The closed gate of one full sink or queue. */
+export class Gate {
+  readonly tenant: string;
+  readonly clientId: string;
+  /** The publishers whose next message waits to be dispatched. */
+  readonly held = new Set<Publisher>();
+  /** The messages that the queue has stored beyond its bound, and that are not acknowledged yet. */
+  readonly withheld = new Map<Source, Publication[]>();
+  isRequesting = false;
+
+  constructor(tenant: string, clientId: string) {
+    this.tenant = tenant;
+    this.clientId = clientId;
+  }
+
+  withhold(publication: Publication, publisher: Source): void {
+    if (publisher.drains?.(this.clientId)) return;
+    publication.waits++;
+    if (this.withheld.get(publisher)?.push(publication) === undefined)
+      this.withheld.set(publisher, [publication]);
+  }
+
+  settle(publisher: Source): void {
+    const publications = this.withheld.get(publisher) ?? [];
+    this.withheld.delete(publisher);
+    for (const publication of publications) publisher.settle(publication);
+  }
+
+  release(publisher: Publisher): void {
+    this.settle(publisher);
+    if (this.held.delete(publisher)) publisher.advance();
+  }
+}
+
+/**
+ * Makes clients wait for the sinks and queues with `whenFull: wait`.
+ *
+ * Such a queue stores the messages that are under way when it becomes full, and its reply closes the thread's gate. Later
+ * QoS 1 and 2 messages to its topics stay in their `Publisher`, before any receiver has them. So nothing is repeated or
+ * reordered, and `limits.pendingPublishBytesMax` bounds each client's memory. The thread asks the store in each tick
+ * whether the gate may open. Other topics, other clients and the store never wait. Neither do the queue's own members,
+ * because they may finish a job only when its follow-up job is acknowledged.
+ */
+export class QueueGates {
+  private readonly router: Router;
+  private closed: readonly Gate[] = [];
+
+  constructor(router: Router) {
+    this.router = router;
+  }
+
+  get isAnyClosed(): boolean {
+    return this.closed.length > 0;
+  }
+
+  /** Returns true if this node declares a sink or a queue with that session, whose publishers wait. */
+  has(tenant: string, clientId: string): boolean {
+    return this.router.taps?.ofOwner(tenant, clientId).some(({ waitsWhenFull }) => waitsWhenFull) === true;
+  }
+
+  close(tenant: string, clientId: string): Gate {
+    let gate = this.find(tenant, clientId);
+    if (gate === undefined) this.closed = [...this.closed, (gate = new Gate(tenant, clientId))];
+    return gate;
+  }
+
+  /** Returns a closed gate in the way of a publisher's messages to a topic, if there is one. */
+  closedFor(topic: Topic, publisher: Source): Gate | undefined {
+    const { taps } = this.router;
+    if (taps === null) return undefined;
+    for (const { tenant, clientId, waitsWhenFull } of taps.of(topic)) {
+      const gate = waitsWhenFull ? this.find(tenant, clientId) : undefined;
+      if (gate !== undefined && publisher.drains?.(clientId) !== true) return gate;
+    }
+    return undefined;
+  }
+
+  private find(tenant: string, clientId: string): Gate | undefined {
+    for (const gate of this.closed) if (gate.clientId === clientId && gate.tenant === tenant) return gate;
+    return undefined;
+  }
+
+  /** Returns true if a publisher waits at any gate. */
+  holds(publisher: Publisher): boolean {
+    return this.closed.some(({ held, withheld }) => held.has(publisher) || withheld.has(publisher));
+  }
+
+  /** Acknowledges the messages of a publisher that full queues have stored. */
+  settle(publisher: Publisher): void {
+    for (const gate of this.closed) gate.settle(publisher);
+  }
+
+  /** Lets a publisher pass the gates of the queues that it has begun to drain. */
+  onJoined(publisher: Publisher): void {
+    for (const gate of this.closed) if (publisher.drains(gate.clientId)) gate.release(publisher);
+  }
+
+  /** Ends the waiting of a client whose connection has ended, so that its will and its next connection can follow. */
+  onEnded(publisher: Publisher): void {
+    for (const gate of this.closed) gate.release(publisher);
+  }
+
+  tick(): void {
+    for (const gate of this.closed)
+      if (!this.has(gate.tenant, gate.clientId)) this.open(gate);
+      else if (!gate.isRequesting) this.request(gate);
+  }
+
+  private request(gate: Gate): void {
+    const { caller } = this.router;
+    const onResponse = (status?: number) => {
+      gate.isRequesting = false;
+      if (status === STATUS.OK) this.open(gate);
+    };
+    gate.isRequesting = true;
+    caller
+      .begin(
+        OP.INBOX_HAS_CAPACITY,
+        callback(onResponse, () => onResponse()),
+      )
+      .text(gate.tenant)
+      .text(gate.clientId);
+    caller.send(this.router.storeOf(gate.tenant));
+  }
+
+  private open(gate: Gate): void {
+    this.closed = this.closed.filter(other => other !== gate);
+    for (const publisher of gate.held) publisher.advance();
+    for (const publisher of gate.withheld.keys()) gate.settle(publisher);
+  }
+}

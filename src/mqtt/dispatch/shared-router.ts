@@ -1,0 +1,502 @@
+import type { ByteReader } from '../../base/bytes.js';
+import { DROP, DROPS, SHARD_HOPS } from '../../base/metrics.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
+import { isRemote } from '../../contract/hosts.js';
+import { insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
+import { Message, readMessage } from '../../contract/message.js';
+import { REQUESTS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
+import { OfferReader, writeOffer } from '../../contract/shard.js';
+import { isReturnedId } from '../../contract/will.js';
+import { countDenied } from '../auth/read-acl.js';
+import { BurstParts } from '../message/burst.js';
+import { Publication } from '../message/publication.js';
+import type { LocalGroup, Offer, TopicGroup } from '../message/shared-group.js';
+import { assertSameTenant, type InboxTarget, type Subscription } from '../message/tenant.js';
+import type { Call } from '../peers/caller.js';
+import type { Source } from '../publish/publisher.js';
+import type { Router } from '../routing/router.js';
+import { deliverOrQueue, deliverQos0 } from '../session/publish-out.js';
+import { reportQueueFull } from './deliver.js';
+import type { FrameCall } from './egress.js';
+import { failureOf, statusOf } from './store-calls.js';
+
+/**
+ * Chooses one member of a shared group for each message.
+ *
+ * No thread owns a group. Each publishing thread picks a destination, which is a thread of its node or another node,
+ * weighted by live members. On a thread, the next member with capacity takes the message; another node picks one of its
+ * threads. A destination without such a member refuses, and the next is asked. If all refuse, the first queues the
+ * message. Persistent members count as live while they are online, and receive QoS 1 and 2 through their inbox. If no
+ * member is live, the range that stores the persistent members picks one.
+ *
+ * Offers to another node are batched into frames like all messages (mqtt/dispatch/egress.ts). QoS 0 offers get no reply. For
+ * QoS 1 and 2 the reply is awaited for at most 750 ms. After that the publisher is acknowledged, and a message is
+ * offered again if the node later refuses it or is lost. An overdue node gets no further offers until it replies
+ * (`overduePeers`). If all members are behind full links, a QoS 1 or 2 message waits here, unacknowledged.
+ *
+ * If a group has persistent members, the publisher is not acknowledged without a reply: after three seconds the message
+ * goes to other members. A message that must arrive once (QoS 2, or a will) is stored only by the publisher's thread,
+ * together with its mark, so other destinations merely name their member.
+ *
+ * In an ordered group (`$oshare`), rendezvous hashing of the client id chooses the node by its name, then the thread,
+ * then the member, so that all nodes make the same choice.
+ */
+export class SharedRouter {
+  readonly router: Router;
+  private readonly message = new Message();
+  private readonly parts = new BurstParts();
+  private readonly offered = new OfferReader();
+  /** The other nodes whose reply to an offer is overdue. */
+  readonly overduePeers = new Set<number>();
+  /** The messages that wait for a full link, by peer. Their sources bound them, and a peer without any has no entry. */
+  private readonly waiting = new Map<number, Waiting[]>();
+  /** Counts the messages for which the range picks the member, which varies its pick. */
+  private draws = 0;
+
+  constructor(router: Router) {
+    this.router = router;
+  }
+
+  deliver(publication: Publication, group: TopicGroup, publisher: Source): void {
+    const { parts } = this;
+    publication.receivers++;
+    if (publication.count === 1) return this.choose(publication, group, publisher);
+    for (let part = parts.first(publication); part !== null; part = parts.next())
+      this.choose(part, group, publisher);
+  }
+
+  private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
+    const { isRemote } = publication;
+    if (group.ordered && !isProbe(publication)) {
+      const source = sourceOf(publication, group, publisher);
+      const peer = group.pickForSource(source, this.router.links.node, isRemote);
+      if (peer === undefined) this.deliverOffline(publication, group, publisher);
+      else this.offer(publication, group.offer(TAKE.FOR_SOURCE), publisher, peer);
+      return;
+    }
+    const requested = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
+    const peer = group.pick(requested, isRemote) ?? group.pick(null, isRemote);
+    if (peer === undefined) this.deliverOffline(publication, group, publisher);
+    else this.offer(publication, group.offer(firstTakeOf(publication)), publisher, peer);
+  }
+
+  /** Offers the message to the members at one destination. */
+  private offer(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
+    const { links } = this.router;
+    if (isRemote(peer)) return this.offerHost(publication, offer, publisher, peer);
+    const { group, take } = offer;
+    const source = sourceOf(publication, group, publisher);
+    if (peer !== links.shards[links.shard]) {
+      const call = new OfferCall(this, publication, offer, publisher, peer);
+      const requested = requestsName(publication, group) ? take + REQUESTS_NAME : take;
+      this.sendOffer(publication, group.key, source, peer, requested, call);
+      publication.waits++;
+      return;
+    }
+    const local = publication.topic!.tenant.groups.get(group.key);
+    const member = local === undefined ? undefined : this.pick(local, publication, source, take);
+    if (member === undefined) this.refused(publication, offer.without(peer), publisher);
+    else this.deliverToMember(publication, publisher, member);
+  }
+
+  private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
+    const egress = this.router.egress!;
+    const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
+    if (!egress.admits(peer, mayExceed)) return this.refused(publication, offer.without(peer), publisher);
+    const needsResponse = publication.qos > 0;
+    if (needsResponse) publication.waits++;
+    const names = requestsName(publication, offer.group);
+    if (!names && egress.appendToFrame(publication, publisher, peer, offer, needsResponse)) return;
+    const call = needsResponse ? new HostOffer(this, publication, offer, publisher, peer) : null;
+    egress.offer(publication, publisher, peer, offer, call, names);
+  }
+
+  private sendOffer(
+    publication: Publication,
+    key: string,
+    sourceKey: number,
+    peer: number,
+    take: number,
+    call: Call,
+  ): void {
+    const { caller, counters } = this.router;
+    const message = publication.toMessage(this.message);
+    const { name } = publication.topic!.tenant;
+    writeOffer(caller.begin(OP.SHARD_SHARED, call), name, key, take, sourceKey, message);
+    caller.send(peer);
+    counters.values[SHARD_HOPS]! += 1;
+  }
+
+  /** Handles the reply to an offer. If no member took the message, it is offered again with `others`. */
+  onResponse(publication: Publication, others: Offer, publisher: Source, status: Status): void {
+    // A member took the message but could not queue or store it. That is reported, not retried on another member.
+    if (status === STATUS.UNAVAILABLE || status === STATUS.FULL) publication.refuse(failureOf(status));
+    else if (status === STATUS.NO_QUORUM) this.onNoQuorum(publication, others.group, publisher);
+    else if (status !== STATUS.OK) this.refused(publication, others, publisher);
+    publisher.settle(publication);
+  }
+
+  /**
+   * Handles an offer that failed with NO_QUORUM. A publisher that cannot be told waits while this thread stores the
+   * message.
+   */
+  private onNoQuorum(publication: Publication, group: TopicGroup, publisher: Source): void {
+    if (publication.isRemote) publication.refuse(STATUS.NO_QUORUM);
+    else if (publisher.supportsReasonCodes) publication.refuse(failureOf(STATUS.NO_QUORUM));
+    else this.deliverOffline(publication, group, publisher);
+  }
+
+  /** Handles a NAMED reply by storing the message for the member that it names. */
+  named(publication: Publication, { key }: TopicGroup, publisher: Source, body: ByteReader): void {
+    this.store(publication, publisher, { ...readTarget(body), group: key });
+    publisher.settle(publication);
+  }
+
+  private store(publication: Publication, publisher: Source, member: InboxTarget): void {
+    if (publication.take < REQUESTS_NAME) return this.router.insertShared(publication, publisher, member);
+    member.inboxConsumer?.expectNamed();
+    publication.member = member;
+    publication.refuse(STATUS.NAMED);
+  }
+
+  /**
+   * Offers a refused message to the next destination. When all have refused, it is offered to any member, who queues
+   * it.
+   */
+  refused(publication: Publication, offer: Offer, publisher: Source): void {
+    const { isRemote } = publication;
+    const { group, isLast } = offer;
+    const next = group.pick(offer.refused, isRemote);
+    if (next !== undefined) this.offer(publication, offer, publisher, next);
+    else if (isLast) this.waitOrStore(publication, offer, publisher);
+    else if (mayBeRefused(publication) && publication.qos > 0) publication.refuse(STATUS.LIMIT);
+    else this.offer(publication, group.offer(TAKE.ANY), publisher, group.pick(null, isRemote)!);
+  }
+
+  /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
+  private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
+    const { egress } = this.router;
+    const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
+    const hosts = mayWait ? [...refused!].filter(isRemote) : [];
+    const full = hosts.find(peer => egress!.isFull(peer));
+    if (full !== undefined) {
+      publication.waits++;
+      const entry = { publication, group, publisher };
+      if (this.waiting.get(full)?.push(entry) === undefined) this.waiting.set(full, [entry]);
+      return;
+    }
+    // The source of a returned message repeats it until the link is back, or the node has left the group.
+    const isCutOff = !group.isStored && hosts.some(peer => !egress!.admits(peer, false));
+    if (isCutOff && isReturnedId(publication.deduplicationId)) publication.refuse(STATUS.UNAVAILABLE);
+    else this.deliverOffline(publication, group, publisher);
+  }
+
+  /** Offers the waiting messages again after the link to `peer` has drained or is gone. */
+  onLinkDrained(peer: number): void {
+    const waiting = this.waiting.get(peer) ?? [];
+    this.waiting.delete(peer);
+    for (const { publication, group, publisher } of waiting) {
+      const topic = publication.topic!;
+      const groups = this.router.cache.isRouted(topic) ? topic.receivers.groups : [];
+      this.choose(publication, groups.find(({ key }) => key === group.key) ?? group, publisher);
+    }
+    // A source may send further messages when one is settled, and those must not overtake the others.
+    for (const { publication, publisher } of waiting) publisher.settle(publication);
+  }
+
+  private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
+    if (mayBeRefused(publication)) publication.refuse(STATUS.LIMIT);
+    else if (group.spans !== null && publication.qos > 0) {
+      const source = sourceOf(publication, group, publisher);
+      const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
+      const member = { ...insertTarget({ group: group.key, draw }), spans: group.spans };
+      this.router.insertShared(publication, publisher, member);
+    } else {
+      this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
+      this.router.monitor?.droppedFrom(publisher, publication, 'no_receiver');
+    }
+  }
+
+  /**
+   * Offers an already acknowledged message to another member, because the node that had it has refused it or is gone.
+   */
+  offerAgain(publication: Publication, offer: Offer): void {
+    const again = publication.cloneForRepublish();
+    again.topic = publication.topic;
+    this.refused(again, offer, ACKNOWLEDGED_SOURCE);
+  }
+
+  private pick(
+    group: LocalGroup,
+    publication: Publication,
+    sourceKey: number,
+    take: number,
+  ): Subscription | undefined {
+    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.router.wallMs());
+    if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
+    if (take === TAKE.IDLE)
+      return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
+    if (take === TAKE.PROBE_CAPACITY) return group.findWithCapacity();
+    return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
+  }
+
+  /** Delivers a message to a member on this shard. */
+  private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
+    if (isProbe(publication)) return;
+    const { session } = member;
+    assertSameTenant(publication.topic!.tenant, session.tenant);
+    const effective = Math.min(publication.qos, member.qos);
+    // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
+    if (
+      session.readAcl?.extentOf(member.filter) === 'some' &&
+      !session.readAcl.allows(member, publication.topic!.name)
+    )
+      countDenied(session, publication);
+    else if (effective === 0) deliverQos0(session, publication, member);
+    else if (session.inboxConsumer !== null)
+      this.store(publication, publisher, inboxOf(member, effective, publication.retain));
+    else if (!deliverOrQueue(session, publication, member, effective))
+      reportQueueFull(publication, publisher);
+  }
+
+  /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */
+  onOffer(peer: number, callId: number, reader: ByteReader): void {
+    const incarnation = this.router.caller.incarnationOf(peer);
+    const { tenant: name, key, take, source: sourceKey } = this.offered.over(reader);
+    const tenant = this.router.tenant(name);
+    const publication = Publication.of(readMessage(reader, this.message));
+    const group = tenant.groups.get(key);
+    const member =
+      group === undefined ? undefined : this.pick(group, publication, sourceKey, take % REQUESTS_NAME);
+    if (member === undefined) {
+      this.reply(peer, incarnation, callId, STATUS.LIMIT);
+      return;
+    }
+    const bytes = publication.topicBytes;
+    publication.take = take;
+    publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
+    const response = new OfferResponse(this, publication, peer, incarnation, callId, sourceKey);
+    this.deliverToMember(publication, response, member);
+    if (publication.waits > 0) return;
+    const writer = this.router.caller.beginReply(callId, statusOf(publication));
+    if (publication.member !== null) writeTarget(writer, publication.member);
+    this.router.caller.send(peer);
+  }
+
+  reply(peer: number, incarnation: number, callId: number, status: Status): void {
+    this.router.caller.reply(peer, incarnation, callId, status);
+  }
+}
+
+interface Waiting {
+  readonly publication: Publication;
+  readonly group: TopicGroup;
+  readonly publisher: Source;
+}
+
+/** Returns the kind of member to which a message for an unordered group is offered first. */
+function firstTakeOf({ take, deduplicationId }: Publication): number {
+  if (take >= 0) return take % REQUESTS_NAME;
+  return isReturnedId(deduplicationId) ? TAKE.IDLE : TAKE.WITH_CAPACITY;
+}
+
+function isProbe({ take }: Publication): boolean {
+  return take === TAKE.PROBE_IDLE + REQUESTS_NAME || take === TAKE.PROBE_CAPACITY + REQUESTS_NAME;
+}
+
+/** Returns true if the message's source has asked for one kind of member, and keeps the message if there is none. */
+function mayBeRefused({ take }: Publication): boolean {
+  return take >= 0;
+}
+
+/** Returns the key that identifies a message's publisher to the group. */
+function sourceOf({ isRemote, source }: Publication, group: TopicGroup, publisher: Source): number {
+  return isRemote ? source : group.sourceOf(publisher);
+}
+
+/** Stands in for the source of a message that has already been acknowledged. */
+const ACKNOWLEDGED_SOURCE: Source = {
+  sourceKey: 0,
+  clientId: '',
+  attachment: 0,
+  supportsReasonCodes: true,
+  settle: publication => {
+    publication.waits--;
+  },
+  onStoreLost: () => undefined,
+};
+
+function requestsName(
+  { isRemote, take, qos, deduplicationId }: Publication,
+  { isStored }: TopicGroup,
+): boolean {
+  if (take >= REQUESTS_NAME) return true;
+  return !isRemote && isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
+}
+
+function inboxOf(
+  { ids, session, group, retainAsPublished }: Subscription,
+  qos: number,
+  isRetained: boolean,
+): InboxTarget {
+  const { clientId, inboxConsumer } = session;
+  const retain = isRetained && retainAsPublished;
+  return {
+    clientId,
+    group: group!.key,
+    draw: 0,
+    qos,
+    retain,
+    ids: ids ?? NO_IDS,
+    inboxConsumer: inboxConsumer!,
+  };
+}
+
+/** For a group with persistent members, a node has this many reply time-outs of mqtt/dispatch/egress.ts to answer. */
+const STORED_ROUNDS = 4;
+const NO_IDS: readonly number[] = [];
+
+/** An offer to another shard. */
+class OfferCall implements Call {
+  private readonly shared: SharedRouter;
+  private readonly publication: Publication;
+  private readonly offer: Offer;
+  private readonly publisher: Source;
+  private readonly peer: number;
+
+  constructor(shared: SharedRouter, publication: Publication, offer: Offer, publisher: Source, peer: number) {
+    this.shared = shared;
+    this.publication = publication;
+    this.offer = offer;
+    this.publisher = publisher;
+    this.peer = peer;
+  }
+
+  onReply(status: Status, body?: ByteReader): void {
+    if (status === STATUS.NAMED)
+      return this.shared.named(this.publication, this.offer.group, this.publisher, body!);
+    const others = status === STATUS.OK ? this.offer : this.offer.without(this.peer);
+    this.shared.onResponse(this.publication, others, this.publisher, status);
+  }
+
+  /** Treats the offer as refused, because the shard's members died with it. */
+  onLost(): void {
+    this.onReply(STATUS.GONE);
+  }
+}
+
+/** Messages of one source that are offered to another node in one frame. */
+class HostOffer implements FrameCall {
+  dueMs = 0;
+  isDone = false;
+  private isExpired = false;
+  private readonly shared: SharedRouter;
+  private readonly publications: Publication[];
+  private readonly offer: Offer;
+  readonly source: Source;
+  private readonly peer: number;
+  private rounds = 0;
+
+  constructor(shared: SharedRouter, publication: Publication, offer: Offer, source: Source, peer: number) {
+    this.shared = shared;
+    this.publications = [publication];
+    this.offer = offer;
+    this.source = source;
+    this.peer = peer;
+  }
+
+  add(publication: Publication): void {
+    this.publications.push(publication);
+  }
+
+  onReply(status: Status, body: ByteReader): void {
+    const { shared, offer, source, publications } = this;
+    if (status !== STATUS.NAMED) return this.end(readStatuses(body, publications.length, status));
+    const named = publications.splice(0);
+    this.end([]);
+    for (const publication of named) shared.named(publication, offer.group, source, body);
+  }
+
+  /** Ends the offer because the other node, or its thread, has died. */
+  onLost(): void {
+    const statuses = this.publications.map(publication => this.presumedStatus(publication));
+    this.shared.router.egress!.countLost(statuses.filter(status => status === STATUS.OK).length);
+    this.end(statuses);
+  }
+
+  /**
+   * Returns the status to assume for a lost offer. A QoS 2 message is not offered again, because a member may have it,
+   * unless the node was only asked to name a persistent member.
+   */
+  private presumedStatus({ qos }: Publication): Status {
+    return qos < 2 || this.offer.group.isStored ? STATUS.GONE : STATUS.OK;
+  }
+
+  private end(statuses: readonly Status[]): void {
+    const { shared, source, isExpired } = this;
+    shared.overduePeers.delete(this.peer);
+    this.isDone = true;
+    const others = this.offer.without(this.peer);
+    for (const [at, publication] of this.publications.splice(0).entries()) {
+      const status = statuses[at]!;
+      if (!isExpired) shared.onResponse(publication, others, source, status);
+      else if (status !== STATUS.OK && status !== STATUS.UNAVAILABLE) shared.offerAgain(publication, others);
+    }
+  }
+
+  expire(): void {
+    if (this.isDone) return;
+    this.shared.overduePeers.add(this.peer);
+    if (this.source.isMove) return;
+    if (this.offer.group.isStored) return this.extendWait();
+    // The publisher is acknowledged now, on the strength of the link having taken the messages.
+    this.isDone = this.isExpired = true;
+    for (const publication of this.publications) this.source.settle(publication);
+  }
+
+  private extendWait(): void {
+    const { shared, offer, source } = this;
+    if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitResponse(this);
+    this.isDone = true;
+    const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
+    for (const publication of this.publications.splice(0))
+      shared.onResponse(publication, others, source, STATUS.GONE);
+  }
+}
+
+/** Stands in for the source while an offered message is inserted into an inbox, and then answers the offering shard. */
+class OfferResponse implements Source {
+  readonly clientId = '';
+  readonly attachment = 0;
+  readonly supportsReasonCodes = true;
+  readonly sourceKey: number;
+  private readonly shared: SharedRouter;
+  private readonly publication: Publication;
+  private readonly peer: number;
+  private readonly incarnation: number;
+  private readonly callId: number;
+
+  constructor(
+    shared: SharedRouter,
+    publication: Publication,
+    peer: number,
+    incarnation: number,
+    callId: number,
+    sourceKey: number,
+  ) {
+    this.shared = shared;
+    this.publication = publication;
+    this.peer = peer;
+    this.incarnation = incarnation;
+    this.callId = callId;
+    this.sourceKey = sourceKey;
+  }
+
+  settle(publication: Publication): void {
+    publication.waits--;
+    if (publication.waits > 0) return;
+    this.shared.reply(this.peer, this.incarnation, this.callId, statusOf(this.publication));
+  }
+
+  onStoreLost(): void {}
+}

@@ -1,0 +1,123 @@
+import { ByteReader } from '../base/bytes.js';
+import { TAKEOVERS } from '../base/metrics.js';
+import { OP, STATUS } from '../contract/contract.js';
+import { MODULE } from '../contract/hosts.js';
+import { Message, readMessage } from '../contract/message.js';
+import { KICK } from '../contract/session-dict.js';
+import { readPublishTenant } from '../contract/shard.js';
+import { isOf } from '../contract/store-proxy.js';
+import { Publication } from './message/publication.js';
+import type { Caller } from './peers/caller.js';
+import { STORE_LOSS } from './peers/store-loss.js';
+import { publishStoredWill } from './publish/broker-publisher.js';
+import { Forwarded } from './publish/forwarded.js';
+import type { Ingress } from './publish/ingress.js';
+import { publishReturned, respondHasMember } from './publish/returned-messages.js';
+import type { Router } from './routing/router.js';
+import { publishDue } from './session/due-messages.js';
+import type { Shard } from './shard.js';
+
+/** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
+export class FrameDispatcher {
+  private readonly shard: Shard;
+  private readonly caller: Caller;
+  private readonly router: Router;
+  private readonly forwarded: Forwarded;
+  /** Null on a node that is not in a cluster. */
+  private readonly ingress: Ingress | null;
+  private readonly reader = new ByteReader();
+  private readonly message = new Message();
+
+  constructor(shard: Shard, ingress: Ingress | null) {
+    this.shard = shard;
+    this.caller = shard.caller;
+    this.router = shard.router;
+    this.forwarded = new Forwarded(shard.router, shard.outbox.received);
+    this.ingress = ingress;
+  }
+
+  /** Handles one frame. The bytes are valid during the call only. */
+  onFrame(peer: number, bytes: Buffer, start: number, end: number): void {
+    const op = bytes[start]!;
+    if (op === OP.REPLY) {
+      this.caller.onReply(peer, bytes, start + 1, end);
+      return;
+    }
+    const reader = this.reader.over(bytes, start + 1, end);
+    const callId = reader.u32();
+    switch (op) {
+      case OP.SHARD_PUBLISH:
+        return this.forwarded.onMessage(peer, callId, reader);
+      case OP.SHARD_PACKETS:
+        return this.forwarded.onPackets(peer, callId, reader);
+      case OP.HOST_PUBLISH:
+        if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.shard.endTurn();
+        break;
+      case OP.SHARD_FLUSH:
+        if (reader.remaining === 0) break;
+        this.shard.flusher.onRequest(peer, callId, reader.u8());
+        return this.shard.endTurn();
+      case OP.INBOX_BATCH:
+        return this.shard.inboxConsumers.onBatch(peer, reader);
+      case OP.INBOX_MESSAGES:
+        return this.shard.inboxConsumers.onMessages(peer, callId, reader);
+      case OP.INBOX_SERVED:
+        return this.router.stores.onReport(peer, reader);
+      case OP.ROUTES_CHANGED:
+        return this.router.cache.onChanged(callId, reader);
+      case OP.SHARD_SHARED:
+        return this.router.shared.onOffer(peer, callId, reader);
+      case OP.SHARD_EVICT:
+        return this.shard.standaloneIds!.onEvict(peer, callId, reader);
+      case OP.DICT_KICK:
+        return this.onKick(peer, callId, reader);
+      case OP.DICT_PROBE:
+        return this.router.fence!.onProbe(peer, callId, reader);
+      case OP.INBOX_WILL:
+        return publishStoredWill(this.shard, peer, callId, reader);
+      case OP.INBOX_RETURNED:
+        return publishReturned(this.router, peer, callId, reader);
+      case OP.INBOX_HAS_MEMBER:
+        return respondHasMember(this.router, peer, callId, reader);
+      case OP.INBOX_DELAYED_DUE:
+        return publishDue(this.shard, peer, callId, reader);
+      case OP.QUEUE:
+        return this.shard.onQueueFrame?.(peer, reader);
+      case OP.BACKEND_LOST:
+        return this.backendLost(peer, callId, reader.u8());
+      case OP.SHARD_ANNOUNCE:
+        return this.shard.broker.publish(
+          this.router.tenant(readPublishTenant(reader)),
+          Publication.of(readMessage(reader, this.message)),
+        );
+    }
+    this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
+  }
+
+  private onKick(peer: number, callId: number, reader: ByteReader): void {
+    const id = reader.u32();
+    const reason = reader.u8();
+    const incarnation = this.caller.incarnationOf(peer);
+    const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
+    const connection = this.shard.connections.get(id);
+    if (connection === undefined) return this.shard.closingSessions.whenGone(id, done);
+    this.shard.closingSessions.begin(id);
+    this.shard.closingSessions.whenGone(id, done);
+    if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
+    this.shard.counters.values[TAKEOVERS]! += 1;
+    connection.takenOver();
+  }
+
+  /**
+   * Fails the pending calls to a module whose backend on another node is lost. Calls made after the reply go to the
+   * next backend.
+   */
+  private backendLost(peer: number, callId: number, module: number): void {
+    this.caller.beginReply(callId, STATUS.OK);
+    this.caller.send(peer);
+    this.caller.giveUp(peer, op => isOf(module, op), STORE_LOSS.BACKEND);
+    if (module === MODULE.INBOX)
+      this.shard.inboxConsumers.disconnectWhere(({ store }) => store === peer, STORE_LOSS.BACKEND);
+    this.shard.endTurn();
+  }
+}

@@ -1,0 +1,54 @@
+/** Turns a message for `$delayed/SECONDS/TOPIC` into the request that stores it (contract/delayed.ts). */
+import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { writeEnvelope } from '../../contract/delayed.js';
+import { Message } from '../../contract/message.js';
+import type { WillOrigin } from '../../contract/will.js';
+import { type Delay, type InvalidDelay, parseDelay } from '../../topic/delay.js';
+import type { Publication } from '../message/publication.js';
+import type { Shard } from '../shard.js';
+
+/** Returns undefined unless the tenant has delayed messages, and the topic name asks for a delay. */
+export function delayOf(shard: Shard, tenant: string, name: string): Delay | InvalidDelay | undefined {
+  const delay = parseDelay(name, shard.wallMs());
+  return delay && shard.tenants.policyOf(tenant).features.delayedMessages ? delay : undefined;
+}
+
+/** Returns the topic on which a message finally appears. Rights and plugins concern that one. */
+export function finalTopicOf(shard: Shard, tenant: string, name: string): string {
+  const delay = delayOf(shard, tenant, name);
+  return delay?.kind === 'valid' ? delay.topic : name;
+}
+
+/**
+ * Puts a publication into an Envelope if its topic has a valid delay, so that the router only stores it. `originOf`
+ * describes the client whose rights are checked when the message is due.
+ */
+export function wrapIfDelayed(
+  shard: Shard,
+  tenant: string,
+  publication: Publication,
+  originOf: () => WillOrigin | undefined,
+): void {
+  const delay = delayOf(shard, tenant, publication.topicBytes.toString());
+  if (delay?.kind !== 'valid') return;
+  publication.origin = null;
+  const message = Object.assign(publication.toMessage(new Message()), { topic: Buffer.from(delay.topic) });
+  const delayed = {
+    dueMs: delay.dueMs,
+    deduplicationId: shard.router.deduplicationIds.next(),
+    message,
+    origin: originOf(),
+  };
+  const { limits } = shard.tenants.policyOf(tenant);
+  const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
+  publication.onlyStored = 'delayed';
+  publication.retain = false;
+  publication.buffer = envelope.bytes;
+  publication.properties = NO_BYTES;
+  publication.payloadStart =
+    publication.propertiesStart =
+    publication.propertiesEnd =
+    publication.passEnd =
+      0;
+  publication.payloadEnd = envelope.length;
+}

@@ -1,0 +1,95 @@
+import { REASON } from '../../codec/codec.js';
+import type { PublishView } from '../../codec/publish-view.js';
+import { type ReceiveMemory, sameWords } from '../../transport/receive-memory.js';
+import type { Connection } from '../connection/connection.js';
+import type { Tenant, Topic } from '../message/tenant.js';
+import { BY_LIMIT, topicViolation } from '../publish/publish-checks.js';
+
+/**
+ * Finds the `Topic` for each PUBLISH of one client: by its alias, by comparison with the previous topic, or from the
+ * router.
+ */
+export class PublishedTopics {
+  /** True if the last topic was refused by the configured limits rather than by the protocol. */
+  beyondLimits = false;
+  private readonly connection: Connection;
+  private readonly tenant: Tenant;
+  private incomingAliases: (Topic | undefined)[] | null = null;
+  private lastTopic: Topic | null = null;
+
+  constructor(connection: Connection, tenant: Tenant) {
+    this.connection = connection;
+    this.tenant = tenant;
+  }
+
+  /** Returns the packet's topic. Returns null if the topic has closed the connection, or if `beyondLimits` is set. */
+  of(view: PublishView): Topic | null {
+    this.beyondLimits = false;
+    const { buffer, topicStart, topicEnd, topicAlias } = view;
+    if (topicStart === topicEnd) {
+      const known = this.incomingAliases?.[topicAlias];
+      if (known !== undefined) return known;
+      this.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
+      return null;
+    }
+    let topic = this.lastTopic;
+    if (topic === null || !isNameOf(topic, this.connection.memory, buffer, topicStart, topicEnd)) {
+      topic = this.lookUp(buffer, topicStart, topicEnd);
+      if (topic === null) return null;
+      this.lastTopic = topic;
+    }
+    if (topicAlias !== 0) {
+      if (topicAlias > this.connection.policy.limits.topicAliasMax) {
+        const reason = 'the topic alias is above the maximum';
+        this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', reason);
+        return null;
+      }
+      this.incomingAliases ??= [];
+      this.incomingAliases[topicAlias] = topic;
+    }
+    return topic;
+  }
+
+  /** Has the next topic checked against the limits, even if it is the same as the last. */
+  forgetLast(): void {
+    this.lastTopic = null;
+  }
+
+  /** Drops all topics. Those of an ended session would keep other ended sessions in memory, and they further ones. */
+  clear(): void {
+    this.lastTopic = this.incomingAliases = null;
+  }
+
+  private lookUp(buffer: Buffer, start: number, end: number): Topic | null {
+    const { shard, policy } = this.connection;
+    const topic = shard.router.topicOf(this.tenant, buffer, start, end);
+    if (topic.validWithin === policy.topicLimits) return topic;
+    const violation = topicViolation(buffer, start, end, policy.topicLimits);
+    if (violation === null) {
+      topic.validWithin = policy.topicLimits;
+      return topic;
+    }
+    this.beyondLimits = violation.clause === BY_LIMIT;
+    if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.reason);
+    return null;
+  }
+}
+
+/**
+ * Returns whether the bytes are the topic's name. A client often sends many messages to one topic together, so the name
+ * is compared word by word with its earlier occurrence in the receive memory. That takes a third of the time of a loop
+ * over bytes, and saves a tenth of the CPU of a QoS 0 message (0.19 instead of 0.22 µs for 200 publishers to one
+ * subscriber, in alternating runs).
+ */
+function isNameOf(topic: Topic, memory: ReceiveMemory, buffer: Buffer, start: number, end: number): boolean {
+  const length = end - start;
+  if (topic.topicBytes.length !== length) return false;
+  const isHere = buffer === memory.bytes && length >= 4;
+  if (isHere && topic.seenPage === memory.page) return sameWords(memory.words, topic.seenAt, start, length);
+  if (!topic.isNamed(buffer, start, end)) return false;
+  if (isHere) {
+    topic.seenPage = memory.page;
+    topic.seenAt = start;
+  }
+  return true;
+}

@@ -1,6 +1,7 @@
 import { ByteReader } from '../base/bytes.js';
 import { TAKEOVERS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
+import { isNewer } from '../contract/fence.js';
 import { MODULE } from '../contract/hosts.js';
 import { Message, readMessage } from '../contract/message.js';
 import { KICK } from '../contract/session-dict.js';
@@ -9,12 +10,12 @@ import { isOf } from '../contract/store-proxy.js';
 import { Publication } from './message/publication.js';
 import type { Caller } from './peers/caller.js';
 import { STORE_LOSS } from './peers/store-loss.js';
-import { publishStoredWill } from './publish/broker-publisher.js';
 import { Forwarded } from './publish/forwarded.js';
 import type { Ingress } from './publish/ingress.js';
 import { publishReturned, respondHasMember } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
 import { publishDue } from './session/due-messages.js';
+import { publishStoredWill } from './session/stored-will.js';
 import type { Shard } from './shard.js';
 
 /** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
@@ -72,7 +73,7 @@ export class FrameDispatcher {
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.DICT_PROBE:
-        return this.router.fence!.onProbe(peer, callId, reader);
+        return this.onProbe(peer, callId, reader);
       case OP.INBOX_WILL:
         return publishStoredWill(this.shard, peer, callId, reader);
       case OP.INBOX_RETURNED:
@@ -92,6 +93,13 @@ export class FrameDispatcher {
         );
     }
     this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
+  }
+
+  /** Tells the session directory whether a connection here is newer than the one that it asks about. */
+  private onProbe(peer: number, callId: number, reader: ByteReader): void {
+    const connectedMs = this.shard.connections.get(reader.u32())?.session?.stamp?.connectedMs ?? 0;
+    this.caller.beginReply(callId, isNewer(connectedMs, reader.u53()) ? STATUS.GONE : STATUS.OK);
+    this.caller.send(peer);
   }
 
   private onKick(peer: number, callId: number, reader: ByteReader): void {

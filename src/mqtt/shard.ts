@@ -29,6 +29,7 @@ import { DropLog } from './dispatch/drop-log.js';
 import { Egress } from './dispatch/egress.js';
 import { Fence } from './dispatch/fence.js';
 import { FrameDispatcher } from './frame-dispatcher.js';
+import { DeduplicationIds } from './message/deduplication-ids.js';
 import { Publication } from './message/publication.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
 import type { Features, Limits, ReadScope, ShardOptions } from './mqtt.js';
@@ -53,7 +54,6 @@ import type { QueueFilters, QueueMembers } from './session/queue-subscriptions.j
 import type { Session } from './session/session.js';
 import { SlowMembers } from './session/slow-members.js';
 import { StandaloneIds } from './session/standalone-ids.js';
-import { DeduplicationIds } from './session/will.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 
 /** `ByteWriter.text` writes the length in this many bytes. */
@@ -184,7 +184,13 @@ export class Shard {
     this.router.retainedPrefixes = options.retainedPrefixes;
     if (remote !== undefined) {
       this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
-      this.ingress = new Ingress(remote, this.router, this.outbox, wallMs, () => this.wire.congested);
+      this.ingress = new Ingress(
+        remote,
+        this.router,
+        this.outbox.received,
+        wallMs,
+        () => this.wire.congested,
+      );
       this.router.egress = this.egress;
       this.router.fence = new Fence(this);
       this.router.cacheLease.watch(() => this.monotonicMs());

@@ -12,12 +12,15 @@ import {
 import { mayReceive } from '../mqtt/auth/read-acl.js';
 import { sentLength } from '../mqtt/connection/sender.js';
 import { Publication } from '../mqtt/message/publication.js';
-import type { Subscription, Tenant } from '../mqtt/message/tenant.js';
+import type { Subscription } from '../mqtt/message/subscription.js';
+import type { Tenant } from '../mqtt/message/tenant.js';
 import { AWAITING } from '../mqtt/session/inflight-out.js';
 import { canDeliverNow, resumeSending } from '../mqtt/session/publish-out.js';
 import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/session/queue-subscriptions.js';
 import type { Session } from '../mqtt/session/session.js';
 import { drop, subscribeFor } from '../mqtt/session/subscribe.js';
+import { sessionOf } from '../mqtt/session/subscription-set.js';
+import { stateOfTenant } from '../mqtt/session/tenant-state.js';
 import type { Shard } from '../mqtt/shard.js';
 import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
@@ -82,11 +85,12 @@ export class Members implements QueueMembers {
       if (this.shard.queues?.has(tenant.name)) this.findMembers(tenant);
   }
 
-  private findMembers({ name: tenant, groups, hadQueueFilter }: Tenant): void {
+  private findMembers(tenant: Tenant): void {
+    const { name, groups } = tenant;
     for (const { members } of groups.values()) for (const one of members) this.onSubscribed(one);
-    if (!hadQueueFilter) return;
-    for (const session of [...this.shard.sessions.from({ tenant, clientId: '' })])
-      if (session.tenant.name === tenant) this.renewEarlySubscriptions(session);
+    if (!stateOfTenant(tenant).hadQueueFilter) return;
+    for (const session of [...this.shard.sessions.from({ tenant: name, clientId: '' })])
+      if (session.tenant.name === name) this.renewEarlySubscriptions(session);
   }
 
   /** A subscription to `$queue/NAME` from before the queue existed is an ordinary one, and is made again. */
@@ -118,7 +122,9 @@ export class Members implements QueueMembers {
     session.whenDispatched(() => this.joining.get(session) === clientIds && this.joining.delete(session));
   }
 
-  onSubscribed({ session, group, filter: text }: Subscription): void {
+  onSubscribed(subscription: Subscription): void {
+    const { group, filter: text } = subscription;
+    const session = sessionOf(subscription);
     if (group === null || group.ordered) return;
     const whole = queueFilterOf(session, group.group);
     if (whole === undefined || !overlaps(whole, group.filter)) return;
@@ -149,8 +155,9 @@ export class Members implements QueueMembers {
     return worker;
   }
 
-  onUnsubscribed({ session, filter }: Subscription): void {
-    const member = this.workers.get(session)?.members.get(filter);
+  onUnsubscribed(subscription: Subscription): void {
+    const session = sessionOf(subscription);
+    const member = this.workers.get(session)?.members.get(subscription.filter);
     if (member !== undefined) this.reportStatus(member);
   }
 
@@ -226,7 +233,9 @@ export class Members implements QueueMembers {
   }
 
   /** `Session.write` would count a job that has expired or is too large as dropped, although the queue keeps it. */
-  private fits({ session, group, qos: granted, ids }: Subscription, qos: number, job: Publication): boolean {
+  private fits(subscription: Subscription, qos: number, job: Publication): boolean {
+    const { group, qos: granted, ids } = subscription;
+    const session = sessionOf(subscription);
     const { connection, identity } = session;
     const { permitsAll, authorizer } = connection.access;
     const topic = job.topicBytes.toString('utf8');

@@ -4,7 +4,8 @@
  * same one. Both threads must agree for good on the shapes that the full row covers.
  */
 import { deepStrictEqual, ok } from 'node:assert';
-import { Tenant, Topic } from '../../src/mqtt/message/tenant.js';
+import { Tenant } from '../../src/mqtt/message/tenant.js';
+import { Topic } from '../../src/mqtt/message/topic.js';
 import { FOR_INBOX, ThreadFilters, threadFiltersMemory } from '../../src/mqtt/routing/thread-filters.js';
 import { LevelHashes } from '../../src/topic/fingerprint.js';
 import { hashKeys } from '../../src/topic/hash.js';

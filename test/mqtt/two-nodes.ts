@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
 import { callerPeer, HOST_PEER } from '../../src/contract/hosts.js';
-import type { Receivers } from '../../src/mqtt/message/tenant.js';
+import type { Receivers } from '../../src/mqtt/message/receivers.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { DEFAULT_TENANT } from '../../src/plugin/plugin.js';
 import { Broker, type BrokerOptions } from './harness.js';

@@ -5,7 +5,7 @@ import type { PublishView } from '../../codec/publish-view.js';
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
-import type { Topic } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';

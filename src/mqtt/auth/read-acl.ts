@@ -2,15 +2,13 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription } from '../message/tenant.js';
+import type { ReadExtent, ReadRights } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
 import { confirm, type Decision, failUndecided, whenDecided } from './async-acl.js';
 
 /** The most decisions that one session caches. */
 const DECISIONS_MAX = 1024; // @tiny 1 4
-
-/** The share of a subscription's topics that its client may read. */
-export type Extent = 'all' | 'some' | 'none';
 
 /** A message in a session's queue. It does not record the subscription that has queued it. */
 export interface QueuedCopy {
@@ -33,12 +31,12 @@ export interface QueuedCopy {
  * A queued message is checked when it is sent, also as a redelivery. If no subscription matches it any more, it is sent
  * only if the client could subscribe to its topic.
  */
-export class ReadAcl {
+export class ReadAcl implements ReadRights {
   private readonly session: Session;
   /** The inbox's messages below this sequence number were queued before this connection began. */
   private readonly firstOwnSeq: number;
   /** The subscriptions that are not allowed as a whole, by filter. Null while there are none. */
-  private restricted: Map<string, Extent> | null = null;
+  private restricted: Map<string, ReadExtent> | null = null;
   /** The decisions by QoS, filter and topic. An undefined value stands for a question that is still open. */
   private known: Map<string, boolean | undefined> | null = null;
 
@@ -47,11 +45,11 @@ export class ReadAcl {
     this.firstOwnSeq = firstOwnSeq;
   }
 
-  extentOf(filter: string): Extent {
+  extentOf(filter: string): ReadExtent {
     return this.restricted?.get(filter) ?? 'all';
   }
 
-  setExtent(filter: string, extent: Extent): void {
+  setExtent(filter: string, extent: ReadExtent): void {
     if (extent !== 'all') {
       (this.restricted ??= new Map()).set(filter, extent);
       this.forget();
@@ -74,6 +72,10 @@ export class ReadAcl {
     const isAllowed = mayReceive(connection.access.authorizer, identity, topic, group?.filter ?? filter, qos);
     this.remember(key, isAllowed);
     return isAllowed;
+  }
+
+  reportDenied(subscription: Subscription, topic: Buffer): void {
+    this.session.shard.monitor?.readDenied(subscription, topic);
   }
 
   /**

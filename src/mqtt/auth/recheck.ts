@@ -1,7 +1,7 @@
 import { identityAfterReload } from '../../auth/auth.js';
 import { REASON } from '../../codec/codec.js';
 import type { Identity } from '../../plugin/plugin.js';
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import { readsWholeQueue } from '../session/queue-subscriptions.js';
 import type { Session } from '../session/session.js';
 import { drop } from '../session/subscribe.js';

@@ -1,12 +1,9 @@
 import { REASON } from '../../codec/codec.js';
 import type { BurstParts } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import { assertSameTenant, merge, type Subscription } from '../message/tenant.js';
-import type { Source } from '../publish/publisher.js';
-import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../session/publish-out.js';
-
-/** Comparing all pairs of this many subscriptions is faster than a map. */
-const FEW_MAX = 16; // @tiny 1 2
+import type { Source } from '../message/source.js';
+import type { Subscription } from '../message/subscription.js';
+import { assertSameTenant } from '../message/tenant.js';
 
 /** Hands a message to the sessions of this shard that subscribe to its topic. */
 export function deliver(
@@ -14,25 +11,17 @@ export function deliver(
   localSubscribers: readonly Subscription[],
   publisher: Source | null,
 ): void {
-  const { qos, retain } = publication;
   for (let i = 0; i < localSubscribers.length; i++) {
-    let subscription = localSubscribers[i]!;
-    const session = subscription.session;
-    assertSameTenant(publication.topic!.tenant, session.tenant);
-    if ((session as unknown) === publisher) {
-      if (retain) session.retainedFeed?.seen.noteOwn(publication);
-      if (subscription.noLocal) continue; // [MQTT-3.8.3-3]
-      if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
-    } else if (qos > 0 && session.handover?.take(publication, subscription)) continue;
-    const effective = qos < subscription.qos ? qos : subscription.qos;
-    // A persistent session gets QoS 1 and 2 from its inbox.
-    if (effective > 0 && session.inboxConsumer !== null) continue;
-    if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
-    if (session.outputOrder?.held.take(publication, subscription, effective)) continue;
-    if (effective === 0) deliverQos0(session, publication, subscription);
-    else if (!deliverOrQueue(session, publication, subscription, effective))
+    const subscription = localSubscribers[i]!;
+    const { subscriber } = subscription;
+    assertSameTenant(publication.topic!.tenant, subscriber.tenant);
+    if (!subscriber.deliver(publication, subscription, isSame(subscriber, publisher)))
       reportQueueFull(publication, publisher);
   }
+}
+
+function isSame(subscriber: object, publisher: Source | null): boolean {
+  return subscriber === publisher;
 }
 
 /** Refuses a message with "quota exceeded" because a session's queue was full, if the publisher can be told. */
@@ -53,13 +42,13 @@ export function deliverBurst(
   let others: Subscription[] | null = null;
   for (let i = 0; i < localSubscribers.length; i++) {
     const subscription = localSubscribers[i]!;
-    const { session, ids } = subscription;
-    assertSameTenant(burst.topic!.tenant, session.tenant);
+    const { subscriber } = subscription;
+    assertSameTenant(burst.topic!.tenant, subscriber.tenant);
     // A session with several copies gets all copies of one message before the next message.
     const hasCopies =
-      (i > 0 && localSubscribers[i - 1]!.session === session) ||
-      (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.session === session);
-    if (hasCopies || session === publisher || session.outputOrder !== null || !session.writeBurst(burst, ids))
+      (i > 0 && localSubscribers[i - 1]!.subscriber === subscriber) ||
+      (i + 1 < localSubscribers.length && localSubscribers[i + 1]!.subscriber === subscriber);
+    if (hasCopies || !subscriber.deliverBurst(burst, subscription, isSame(subscriber, publisher)))
       (others ??= []).push(subscription);
   }
   if (others === null) return;
@@ -73,45 +62,13 @@ function deliverQos1Burst(
   publisher: Source | null,
   parts: BurstParts,
 ): void {
-  const { session } = localSubscribers[0]!;
-  assertSameTenant(burst.topic!.tenant, session.tenant);
-  const capacity = burstCapacity(burst, localSubscribers, burst.passEnd - burst.passStart);
-  if (capacity >= burst.count && session !== publisher) return sendBurst(session, burst);
+  const subscription = localSubscribers[0]!;
+  const { subscriber } = subscription;
+  assertSameTenant(burst.topic!.tenant, subscriber.tenant);
+  const isSole = localSubscribers.length === 1;
+  if (isSole && subscriber.deliverBurst(burst, subscription, isSame(subscriber, publisher))) return;
   for (let part = parts.first(burst), index = 0; part !== null; part = parts.next(), index++) {
     deliver(part, localSubscribers, publisher);
     if (part.failure !== 0) burst.refuseForFullQueue(index);
   }
-}
-
-/**
- * Merges the subscriptions of each session, so that it receives a message once however many of its filters match.
- * Subscriptions that get their own copies stay separate [MQTT-3.3.4-5], next to the session's other copies.
- */
-export function onePerCopy(matched: readonly Subscription[]): readonly Subscription[] {
-  if (matched.length <= FEW_MAX && !hasSessionTwice(matched)) return matched;
-  const bySession = new Map<object, Subscription[]>();
-  for (const subscription of matched) {
-    const parts = bySession.get(subscription.session);
-    if (parts === undefined) bySession.set(subscription.session, [subscription]);
-    else parts.push(subscription);
-  }
-  return bySession.size === matched.length ? matched : [...bySession.values()].flatMap(copiesOf);
-}
-
-function hasSessionTwice(subscriptions: readonly Subscription[]): boolean {
-  for (let i = 1; i < subscriptions.length; i++)
-    for (let j = 0; j < i; j++) if (subscriptions[i]!.session === subscriptions[j]!.session) return true;
-  return false;
-}
-
-function copiesOf(subscriptions: readonly Subscription[]): Subscription[] {
-  const copies = subscriptions.filter(({ hasOwnCopy }) => hasOwnCopy);
-  const parts = subscriptions.filter(({ hasOwnCopy }) => !hasOwnCopy);
-  if (parts.length > 0) copies.push(parts.length === 1 ? parts[0]! : merge(parts));
-  return copies;
-}
-
-function withoutNoLocal(subscription: Subscription): Subscription {
-  const parts = subscription.parts!.filter(part => !part.noLocal);
-  return parts.length === subscription.parts!.length ? subscription : merge(parts);
 }

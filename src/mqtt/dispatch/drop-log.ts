@@ -1,32 +1,29 @@
 import type { Log } from '../../base/env.js';
-import { DROP, DROPS } from '../../base/metrics.js';
-import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
+import type { QueueLimits } from '../../base/queue-limits.js';
+import { boundOf, type QueueBound, type QueueSettings, queuePolicyOf } from '../../base/queue-policy.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
 import { NO_CAPACITY } from '../../contract/message.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
 import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
-import type { Publication } from '../message/publication.js';
-import type { Session } from '../session/session.js';
-import type { TenantAccount } from '../tenants/account.js';
+import type { Quotas } from '../../tenants/settings.js';
+import type { TenantQuotas } from '../message/tenant.js';
 
 const WINDOW_MS = 60_000;
 /** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;
 
 /** A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. */
-type DropBound = Extract<QueueBound, 'limits' | 'budget'>;
+export type DropBound = Extract<QueueBound, 'limits' | 'budget'>;
 
-type Account = Pick<TenantAccount, 'policy' | 'noCapacity'>;
-
-/** Counts and reports a message that the queue of a transient session has dropped. */
-export function countQueueDrop(session: Session, publication: Publication, bound: DropBound): void {
-  const { shard, connection } = session;
-  shard.counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
-  connection.queueDropped++;
-  session.router.dropLog?.queueFull(session.tenant.name, session.clientId, bound);
-  shard.monitor?.droppedFor(connection, publication, 'queue_full');
+/** The settings and the usage of a tenant, which tell why a queue is full. */
+interface Account extends TenantQuotas {
+  readonly policy: {
+    readonly limits: QueueSettings & { readonly deadLetterBytesMax: number };
+    readonly queueLimits: QueueLimits | undefined;
+    readonly quotas: Quotas;
+  };
 }
 
 /** Logs the sessions whose queues are full, each at most once a minute, and reports them for the alarm. */

@@ -9,13 +9,14 @@ import {
   readStatuses,
   writeHostPublish,
 } from '../../contract/remote.js';
+import type { DropMonitor } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
-import type { Offer } from '../message/shared-group.js';
-import type { HostTarget, Topic } from '../message/tenant.js';
-import type { ShardMonitor } from '../monitor/shard-monitor.js';
+import type { HostTarget } from '../message/receivers.js';
+import type { Source } from '../message/source.js';
+import type { Topic } from '../message/topic.js';
+import type { Offer } from '../message/topic-group.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Remote } from '../peers/remote.js';
-import type { Source } from '../publish/publisher.js';
 import { failureOf } from './store-calls.js';
 
 /** The WANTS bits that decide whether a node gets a message and must reply (contract/interest.ts). */
@@ -79,7 +80,7 @@ interface Waiting {
 export class Egress {
   /** True if the current input went to a full link, so that its source must be paused. */
   hitFullLink = false;
-  monitor: ShardMonitor | null = null;
+  monitor: DropMonitor | null = null;
   /** The nodes whose process keeps standing still (ops/serving). No publisher waits for their replies. */
   slowPeers: readonly number[] = [];
   private readonly remote: Remote;

@@ -1,16 +1,14 @@
-import type { ByteReader } from '../../base/bytes.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import { recipientOf } from '../../contract/inbox-push.js';
 import { SET_BY } from '../../contract/retain.js';
 import { writeOwnership } from '../../contract/session-dict.js';
 import type { Identity } from '../../plugin/plugin.js';
-import type { Connection } from '../connection/connection.js';
 import type { Publication } from '../message/publication.js';
+import type { Source } from '../message/source.js';
 import { callback } from '../peers/caller.js';
-import type { Source } from '../publish/publisher.js';
-import type { Shard } from '../shard.js';
+import type { Router } from '../routing/router.js';
 import { countRefusal } from './store-calls.js';
 
 /** A longer gap between two ticks is a stall. */
@@ -22,16 +20,24 @@ const LATE_WILLS_BYTES_MAX = 64 * 1024 * 1024;
 /** The approximate memory of the ended session that such a will keeps alive. */
 const SESSION_BYTES = 2048;
 
+/** The thread as the fence sees it. */
+interface FenceThread {
+  readonly router: Router;
+  readonly draining: boolean;
+  monotonicMs(): number;
+  atNextTick(run: () => void): void;
+}
+
 /** An mqtt thread's part in the rule of contract/fence.ts. A node outside a cluster has none. */
 export class Fence {
-  private readonly shard: Shard;
+  private readonly shard: FenceThread;
   /** The monotonic times of the last tick, and of the last one before a stall. */
   private tickedMs = Number.POSITIVE_INFINITY;
   private stalledMs = 0;
   private backlogTicks = 0;
   private lateWillsBytes = 0;
 
-  constructor(shard: Shard) {
+  constructor(shard: FenceThread) {
     this.shard = shard;
   }
 
@@ -56,18 +62,6 @@ export class Fence {
     return this.backlogTicks > 0 ? Math.ceil(nowMs - this.stalledMs) : 0;
   }
 
-  /**
-   * Delays such a CONNECT until the end of its socket would have been read, because its client may have given up.
-   * `proceed` gets false if further input hides that end.
-   */
-  afterLookAt(connection: Connection, proceed: (isVisible: boolean) => void): void {
-    const { shard } = this;
-    shard.atNextTick(() => {
-      connection.watchForClose();
-      shard.atNextTick(() => proceed(connection.watchForClose()));
-    });
-  }
-
   stampOf({ tenant, clientId }: Identity, connectedMs: number): ConnectionStamp {
     const nonce = this.shard.router.deduplicationIds.next() & 0x3fff_ffff;
     return { connectedMs, client: recipientOf(tenant, clientId), nonce };
@@ -82,7 +76,7 @@ export class Fence {
     { connectedMs }: ConnectionStamp,
     proceed: (isSuperseded: boolean) => void,
   ): void {
-    const { caller, counters, links } = this.shard;
+    const { caller, counters, links } = this.shard.router;
     const onReply = (status: Status) => {
       if (status === STATUS.GONE) counters.values[DROPS + DROP.SUPERSEDED]! += 1;
       proceed(status === STATUS.GONE);
@@ -90,14 +84,6 @@ export class Fence {
     const call = callback(onReply, () => proceed(false));
     writeOwnership(caller.begin(OP.DICT_CHECK, call), { tenant, clientId, connection: 0, connectedMs });
     caller.send(links.main);
-  }
-
-  /** Handles DICT_PROBE. */
-  onProbe(peer: number, callId: number, reader: ByteReader): void {
-    const { caller, connections } = this.shard;
-    const connectedMs = connections.get(reader.u32())?.session?.stamp?.connectedMs ?? 0;
-    caller.beginReply(callId, isNewer(connectedMs, reader.u53()) ? STATUS.GONE : STATUS.OK);
-    caller.send(peer);
   }
 
   /** Retains the will of a clean session. Nobody else keeps it, so this thread repeats it until a majority answers. */
@@ -111,7 +97,7 @@ export class Fence {
         this.lateWillsBytes += heldBytes;
         return shard.atNextTick(() => shard.router.sendRetained(will, call, SET_BY.LATE_WILL));
       }
-      if (status !== STATUS.OK) countRefusal(shard.counters, status);
+      if (status !== STATUS.OK) countRefusal(shard.router.counters, status);
       if (status === STATUS.GONE) will.refuse(status);
       publisher.settle(will);
     };

@@ -6,7 +6,7 @@ import { Message } from '../../contract/message.js';
 import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import { BurstParts } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { Topic } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Caller } from '../peers/caller.js';
 import type { ServingStores, StoreRoute } from '../routing/serving-stores.js';
 import type { InsertCall } from './store-calls.js';

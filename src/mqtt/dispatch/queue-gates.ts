@@ -1,8 +1,9 @@
 import { OP, STATUS } from '../../contract/contract.js';
 import type { Publication } from '../message/publication.js';
-import type { Topic } from '../message/tenant.js';
+import type { Source } from '../message/source.js';
+import type { Topic } from '../message/topic.js';
 import { callback } from '../peers/caller.js';
-import type { Publisher, Source } from '../publish/publisher.js';
+import type { Publisher } from '../publish/publisher.js';
 import type { Router } from '../routing/router.js';
 
 /** The closed gate of one full sink or queue. */

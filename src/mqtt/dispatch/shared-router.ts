@@ -7,15 +7,16 @@ import { Message, readMessage } from '../../contract/message.js';
 import { REQUESTS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
 import { isReturnedId } from '../../contract/will.js';
-import { countDenied } from '../auth/read-acl.js';
 import { BurstParts } from '../message/burst.js';
+import type { LocalGroup } from '../message/local-group.js';
 import { Publication } from '../message/publication.js';
-import type { LocalGroup, Offer, TopicGroup } from '../message/shared-group.js';
-import { assertSameTenant, type InboxTarget, type Subscription } from '../message/tenant.js';
+import type { Source } from '../message/source.js';
+import type { InboxTarget } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
+import { assertSameTenant } from '../message/tenant.js';
+import type { Offer, TopicGroup } from '../message/topic-group.js';
 import type { Call } from '../peers/caller.js';
-import type { Source } from '../publish/publisher.js';
 import type { Router } from '../routing/router.js';
-import { deliverOrQueue, deliverQos0 } from '../session/publish-out.js';
 import { reportQueueFull } from './deliver.js';
 import type { FrameCall } from './egress.js';
 import { failureOf, statusOf } from './store-calls.js';
@@ -154,7 +155,7 @@ export class SharedRouter {
 
   private store(publication: Publication, publisher: Source, member: InboxTarget): void {
     if (publication.take < REQUESTS_NAME) return this.router.insertShared(publication, publisher, member);
-    member.inboxConsumer?.expectNamed();
+    member.storedQueue?.expectNamed();
     publication.member = member;
     publication.refuse(STATUS.NAMED);
   }
@@ -243,20 +244,10 @@ export class SharedRouter {
   /** Delivers a message to a member on this shard. */
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
     if (isProbe(publication)) return;
-    const { session } = member;
-    assertSameTenant(publication.topic!.tenant, session.tenant);
-    const effective = Math.min(publication.qos, member.qos);
-    // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
-    if (
-      session.readAcl?.extentOf(member.filter) === 'some' &&
-      !session.readAcl.allows(member, publication.topic!.name)
-    )
-      countDenied(session, publication);
-    else if (effective === 0) deliverQos0(session, publication, member);
-    else if (session.inboxConsumer !== null)
-      this.store(publication, publisher, inboxOf(member, effective, publication.retain));
-    else if (!deliverOrQueue(session, publication, member, effective))
-      reportQueueFull(publication, publisher);
+    assertSameTenant(publication.topic!.tenant, member.subscriber.tenant);
+    const delivery = member.subscriber.deliverShared(publication, member);
+    if (delivery === 'store') this.store(publication, publisher, inboxOf(member, publication));
+    else if (delivery === 'full') reportQueueFull(publication, publisher);
   }
 
   /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */
@@ -335,20 +326,17 @@ function requestsName(
 }
 
 function inboxOf(
-  { ids, session, group, retainAsPublished }: Subscription,
-  qos: number,
-  isRetained: boolean,
+  { ids, subscriber, group, qos, retainAsPublished }: Subscription,
+  message: Publication,
 ): InboxTarget {
-  const { clientId, inboxConsumer } = session;
-  const retain = isRetained && retainAsPublished;
   return {
-    clientId,
+    clientId: subscriber.clientId,
     group: group!.key,
     draw: 0,
-    qos,
-    retain,
+    qos: Math.min(message.qos, qos),
+    retain: message.retain && retainAsPublished,
     ids: ids ?? NO_IDS,
-    inboxConsumer: inboxConsumer!,
+    storedQueue: subscriber.storedQueue!,
   };
 }
 

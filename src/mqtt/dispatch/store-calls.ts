@@ -12,13 +12,13 @@ import { isReturnedId } from '../../contract/will.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { partOf } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { InboxTarget, Tenant } from '../message/tenant.js';
+import type { Source } from '../message/source.js';
+import type { InboxTarget } from '../message/subscriber.js';
+import { quotaReached, type Tenant } from '../message/tenant.js';
 import type { Call } from '../peers/caller.js';
 import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
-import type { Source } from '../publish/publisher.js';
 import type { Router } from '../routing/router.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
-import { quotaReached } from '../tenants/account.js';
 
 /** Returns the STATUS with which to answer the thread or node that sent a publication to this thread. */
 export function statusOf({ failure }: Publication): Status {
@@ -203,7 +203,7 @@ export class InsertCall extends AckCall {
   /** Adds a session that is addressed by name. It must be called before `send`. */
   add(target: InboxTarget): this {
     this.targets = [...this.targets, target];
-    if (target.inboxConsumer !== undefined) target.inboxConsumer.pendingShared++;
+    if (target.storedQueue !== undefined) target.storedQueue.pendingShared++;
     return this;
   }
 
@@ -259,8 +259,7 @@ export class InsertCall extends AckCall {
 
   /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */
   private releasePendingShared(): void {
-    for (const { inboxConsumer } of this.targets)
-      if (inboxConsumer !== undefined) inboxConsumer.pendingShared--;
+    for (const { storedQueue } of this.targets) if (storedQueue !== undefined) storedQueue.pendingShared--;
   }
 
   /** Discards the call without sending it. */

@@ -3,9 +3,10 @@ import { insertTarget } from '../../contract/inbox-messages.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
 import { groupKey, matchesBytes } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
-import type { TopicGroup } from '../message/shared-group.js';
-import { NONE, type Topic } from '../message/tenant.js';
-import type { Source } from '../publish/publisher.js';
+import { NONE } from '../message/receivers.js';
+import type { Source } from '../message/source.js';
+import type { Topic } from '../message/topic.js';
+import type { TopicGroup } from '../message/topic-group.js';
 import type { Router } from '../routing/router.js';
 
 /**

@@ -2,9 +2,9 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { viewOf } from '../../base/word-copy.js';
 import { HostPublish } from '../../contract/remote.js';
 import { sameWords } from '../../transport/receive-memory.js';
-import { AWAITING, type InflightOut } from '../session/inflight-out.js';
 import { Publication } from './publication.js';
-import type { Receivers, Subscription } from './tenant.js';
+import type { Receivers } from './receivers.js';
+import type { Subscription } from './subscription.js';
 
 /**
  * A burst is a sequence of adjacent PUBLISH packets that differ only in payload and packet id, and have no RETAIN, DUP
@@ -93,24 +93,6 @@ export function extendBurst(burst: Publication, limit: number, countMax: number)
   burst.count = count;
   burst.innerHeadBytes = heads;
   burst.passEnd = burst.payloadEnd = at;
-}
-
-/** Writes the next free packet ids after `lastId` into the packets of a QoS 1 burst. Returns the last id used. */
-export function renumber(
-  { buffer, passStart, passEnd, topicBytes }: Publication,
-  inflightOut: InflightOut,
-  lastId: number,
-): number {
-  let id = lastId;
-  for (let at = passStart + 1; at < passEnd; ) {
-    let length = buffer[at]! & 0x7f;
-    for (let shift = 7; buffer[at++]! >= 0x80; shift += 7) length |= (buffer[at]! & 0x7f) << shift;
-    id = inflightOut.takeNext(id, AWAITING.PUBACK);
-    buffer[at + 2 + topicBytes.length] = id >> 8;
-    buffer[at + 3 + topicBytes.length] = id;
-    at += length + 1;
-  }
-  return id;
 }
 
 /** Returns the message at `index` of a burst, or the only message. */

@@ -7,7 +7,7 @@ import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
 import type { InsertCall } from '../dispatch/store-calls.js';
 import type { FrameReply } from '../publish/frame-reply.js';
 import { MessageContent } from './message-content.js';
-import type { Topic } from './tenant.js';
+import type { Topic } from './topic.js';
 
 /**
  * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an

@@ -4,168 +4,11 @@ import { WANTS } from '../../contract/interest.js';
 import { type GroupOffer, TAKE } from '../../contract/remote.js';
 import type { HostRoute } from '../../contract/routes.js';
 import type { EncodedSpans } from '../../contract/spans.js';
-import type { Source } from '../publish/publisher.js';
-import { canDeliverNow, hasSpareCapacity } from '../session/publish-out.js';
-import type { Session } from '../session/session.js';
-import type { Subscription } from './tenant.js';
 
 /** The most messages that one destination or member gets in a row. */
-const STREAK_MAX = 16; // @tiny 1 2
-/**
- * A busy member gets this many milliseconds' worth of its messages in a row, so that one write sends them and one
- * acknowledges them.
- */
-const TOGETHER_MS = 10;
-/** The interval at which a group's message rate is measured. */
-const PACE_MS = 100;
-/** The most members that are checked for capacity before another shard is asked or the message is queued. */
-const MEMBERS_TRIED_MAX = 64; // @tiny 1 2
-/** An idle member may queue this many moved messages within this time, so that it stays busy until it is offered more. */
-const IDLE_CREDIT = 256; // @tiny 1 4
-const IDLE_CREDIT_MS = 500;
-/** A stored backlog stays on disk while every member has this much in memory. */
-const SHORT_QUEUE_BYTES = 8 * 1024 * 1024; // @tiny 1024 16384
-
-/** A shared group's members on this shard. */
-export class LocalGroup {
-  readonly key: string;
-  readonly filter: string;
-  readonly group: string;
-  readonly ordered: boolean;
-  readonly members: Subscription[] = [];
-  private turn = 0;
-  /** The number of messages that a member gets in a row. `streakLeft` is the remainder for the current member. */
-  private streak = 1;
-  private streakLeft = 0;
-  private counted = 0;
-  private countedMs = 0;
-  /** The members that `pickIdle` has found with capacity, in the order of their turns. */
-  private credits: Map<Subscription, { left: number; readonly untilMs: number }> | null = null;
-
-  constructor(key: string, filter: string, group: string, ordered: boolean) {
-    this.key = key;
-    this.filter = filter;
-    this.group = group;
-    this.ordered = ordered;
-  }
-
-  get size(): number {
-    return this.members.length;
-  }
-
-  add(member: Subscription): void {
-    this.members.push(member);
-  }
-
-  /** Removes a session from the group. Returns false if it was not a member. */
-  remove(session: Session): boolean {
-    const index = this.members.findIndex(member => member.session === session);
-    if (index < 0) return false;
-    this.credits?.delete(this.members[index]!);
-    this.members.splice(index, 1);
-    return true;
-  }
-
-  /**
-   * Returns the next member, round robin, that can take a message of this QoS now, or undefined if none of those tried
-   * can. `nowMs` may come from any clock.
-   */
-  pickWithCapacity(qos: number, nowMs: number): Subscription | undefined {
-    const { members } = this;
-    this.count(nowMs);
-    const last = members[this.turn];
-    if (--this.streakLeft >= 0 && last !== undefined && hasCapacity(last, qos)) return last;
-    const tries = Math.min(members.length, MEMBERS_TRIED_MAX);
-    for (let i = 0; i < tries; i++) {
-      const member = this.pickRoundRobin()!;
-      if (!hasCapacity(member, qos)) continue;
-      this.streakLeft = this.streak - 1;
-      return member;
-    }
-    return undefined;
-  }
-
-  /** Returns a member for a moved message: one with capacity, or else one that has just had some. */
-  pickIdle(qos: number, costBytes: number, nowMs: number): Subscription | undefined {
-    const credits = (this.credits ??= new Map());
-    const free = this.pickWithCapacity(qos, nowMs);
-    if (free !== undefined) {
-      // A member at QoS 0 has no queue.
-      if (free.qos > 0) credits.set(free, { left: IDLE_CREDIT, untilMs: nowMs + IDLE_CREDIT_MS });
-      return free;
-    }
-    for (const [member, credit] of credits) {
-      credits.delete(member);
-      if (nowMs > credit.untilMs || !hasSpareCapacity(member.session, costBytes)) continue;
-      if (--credit.left > 0) credits.set(member, credit);
-      return member;
-    }
-    return undefined;
-  }
-
-  /** Returns any member with capacity, and makes it the next one in turn. */
-  findIdle(): Subscription | undefined {
-    const at = this.members.findIndex(member => hasCapacity(member, 1));
-    if (at >= 0) this.turn = (at || this.members.length) - 1;
-    return this.members[at];
-  }
-
-  findWithCapacity(): Subscription | undefined {
-    return this.members.find(
-      ({ session }) =>
-        session.queuedCount === 0 ||
-        (session.sendQueue!.bytes < SHORT_QUEUE_BYTES && hasSpareCapacity(session, 0)),
-    );
-  }
-
-  private count(nowMs: number): void {
-    const elapsedMs = nowMs - this.countedMs;
-    this.counted++;
-    if (elapsedMs >= 0 && elapsedMs < PACE_MS) return;
-    const perMember = this.counted / this.members.length;
-    this.streak =
-      elapsedMs < 0
-        ? 1
-        : Math.max(1, Math.min(STREAK_MAX, Math.floor((perMember * TOGETHER_MS) / elapsedMs)));
-    this.countedMs = nowMs;
-    this.counted = 0;
-  }
-
-  /** Returns the next member, round robin, whether or not it has capacity. */
-  pickRoundRobin(): Subscription | undefined {
-    const { members } = this;
-    if (members.length === 0) return undefined;
-    this.turn = (this.turn + 1) % members.length;
-    return members[this.turn];
-  }
-
-  /** Returns the member for a source by rendezvous hashing, so that the choice is stable while the membership is. */
-  pickForSource(sourceKey: number): Subscription | undefined {
-    let best: Subscription | undefined;
-    let bestWeight = -1;
-    for (const member of this.members) {
-      const weight = rendezvousWeight(sourceKey, member.session.sourceKey);
-      if (weight > bestWeight) {
-        bestWeight = weight;
-        best = member;
-      }
-    }
-    return best;
-  }
-}
-
-/** Returns whether a member could be sent a message of this QoS at once. */
-function hasCapacity(member: Subscription, qos: number): boolean {
-  const { session } = member;
-  const effective = Math.min(qos, member.qos);
-  return (
-    canDeliverNow(session, effective) &&
-    (effective === 0 || (session.inboxConsumer?.hasCapacityForShared ?? true))
-  );
-}
-
+export const STREAK_MAX = 16; // @tiny 1 2
 /** A uniform 32-bit number for a pair (Thaler and Ravishankar's highest random weight). */
-function rendezvousWeight(source: number, member: number): number {
+export function rendezvousWeight(source: number, member: number): number {
   let x = Math.imul(source ^ 0x9e3779b9, 0x85ebca6b) ^ Math.imul(member ^ 0x7f4a7c15, 0xc2b2ae35);
   x = Math.imul(x ^ (x >>> 16), 0x7feb352d);
   x = Math.imul(x ^ (x >>> 15), 0x846ca68b);
@@ -268,7 +111,7 @@ export class TopicGroup {
   }
 
   /** Returns the key that identifies a publisher. For an ordered group it is the same on all nodes. */
-  sourceOf({ clientId, sourceKey }: Source): number {
+  sourceOf({ clientId, sourceKey }: { readonly clientId: string; readonly sourceKey: number }): number {
     return this.ordered ? hashText(clientId, 0) >>> 0 : sourceKey;
   }
 

@@ -7,11 +7,14 @@ import { parseFilter } from '../../topic/topic.js';
 import { denialOf } from '../auth/read-acl.js';
 import type { Connection } from '../connection/connection.js';
 import type { Receiver } from '../connection/sender.js';
+import type { DropMonitor } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription, Topic } from '../message/tenant.js';
-import type { Source } from '../publish/publisher.js';
+import type { Source } from '../message/source.js';
+import type { Subscription } from '../message/subscription.js';
+import type { Topic } from '../message/topic.js';
 import { explainRefusals } from '../session/reason-string.js';
 import { Session } from '../session/session.js';
+import { sessionOf } from '../session/subscription-set.js';
 import type { Shard } from '../shard.js';
 import { type ClientEventOptions, ClientEvents } from './client-events.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
@@ -30,7 +33,7 @@ const STRANGER: Client = { tenant: undefined, clientId: undefined };
  * parts refer to it as `monitor` only while a trace runs, events are on or an observer wants the drops. Otherwise that
  * field is null.
  */
-export class ShardMonitor {
+export class ShardMonitor implements DropMonitor {
   /** Null if no events are wanted. */
   readonly events: ClientEvents | null;
   private readonly shard: Shard;
@@ -144,7 +147,7 @@ export class ShardMonitor {
 
   /** Reports that a subscription matches a topic which its client may not read. */
   readDenied(denied: Subscription, topic: Buffer): void {
-    const { identity, connection } = denied.session;
+    const { identity, connection } = sessionOf(denied);
     this.tracer.event(identity, connection.socket, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),

@@ -5,7 +5,7 @@ import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
 import type { Connection } from '../connection/connection.js';
 import { BurstParts } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { Topic } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { PACKET_NAMES, publishText, receivedText, subscriptionText } from './packet-text.js';

@@ -123,7 +123,7 @@ export class ConnectionReader {
       if (found.length + group.size > CANDIDATES_MAX) return undefined;
       found.push(...group.members);
     }
-    return found.length > CANDIDATES_MAX ? undefined : found.map(({ session }) => session.clientId);
+    return found.length > CANDIDATES_MAX ? undefined : found.map(({ subscriber }) => subscriber.clientId);
   }
 
   describe({ clients, seesAllTenants }: DescribeRequest): Slice<Described> {

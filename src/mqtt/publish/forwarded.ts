@@ -6,9 +6,9 @@ import { readDeduplicationId } from '../../contract/will.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import { isPlain } from '../message/burst.js';
 import { Publication } from '../message/publication.js';
+import type { Source } from '../message/source.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
-import type { Source } from './publisher.js';
 
 /**
  * Returns whether to await the replies of other shards. A reply may cost a wake-up, so it needs one of two reasons:

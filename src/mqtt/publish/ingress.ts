@@ -1,10 +1,11 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
-import type { Outbox } from '../connection/outbox.js';
+import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import { extendBurst } from '../message/burst.js';
 import { Publication } from '../message/publication.js';
-import type { Tenant, Topic } from '../message/tenant.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Remote } from '../peers/remote.js';
 import type { Router } from '../routing/router.js';
 import { FrameReply } from './frame-reply.js';
@@ -86,7 +87,7 @@ class SourceQueue extends Publisher {
 export class Ingress {
   private readonly remote: Remote;
   private readonly router: Router;
-  private readonly outbox: Outbox;
+  private readonly memory: ReceiveMemory;
   private readonly wallMs: () => number;
   /** Returns whether a ring to another thread of this node is full. */
   private readonly isCongested: () => boolean;
@@ -103,14 +104,14 @@ export class Ingress {
   constructor(
     remote: Remote,
     router: Router,
-    outbox: Outbox,
+    memory: ReceiveMemory,
     wallMs: () => number,
     isCongested: () => boolean,
   ) {
     this.isCongested = isCongested;
     this.remote = remote;
     this.router = router;
-    this.outbox = outbox;
+    this.memory = memory;
     this.wallMs = wallMs;
   }
 
@@ -198,9 +199,8 @@ export class Ingress {
     if (length === 0) this.copied = NO_BYTES;
     else if (length > TAKEN_BYTES_MAX) this.copied = duplicate(bytes.subarray(start, end));
     else {
-      const { received } = this.outbox;
-      const at = received.takePart(bytes, start, end);
-      this.copied = received.bytes;
+      const at = this.memory.takePart(bytes, start, end);
+      this.copied = this.memory.bytes;
       return at;
     }
     return 0;
@@ -232,7 +232,7 @@ export class Ingress {
     if (isLast && this.reply !== null) this.reply.last = publication;
     if (!sourceQueue.submit(publication)) return;
     this.reusablePublication = new Publication();
-    publication.holdIn(this.outbox.received);
+    publication.holdIn(this.memory);
     sourceQueue.count();
   }
 

@@ -10,7 +10,7 @@ import { PUBLISH } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { extendBurst } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { Topic } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import { passThroughEnd } from './publish-checks.js';
 
 /** Fills `publication` with the PUBLISH in `view`. */

@@ -1,10 +1,6 @@
 import { OP } from '../../contract/contract.js';
+import type { Waiter } from '../message/topic.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
-
-/** A publisher that waits for the lease, or for the receivers of a topic. */
-export interface Waiter {
-  advance(): void;
-}
 
 /**
  * A lease on this shard's `RouteCache`. Other nodes stop waiting for a node that has been silent for 1.5 s. A

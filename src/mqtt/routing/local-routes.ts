@@ -4,6 +4,7 @@ import { WANTS } from '../../contract/interest.js';
 import { readResult, readResultCount } from '../../contract/results.js';
 import { ROUTE_RESULT, type Route, writeRouteChange } from '../../contract/routes.js';
 import { groupKey, type ParsedFilter } from '../../topic/topic.js';
+import { LocalRoute } from '../message/local-route.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
@@ -14,33 +15,6 @@ export type Filter = Exclude<ParsedFilter, { kind: 'invalid' }>;
 
 export const groupOf = (filter: Filter): string => (filter.kind === 'shared' ? filter.group : '');
 export const isOrdered = (filter: Filter): boolean => filter.kind === 'shared' && filter.ordered;
-
-/**
- * A filter that this shard's sessions subscribe to. It is reference-counted, so that only the first and last reach the
- * match thread.
- */
-export class LocalRoute {
-  readonly key: string;
-  readonly filter: string;
-  readonly group: string;
-  readonly ordered: boolean;
-  count = 0;
-  /** The union of the WANTS bits of the route's subscriptions. */
-  wants = 0;
-  /** True once the route is in effect for every publisher. */
-  active = false;
-  /** The number of unanswered ROUTES_ADD calls for this route. */
-  pendingCalls = 0;
-  /** The changes that wait for the route to become active. */
-  waiting: RouteChange[] | null = null;
-
-  constructor(key: string, filter: string, group: string, ordered: boolean) {
-    this.key = key;
-    this.filter = filter;
-    this.group = group;
-    this.ordered = ordered;
-  }
-}
 
 /**
  * Returns the WANTS bits of one subscription with the granted `qos`. A subscription at QoS 0 is live even if its session
@@ -141,7 +115,8 @@ export class RouteChange {
     this.refused.push(key);
   }
 
-  private settle(): void {
+  /** Called when one of the routes, or the request that adds them, is in effect. */
+  settle(): void {
     this.waits--;
     if (this.waits === 0) this.done(this.refused);
   }
@@ -151,7 +126,7 @@ export class RouteChange {
 const REQUEST_ROUTES = 64;
 
 /** One ROUTES_ADD or ROUTES_REMOVE, which holds consecutive changes of one turn. */
-class RouteRequest implements Call {
+class ChangeRequest implements Call {
   readonly op: Op;
   readonly tenant: Tenant;
   readonly routes: Route[] = [];
@@ -198,7 +173,7 @@ export class LocalRoutes {
   private readonly isSole: boolean;
   private readonly threadFilters: ThreadFilters | null;
   /** The request that is not sent yet. */
-  private open: RouteRequest | null = null;
+  private open: ChangeRequest | null = null;
 
   constructor(
     caller: Caller,
@@ -254,7 +229,7 @@ export class LocalRoutes {
   /** Adds routes to a request that leaves by the end of this turn. */
   send(op: Op, tenant: Tenant, routes: readonly Route[], change?: RouteChange): void {
     if (this.open !== null && (this.open.op !== op || this.open.tenant !== tenant)) this.flush();
-    const request = (this.open ??= new RouteRequest(this, op, tenant));
+    const request = (this.open ??= new ChangeRequest(this, op, tenant));
     if (change !== undefined) request.waiting.push({ change, at: request.routes.length });
     for (const route of routes) request.routes.push(route);
     if (request.routes.length >= REQUEST_ROUTES) this.flush();

@@ -5,17 +5,12 @@ import type { HashKeys } from '../../topic/hash.js';
 import { HeldValues } from '../../topic/paged.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
-import { onePerCopy } from '../dispatch/deliver.js';
-import {
-  NOBODY,
-  NONE,
-  SubscriberList,
-  type Subscription,
-  type Tenant,
-  type Topic,
-} from '../message/tenant.js';
+import { NONE } from '../message/receivers.js';
+import { NOBODY, SubscriberList, type Subscription } from '../message/subscription.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import { AgingCache } from './aging-cache.js';
-import { withoutDeniedReaders } from './denied-readers.js';
+import { subscriberListOf } from './subscriber-list.js';
 import { FOR_INBOX } from './thread-filters.js';
 
 /** A merged list with fewer subscriptions is built for each topic, because that is as fast as remembering it. */
@@ -34,7 +29,7 @@ class Subscribers {
   private restricted: boolean | null = null;
 
   constructor(first: Subscription) {
-    this.tenant = first.session.tenant;
+    this.tenant = first.subscriber.tenant;
     this.filter = first.filter;
     this.members = new Set([first]);
   }
@@ -112,8 +107,8 @@ export class LocalSubscribers {
   // -- Changes -------------------------------------------------------------------------------------------------
 
   add(subscription: Subscription): void {
-    const { session, filter } = subscription;
-    let index = this.indexOf(session.tenant, filter);
+    const { subscriber, filter } = subscription;
+    let index = this.indexOf(subscriber.tenant, filter);
     this.version++;
     if (index === 0) {
       index = this.held.hold(subscription);
@@ -123,15 +118,15 @@ export class LocalSubscribers {
   }
 
   /** Gives a filter the value that a subscription needs. `indexOf` must just have found its present ones. */
-  private enter({ session, filter, qos }: Subscription, index: number): void {
-    const value = 2 * index + (qos > 0 && session.inboxConsumer !== null ? this.inboxBit : 0);
+  private enter({ subscriber, filter, qos }: Subscription, index: number): void {
+    const value = 2 * index + (qos > 0 && subscriber.storedQueue !== null ? this.inboxBit : 0);
     if (!this.found.has(2 * index) && !this.found.has(value))
-      this.table.add(session.tenant.name, filter, value);
+      this.table.add(subscriber.tenant.name, filter, value);
   }
 
   /** Exchanges two subscriptions of one filter, which stays in the table throughout. */
   replace(old: Subscription, subscription: Subscription): void {
-    const index = this.indexOf(old.session.tenant, old.filter);
+    const index = this.indexOf(old.subscriber.tenant, old.filter);
     assert(index !== 0, 'a subscription that is replaced has a filter');
     this.version++;
     this.enter(subscription, index);
@@ -142,8 +137,8 @@ export class LocalSubscribers {
   }
 
   remove(subscription: Subscription): void {
-    const { session, filter } = subscription;
-    const index = this.indexOf(session.tenant, filter);
+    const { subscriber, filter } = subscription;
+    const index = this.indexOf(subscriber.tenant, filter);
     assert(index !== 0, 'a subscription that is removed has a filter');
     this.version++;
     if (this.held.get(index) !== subscription) {
@@ -152,7 +147,7 @@ export class LocalSubscribers {
       if (members.size > 0) return;
     }
     for (let value = 2 * index; value <= 2 * index + FOR_INBOX; value++)
-      if (this.found.has(value)) this.table.remove(session.tenant.name, filter, value);
+      if (this.found.has(value)) this.table.remove(subscriber.tenant.name, filter, value);
     this.held.release(index);
     this.filterCount--;
     if (this.table.isEmpty) this.held.clear();
@@ -254,11 +249,11 @@ export class LocalSubscribers {
 }
 
 function tenantOf(held: Held): string {
-  return (held instanceof Subscribers ? held : held.session).tenant.name;
+  return (held instanceof Subscribers ? held : held.subscriber).tenant.name;
 }
 
 /** Returns whether a subscription delivers only some of the topics that it matches. */
-function isRestricted({ session: { readAcl }, filter }: Subscription): boolean {
+function isRestricted({ subscriber: { readAcl }, filter }: Subscription): boolean {
   return readAcl !== null && readAcl.extentOf(filter) !== 'all';
 }
 
@@ -276,7 +271,5 @@ function subscriptionsOf(filters: readonly Held[]): Subscription[] {
 }
 
 function build(filters: readonly Held[], topic: Topic): SubscriberList {
-  const list = withoutDeniedReaders(topic, subscriptionsOf(filters));
-  list.subscriptions = onePerCopy(list.subscriptions);
-  return list;
+  return subscriberListOf(topic, subscriptionsOf(filters));
 }

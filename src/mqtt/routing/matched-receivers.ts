@@ -3,8 +3,8 @@ import { WANTS } from '../../contract/interest.js';
 import { type Matched, type Route, STORE_HOST } from '../../contract/routes.js';
 import { type EncodedSpans, WHOLE_TENANT } from '../../contract/spans.js';
 import { groupKey } from '../../topic/topic.js';
-import { TopicGroup } from '../message/shared-group.js';
-import { HostTarget, NONE, type Receivers } from '../message/tenant.js';
+import { HostTarget, NONE, type Receivers } from '../message/receivers.js';
+import { TopicGroup } from '../message/topic-group.js';
 import type { Links } from '../peers/thread-peers.js';
 
 // Estimated sizes in bytes. test/mqtt/routing/route-cache.test.ts compares their sum with the heap.

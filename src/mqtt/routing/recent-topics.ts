@@ -1,5 +1,6 @@
 import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
-import { type Tenant, Topic } from '../message/tenant.js';
+import type { Tenant } from '../message/tenant.js';
+import { Topic } from '../message/topic.js';
 
 const PLACES = 16_384; // @tiny 2 16
 /** Longer names are not remembered, so that the names take at most 8 MiB. */

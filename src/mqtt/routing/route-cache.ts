@@ -8,12 +8,12 @@ import type { LevelHashes } from '../../topic/fingerprint.js';
 import { type HashKeys, mix } from '../../topic/hash.js';
 import { matchesBytes } from '../../topic/topic.js';
 import { ValueList } from '../../topic/value-list.js';
-import type { TopicGroup } from '../message/shared-group.js';
-import type { Receivers, Topic } from '../message/tenant.js';
+import type { Receivers } from '../message/receivers.js';
+import { RouteRequest, type Topic } from '../message/topic.js';
+import type { TopicGroup } from '../message/topic-group.js';
 import { type Caller, callback } from '../peers/caller.js';
 import type { Links } from '../peers/thread-peers.js';
 import { AgingCache } from './aging-cache.js';
-import type { Waiter } from './cache-lease.js';
 import { bytesOf, receiversOf } from './matched-receivers.js';
 import type { ThreadFilters } from './thread-filters.js';
 
@@ -29,12 +29,6 @@ interface CachedResponse {
   readonly signature: readonly number[];
   readonly receivers: Receivers;
   readonly bytes: number;
-}
-
-/** A ROUTES_MATCH. All topics with the same signature wait for one. */
-export class RouteRequest {
-  isOpen = true;
-  readonly waiting = new Set<Waiter>();
 }
 
 export interface RouteCacheOptions {

@@ -27,16 +27,18 @@ import { SharedRouter } from '../dispatch/shared-router.js';
 import { AckCall, DelayedCall, InsertCall, Qos0RetainCall, RetainCall } from '../dispatch/store-calls.js';
 import type { Taps } from '../dispatch/taps.js';
 import { BurstParts } from '../message/burst.js';
+import type { DeduplicationIds } from '../message/deduplication-ids.js';
+import type { DropMonitor } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
-import { assertSameTenant, type InboxTarget, Tenant, type Topic } from '../message/tenant.js';
-import type { ShardMonitor } from '../monitor/shard-monitor.js';
-import type { Limits } from '../mqtt.js';
+import type { Source } from '../message/source.js';
+import type { InboxTarget } from '../message/subscriber.js';
+import { assertSameTenant, Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Call, Caller } from '../peers/caller.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { Links, StorePeers } from '../peers/thread-peers.js';
 import { awaitsOtherShards, crossesAsPackets, ForwardCall } from '../publish/forwarded.js';
-import type { Source } from '../publish/publisher.js';
-import type { DeduplicationIds, RetainWillStep } from '../session/will.js';
+import type { RetainWillStep } from '../publish/retain-step.js';
 import { CacheLease } from './cache-lease.js';
 import { LocalRoutes } from './local-routes.js';
 import { LocalSubscribers } from './local-subscribers.js';
@@ -71,7 +73,7 @@ export class Router {
   private readonly keys: HashKeys;
   /** Logs the sessions that lose messages. */
   dropLog: DropLog | null = null;
-  monitor: ShardMonitor | null = null;
+  monitor: DropMonitor | null = null;
   /** Null unless a bridge or a queue has a tap. */
   taps: Taps | null = null;
   readonly gates = new QueueGates(this);
@@ -99,7 +101,10 @@ export class Router {
     keys: HashKeys,
     deduplicationIds: DeduplicationIds,
     wallMs: () => number,
-    { topicCacheEntriesMax, topicCacheBytesMax }: Pick<Limits, 'topicCacheEntriesMax' | 'topicCacheBytesMax'>,
+    {
+      topicCacheEntriesMax,
+      topicCacheBytesMax,
+    }: { readonly topicCacheEntriesMax: number; readonly topicCacheBytesMax: number },
     filtersMemory: ThreadFiltersMemory | undefined,
   ) {
     this.wallMs = wallMs;

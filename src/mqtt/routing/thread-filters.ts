@@ -4,7 +4,8 @@ import { type HashKeys, hashBytes, mix } from '../../topic/hash.js';
 import { TextScratch } from '../../topic/level-key.js';
 import { SharedSlots, sharedSlotsMemory } from '../../topic/shared-slots.js';
 import { ValueList } from '../../topic/value-list.js';
-import type { Tenant, Topic } from '../message/tenant.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import type { Links } from '../peers/thread-peers.js';
 
 /** The head has the version in its first row. Each further row lists the codes of shapes, and ends at a 0. */

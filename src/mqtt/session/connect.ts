@@ -25,8 +25,8 @@ import { recheck } from '../auth/recheck.js';
 import type { GatedHandshake } from '../auth/records-gate.js';
 import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
+import { quotaReached } from '../message/tenant.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
-import { quotaReached } from '../tenants/account.js';
 import type { Policy } from '../tenants/policy.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
@@ -112,11 +112,18 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     else this.logInAfterStall(unreadMs);
   }
 
-  /** A CONNECT whose client may have left counts as older than all connections that were made during the stall. */
+  /**
+   * Delays a CONNECT that has waited through a stall until the end of its socket would have been read, because its client
+   * may have given up. If further input hides that end, it counts as older than all connections made during the stall.
+   */
   private logInAfterStall(unreadMs: number): void {
-    this.connection.shard.router.fence!.afterLookAt(this.connection, isVisible => {
-      if (!isVisible) this.connectedMs -= unreadMs;
-      if (!this.isOver) this.passGate();
+    const { connection } = this;
+    connection.shard.atNextTick(() => {
+      connection.watchForClose();
+      connection.shard.atNextTick(() => {
+        if (!connection.watchForClose()) this.connectedMs -= unreadMs;
+        if (!this.isOver) this.passGate();
+      });
     });
   }
 

@@ -9,8 +9,8 @@ import type { Decision } from '../auth/async-acl.js';
 import { mustBeRepeated } from '../dispatch/store-calls.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
+import { RetainWillStep } from '../publish/retain-step.js';
 import type { Shard } from '../shard.js';
-import { RetainWillStep } from './will.js';
 
 /** Handles INBOX_DELAYED_DUE. The messages are judged together, as stored wills are, and then published in order. */
 export function publishDue(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
@@ -38,7 +38,7 @@ export function publishDue(shard: Shard, peer: number, callId: number, reader: B
 }
 
 function publishJudged(
-  { router, tenants, willRights }: Shard,
+  { router, tenants, willRights, monitor }: Shard,
   tenant: string,
   all: readonly DelayedMessage[],
   decisions: readonly Decision[],
@@ -65,7 +65,7 @@ function publishJudged(
     publication.deduplicationId = deduplicationId;
     publication.publishedAtMs = router.wallMs();
     if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
-    router.monitor?.published(tenant, origin?.clientId, publication, 'delayed');
+    monitor?.published(tenant, origin?.clientId, publication, 'delayed');
     const { topicBytes } = publication;
     publication.topic = router.topicOf(router.tenant(tenant), topicBytes, 0, topicBytes.length);
     allowed.push(publication);

@@ -1,4 +1,4 @@
-import type { LocalGroup } from '../message/shared-group.js';
+import type { LocalGroup } from '../message/local-group.js';
 import { hasConnectedMember } from '../publish/returned-messages.js';
 import type { Session } from './session.js';
 

@@ -17,6 +17,7 @@ import type { Shard } from '../shard.js';
 import { resumeSending } from './publish-out.js';
 import { QueuedMessage, SendQueue } from './queue.js';
 import type { Session } from './session.js';
+import { sessionOf } from './subscription-set.js';
 
 /** A move has at most this many unanswered messages, and sends no further one above this size. */
 export const WINDOW_MESSAGES = 512; // @tiny 1 4
@@ -156,10 +157,10 @@ class Move {
   }
 }
 
-function returnedCopy({ publication, subscription: { session, group } }: QueuedMessage): Publication {
-  const { router } = session;
+function returnedCopy({ publication, subscription }: QueuedMessage): Publication {
+  const { router } = sessionOf(subscription);
   const id = publication.deduplicationId || router.deduplicationIds.nextReturned();
-  return markReturned(publication.cloneForRepublish(), group!.key, id, router.wallMs());
+  return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, router.wallMs());
 }
 
 /** Returns a message that keeps the deduplication id of a failed attempt. */

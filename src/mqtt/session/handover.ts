@@ -1,7 +1,7 @@
 import { matches, overlaps } from '../../topic/topic.js';
 import { subscriptionsTo } from '../auth/read-acl.js';
 import type { Publication } from '../message/publication.js';
-import { merge, type Subscription } from '../message/tenant.js';
+import { merge, type Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import { deliverQos0 } from './publish-out.js';

@@ -3,7 +3,7 @@ import { Fifo } from '../../base/fifo.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { matches } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import { deliverOrQueue, hasSpareCapacity, sendHeldQos0 } from './publish-out.js';
 import type { RetainedRequest, Start } from './retained-request.js';
 import type { Session } from './session.js';

@@ -10,7 +10,7 @@ import { PublishAcl } from '../auth/publish-acl.js';
 import { originOf } from '../auth/will-rights.js';
 import { allowsBursts } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { Topic } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
 import { delayOf, finalTopicOf, wrapIfDelayed } from './delayed-publish.js';

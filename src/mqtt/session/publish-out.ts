@@ -8,13 +8,13 @@ import { admissionOf } from '../../base/queue-limits.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
 import { countLimitDrop } from '../../contract/drops.js';
 import { countDenied } from '../auth/read-acl.js';
-import { countQueueDrop } from '../dispatch/drop-log.js';
-import { BURST_BYTES_MAX, renumber } from '../message/burst.js';
+import { BURST_BYTES_MAX } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import type { InboxConsumer } from './inbox-consumer.js';
-import { AWAITING } from './inflight-out.js';
+import { AWAITING, renumber } from './inflight-out.js';
 import { QueuedMessage, SendQueue, SharedInFlight, takeShared } from './queue.js';
+import { countQueueDrop } from './queue-drop.js';
 import type { Session } from './session.js';
 
 /** Returns whether a message of this QoS could be sent to the client without waiting. */
@@ -74,18 +74,10 @@ export function deliverOrQueue(
   return enqueue(session, new QueuedMessage(publication.compactCopy(), subscription, qos, retain));
 }
 
-/**
- * Returns how many QoS 1 messages may form a burst that begins with `first`, within `inputBytes`. The topic must have a
- * single subscriber on this shard, whose packet ids the burst will carry.
- */
-export function burstCapacity(
-  first: Publication,
-  subscribers: readonly Subscription[],
-  inputBytes: number,
-): number {
-  if (first.qos !== 1 || subscribers.length !== 1) return 0;
-  const { session, qos, ids } = subscribers[0]!;
-  const bytes = Math.min(inputBytes, BURST_BYTES_MAX);
+/** Returns how many messages of a QoS 1 burst the session can take in one piece. */
+export function burstCapacity(session: Session, first: Publication, { qos, ids }: Subscription): number {
+  if (first.qos !== 1) return 0;
+  const bytes = Math.min(first.passEnd - first.passStart, BURST_BYTES_MAX);
   const isPlain = qos > 0 && ids === null && session.inboxConsumer === null && session.queuedCount === 0;
   if (!isPlain || session.outputOrder !== null || !session.connection.acceptsBurst(first, bytes)) return 0;
   const free = session.inflightOutMax - session.inflightOut.count;

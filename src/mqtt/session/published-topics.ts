@@ -2,7 +2,8 @@ import { REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { type ReceiveMemory, sameWords } from '../../transport/receive-memory.js';
 import type { Connection } from '../connection/connection.js';
-import type { Tenant, Topic } from '../message/tenant.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
 import { BY_LIMIT, topicViolation } from '../publish/publish-checks.js';
 
 /**

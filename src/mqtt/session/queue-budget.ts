@@ -8,11 +8,11 @@
  * thread that is above its own limit gives up lagging queues at its next tick.
  */
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
-import { countQueueDrop } from '../dispatch/drop-log.js';
 import { costOf } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
 import type { Limits } from '../mqtt.js';
 import type { QueuedMessage, SendQueue } from './queue.js';
+import { countQueueDrop } from './queue-drop.js';
 
 /** A client that has taken none of its waiting messages for this many ticks of 100 ms has stopped reading. */
 export const STALLED_TICKS = 20;

@@ -5,7 +5,7 @@
 import { covers } from '../../auth/acl.js';
 import type { SubscriptionRequest } from '../../codec/codec.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import type { Session } from './session.js';
 
 /** The filter of each queue, by tenant and name. */

@@ -1,6 +1,6 @@
 import type { QueuedCopy } from '../auth/read-acl.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import type { QueueBudget } from './queue-budget.js';
 import type { Session } from './session.js';
 

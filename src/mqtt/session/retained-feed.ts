@@ -5,7 +5,8 @@ import { STATUS, type Status } from '../../contract/contract.js';
 import { matches } from '../../topic/topic.js';
 import { countDenied } from '../auth/read-acl.js';
 import type { Publication } from '../message/publication.js';
-import type { Subscription, Tenant } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
+import type { Tenant } from '../message/tenant.js';
 import { isLivePart, isStoredPart } from './handover.js';
 import type { QueueMark } from './inbox-consumer.js';
 import type { OrderedStep } from './output-order.js';
@@ -15,6 +16,7 @@ import { type FilterPage, type PageReader, RetainedLookups } from './retained-lo
 import { RetainedRequest, type Start } from './retained-request.js';
 import { SeenMessages } from './seen-messages.js';
 import type { Session } from './session.js';
+import { stateOfTenant } from './tenant-state.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
 const PAGE_MESSAGES = 128; // @tiny 1 4
@@ -136,7 +138,8 @@ export class RetainedFeed implements PageReader {
   /** True while lookups are likely to be late. A refused one is repeated, so an old refusal is out of date. */
   get lacksMajority(): boolean {
     const { tenant, shard } = this.session;
-    return tenant.noQuorumMs > 0 && shard.monotonicMs() - tenant.noQuorumMs < 2 * TIMINGS.retainedLookupMs;
+    const { noQuorumMs } = stateOfTenant(tenant);
+    return noQuorumMs > 0 && shard.monotonicMs() - noQuorumMs < 2 * TIMINGS.retainedLookupMs;
   }
 
   /** Returns whether the rest of a SUBSCRIBE's messages waits for the client's acknowledgements. */
@@ -178,8 +181,8 @@ export class RetainedFeed implements PageReader {
     const { shard, tenant } = session;
     const { messagesMax, cursor } = this;
     const filters = current.map(({ subscription }) => subscription.filter);
-    tenant.retainedLookups ??= new RetainedLookups(shard, tenant);
-    tenant.retainedLookups.request({ filters, messagesMax, cursor }, this);
+    const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(shard, tenant));
+    lookups.request({ filters, messagesMax, cursor }, this);
   }
 
   /** Takes the next subscriptions that can be looked up together. */
@@ -207,7 +210,7 @@ export class RetainedFeed implements PageReader {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;
-    session.tenant.noQuorumMs = status === STATUS.NO_QUORUM ? session.shard.monotonicMs() : 0;
+    stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.shard.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
@@ -330,7 +333,7 @@ export class RetainedFeed implements PageReader {
     const target = { clientId, group: '', draw: 0, qos, retain: true, ids: start.subscription.ids ?? NO_IDS };
     start.request.stored++;
     this.inserting++;
-    (tenant.retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, {
+    (stateOfTenant(tenant).retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, {
       target,
       route: this.session.storeRoute,
       feed: this,

@@ -2,8 +2,9 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Publication } from '../message/publication.js';
-import { assertSameTenant, type Tenant, Topic } from '../message/tenant.js';
-import type { Source } from '../publish/publisher.js';
+import type { Source } from '../message/source.js';
+import { assertSameTenant, type Tenant } from '../message/tenant.js';
+import { Topic } from '../message/topic.js';
 import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 

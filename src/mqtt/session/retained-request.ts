@@ -1,4 +1,4 @@
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
 import type { OrderedStep } from './output-order.js';
 
 /** A new subscription, and the point from which it has received live messages. */

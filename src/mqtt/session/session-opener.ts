@@ -24,11 +24,11 @@ import { ReadAcl } from '../auth/read-acl.js';
 import { restrict } from '../auth/recheck.js';
 import { originOf } from '../auth/will-rights.js';
 import type { Connection } from '../connection/connection.js';
-import { NONE } from '../message/tenant.js';
+import { NONE } from '../message/receivers.js';
+import { quotaReached } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import { type Filter, wantsOf } from '../routing/local-routes.js';
-import { quotaReached } from '../tenants/account.js';
 import { BridgeSession } from './bridge-session.js';
 import type { Claimant } from './client-ids.js';
 import { delayOf } from './delayed-publish.js';
@@ -39,6 +39,7 @@ import { interceptWill, Stopped } from './intercept.js';
 import { restoreReceived } from './publish-in.js';
 import { Session } from './session.js';
 import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from './subscribe.js';
+import { stateOfTenant } from './tenant-state.js';
 import { type Will, willToStoredMessage } from './will.js';
 
 interface RestoredSubscription extends StoredSubscription {
@@ -252,7 +253,7 @@ export class SessionOpener implements Claimant {
     const { shard } = this.connection;
     shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
     if (status === STATUS.NO_QUORUM)
-      shard.router.tenant(this.identity.tenant).noQuorumMs = shard.monotonicMs();
+      stateOfTenant(shard.router.tenant(this.identity.tenant)).noQuorumMs = shard.monotonicMs();
     this.onStoreLost(status === STATUS.NO_QUORUM ? `${reason}: ${STORE_LOSS.NO_QUORUM}` : reason);
   }
 

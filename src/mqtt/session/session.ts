@@ -10,25 +10,29 @@ import { recheckRights } from '../auth/recheck.js';
 import type { Connection } from '../connection/connection.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Publication } from '../message/publication.js';
+import type { SharedDelivery, StoredQueue, Subscriber } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import { Publisher } from '../publish/publisher.js';
+import { RetainWillStep } from '../publish/retain-step.js';
 import { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 import { haveSameQueueLimits, type Policy } from '../tenants/policy.js';
+import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { Handover } from './handover.js';
 import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
 import { InflightOut } from './inflight-out.js';
 import { type OrderedStep, OutputOrder } from './output-order.js';
 import { acknowledgePublish } from './publish-in.js';
-import { resumeSending } from './publish-out.js';
+import { canDeliverNow, hasSpareCapacity, resumeSending } from './publish-out.js';
 import { PublishedTopics } from './published-topics.js';
 import type { SendQueue, SharedInFlight } from './queue.js';
 import type { RetainedFeed } from './retained-feed.js';
 import { storeQueueLimits } from './subscribe.js';
 import { SubscriptionSet } from './subscription-set.js';
-import { RetainWillStep, type Will } from './will.js';
+import type { Will } from './will.js';
 
 /**
  * The state of an accepted client: its subscriptions and its messages in both directions. The functions of
@@ -36,7 +40,7 @@ import { RetainWillStep, type Will } from './will.js';
  * lasts as long as the connection; a persistent session also has an `inboxConsumer`, and its durable state is in the
  * inbox.
  */
-export class Session extends Publisher {
+export class Session extends Publisher implements Subscriber {
   readonly shard: Shard;
   readonly tenant: Tenant;
   readonly connection: Connection;
@@ -289,6 +293,34 @@ export class Session extends Publisher {
   }
 
   // -- messages to the client --------------------------------------------------------------------------------
+
+  get storedQueue(): StoredQueue | null {
+    return this.inboxConsumer;
+  }
+
+  deliver(publication: Publication, subscription: Subscription, isOwn: boolean): boolean {
+    return deliverTo(this, publication, subscription, isOwn);
+  }
+
+  deliverBurst(burst: Publication, subscription: Subscription, isOwn: boolean): boolean {
+    return deliverBurstTo(this, burst, subscription, isOwn);
+  }
+
+  deliverShared(publication: Publication, member: Subscription): SharedDelivery {
+    return deliverSharedTo(this, publication, member);
+  }
+
+  hasCapacity(qos: number): boolean {
+    return canDeliverNow(this, qos) && (qos === 0 || (this.inboxConsumer?.hasCapacityForShared ?? true));
+  }
+
+  hasSpareCapacity(costBytes: number): boolean {
+    return hasSpareCapacity(this, costBytes);
+  }
+
+  hasShortQueue(bytesMax: number): boolean {
+    return this.queuedCount === 0 || (this.sendQueue!.bytes < bytesMax && hasSpareCapacity(this, 0));
+  }
 
   /** Continues with the retained messages, and with the output that waits for them or for a resumed queue. */
   resumeOrdered(): void {

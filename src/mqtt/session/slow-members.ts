@@ -6,12 +6,13 @@
  * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
  */
 import { TAKE } from '../../contract/remote.js';
-import type { LocalGroup } from '../message/shared-group.js';
-import type { Subscription } from '../message/tenant.js';
+import type { LocalGroup } from '../message/local-group.js';
+import type { Subscription } from '../message/subscription.js';
 import { probeGroup } from '../publish/returned-messages.js';
 import type { Router } from '../routing/router.js';
 import { WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
 import type { Session } from './session.js';
+import { sessionOf } from './subscription-set.js';
 
 /** A member is slow if its next message has waited this long. */
 const SLOW_MS = 1000;
@@ -44,7 +45,7 @@ export class SlowMembers {
       const next = later < 0 ? group.members.findIndex(isSlow) : later;
       if (next < 0) continue;
       this.running.add(group);
-      runRound(group.members[next]!.session, group.key, () => {
+      runRound(sessionOf(group.members[next]!), group.key, () => {
         this.running.delete(group);
         this.waiting.set(group, next);
       });
@@ -52,7 +53,8 @@ export class SlowMembers {
   }
 }
 
-function isSlow({ session }: Subscription): boolean {
+function isSlow(member: Subscription): boolean {
+  const session = sessionOf(member);
   const sinceMs = session.nextPublishedAtMs;
   return sinceMs !== undefined && session.shard.wallMs() - sinceMs >= SLOW_MS;
 }

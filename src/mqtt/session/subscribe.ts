@@ -30,13 +30,13 @@ import { groupKey, type ParsedFilter, parseFilter } from '../../topic/topic.js';
 import { type Decision, decideFilters, pruneDecisions, whenDecided } from '../auth/async-acl.js';
 import { ReadAcl } from '../auth/read-acl.js';
 import type { Connection } from '../connection/connection.js';
-import { LocalGroup } from '../message/shared-group.js';
-import { Subscription } from '../message/tenant.js';
+import { LocalGroup } from '../message/local-group.js';
+import { Subscription } from '../message/subscription.js';
+import { quotaReached } from '../message/tenant.js';
 import type { Features } from '../mqtt.js';
 import { type Call, callback } from '../peers/caller.js';
 import { lossOf, type StoreLoss } from '../peers/store-loss.js';
 import { type Filter, groupOf, isOrdered, type RouteChange, wantsOf } from '../routing/local-routes.js';
-import { quotaReached } from '../tenants/account.js';
 import { returnUnsent } from './group-leaving.js';
 import { type Effect, Handover, needsHandover, type Replaced } from './handover.js';
 import { OrderedStep } from './output-order.js';
@@ -52,6 +52,7 @@ import { explainRefusals } from './reason-string.js';
 import { RetainedFeed } from './retained-feed.js';
 import type { RetainedRequest, Start } from './retained-request.js';
 import type { Session } from './session.js';
+import { stateOfTenant } from './tenant-state.js';
 
 const NO_EFFECT: Effect = done => done();
 
@@ -467,7 +468,7 @@ export function attach(
     const key = groupKey(filter.group, filter.ordered, filter.filter);
     group = tenant.groups.get(key) ?? new LocalGroup(key, filter.filter, filter.group, filter.ordered);
     tenant.groups.set(key, group);
-  } else if (isForQueue(text)) tenant.hadQueueFilter = true;
+  } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
   if (old !== undefined) session.retainedFeed?.prune(old);

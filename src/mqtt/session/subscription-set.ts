@@ -1,4 +1,5 @@
-import type { Subscription } from '../message/tenant.js';
+import type { Subscription } from '../message/subscription.js';
+import type { Session } from './session.js';
 
 const FEW_MAX = 8; // @tiny 1 2
 
@@ -53,3 +54,8 @@ export class SubscriptionSet {
 }
 
 const NONE: readonly Subscription[] = [];
+
+/** Returns the session of a subscription. Routing knows it only as a `Subscriber`. */
+export function sessionOf({ subscriber }: Subscription): Session {
+  return subscriber as Session;
+}

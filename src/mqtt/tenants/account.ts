@@ -1,6 +1,6 @@
 import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
 import { countedBytesOf, noCapacityOf } from '../../tenants/queue-quota.js';
-import { NO_SETTINGS, quotaKey, type Settings } from '../../tenants/settings.js';
+import { NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
   AMOUNT,
@@ -10,7 +10,6 @@ import {
   NO_STATISTICS,
   RATE,
   RATES,
-  type Resource,
   STATISTIC,
   STATISTICS_LENGTH,
   type Statistics,
@@ -21,10 +20,6 @@ import type { Throttle } from './throttle.js';
 
 const AMOUNT_QUOTAS = AMOUNTS.map(amount => `${amount}Max` as const);
 const NO_RATES = RATES.map(() => null);
-
-export function quotaReached(resource: Resource): string {
-  return `the tenant has reached ${quotaKey(resource)}`;
-}
 
 /** The shard as an account sees it. */
 export interface AccountOwner {

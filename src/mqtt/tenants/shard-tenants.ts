@@ -275,15 +275,17 @@ export class ShardTenants implements AccountOwner {
     const { router } = this.shard;
     this.idleSearchAtMs = nowMs;
     router.forgetUnused();
-    const idle = findIdleTenants(
-      router,
-      ({ name, account }) =>
-        account !== null && (this.records.has(name) || this.active.has(account) || account.holdsAnything),
-    );
+    const idle = findIdleTenants(router, ({ name }) => {
+      const account = this.accounts.get(name);
+      return (
+        account !== undefined && (this.records.has(name) || this.active.has(account) || account.holdsAnything)
+      );
+    });
     for (const tenant of idle) {
-      const { name, account } = tenant;
+      const { name } = tenant;
+      const account = this.accounts.get(name);
       router.release(tenant);
-      if (account === null) continue;
+      if (account === undefined) continue;
       tenant.account = null;
       account.release();
       this.accounts.delete(name);

@@ -5,7 +5,7 @@ import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
 import { DROP, DROPS, READ_PAUSES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
-import { HostTarget } from '../../../src/mqtt/message/tenant.js';
+import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';

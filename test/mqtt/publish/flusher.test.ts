@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { WANTS } from '../../../src/contract/interest.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
-import { HostTarget } from '../../../src/mqtt/message/tenant.js';
+import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { Broker } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';
 

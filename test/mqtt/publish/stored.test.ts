@@ -3,7 +3,7 @@ import { OP } from '../../../src/contract/contract.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { INBOX_COMMAND } from '../../../src/inbox/format/commands.js';
-import { HostTarget } from '../../../src/mqtt/message/tenant.js';
+import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 import { B, openPair, receiversOf, setReceivers } from '../two-nodes.js';

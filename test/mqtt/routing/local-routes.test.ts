@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { readMatched, writeMatch } from '../../../src/contract/routes.js';
-import { HostTarget } from '../../../src/mqtt/message/tenant.js';
+import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { wantsOf as wantsOfSubscription } from '../../../src/mqtt/routing/local-routes.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';

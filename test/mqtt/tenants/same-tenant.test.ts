@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
+import { stateOfTenant } from '../../../src/mqtt/session/tenant-state.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
@@ -69,7 +70,9 @@ describe('a receiver of another tenant gets no message', () => {
     expect(reader.receive()).toEqual(['x']);
     const { tenant, router } = sessionOf(reader);
     const other = router.tenant('other');
-    Object.assign(tenant.retainedInserts!, { topic: router.topicOf(other, Buffer.from('t'), 0, 1) });
+    Object.assign(stateOfTenant(tenant).retainedInserts!, {
+      topic: router.topicOf(other, Buffer.from('t'), 0, 1),
+    });
     expectStopped(broker, reader, () => reader.sendSubscribe('t', { qos: 1 }));
   });
 

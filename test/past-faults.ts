@@ -45,7 +45,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a CONNECT whose socket was closed ended a newer session',
     file: 'test/sim/devices/scripts.test',
     test: 'in the socket of a frozen node',
-    edits: [edit('src/mqtt/session/connect', 'unreadMs === 0', 'true')],
+    edits: [edit('src/mqtt/server/connect', 'unreadMs === 0', 'true')],
   },
   {
     about: 'at the end of a cut, the smaller side published the wills of healthy nodes',
@@ -199,7 +199,7 @@ const OF_PRODUCT: readonly Fault[] = [
     file: 'test/mqtt/session/filter-swap.test',
     test: 'if only the new filter goes through the match thread',
     edits: [
-      edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
     ],
   },
   {
@@ -207,7 +207,7 @@ const OF_PRODUCT: readonly Fault[] = [
     file: 'test/mqtt/session/filter-swap.test',
     test: 'if the handover of its persistent session',
     edits: [
-      edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
     ],
   },
   {

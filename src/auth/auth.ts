@@ -17,7 +17,7 @@
  *   bounded queue (semaphore.ts).
  * - A reload opens new hooks, which share the unchanged sources with the old ones.
  * - A source that changes raises the `version` of its hook. The mqtt thread then checks its clients again
- *   (mqtt/auth/recheck.ts).
+ *   (mqtt/subscriptions/recheck.ts).
  */
 
 import type { Authenticator, Authorizer, Grant, Identity } from '../plugin/plugin.js';

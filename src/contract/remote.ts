@@ -16,7 +16,7 @@ import { originEnd } from './origin.js';
  * - `source` identifies the publisher, whose messages are kept in order.
  * - `ageMs` is the time since the message reached its broker. It replaces a timestamp because the clocks of nodes
  *   differ. A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
- *   two copies can be recognized as one message (mqtt/session/copy-balance.ts, mqtt/session/retained-feed.ts).
+ *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/retained-feed.ts).
  * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the
  *   live sessions on the receiving node have queued them.
  *

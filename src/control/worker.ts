@@ -7,7 +7,7 @@ import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
 import type { SinkPool } from '../bridge/io/sink-thread.js';
 import type { Config } from '../config/config.js';
-import type { WillPolicy } from '../mqtt/session/disconnect.js';
+import type { WillPolicy } from '../mqtt/server/disconnect.js';
 import type { Shard } from '../mqtt/shard.js';
 
 /** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */

@@ -7,6 +7,8 @@ import { Message, readMessage } from '../contract/message.js';
 import { KICK } from '../contract/session-dict.js';
 import { readPublishTenant } from '../contract/shard.js';
 import { isOf } from '../contract/store-proxy.js';
+import { publishDue } from './auth/due-messages.js';
+import { publishStoredWill } from './auth/stored-will.js';
 import { Publication } from './message/publication.js';
 import type { Caller } from './peers/caller.js';
 import { STORE_LOSS } from './peers/store-loss.js';
@@ -14,8 +16,6 @@ import { Forwarded } from './publish/forwarded.js';
 import type { Ingress } from './publish/ingress.js';
 import { publishReturned, respondHasMember } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
-import { publishDue } from './session/due-messages.js';
-import { publishStoredWill } from './session/stored-will.js';
 import type { Shard } from './shard.js';
 
 /** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */

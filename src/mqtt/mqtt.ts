@@ -30,7 +30,7 @@
  * **Order.** SUBSCRIBE and UNSUBSCRIBE are steps in the queue of the same `Publisher`. A step begins when the messages
  * before it are dispatched, and later messages wait until it ends after its SUBACK. A will waits in the same way. While
  * no step is in progress, a message bypasses the empty queue. An UNSUBSCRIBE also waits until the steps of earlier SUBSCRIBE
- * packets have ended. Retained messages and a resumed queue precede later answers and live messages (session/output-order.ts).
+ * packets have ended. Retained messages and a resumed queue precede later answers and live messages (mqtt/retained/output-order.ts).
  *
  * **Acknowledgement.** PUBACK or PUBREC is sent only after every awaited reply was OK. If a store dies with a message,
  * it is unknown whether the message was stored, so the publisher's connection is closed and the client resends. A QoS 2
@@ -71,9 +71,9 @@
  *
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
  * control packets are in progress, or it does not read the replies to its own packets. During a long pause,
- * connection/read-ahead.ts hears its acknowledgements, pings and close. A connection buffers
+ * mqtt/server/read-ahead.ts hears its acknowledgements, pings and close. A connection buffers
  * `connectionBufferBytesMax` of output. Above that, QoS 0 messages are dropped and counted, and QoS 1 and 2 messages
- * wait in a queue, within the node's budget (session/queue-budget.ts) or, without one, the limits of one session.
+ * wait in a queue, within the node's budget (mqtt/delivery/queue-budget.ts) or, without one, the limits of one session.
  * Retained messages are fetched page by page as the receiver takes them. `topicCacheEntriesMax` and
  * `topicCacheBytesMax` bound the remembered lists of receivers.
  *
@@ -94,11 +94,11 @@ import type { StoredClients } from '../contract/stored-clients.js';
 import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
+import type { SharedUsage } from './delivery/queue-budget.js';
 import type { Wire } from './peers/caller.js';
 import type { Remote } from './peers/remote.js';
 import type { Links } from './peers/thread-peers.js';
 import type { ThreadFiltersMemory } from './routing/thread-filters.js';
-import type { SharedUsage } from './session/queue-budget.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
 
 /** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */

@@ -9,19 +9,19 @@ import {
   QUEUE_ID_PREFIX,
   type QueueName,
 } from '../contract/queues.js';
-import { mayReceive } from '../mqtt/auth/read-acl.js';
 import { sentLength } from '../mqtt/connection/sender.js';
+import { AWAITING } from '../mqtt/delivery/inflight-out.js';
+import { canDeliverNow, resumeSending } from '../mqtt/delivery/memory-queue.js';
+import { mayReceive } from '../mqtt/delivery/read-acl.js';
+import { sessionOf } from '../mqtt/delivery/subscription-set.js';
 import { Publication } from '../mqtt/message/publication.js';
 import type { Subscription } from '../mqtt/message/subscription.js';
 import type { Tenant } from '../mqtt/message/tenant.js';
-import { AWAITING } from '../mqtt/session/inflight-out.js';
-import { canDeliverNow, resumeSending } from '../mqtt/session/publish-out.js';
-import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/session/queue-subscriptions.js';
+import { stateOfTenant } from '../mqtt/retained/tenant-state.js';
 import type { Session } from '../mqtt/session/session.js';
-import { drop, subscribeFor } from '../mqtt/session/subscribe.js';
-import { sessionOf } from '../mqtt/session/subscription-set.js';
-import { stateOfTenant } from '../mqtt/session/tenant-state.js';
 import type { Shard } from '../mqtt/shard.js';
+import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/subscriptions/queue-subscriptions.js';
+import { drop, subscribeFor } from '../mqtt/subscriptions/subscribe.js';
 import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
 

@@ -11,7 +11,7 @@
  * | io/runner.ts | joins a `JobQueue` with its session and its dead letters |
  * | io/thread-queues.ts | the runners and members of one mqtt thread, and the frames between threads (contract/queues.ts) |
  *
- * ops/queues/feature.ts chooses the thread that runs a queue. mqtt/session/queue-subscriptions.ts turns `$queue/NAME` into
+ * ops/queues/feature.ts chooses the thread that runs a queue. mqtt/subscriptions/queue-subscriptions.ts turns `$queue/NAME` into
  * a subscription of the shared group NAME, and a tap (mqtt/dispatch/taps.ts) keeps the queue's messages from that group.
  *
  * **A queue is a persistent session of the broker's own**, as a bridge's is. The session stores and replicates the jobs,

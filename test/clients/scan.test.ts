@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { compareClients, compareText, mergeSlices, positionOf, readSlice } from '../../src/clients/scan.js';
-import { SessionIndex } from '../../src/mqtt/operator/session-index.js';
+import { SessionIndex } from '../../src/mqtt/session/session-index.js';
 import { RequestContext } from '../../src/ops/clients/request-context.js';
 import { cases, randomFor } from '../seed.js';
 

@@ -1,5 +1,5 @@
 import { afterAll, afterEach, describe, expect, it } from 'vitest';
-import { Outbox } from '../../src/mqtt/connection/outbox.js';
+import { Outbox } from '../../src/mqtt/output/outbox.js';
 import { openSharedPort } from '../../src/transport/io/shared-port.js';
 import { ReceiveMemory } from '../../src/transport/receive-memory.js';
 import type {
@@ -12,7 +12,7 @@ import type {
   TransportName,
 } from '../../src/transport/transport.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
-import { Sink } from '../mqtt/connection/sink.js';
+import { Sink } from '../mqtt/output/sink.js';
 import { cases } from '../seed.js';
 import type { ByteClient } from './io/byte-client.js';
 

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/env.js';
 import { PUBACK, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
-import { ListenerAccess } from '../../mqtt/auth/listener-access.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
+import { ListenerAccess } from '../../mqtt/connection/listener-access.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';

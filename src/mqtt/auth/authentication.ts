@@ -5,7 +5,7 @@ import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
 import { type AuthPacket, type ConnectPacket, REASON } from '../../codec/codec.js';
 import { type AuthDecision, EXCHANGE_STEPS_MAX } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
-import type { AuthVersions } from './listener-access.js';
+import type { AuthVersions } from '../connection/listener-access.js';
 
 export type Accepted = Extract<AuthDecision, { kind: 'accept' }>;
 

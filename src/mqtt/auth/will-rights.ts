@@ -6,9 +6,9 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
-import { finalTopicOf } from '../session/delayed-publish.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
+import { finalTopicOf } from '../tenants/delayed-publish.js';
 import { type Decision, decide, whenDecided } from './async-acl.js';
 
 type Hooks = Pick<Access, 'authenticator' | 'authorizer'>;

@@ -15,11 +15,11 @@
  * it, and is admitted while it lies less than a second ahead. A second's worth of CONNECTs may therefore arrive at
  * once.
  *
- * **Queues.** Each thread also publishes, in KiB, how much of the budget for queues it uses (session/queue-budget.ts).
+ * **Queues.** Each thread also publishes, in KiB, how much of the budget for queues it uses (mqtt/delivery/queue-budget.ts).
  */
 
 import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
-import type { SharedUsage } from '../session/queue-budget.js';
+import type { SharedUsage } from '../delivery/queue-budget.js';
 
 /** The most connections of a node that are kept open only to be told that the broker is full. */
 export const REFUSALS_MAX = 64;

@@ -1,4 +1,4 @@
-import type { Throttle } from '../tenants/throttle.js';
+import type { Throttle } from '../policy/throttle.js';
 
 /**
  * The figures of one connection that operators can see. `Connection` inherits them, so that counting a message touches

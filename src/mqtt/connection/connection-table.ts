@@ -1,12 +1,12 @@
 import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import { renewedMap } from '../../base/renewed-map.js';
 import type { ClientSocket } from '../../transport/transport.js';
-import type { ListenerAccess } from '../auth/listener-access.js';
-import { closeIfExpired, recheck } from '../auth/recheck.js';
-import type { WillPolicy } from '../session/disconnect.js';
+import type { WillPolicy } from '../server/disconnect.js';
 import type { Shard } from '../shard.js';
+import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
 import { Connection } from './connection.js';
 import { KeepAlive } from './keep-alive.js';
+import type { ListenerAccess } from './listener-access.js';
 
 /** Each connection is checked once in this many ticks. */
 export const TICKS_PER_ROUND = 10;

@@ -23,9 +23,9 @@ import { Encoding } from '../message/encoding.js';
 import type { Publication } from '../message/publication.js';
 import { Slab } from '../message/slab.js';
 import type { ShardMonitor } from '../monitor/shard-monitor.js';
+import type { Outbox, Writer } from '../output/outbox.js';
+import { SHARED_BYTES_MIN } from '../output/output-memory.js';
 import type { ConnectionStats } from './connection-stats.js';
-import type { Outbox, Writer } from './outbox.js';
-import { SHARED_BYTES_MIN } from './output-memory.js';
 
 const NO_IDS: readonly number[] = [];
 const ACK_SLAB_BYTES = 16 * 1024; // @tiny 64 256

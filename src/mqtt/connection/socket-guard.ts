@@ -15,9 +15,9 @@ import { excessSocketBytesOf, type MemoryGauge, socketCapacityOf } from '../../b
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 import type { SocketTable } from '../../transport/transport.js';
+import type { OutputMeter } from '../output/outbox.js';
 import type { Shard } from '../shard.js';
 import type { Connection } from './connection.js';
-import type { OutputMeter } from './outbox.js';
 
 /** A shorter queue takes no more than the page that every active socket has. */
 const QUEUE_BYTES_MIN = 4096;

@@ -13,18 +13,18 @@ import { queueEntryBytes } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
-import type { ListenerAccess } from '../auth/listener-access.js';
-import { denialOf, mayReceive, subscriptionsTo } from '../auth/read-acl.js';
+import type { ListenerAccess } from '../connection/listener-access.js';
 import { sentLength } from '../connection/sender.js';
+import { canDeliverNow } from '../delivery/memory-queue.js';
+import { denialOf, mayReceive, subscriptionsTo } from '../delivery/read-acl.js';
 import { costOf } from '../message/message-content.js';
+import type { TenantAccount } from '../policy/account.js';
+import type { Policy } from '../policy/policy.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Filter } from '../routing/local-routes.js';
-import { delayOf } from '../session/delayed-publish.js';
-import { canDeliverNow } from '../session/publish-out.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import type { TenantAccount } from '../tenants/account.js';
-import type { Policy } from '../tenants/policy.js';
+import { delayOf } from '../tenants/delayed-publish.js';
 import { QueueForecast } from './queue-forecast.js';
 
 /** A client as one thread knows it. `login` is that of its last connection if it has none now. */

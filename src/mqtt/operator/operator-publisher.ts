@@ -7,12 +7,12 @@ import { REASON } from '../../codec/codec.js';
 import type { Message } from '../../contract/message.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import { Publication } from '../message/publication.js';
+import type { Policy } from '../policy/policy.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Router } from '../routing/router.js';
-import { delayOf, wrapIfDelayed } from '../session/delayed-publish.js';
 import type { Shard } from '../shard.js';
-import type { Policy } from '../tenants/policy.js';
+import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
 
 /**
  * Publishes an operator's messages in order, within the settings and inbound rates of the tenant. Resolves when a client

@@ -10,8 +10,8 @@ import { NO_CAPACITY } from '../../contract/message.js';
 import { type BoundedQueue, limitKeysOf, remedyFor } from '../../contract/queue-remedies.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { roomBytesOf } from '../../tenants/queue-quota.js';
+import type { TenantAccount } from '../policy/account.js';
 import type { Session } from '../session/session.js';
-import type { TenantAccount } from '../tenants/account.js';
 
 type Held = Omit<StoredQueue, 'isUnavailable'>;
 

@@ -21,11 +21,11 @@ import {
 } from '../../contract/subscription.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
-import { releaseClientId } from '../session/disconnect.js';
-import { explainRefusals } from '../session/reason-string.js';
-import { subscribeFor, Unsubscribing, unsupported } from '../session/subscribe.js';
+import { explainRefusals } from '../connection/reason-string.js';
+import type { TenantAccount } from '../policy/account.js';
+import { releaseClientId } from '../server/disconnect.js';
 import type { Shard } from '../shard.js';
-import type { TenantAccount } from '../tenants/account.js';
+import { subscribeFor, Unsubscribing, unsupported } from '../subscriptions/subscribe.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 
 type Change = SessionChange['change'];
@@ -159,7 +159,7 @@ interface StoreRequest {
   write(frame: ByteWriter): void;
 }
 
-/** The client's permissions are unknown here. They are applied when it resumes the session (auth/recheck.ts). */
+/** The client's permissions are unknown here. They are applied when it resumes the session (mqtt/subscriptions/recheck.ts). */
 function subscribing(
   account: TenantAccount,
   attached: Attached,

@@ -1,10 +1,10 @@
 /** A session as the `Subscriber` to which messages are dispatched. message/subscriber.ts describes the functions. */
 
-import { countDenied } from '../auth/read-acl.js';
+import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../delivery/memory-queue.js';
+import { countDenied } from '../delivery/read-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { SharedDelivery } from '../message/subscriber.js';
 import { type Subscription, withoutNoLocal } from '../message/subscription.js';
-import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from './publish-out.js';
 import type { Session } from './session.js';
 
 export function deliverTo(

@@ -9,7 +9,7 @@ import type { Identity, InterceptedMessage } from '../../plugin/plugin.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
-import { finalTopicOf } from './delayed-publish.js';
+import { finalTopicOf } from '../tenants/delayed-publish.js';
 
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
 export class Stopped {

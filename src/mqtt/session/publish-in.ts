@@ -13,10 +13,10 @@ import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { count, fill, fillRefused, takeBurst } from '../publish/received-publish.js';
-import { delayOf, finalTopicOf, wrapIfDelayed } from './delayed-publish.js';
+import { respondInOrder } from '../retained/output-order.js';
+import { delayOf, finalTopicOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
 import { InflightIn } from './inflight-in.js';
 import { interceptPublish, Stopped } from './intercept.js';
-import { respondInOrder } from './output-order.js';
 import type { Session } from './session.js';
 
 /**

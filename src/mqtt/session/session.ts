@@ -3,40 +3,40 @@ import { DROP, DROPS } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
-import type { AuthVersions } from '../auth/listener-access.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
-import type { ReadAcl } from '../auth/read-acl.js';
-import { recheckRights } from '../auth/recheck.js';
 import type { Connection } from '../connection/connection.js';
+import type { AuthVersions } from '../connection/listener-access.js';
+import type { Handover } from '../delivery/handover.js';
+import type { InboxConsumer } from '../delivery/inbox-queue.js';
+import { InflightOut } from '../delivery/inflight-out.js';
+import { canDeliverNow, hasSpareCapacity, resumeSending } from '../delivery/memory-queue.js';
+import type { ReadAcl } from '../delivery/read-acl.js';
+import type { SendQueue, SharedInFlight } from '../delivery/send-queue.js';
+import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Publication } from '../message/publication.js';
 import type { SharedDelivery, StoredQueue, Subscriber } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
 import type { StoreLoss } from '../peers/store-loss.js';
+import { haveSameQueueLimits, type Policy } from '../policy/policy.js';
 import { Publisher } from '../publish/publisher.js';
 import { RetainWillStep } from '../publish/retain-step.js';
+import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
+import type { RetainedFeed } from '../retained/retained-feed.js';
 import { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
-import { haveSameQueueLimits, type Policy } from '../tenants/policy.js';
+import { recheckRights } from '../subscriptions/recheck.js';
+import { storeQueueLimits } from '../subscriptions/subscribe.js';
 import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
-import type { Handover } from './handover.js';
-import type { InboxConsumer } from './inbox-consumer.js';
 import type { InflightIn } from './inflight-in.js';
-import { InflightOut } from './inflight-out.js';
-import { type OrderedStep, OutputOrder } from './output-order.js';
 import { acknowledgePublish } from './publish-in.js';
-import { canDeliverNow, hasSpareCapacity, resumeSending } from './publish-out.js';
 import { PublishedTopics } from './published-topics.js';
-import type { SendQueue, SharedInFlight } from './queue.js';
-import type { RetainedFeed } from './retained-feed.js';
-import { storeQueueLimits } from './subscribe.js';
-import { SubscriptionSet } from './subscription-set.js';
 import type { Will } from './will.js';
 
 /**
  * The state of an accepted client: its subscriptions and its messages in both directions. The functions of
- * publish-in.ts and publish-out.ts operate on it. As a `Publisher` it keeps the client's messages in order. The object
+ * publish-in.ts and memory-queue.ts operate on it. As a `Publisher` it keeps the client's messages in order. The object
  * lasts as long as the connection; a persistent session also has an `inboxConsumer`, and its durable state is in the
  * inbox.
  */

@@ -17,12 +17,12 @@ import {
 } from '../../tenants/tenants.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { Connection } from '../connection/connection.js';
+import { type AccountOwner, TenantAccount } from '../policy/account.js';
+import { type Policy, policyOver, revokesAgreement } from '../policy/policy.js';
+import { Throttle } from '../policy/throttle.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
-import { type AccountOwner, TenantAccount } from './account.js';
 import { findIdleTenants, IDLE_SEARCH_MS } from './idle-tenants.js';
-import { type Policy, policyOver, revokesAgreement } from './policy.js';
-import { Throttle } from './throttle.js';
 
 export type TenantHooks = Pick<Hooks, 'tenants' | 'balancer'>;
 

@@ -22,7 +22,7 @@ import type { LinkPort } from '../../links/io/link-port.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { ReadScope } from '../../mqtt/mqtt.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
-import type { WillPolicy } from '../../mqtt/session/disconnect.js';
+import type { WillPolicy } from '../../mqtt/server/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
 import { THREAD_FEATURES } from '../../ops/thread-features.js';
 import { AsyncBell } from '../../rings/io/async-bell.js';

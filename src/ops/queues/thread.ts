@@ -1,7 +1,7 @@
 import { type AssignedQueue, QUEUE_ID_PREFIX, type Queue, type QueueStatus } from '../../contract/queues.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import { setTaps, type Tap } from '../../mqtt/dispatch/taps.js';
-import type { QueueFilters } from '../../mqtt/session/queue-subscriptions.js';
+import type { QueueFilters } from '../../mqtt/subscriptions/queue-subscriptions.js';
 import type { ThreadQueues } from '../../queue/io/thread-queues.js';
 
 /** All queues that the node knows, each with its runner. */

@@ -2,11 +2,11 @@ import { parser } from 'mqtt-packet';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
-import { Outbox } from '../../../src/mqtt/connection/outbox.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
+import { Outbox } from '../../../src/mqtt/output/outbox.js';
 import { heldBytes } from '../../base/held-bytes.js';
-import { Sink } from './sink.js';
+import { Sink } from '../output/sink.js';
 
 const NOW_MS = 1_700_000_000_000;
 

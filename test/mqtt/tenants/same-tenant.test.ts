@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
-import { stateOfTenant } from '../../../src/mqtt/session/tenant-state.js';
+import { stateOfTenant } from '../../../src/mqtt/retained/tenant-state.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';

@@ -12,6 +12,6 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'abandoned-connect-wins',
     about: 'a CONNECT that has waited in its socket is taken for a new one',
     scenario: 'device-freezes',
-    edits: [edit('src/mqtt/session/connect', 'unreadMs === 0', 'true')],
+    edits: [edit('src/mqtt/server/connect', 'unreadMs === 0', 'true')],
   },
 ];

@@ -21,7 +21,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'an UNSUBSCRIBE takes effect before the SUBSCRIBE that precedes it',
     scenario: 'overload-node',
     edits: [
-      edit('src/mqtt/session/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
     ],
   },
 ];

@@ -122,7 +122,7 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-delays',
     edits: [
       edit(
-        'src/mqtt/session/due-messages',
+        'src/mqtt/auth/due-messages',
         'publication.deduplicationId = deduplicationId',
         'publication.deduplicationId = 0',
       ),

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { WebSocket } from 'ws';
-import { Outbox } from '../../../src/mqtt/connection/outbox.js';
+import { Outbox } from '../../../src/mqtt/output/outbox.js';
 import { PacketBoundaries } from '../../../src/transport/io/packet-boundaries.js';
 import {
   FAST_BYTES,
@@ -12,7 +12,7 @@ import {
   SMALL_SLICES_MAX,
   TlsSlices,
 } from '../../../src/transport/io/tls/tls-slices.js';
-import { Sink } from '../../mqtt/connection/sink.js';
+import { Sink } from '../../mqtt/output/sink.js';
 import { cases } from '../../seed.js';
 import { type Recorder, until } from '../transport.contract.js';
 import type { ByteClient } from './byte-client.js';

@@ -1,0 +1,76 @@
+/** The work of an mqtt thread for the delayed messages that are due (contract/delayed.ts). */
+
+import type { ByteReader } from '../../base/bytes.js';
+import { DELAYED_PUBLISHED } from '../../base/metrics.js';
+import { STATUS, type Status } from '../../contract/contract.js';
+import { type DelayedMessage, readDelayed } from '../../contract/delayed.js';
+import { encodeOrigin } from '../../contract/origin.js';
+import { mustBeRepeated } from '../dispatch/store-calls.js';
+import { Publication } from '../message/publication.js';
+import { ReportingPublisher } from '../publish/broker-publisher.js';
+import { RetainWillStep } from '../publish/retain-step.js';
+import type { Shard } from '../shard.js';
+import type { Decision } from './async-acl.js';
+
+/** Handles INBOX_DELAYED_DUE. The messages are judged together, as stored wills are, and then published in order. */
+export function publishDue(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
+  const { caller, willRights } = shard;
+  const incarnation = caller.incarnationOf(peer);
+  const reply = (status: Status) => caller.reply(peer, incarnation, callId, status);
+  const tenant = reader.text();
+  const all: DelayedMessage[] = [];
+  while (reader.remaining > 0) all.push(readDelayed(Buffer.from(reader.blob())));
+  const decisions: Decision[] = [];
+  let open = all.length;
+  all.forEach(({ message: { topic, qos, retain }, origin }, at) => {
+    willRights.judgeStored(
+      tenant,
+      origin,
+      { topic: Buffer.from(topic).toString(), qos, retain },
+      decision => {
+        decisions[at] = decision;
+        if (--open > 0) return;
+        if (decisions.includes(null)) reply(STATUS.UNAVAILABLE);
+        else publishJudged(shard, tenant, all, decisions, reply);
+      },
+    );
+  });
+}
+
+function publishJudged(
+  { router, tenants, willRights, monitor }: Shard,
+  tenant: string,
+  all: readonly DelayedMessage[],
+  decisions: readonly Decision[],
+  reply: (status: Status) => void,
+): void {
+  let status: Status = STATUS.OK;
+  let open = 1;
+  const settle = () => {
+    if (--open === 0) reply(status);
+  };
+  const publisher = new ReportingPublisher(router, publication => {
+    if (mustBeRepeated(publication)) status = STATUS.UNAVAILABLE;
+    else router.counters.values[DELAYED_PUBLISHED]! += 1;
+    settle();
+  });
+  tenants.accountOf(tenant); // The messages are subject to the quotas of stored data.
+  const allowed: Publication[] = [];
+  for (const [at, { message, deduplicationId, origin }] of all.entries()) {
+    const publication = Publication.of(message);
+    if (!decisions[at]) {
+      willRights.countDropped(tenant, origin?.clientId, publication.topicBytes, 'delayed message');
+      continue;
+    }
+    publication.deduplicationId = deduplicationId;
+    publication.publishedAtMs = router.wallMs();
+    if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
+    monitor?.published(tenant, origin?.clientId, publication, 'delayed');
+    const { topicBytes } = publication;
+    publication.topic = router.topicOf(router.tenant(tenant), topicBytes, 0, topicBytes.length);
+    allowed.push(publication);
+  }
+  open += allowed.length;
+  new RetainWillStep(allowed, publisher).submit();
+  settle();
+}

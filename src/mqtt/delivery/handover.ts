@@ -1,0 +1,213 @@
+import { matches, overlaps } from '../../topic/topic.js';
+import type { Publication } from '../message/publication.js';
+import { merge, type Subscription } from '../message/subscription.js';
+import type { Session } from '../session/session.js';
+import { CopyBalance } from './copy-balance.js';
+import type { InboxConsumer } from './inbox-queue.js';
+import { deliverQos0 } from './memory-queue.js';
+import { subscriptionsTo } from './read-acl.js';
+
+/** The subscription that each changed filter had before, or undefined if it had none. Shared ones are left out. */
+export type Replaced = ReadonlyMap<string, Subscription | undefined>;
+
+/** A part of a change of subscriptions, which calls `done` when it is in effect. */
+export type Effect = (done: () => void) => void;
+
+/** With more pairs of filters than this, an overlap is assumed, because the search would block the thread. */
+const PAIRS_MAX = 4096; // @tiny 0 2
+
+/** A live copy that waits for the end of the handover. */
+interface Held {
+  readonly publication: Publication;
+  readonly subscription: Subscription;
+  /** The subscription whose copy from the inbox this one replaces, or undefined if it replaces none. */
+  readonly counterpart: Subscription | undefined;
+}
+
+/**
+ * Moves topics of a connected persistent session between its two paths. A message with QoS 1 or 2 reaches the session
+ * live if its subscriptions grant QoS 0, and through the inbox otherwise. The thread decides when the live copy arrives,
+ * and the inbox decides at the message's place in its log. If both simply changed, the messages in between would take
+ * neither path or both. So the paths overlap for a while, and `CopyBalance` drops the second copy:
+ *
+ * 1. The routes are added, so that every publisher serves both paths. Topics that leave the live path are still
+ *    delivered live, and the copies of both paths are noted.
+ * 2. A flush of the cluster (mqtt/publish/flusher.ts) brings in the live copies of what the inbox had delivered before.
+ * 3. Live copies for topics that enter the live path are held from now on. A second flush puts the messages that were
+ *    not held, and those that were delivered live before step 1, into the inbox's log.
+ * 4. The inbox stores the change, and its delivery pauses. A third flush brings in the live copies of all messages that
+ *    precede the change in the log.
+ * 5. The inbox's messages are sent, and then the held ones, which are newer. The client gets its acknowledgement.
+ *
+ * A session has one handover at a time; its other SUBSCRIBE and UNSUBSCRIBE packets wait.
+ */
+export class Handover {
+  private readonly session: Session;
+  private readonly consumer: InboxConsumer;
+  private readonly balance: CopyBalance;
+  private readonly replaced: Replaced;
+  /** The replaced subscriptions that count towards the copy which the session's subscriptions share. */
+  private readonly formerParts: Subscription[] = [];
+  /** Stores the change in the inbox. It is null once that has begun. */
+  private store: Effect | null;
+  /** Null until step 3. */
+  private held: Held[] | null = null;
+  private heldBytes = 0;
+  private readonly waiting: (() => void)[] = [];
+
+  /** The shard's index must already have the new subscriptions. */
+  constructor(session: Session, replaced: Replaced, store: Effect) {
+    this.session = session;
+    this.consumer = session.inboxConsumer!;
+    this.balance = this.consumer.copyBalance ??= new CopyBalance();
+    this.replaced = replaced;
+    this.store = store;
+    for (const [filter, old] of replaced)
+      if (old !== undefined && !(session.subscriptions.get(filter) ?? old).hasOwnCopy)
+        this.formerParts.push(old);
+  }
+
+  run(addRoutes: Effect, done: () => void): void {
+    const { session, consumer } = this;
+    const flush: Effect = next => session.shard.flusher.cluster(next);
+    const hold: Effect = next => {
+      this.held = [];
+      flush(next);
+    };
+    const store: Effect = next => {
+      consumer.isPaused = true;
+      this.storeOnce(next);
+    };
+    session.handover = this;
+    this.balance.open();
+    inSequence([addRoutes, flush, hold, store, flush], () => {
+      if (!session.ended) this.finish();
+      this.leave(done);
+    });
+  }
+
+  private storeOnce(done: () => void): void {
+    const { store } = this;
+    this.store = null;
+    if (store === null) done();
+    else store(done);
+  }
+
+  private finish(): void {
+    const { shard } = this.session;
+    this.consumer.isPaused = false;
+    this.consumer.pump();
+    this.sendHeld();
+    this.balance.close(shard.monotonicMs());
+    shard.endTurn();
+  }
+
+  private leave(done: () => void): void {
+    this.session.handover = null;
+    done();
+    for (const proceed of this.waiting.splice(0)) proceed();
+  }
+
+  /** Stores the change at once, because the connection has closed and the session is about to be detached. */
+  cutShort(): void {
+    this.storeOnce(() => {});
+    this.leave(() => {});
+  }
+
+  whenEnded(proceed: () => void): void {
+    this.waiting.push(proceed);
+  }
+
+  /**
+   * Takes the live copy of a QoS 1 or 2 message for one of the new subscriptions. Returns false if that copy does not
+   * change its path, so that the caller handles it as usual.
+   */
+  take(publication: Publication, subscription: Subscription): boolean {
+    const topic = publication.topic!.name;
+    const old = this.formerOf(subscription, topic);
+    if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
+    const stored = old.qos === 0 ? subscription : old;
+    const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
+    if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
+    else if (this.held !== null) {
+      const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
+      this.held.push({ publication: publication.compactCopy(), subscription, counterpart });
+      this.heldBytes += publication.costBytes;
+      if (this.held.length >= queueMessagesMax || this.heldBytes >= queueBytesMax) this.sendHeld();
+    }
+    return true;
+  }
+
+  /** Returns the subscription through which the session would have received this copy before the change. */
+  private formerOf(subscription: Subscription, topic: string): Subscription | undefined {
+    const { replaced } = this;
+    const { filter, hasOwnCopy, parts } = subscription;
+    if (hasOwnCopy) return replaced.has(filter) ? replaced.get(filter) : subscription;
+    const unchanged = (parts ?? [subscription]).filter(part => !replaced.has(part.filter));
+    const all = unchanged.concat(this.formerParts.filter(part => matches(part.filter, topic)));
+    return all.length === 0 ? undefined : merge(all);
+  }
+
+  /**
+   * Returns whether the inbox keeps delivering a copy with these identifiers for another subscription than `moving`.
+   * `CopyBalance` cannot tell such copies apart, and would drop that one.
+   */
+  private hasEqualCopy(moving: Subscription, topic: string, ids: Subscription['ids']): boolean {
+    return subscriptionsTo(this.session, topic).some(other => {
+      const isOtherCopy = other !== moving && (other.hasOwnCopy || moving.hasOwnCopy);
+      const staysStored = other.qos > 0 && this.replaced.get(other.filter)?.qos !== 0;
+      return isOtherCopy && staysStored && other.group === null && other.ids?.[0] === ids?.[0];
+    });
+  }
+
+  private sendHeld(): void {
+    for (const held of this.held!.splice(0)) this.send(held);
+    this.heldBytes = 0;
+  }
+
+  private send({ publication, subscription, counterpart }: Held): void {
+    if (counterpart !== undefined && !this.balance.admitsLive(publication, counterpart.ids)) return;
+    if (publication.retain) this.session.retainedFeed?.seen.note(publication, subscription.ids);
+    if (this.session.outputOrder?.held.take(publication, subscription, 0)) return;
+    deliverQos0(this.session, publication, subscription);
+  }
+}
+
+/** Returns whether a change, which the shard's index already has, may move a topic from one path to the other. */
+export function needsHandover(
+  { subscriptions, inboxConsumer, connection }: Session,
+  replaced: Replaced,
+): boolean {
+  if (inboxConsumer === null || connection.openSocket === null) return false;
+  const storedNow: string[] = [];
+  const storedBefore: string[] = [];
+  for (const [filter, old] of replaced) {
+    const now = subscriptions.get(filter);
+    if (old !== undefined && now !== undefined && (old.qos === 0) !== (now.qos === 0)) return true;
+    if (isStoredPart(old) !== isStoredPart(now)) (isStoredPart(now) ? storedNow : storedBefore).push(filter);
+  }
+  if (storedNow.length + storedBefore.length === 0) return false;
+  const liveNow = subscriptions.where(isLivePart);
+  const liveBefore = [...liveNow.filter(({ filter }) => !replaced.has(filter)), ...replaced.values()];
+  return mayOverlap(storedNow, liveBefore.filter(isLivePart)) || mayOverlap(storedBefore, liveNow);
+}
+
+/** Returns whether a subscription sends the copy that it shares with others through the inbox. */
+export function isStoredPart(subscription: Subscription | undefined): boolean {
+  return subscription !== undefined && subscription.qos > 0 && !subscription.hasOwnCopy;
+}
+
+/** Returns whether a subscription takes the live path, unless it shares its copy with one that takes the inbox. */
+export function isLivePart(subscription: Subscription | undefined): subscription is Subscription {
+  return subscription?.qos === 0 && !subscription.hasOwnCopy && subscription.group === null;
+}
+
+function mayOverlap(filters: readonly string[], others: readonly Subscription[]): boolean {
+  if (filters.length * others.length > PAIRS_MAX) return true;
+  return filters.some(filter => others.some(other => overlaps(filter, other.filter)));
+}
+
+function inSequence([first, ...rest]: readonly Effect[], done: () => void): void {
+  if (first === undefined) done();
+  else first(() => inSequence(rest, done));
+}

@@ -1,0 +1,61 @@
+import type { Subscription } from '../message/subscription.js';
+import type { Session } from '../session/session.js';
+
+const FEW_MAX = 8; // @tiny 1 2
+
+/**
+ * A session's subscriptions by filter. Up to FEW_MAX are kept in a list that is searched linearly, because most
+ * sessions have few, and a million idle sessions must not hold a million hash tables.
+ */
+export class SubscriptionSet {
+  private few: readonly Subscription[] = NONE;
+  private many: Map<string, Subscription> | null = null;
+
+  get size(): number {
+    return this.many === null ? this.few.length : this.many.size;
+  }
+
+  get(filter: string): Subscription | undefined {
+    if (this.many !== null) return this.many.get(filter);
+    for (const subscription of this.few) if (subscription.filter === filter) return subscription;
+    return undefined;
+  }
+
+  /** Adds a subscription, replacing any that has the same filter. */
+  set(subscription: Subscription): void {
+    const { filter } = subscription;
+    if (this.many !== null) {
+      this.many.set(filter, subscription);
+      return;
+    }
+    // `concat` allocates the exact length, whereas `push` and spreading allocate seventeen elements.
+    this.few = this.few.filter(other => other.filter !== filter).concat(subscription);
+    if (this.few.length <= FEW_MAX) return;
+    this.many = new Map(this.few.map(other => [other.filter, other]));
+    this.few = NONE;
+  }
+
+  delete(filter: string): void {
+    if (this.many !== null) this.many.delete(filter);
+    else this.few = this.few.filter(other => other.filter !== filter);
+  }
+
+  where(holds: (subscription: Subscription) => boolean): Subscription[] {
+    const found: Subscription[] = [];
+    for (const subscription of this.many?.values() ?? this.few)
+      if (holds(subscription)) found.push(subscription);
+    return found;
+  }
+
+  /** Returns a copy of the filters, so that the caller may delete subscriptions while iterating. */
+  filters(): string[] {
+    return this.many === null ? this.few.map(({ filter }) => filter) : [...this.many.keys()];
+  }
+}
+
+const NONE: readonly Subscription[] = [];
+
+/** Returns the session of a subscription. Routing knows it only as a `Subscriber`. */
+export function sessionOf({ subscriber }: Subscription): Session {
+  return subscriber as Session;
+}

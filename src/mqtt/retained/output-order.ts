@@ -1,0 +1,207 @@
+import { Fifo } from '../../base/fifo.js';
+import { isWindowFull } from '../delivery/memory-queue.js';
+import type { StoredDelivery } from '../delivery/stored-delivery.js';
+import type { Publication } from '../message/publication.js';
+import { Step } from '../publish/step.js';
+import type { Session } from '../session/session.js';
+import { HeldMessages, type Verdict } from './held-messages.js';
+
+/** Nothing waits longer than this, or than half of the client's keep-alive. */
+export const WAIT_MS_MAX = 2000;
+
+/**
+ * A packet whose answer is sent in its turn. The client's later messages wait as for any step, which ends when the
+ * answer and the messages that follow it are sent.
+ */
+export abstract class OrderedStep extends Step {
+  protected readonly session: Session;
+  /** True while the step is in the session's `OutputOrder`. */
+  isOrdered = false;
+  /** The monotonic time at which it stops waiting, and stops holding others up. */
+  dueMs = 0;
+  hasResponded = false;
+  protected isReady = false;
+
+  constructor(session: Session) {
+    super();
+    this.session = session;
+  }
+
+  /** True while messages that follow the answer are on their way through the inbox. */
+  get awaitsInbox(): boolean {
+    return false;
+  }
+
+  protected abstract respond(): void;
+
+  /** Sends the messages that follow the answer. Returns true if none is left that could be sent without an acknowledgement. */
+  protected sendMessages(): boolean {
+    return true;
+  }
+
+  /** Takes the step's turn. Returns true if the turn is over. */
+  send(): boolean {
+    if (!this.isReady) return false;
+    this.respondOnce();
+    return this.sendMessages();
+  }
+
+  private respondOnce(): void {
+    if (this.hasResponded) return;
+    this.hasResponded = true;
+    if (!this.session.ended) this.respond();
+  }
+
+  /** Is called when the step has left the order, because its turn is over or it is overdue. */
+  onLeft(): void {}
+
+  /** Ends the step if it has begun, is ready and has left the order. */
+  endIfDone(): void {
+    if (this.isOrdered || !this.isReady || this.state !== 'running') return;
+    this.respondOnce();
+    this.end();
+  }
+
+  protected end(): void {
+    this.session.end(this);
+  }
+}
+
+/** An answer that needs no work, such as PINGRESP. It does not wait for the client's earlier messages. */
+class PlainResponse extends OrderedStep {
+  protected readonly respond: () => void;
+
+  constructor(session: Session, respond: () => void) {
+    super(session);
+    this.respond = respond;
+    this.isReady = true;
+  }
+
+  begin(): void {
+    this.endIfDone();
+  }
+}
+
+/** Calls `answer` when the messages that must precede it are sent, which is nearly always at once. */
+export function respondInOrder(session: Session, respond: () => void): void {
+  if (session.outputOrder?.isBusy) session.onControl(new PlainResponse(session, respond));
+  else respond();
+}
+
+/** Follows the CONNACK of a resumed session with the first window of its queue. */
+export class Resuming extends OrderedStep {
+  protected override isReady = true;
+
+  begin(): void {
+    this.endIfDone();
+  }
+
+  protected respond(): void {}
+
+  protected override sendMessages(): boolean {
+    return this.session.inboxConsumer!.hasResumed || isWindowFull(this.session);
+  }
+}
+
+/**
+ * Gives a client's output the order that a broker with a single thread has: CONNACK and the first window of a resumed
+ * queue, and then each SUBACK with its retained messages, before the answers to later packets and before the
+ * subscription's live messages (held-messages.ts). A device that sleeps at its PUBACK or PINGRESP relies on that.
+ *
+ * Only the output waits. Pipelined SUBSCRIBE packets take effect together, and share their lookups. A step gives way
+ *
+ * - when its next message would need an acknowledgement from the client,
+ * - after `WAIT_MS_MAX` or half of the keep-alive, and
+ * - at once if a store has just refused its tenant for lack of a majority, or the client sends DISCONNECT.
+ *
+ * Its remaining messages then follow later. The waiting packets count against `limits.pendingPublishBytesMax`. A session
+ * has this object only while something is unfinished.
+ */
+export class OutputOrder {
+  readonly held: HeldMessages;
+  private readonly session: Session;
+  private readonly steps = new Fifo<OrderedStep>();
+  private readonly waitMs: number;
+  /** The number of steps at the head that must give way. */
+  private overdue = 0;
+  private isWatched = false;
+  private isAdvancing = false;
+  private mustAdvance = false;
+
+  constructor(session: Session) {
+    const { silenceMsMax } = session.connection;
+    this.session = session;
+    this.held = new HeldMessages(session);
+    this.waitMs = silenceMsMax > 0 ? Math.min(WAIT_MS_MAX, silenceMsMax / 3) : WAIT_MS_MAX;
+  }
+
+  /** Starts the time-outs. Most steps end at once, and the tick would keep their order from dying young. */
+  watch(): void {
+    if (!this.isWatched) this.session.shard.atNextTick(this.tick);
+    this.isWatched = true;
+  }
+
+  /** True if an answer would have to wait. */
+  get isBusy(): boolean {
+    return this.steps.length > 0;
+  }
+
+  add(step: OrderedStep): void {
+    step.isOrdered = true;
+    step.dueMs = this.session.shard.monotonicMs() + this.waitMs;
+    this.steps.push(step);
+  }
+
+  /** Decides on the inbox's next message. */
+  judgeStored(delivery: StoredDelivery, publication: Publication): Verdict {
+    const { inboxConsumer, retainedFeed } = this.session;
+    if (delivery.seq <= inboxConsumer!.resumedSeq) return 'send';
+    if (publication.retain || delivery.entry.head.retain === 0)
+      return this.held.takeStored(delivery, publication);
+    // A retained message waits for its SUBACK, unless that waits for a message behind this one.
+    const isEarly = retainedFeed?.requestOf(publication)?.step.hasResponded === false;
+    const first = this.steps.at(0);
+    return isEarly && first !== undefined && !(first.hasResponded && first.awaitsInbox) ? 'wait' : 'send';
+  }
+
+  private readonly tick = (): void => {
+    const { session, steps } = this;
+    if (session.outputOrder !== this) return;
+    const nowMs = session.shard.monotonicMs();
+    while (this.overdue < steps.length && steps.at(this.overdue)!.dueMs <= nowMs) this.overdue++;
+    this.held.expire(nowMs);
+    session.shard.atNextTick(this.tick);
+    this.advance();
+  };
+
+  /** Lets everything pass that waits now. */
+  release(): void {
+    this.overdue = this.steps.length;
+    this.held.expire(Number.POSITIVE_INFINITY);
+    this.advance();
+  }
+
+  /** Sends what no longer has to wait. It may dispatch waiting messages, so it must not be called during a delivery. */
+  advance(): void {
+    this.mustAdvance = true;
+    if (this.isAdvancing) return;
+    const { session, steps, held } = this;
+    this.isAdvancing = true;
+    while (this.mustAdvance) {
+      this.mustAdvance = false;
+      held.sendDue();
+      while (steps.length > 0 && (steps.at(0)!.send() || this.overdue > 0)) this.endTurnOf(steps.shift()!);
+    }
+    this.isAdvancing = false;
+    if (steps.length === 0 && held.isIdle && session.outputOrder === this) session.outputOrder = null;
+    session.retainedFeed?.requestPage();
+  }
+
+  private endTurnOf(step: OrderedStep): void {
+    if (this.overdue > 0) this.overdue--;
+    step.isOrdered = false;
+    step.onLeft();
+    this.held.sendDue();
+    step.endIfDone();
+  }
+}

@@ -1,0 +1,400 @@
+import { NO_BYTES } from '../../base/bytes.js';
+import { Fifo } from '../../base/fifo.js';
+import { TIMINGS } from '../../base/timings.js';
+import { STATUS, type Status } from '../../contract/contract.js';
+import { matches } from '../../topic/topic.js';
+import { isLivePart, isStoredPart } from '../delivery/handover.js';
+import type { QueueMark } from '../delivery/inbox-queue.js';
+import { canDeliverNow, deliverRetained, isWindowFull } from '../delivery/memory-queue.js';
+import { countDenied } from '../delivery/read-acl.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Session } from '../session/session.js';
+import type { OrderedStep } from './output-order.js';
+import { RetainedInserts } from './retained-inserts.js';
+import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
+import { RetainedRequest, type Start } from './retained-request.js';
+import { SeenMessages } from './seen-messages.js';
+import { stateOfTenant } from './tenant-state.js';
+
+/** A page is large enough to keep a socket busy, and small enough to wait in memory. */
+const PAGE_MESSAGES = 128; // @tiny 1 4
+/** A page holds at most `queueMessagesMax` divided by this number. */
+const QUEUE_DIVISOR = 4;
+/** One lookup holds at most this many filters, and ends once they exceed this many characters. */
+const FILTERS_MAX = 1024; // @tiny 1 2
+const FILTER_LENGTH_MAX = 64 * 1024; // @tiny 8 32
+/** A younger retained message may still be on its way to the session as a live message. */
+const FRESH_MS = 1000;
+const NO_IDS: readonly number[] = [];
+
+/** A retained message that a lookup has found for a subscription. */
+interface Found {
+  readonly publication: Publication;
+  readonly start: Start;
+}
+
+/**
+ * Sends retained messages to a session that has subscribed. The feed requests one page at a time, for many filters
+ * together, and requests the next only when the session has taken the last, so the receiver sets the pace. For a
+ * persistent session, QoS 1 and 2 messages pass through its inbox like all others, so that packet ids have a single
+ * source. The next page is then requested when the inbox has the last and the session has capacity. The queue therefore
+ * holds at most two pages of retained messages.
+ *
+ * A page may serve several SUBSCRIBE packets, and the messages of each wait for its SUBACK (output-order.ts). Once later
+ * answers may pass a SUBSCRIBE, its removed and replaced subscriptions are not looked up, so lookups cannot pile up.
+ *
+ * A live message may arrive before an older retained message of its topic, which must not be sent last. The feed
+ * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones. In a
+ * queue, the feed's messages are those that are to be sent with RETAIN although their `Publication.retain` is false.
+ *
+ * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
+ * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
+ * the live copy passes through the inbox and the retained one does not, the page also waits for the inbox's queue.
+ * With No Local, the feed also skips a message that the session itself has published in the meantime [MQTT-3.8.3-3].
+ */
+export class RetainedFeed implements PageReader {
+  readonly seen = new SeenMessages();
+  private readonly session: Session;
+  private readonly messagesMax: number;
+  /** The SUBSCRIBE packets that are not in effect yet, or follow one that is not. */
+  private readonly subscribing = new Fifo<RetainedRequest>();
+  /** The subscriptions that have not been looked up yet, in order. */
+  private readonly waiting = new Map<Subscription, Start>();
+  /** The subscriptions being looked up. The first one continues at `cursor`. */
+  private current: readonly Start[] = [];
+  private cursor: Buffer = NO_BYTES;
+  private isAwaitingPage = false;
+  /** A page that waits until the session has been sent the messages of its inbox up to `mark`. */
+  private marked: { readonly page: readonly Found[]; readonly mark: QueueMark } | null = null;
+  /** The messages that do not pass through the inbox, and wait for their SUBACK. */
+  private readonly unsent = new Fifo<Found>();
+  /** The number of messages whose INBOX_INSERT is unanswered. */
+  private inserting = 0;
+  /** True if one of these inserts was refused. */
+  private hasRefusal = false;
+  /**
+   * The subscriptions of the messages that were inserted into the inbox and have not come back yet, by topic. The
+   * inbox may drop one, which the feed learns only through `awaitQueue`.
+   */
+  private readonly inInbox = new Map<string, Start[]>();
+  /** The starts of the subscriptions that may have messages in a transient session's queue. */
+  private starts: WeakMap<Subscription, Start> | null = null;
+
+  constructor(session: Session) {
+    this.session = session;
+    const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
+    this.messagesMax = Math.min(PAGE_MESSAGES, share);
+  }
+
+  get tenant(): Tenant {
+    return this.session.tenant;
+  }
+
+  // -- subscriptions -----------------------------------------------------------------------------------------
+
+  /** Registers a SUBSCRIBE. `add` must follow when it is in effect. */
+  begin(step: OrderedStep): RetainedRequest {
+    const request = new RetainedRequest(step);
+    this.subscribing.push(request);
+    return request;
+  }
+
+  /** Queues the subscriptions of a SUBSCRIBE for lookup. The caller then calls `pump`. */
+  add(request: RetainedRequest, starts: readonly Start[]): void {
+    const { subscribing } = this;
+    request.starts = starts;
+    request.open = starts.length;
+    while (subscribing.at(0)?.starts) for (const start of subscribing.shift()!.starts!) this.enqueue(start);
+  }
+
+  private enqueue(start: Start): void {
+    const { waiting, session } = this;
+    const { subscription } = start;
+    // The subscription that has replaced this one may want no retained messages of its own.
+    if (!this.isWanted(start))
+      start.subscription = session.subscriptions.get(subscription.filter) ?? subscription;
+    if (this.isWanted(start) && !waiting.has(start.subscription)) waiting.set(start.subscription, start);
+    else start.request.open--;
+  }
+
+  /** Cancels the lookup for a subscription if it is no longer wanted. */
+  prune(subscription: Subscription): void {
+    const start = this.waiting.get(subscription);
+    if (start === undefined || this.isWanted(start)) return;
+    this.waiting.delete(subscription);
+    start.request.open--;
+  }
+
+  /** A subscription that has ended still gets its messages before the later answers, unless its rights must be checked. */
+  private isWanted({ subscription, request }: Start): boolean {
+    const { subscriptions, readAcl } = this.session;
+    return (
+      (request.step.isOrdered && readAcl === null) || subscriptions.get(subscription.filter) === subscription
+    );
+  }
+
+  /** True while lookups are likely to be late. A refused one is repeated, so an old refusal is out of date. */
+  get lacksMajority(): boolean {
+    const { tenant, shard } = this.session;
+    const { noQuorumMs } = stateOfTenant(tenant);
+    return noQuorumMs > 0 && shard.monotonicMs() - noQuorumMs < 2 * TIMINGS.retainedLookupMs;
+  }
+
+  /** Returns whether the rest of a SUBSCRIBE's messages waits for the client's acknowledgements. */
+  awaitsAcknowledgement(request: RetainedRequest): boolean {
+    if (!isWindowFull(this.session)) return false;
+    if (request.stored > 0 || this.marked !== null) return true;
+    const next: Start | undefined = this.current[0] ?? this.waiting.values().next().value;
+    return !this.isAwaitingPage && next !== undefined && next.subscription.qos > 0;
+  }
+
+  // -- lookups -----------------------------------------------------------------------------------------------
+
+  /** Sends what the session can take, and continues with what has waited for it. */
+  pump(): void {
+    const { session, marked } = this;
+    if (session.ended) return;
+    if (marked !== null && session.inboxConsumer!.hasReached(marked.mark)) {
+      if (marked.mark.lastSeq >= 0) this.forgetDropped();
+      return this.takePage(marked.page);
+    }
+    this.sendResponded();
+    if (session.outputOrder === null) this.requestPage();
+    else session.outputOrder.advance();
+  }
+
+  /** Requests the next page if the session has capacity, and removes the feed from the session when it is done. */
+  requestPage(): void {
+    const { session } = this;
+    if (session.ended || this.isAwaitingPage || this.inserting + this.unsent.length > 0) return;
+    if (this.current.length === 0) this.current = this.takeFilters();
+    const { current } = this;
+    if (current.length === 0) {
+      if (this.subscribing.length + this.inInbox.size + session.queuedCount === 0)
+        session.retainedFeed = null;
+      return;
+    }
+    if (!canDeliverNow(session, current[0]!.subscription.qos)) return;
+    this.isAwaitingPage = true;
+    const { shard, tenant } = session;
+    const { messagesMax, cursor } = this;
+    const filters = current.map(({ subscription }) => subscription.filter);
+    const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(shard, tenant));
+    lookups.request({ filters, messagesMax, cursor }, this);
+  }
+
+  /** Takes the next subscriptions that can be looked up together. */
+  private takeFilters(): readonly Start[] {
+    const taken: Start[] = [];
+    let length = 0;
+    for (const start of this.waiting.values()) {
+      const { subscription } = start;
+      if (taken.length === FILTERS_MAX || length > FILTER_LENGTH_MAX) break;
+      if (taken.length > 0 && !canShareLookup(taken[0]!.subscription, subscription)) break;
+      this.waiting.delete(subscription);
+      taken.push(start);
+      length += subscription.filter.length;
+    }
+    return taken;
+  }
+
+  /** Requests the page again after the store thread died. Its replacement has the same messages. */
+  onLost(): void {
+    this.isAwaitingPage = false;
+    this.pump();
+  }
+
+  onPage(status: Status, pages: readonly FilterPage[]): void {
+    this.isAwaitingPage = false;
+    const { current, session } = this;
+    if (session.ended) return;
+    stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.shard.monotonicMs() : 0;
+    if (status === STATUS.NO_QUORUM) return this.retryLater();
+    const page: Found[] = [];
+    for (const [at, { messages }] of pages.entries()) {
+      const start = current[at]!;
+      start.request.open += messages.length;
+      for (const publication of messages) page.push({ publication, start });
+    }
+    let done = status === STATUS.OK ? pages.length : current.length;
+    const next = pages.at(-1)?.cursor;
+    const goesOn = next !== undefined && this.isWanted(current[done - 1]!);
+    if (goesOn) done--;
+    for (let at = 0; at < done; at++) current[at]!.request.open--;
+    this.cursor = goesOn ? next! : NO_BYTES;
+    this.current = current.slice(done);
+    const freshMs = session.shard.wallMs() - FRESH_MS;
+    const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
+    const proceed = (): void => {
+      if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);
+      else this.takePage(page);
+    };
+    if (fresh.length === 0) return proceed();
+    this.isAwaitingPage = true;
+    session.shard.flusher.cluster(proceed);
+  }
+
+  /** Takes a page when the session has been sent all that its queue has now. No insert may be unanswered. */
+  private awaitQueue(page: readonly Found[]): void {
+    this.isAwaitingPage = true;
+    this.session.inboxConsumer!.markQueue(mark => {
+      this.marked = { page, mark };
+      this.pump();
+    });
+  }
+
+  /** Returns whether a message could be mistaken for an earlier one of its topic, which the inbox may have dropped. */
+  private repeatsInserted(page: readonly Found[]): boolean {
+    if (this.inInbox.size === 0 || this.session.ended) return false;
+    return page.some(({ publication }) => this.inInbox.has(publication.topicBytes.toString('utf8')));
+  }
+
+  /** Stops waiting for the inserted messages that have not come back, although the end of the queue has. */
+  private forgetDropped(): void {
+    for (const { request } of [...this.inInbox.values()].flat()) {
+      request.stored--;
+      request.open--;
+    }
+    this.inInbox.clear();
+  }
+
+  /** Returns whether a message would be sent at QoS 0 while its live copy takes the inbox for an overlapping filter. */
+  private mayOvertakeInbox(found: readonly Found[]): boolean {
+    const { inboxConsumer, subscriptions, ended } = this.session;
+    if (inboxConsumer === null || ended) return false;
+    const direct = found.filter(
+      ({ publication, start }) => publication.qos > 0 && isLivePart(start.subscription),
+    );
+    if (direct.length === 0) return false;
+    const stored = subscriptions.where(one => isStoredPart(one) && one.group === null);
+    return direct.some(({ publication }) => {
+      const topic = publication.topicBytes.toString('utf8');
+      return stored.some(({ filter }) => matches(filter, topic));
+    });
+  }
+
+  /** Moves the current subscriptions to the back of the queue, because the store timed out waiting for a quorum. */
+  private retryLater(): void {
+    const { current } = this;
+    this.current = [];
+    this.cursor = NO_BYTES;
+    for (const start of current) this.enqueue(start);
+    this.pump();
+  }
+
+  // -- messages ----------------------------------------------------------------------------------------------
+
+  private takePage(page: readonly Found[]): void {
+    const { inboxConsumer, ended } = this.session;
+    if (ended) return;
+    this.marked = null;
+    for (const found of page) {
+      const { publication, start } = found;
+      if (inboxConsumer === null || qosOf(found) === 0) this.unsent.push(found);
+      else if (this.admit(found)) this.insert(publication, start, qosOf(found));
+      else start.request.open--;
+    }
+    this.isAwaitingPage = false;
+    this.pump();
+  }
+
+  /** Returns whether the session is to get a message, and marks it as one of the feed's. */
+  private admit({ publication, start }: Found): boolean {
+    const { session, seen } = this;
+    const { subscription } = start;
+    if (!this.isWanted(start) || seen.supersedes(publication, start)) return false;
+    if (subscription.noLocal && seen.isOwn(publication)) return false;
+    publication.retain = false;
+    if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) !== false) return true;
+    countDenied(session, publication);
+    return false;
+  }
+
+  /** Sends the messages whose SUBACK has been sent. */
+  sendResponded(): void {
+    const { unsent, session } = this;
+    while (unsent.at(0)?.start.request.step.hasResponded) {
+      const found = unsent.shift()!;
+      const { publication, start } = found;
+      const qos = qosOf(found);
+      start.request.open--;
+      if (!this.admit(found)) continue;
+      if (qos > 0) (this.starts ??= new WeakMap()).set(start.subscription, start);
+      deliverRetained(session, publication, start.subscription, qos);
+    }
+  }
+
+  private insert(publication: Publication, start: Start, qos: number): void {
+    const { clientId, tenant, shard } = this.session;
+    const topic = publication.topicBytes.toString('utf8');
+    if (this.inInbox.get(topic)?.push(start) === undefined) this.inInbox.set(topic, [start]);
+    const target = { clientId, group: '', draw: 0, qos, retain: true, ids: start.subscription.ids ?? NO_IDS };
+    start.request.stored++;
+    this.inserting++;
+    (stateOfTenant(tenant).retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, {
+      target,
+      route: this.session.storeRoute,
+      feed: this,
+    });
+  }
+
+  get isEnded(): boolean {
+    return this.session.ended;
+  }
+
+  onInserted(isRefused: boolean): void {
+    this.hasRefusal ||= isRefused;
+    if (--this.inserting === 0 && this.hasRefusal && !this.session.ended) {
+      this.hasRefusal = false;
+      // Sessions share an insert, so the refusal may have been that of another queue.
+      this.awaitQueue([]);
+    }
+    this.pump();
+  }
+
+  /** Returns whether a message from a transient session's queue should still be sent with the flag `retain`. */
+  shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
+    if (publication.retain || retain === 0) return true;
+    return !this.seen.supersedes(publication, this.starts?.get(subscription));
+  }
+
+  /** Returns the SUBSCRIBE for which the feed has inserted a message. */
+  requestOf(publication: Publication): RetainedRequest | undefined {
+    return this.inInbox.get(publication.topicBytes.toString('utf8'))?.[0]?.request;
+  }
+
+  /** Returns whether a message from the inbox should still be sent with the flag `retain`. */
+  shouldSendStored(
+    publication: Publication,
+    retain: number,
+    ids: readonly number[] | null,
+    seq: number,
+  ): boolean {
+    if (publication.retain) this.seen.note(publication, ids, seq);
+    if (publication.retain || retain === 0) return true;
+    const topic = publication.topicBytes.toString('utf8');
+    const starts = seq > this.session.inboxConsumer!.resumedSeq ? this.inInbox.get(topic) : undefined;
+    if (starts?.length === 1) this.inInbox.delete(topic);
+    const start = starts?.shift();
+    if (start !== undefined) {
+      start.request.stored--;
+      start.request.open--;
+    }
+    return !this.seen.supersedes(publication, start);
+  }
+}
+
+function qosOf({ publication, start }: Found): number {
+  return Math.min(publication.qos, start.subscription.qos);
+}
+
+/**
+ * Subscriptions share a lookup only if they agree in being QoS 0, which needs no in-flight slot, and in being under
+ * `$SYS/`.
+ */
+function canShareLookup(one: Subscription, other: Subscription): boolean {
+  const isOfNode = ({ filter }: Subscription) => filter.startsWith('$SYS/');
+  return (one.qos === 0) === (other.qos === 0) && isOfNode(one) === isOfNode(other);
+}

@@ -1,0 +1,84 @@
+import { hashOfPayload } from '../delivery/copy-balance.js';
+import type { Publication } from '../message/publication.js';
+import type { Start } from './retained-request.js';
+
+/** The most topics for which a newer live message is remembered, and the most own messages that are remembered. */
+const SEEN_MAX = 4096;
+/** The most copies of one live message that are remembered. */
+const COPIES_MAX = 32;
+
+/** A copy of a live message. It has a position either on the live path or in the inbox, and 0 as the other. */
+interface LiveCopy {
+  readonly hash: number;
+  readonly ids: readonly number[] | null;
+  readonly count: number;
+  readonly seq: number;
+}
+
+/** The copies of a topic's live messages of one millisecond, in the order in which the session received them. */
+interface LiveMessage {
+  readonly atMs: number;
+  readonly copies: LiveCopy[];
+}
+
+/**
+ * Remembers the messages with RETAIN that a session receives or publishes while its retained messages are sent, so that
+ * the feed can skip those that would repeat or undo them. A held message counts as received.
+ */
+export class SeenMessages {
+  /** The number of messages that were noted from the live path. */
+  liveCount = 0;
+  private lastSeq = 0;
+  /** The latest live message, by topic. */
+  private latest: Map<string, LiveMessage> | null = null;
+  /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
+  private own: Set<string> | null = null;
+
+  /** Notes that the session received a message that was published with RETAIN. `seq` is its number in the inbox, if any. */
+  note(publication: Publication, ids: readonly number[] | null, seq = 0): void {
+    if (seq !== 0 && seq <= this.lastSeq) return; // The message was noted when it was held.
+    if (seq !== 0) this.lastSeq = seq;
+    const latest = (this.latest ??= new Map<string, LiveMessage>());
+    const topic = publication.topicBytes.toString('utf8');
+    const { publishedAtMs: atMs } = publication;
+    const last = latest.get(topic);
+    // The inbox lags behind the live path, so its message may be older than the one that is noted.
+    if (last !== undefined && atMs < last.atMs) return;
+    const copies = last?.atMs === atMs ? last.copies : [];
+    const count = seq === 0 ? ++this.liveCount : 0;
+    if (copies.push({ hash: hashOfPayload(publication), ids, seq, count }) > COPIES_MAX) copies.shift();
+    latest.delete(topic);
+    latest.set(topic, { atMs, copies });
+    if (latest.size > SEEN_MAX) for (const oldest of latest.keys()) return void latest.delete(oldest);
+  }
+
+  /** Notes that the session published a message with RETAIN that matches one of its subscriptions. */
+  noteOwn(publication: Publication): void {
+    const own = (this.own ??= new Set()).add(keyOf(publication));
+    if (own.size > SEEN_MAX) for (const oldest of own) return void own.delete(oldest);
+  }
+
+  isOwn(publication: Publication): boolean {
+    return this.own?.has(keyOf(publication)) === true;
+  }
+
+  /** Returns whether the session has received a newer message on the same topic, or this one since `start`. */
+  supersedes(publication: Publication, start: Start | undefined): boolean {
+    const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
+    if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
+    const own = hashOfPayload(publication);
+    if (publication.publishedAtMs < seen.atMs || own !== seen.copies.at(-1)!.hash) return true;
+    if (start === undefined) return false;
+    const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
+    const id = start.subscription.ids?.[0];
+    return seen.copies.some(
+      ({ hash, ids, count, seq }) =>
+        hash === own && (id === undefined || ids?.includes(id)) && (count > liveCount || seq >= firstSeq),
+    );
+  }
+}
+
+/** Identifies a message by what its live form and its retained form have in common. */
+function keyOf(publication: Publication): string {
+  return `${publication.publishedAtMs} ${hashOfPayload(publication)} ${publication.topicBytes.toString('utf8')}`;
+}

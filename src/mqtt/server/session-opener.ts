@@ -1,0 +1,391 @@
+import type { ByteWriter } from '../../base/bytes.js';
+import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
+import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
+import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
+import {
+  type AttachReply,
+  NOT_ATTACHED,
+  readAttachReply,
+  WILL,
+  writeAttach,
+  writeDetach,
+  writeWill,
+} from '../../contract/inbox.js';
+import { writeMessage } from '../../contract/message.js';
+import type { Ownership } from '../../contract/session-dict.js';
+import type { StoredSubscription } from '../../contract/subscription.js';
+import { writeWillOrigin } from '../../contract/will.js';
+import type { Action, Identity } from '../../plugin/plugin.js';
+import { AMOUNT } from '../../tenants/tenants.js';
+import { isReserved, parseFilter } from '../../topic/topic.js';
+import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { originOf } from '../auth/will-rights.js';
+import type { Connection } from '../connection/connection.js';
+import { InboxConsumer } from '../delivery/inbox-queue.js';
+import { ReadAcl } from '../delivery/read-acl.js';
+import { NONE } from '../message/receivers.js';
+import { quotaReached } from '../message/tenant.js';
+import { callback } from '../peers/caller.js';
+import { STORE_LOSS } from '../peers/store-loss.js';
+import { stateOfTenant } from '../retained/tenant-state.js';
+import { type Filter, wantsOf } from '../routing/local-routes.js';
+import { BridgeSession } from '../session/bridge-session.js';
+import type { Claimant } from '../session/client-ids.js';
+import { DirectSession } from '../session/direct-session.js';
+import { interceptWill, Stopped } from '../session/intercept.js';
+import { restoreReceived } from '../session/publish-in.js';
+import { Session } from '../session/session.js';
+import { type Will, willToStoredMessage } from '../session/will.js';
+import { restrict } from '../subscriptions/recheck.js';
+import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from '../subscriptions/subscribe.js';
+import { delayOf } from '../tenants/delayed-publish.js';
+import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
+
+interface RestoredSubscription extends StoredSubscription {
+  readonly parsed: Filter;
+}
+
+/** The part of a CONNECT handshake that receives the result of a `SessionOpener`. */
+export interface OpeningHandshake {
+  readonly connection: Connection;
+  /** True once the handshake has ended, so that the opener must undo its work instead of continuing. */
+  readonly isOver: boolean;
+  /** The cluster time at which the CONNECT arrived. */
+  readonly connectedMs: number;
+  /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
+  onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
+  refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
+}
+
+/**
+ * Opens the session of an authenticated client. It claims the client id (which ends an older connection with that id on
+ * any shard), attaches the stored session, and adds the routes of the stored subscriptions. Each step starts the next
+ * unless the connection has ended. The object is garbage after CONNACK.
+ */
+export class SessionOpener implements Claimant {
+  private readonly handshake: OpeningHandshake;
+  private readonly connection: Connection;
+  private packet: ConnectPacket;
+  private readonly identity: Identity;
+  private readonly stamp: ConnectionStamp | null;
+  /** The will with its deduplication id if the inbox stores it, otherwise null. */
+  private will: Will | null = null;
+  /** True once the claim on the client id has been sent. */
+  private claimed = false;
+  /** True while a step awaits the reply of another thread. */
+  private isAwaitingReply = false;
+  /** The tenant's persistent sessions as they were reported when INBOX_ATTACH was sent. */
+  private sessionsBefore = 0;
+  /** The subscriptions that were restored from the stored session. */
+  private readonly stored: RestoredSubscription[] = [];
+  /** The restored subscriptions that the authorizer no longer allows. */
+  private refused: readonly RestoredSubscription[] = NONE;
+  /** The new session, from its creation until CONNACK. */
+  private session: Session | null = null;
+
+  constructor(handshake: OpeningHandshake, packet: ConnectPacket, identity: Identity) {
+    this.handshake = handshake;
+    this.connection = handshake.connection;
+    this.packet = packet;
+    this.identity = identity;
+    this.stamp = this.connection.shard.router.fence?.stampOf(identity, handshake.connectedMs) ?? null;
+  }
+
+  /** Begins with the check that the client may publish its will. */
+  open(): void {
+    if (this.packet.will === null) return this.claimId();
+    this.whenWillIsAllowed(() =>
+      this.connection.shard.intercept === null ? this.claimId() : this.interceptWill(),
+    );
+  }
+
+  private interceptWill(): void {
+    const { handshake, connection, identity, packet } = this;
+    if (handshake.isOver) return;
+    const will = interceptWill(connection, identity, packet.will!);
+    if (will instanceof Stopped)
+      return handshake.refuse(
+        REASON.implementationSpecificError,
+        'the will is refused',
+        undefined,
+        will.detail,
+      );
+    this.packet = { ...packet, will };
+    if (will.topic === packet.will!.topic) this.claimId();
+    else this.whenWillIsAllowed(() => this.claimId());
+  }
+
+  private whenWillIsAllowed(proceed: () => void): void {
+    const { shard } = this.connection;
+    const { topic: name, qos, retain } = this.packet.will!;
+    const delay = delayOf(shard, this.identity.tenant, name);
+    if (delay?.kind === 'invalid')
+      return this.handshake.refuse(REASON.topicNameInvalid, `the will is not valid: ${delay.why}`);
+    const topic = delay?.topic ?? name;
+    whenDecided(shard, this.mayPublishWill(topic), isAllowed => {
+      if (isAllowed) proceed();
+      else this.refuseFor(isAllowed, 'publish', topic, qos, retain);
+    });
+  }
+
+  /** Refuses the client because its will is denied, or because its rights cannot be checked now. */
+  private refuseFor(decision: Decision, action: Action, topic: string, qos: number, retain = false): void {
+    const { handshake, identity, connection } = this;
+    const detail =
+      isReserved(topic) && action === 'publish'
+        ? undefined
+        : connection.access.authorizer.explain?.(identity, topic, action, qos, retain);
+    if (decision === null)
+      handshake.refuse(REASON.serverUnavailable, 'the rights cannot be checked now', undefined, detail);
+    else
+      handshake.refuse(
+        REASON.notAuthorized,
+        'not authorized to publish to the will topic',
+        undefined,
+        detail,
+      );
+  }
+
+  private mayPublishWill(topic: string): Decision | Promise<Decision> {
+    const { identity, connection } = this;
+    const { qos, retain } = this.packet.will!;
+    if (isReserved(topic) || !connection.access.authorizer.mayPublish(identity, topic, qos, retain))
+      return false;
+    return decide(connection, identity, 'publish', topic, qos, retain);
+  }
+
+  private claimId(): void {
+    const { shard } = this.connection;
+    if (this.handshake.isOver) return;
+    this.claimed = this.isAwaitingReply = true;
+    shard.clientIds.claim(this.ownership, this);
+  }
+
+  onClaimed(isGranted: boolean): void {
+    if (isGranted) this.attachInbox();
+    else this.onSuperseded();
+  }
+
+  onClaimLost(): void {
+    this.isAwaitingReply = false;
+    this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
+  }
+
+  /** The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another node. */
+  writeWill(writer: ByteWriter): void {
+    const { will } = this.packet;
+    if (will === null || this.expirySeconds > 0) return;
+    writeMessage(writer, willToStoredMessage(will));
+    this.writeOrigin(writer, will);
+  }
+
+  private writeOrigin(writer: ByteWriter, will: Will): void {
+    writeWillOrigin(writer, originOf(this.connection, this.identity, will));
+    if (this.stamp !== null) writeConnectionStamp(writer, this.stamp);
+  }
+
+  /** Handles a claim or an attachment that failed because the client has a newer connection. */
+  private onSuperseded(): void {
+    this.isAwaitingReply = false;
+    if (this.handshake.isOver) this.releaseClaim();
+    else this.connection.takenOver();
+  }
+
+  private get ownership(): Ownership {
+    const { tenant, clientId } = this.identity;
+    return { tenant, clientId, connection: this.connection.id, connectedMs: this.stamp?.connectedMs ?? 0 };
+  }
+
+  /** Returns the session expiry that the client requested, capped at the configured maximum. */
+  private get expirySeconds(): number {
+    const { policy, socket } = this.connection;
+    // The session of a bridge or a queue stays until the operator ends it.
+    if (socket.bridge !== undefined) return SESSION_EXPIRY_NEVER;
+    return clampExpiry(this.packet.sessionExpirySeconds, policy.limits.sessionExpirySecondsMax);
+  }
+
+  private attachInbox(): void {
+    const { connection, packet, identity } = this;
+    const { shard } = connection;
+    if (this.handshake.isOver) return this.releaseClaim();
+    // The claim has ended any older connection of the client, which therefore does not count against the quota.
+    if (!shard.tenants.admit(connection, shard.tenants.accountOf(identity.tenant))) {
+      this.isAwaitingReply = false;
+      return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
+    }
+    const store = shard.router.stores.forClient(shard.router.tenant(identity.tenant), identity.clientId);
+    const { will, cleanStart } = packet;
+    const expiry = this.expirySeconds;
+    if (expiry === 0 && shard.stored?.mayHave(identity.clientId) === false)
+      return this.onAttached(store, NOT_ATTACHED);
+    const call = callback(
+      (status, body) => {
+        if (status === STATUS.OK) this.onAttached(store, readAttachReply(body));
+        else if (status === STATUS.GONE) this.onSuperseded();
+        else this.onRefused(status);
+      },
+      reason => this.onStoreLost(reason),
+    );
+    // The inbox needs the will only if the session may outlive this thread.
+    const hasWill = will !== null && expiry > 0;
+    if (hasWill) this.will = { ...will, deduplicationId: shard.router.deduplicationIds.next() };
+    this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
+    const nowMs = this.stamp?.connectedMs ?? shard.wallMs();
+    const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
+    writeAttach(writer, {
+      tenant: identity.tenant,
+      clientId: identity.clientId,
+      cleanStart,
+      expirySeconds: expiry,
+      nowMs,
+      hasWill,
+    });
+    if (hasWill) {
+      writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
+      this.writeOrigin(writer, will);
+    }
+    shard.caller.send(store);
+  }
+
+  private onRefused(status: Status): void {
+    const reason = 'the session cannot be stored now';
+    const { shard } = this.connection;
+    shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
+    if (status === STATUS.NO_QUORUM)
+      stateOfTenant(shard.router.tenant(this.identity.tenant)).noQuorumMs = shard.monotonicMs();
+    this.onStoreLost(status === STATUS.NO_QUORUM ? `${reason}: ${STORE_LOSS.NO_QUORUM}` : reason);
+  }
+
+  /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */
+  private onStoreLost(reason: string): void {
+    if (this.handshake.isOver) return this.releaseClaim();
+    this.isAwaitingReply = false;
+    this.handshake.refuse(REASON.serverUnavailable, reason);
+  }
+
+  private onAttached(store: number, attached: AttachReply): void {
+    const { connection, packet, identity } = this;
+    const { shard } = connection;
+    const {
+      attachment,
+      sessionPresent: present,
+      subscriptions,
+      received,
+      sentSeq,
+      pendingPubrels,
+    } = attached;
+    for (const stored of subscriptions) {
+      const filter = parseFilter(stored.filter, shard.topicLimits);
+      if (filter.kind !== 'invalid') this.stored.push({ ...stored, parsed: filter });
+    }
+
+    const tenant = shard.router.tenant(identity.tenant);
+    const { bridge } = connection.socket;
+    const Kind =
+      bridge === undefined ? Session : bridge.receiver === undefined ? BridgeSession : DirectSession;
+    const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
+    session.expirySeconds = this.expirySeconds;
+    session.will = this.will ?? packet.will;
+    session.stamp = this.stamp;
+    session.authMethod = packet.authenticationMethod;
+    session.isRemoteBridge = packet.isRemoteBridge;
+    session.hasAssignedId = packet.clientId === '';
+    restoreReceived(session, received);
+    if (attachment !== 0) {
+      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
+      session.inboxConsumer.resumedSeq = attached.lastQueuedSeq;
+    }
+    // The rules, the user or the listener may have changed since the messages were queued.
+    const { permitsAll } = connection.access;
+    if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);
+    session.mayHaveOrphans = (present && permitsAll) || this.stored.length < subscriptions.length;
+    // Only the store knows whether the session is new, so one above the quota is created and ended again.
+    const needsCapacity = attachment !== 0 && !present && connection.socket.bridge === undefined;
+    if (needsCapacity && !this.handshake.isOver && !this.admitNewSession()) {
+      this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
+      return this.undoAttach(store, attachment, false, 0);
+    }
+    if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
+    if (attached.hasQueueLimits || ownQueueLimits(session) !== undefined) storeQueueLimits(session);
+    this.isAwaitingReply = false;
+    this.session = session;
+    if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
+    const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
+    whenDecided(shard, decideFilters(connection, identity, requests, 'existing'), decided => {
+      if (this.handshake.isOver) return;
+      // A stored subscription must not be dropped because a server is down.
+      const open = requests[decided.lastIndexOf(null)];
+      if (open !== undefined) return this.refuseFor(null, 'subscribe', open.filter, open.qos);
+      this.refused = this.stored.filter((_, i) => decided[i] === false);
+      this.addStored(session, present, pendingPubrels);
+    });
+  }
+
+  /** A report that has risen since INBOX_ATTACH was sent may already count the new session. */
+  private admitNewSession(): boolean {
+    const account = this.connection.account!;
+    const reported = account.ofOthers(AMOUNT.PERSISTENT_SESSIONS);
+    const others = reported > this.sessionsBefore ? reported - 1 : reported;
+    return account.admitStored(AMOUNT.PERSISTENT_SESSIONS, others);
+  }
+
+  private addStored(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
+    const change = session.router.routes.change(session.tenant, () => {
+      if (this.handshake.isOver) return;
+      this.handshake.onSessionReady(session, present, pendingPubrels);
+    });
+    for (const { parsed, options } of this.stored)
+      addShardRoute(change, parsed, true, wantsOf(session.inboxConsumer !== null, options & 3));
+    change.commit();
+  }
+
+  /**
+   * Indexes the restored subscriptions. This waits for CONNACK, so that nothing is delivered before it [MQTT-3.2.0-1].
+   */
+  attachStored(session: Session): void {
+    for (const stored of this.stored) {
+      const { filter, parsed, options, subscriptionId } = stored;
+      const subscription = attach(session, filter, parsed, options, subscriptionId);
+      if (this.refused.includes(stored)) drop(session, filter);
+      else if (session.readAcl !== null) restrict(session, subscription, true);
+    }
+  }
+
+  /**
+   * Detaches again, because the client was refused or left while INBOX_ATTACH was in progress. If a session was present,
+   * attaching has discarded its earlier will, so the new will is kept in its place.
+   */
+  private undoAttach(store: number, attachment: number, wasPresent: boolean, expiry: number): void {
+    if (attachment === 0) return this.releaseClaim();
+    const { shard } = this.connection;
+    const releaseClaim = () => this.releaseClaim();
+    const call = callback(releaseClaim, releaseClaim);
+    const writer = shard.caller.begin(OP.INBOX_DETACH, call);
+    writeDetach(writer, {
+      attachment,
+      expirySeconds: expiry,
+      nowMs: shard.wallMs(),
+      will: wasPresent ? WILL.KEEP : WILL.DISCARD,
+      sentSeq: 0,
+    });
+    shard.caller.send(store);
+  }
+
+  private releaseClaim(): void {
+    releaseClientId(this.connection.shard, this.ownership);
+  }
+
+  /** Undoes the steps taken, because the connection ended. A pending step releases the client id when its reply arrives. */
+  abandon(): void {
+    const { shard, id } = this.connection;
+    const { session } = this;
+    if (session !== null) {
+      this.attachStored(session);
+      endSession(session, 'drop-will');
+    } else if (this.claimed) {
+      shard.closingSessions.begin(id);
+      if (!this.isAwaitingReply) this.releaseClaim();
+    }
+  }
+}

@@ -1,5 +1,5 @@
 import { workerData } from 'piscina';
-import { runSinkTask } from '../src/bridge/io/targets.js';
+import { runSinkTask } from '../src/sink/io/targets.js';
 import { unpinThread } from '../src/rings/io/pin.js';
 
 // A thread inherits the CPU of the mqtt thread that starts it, and would compete with that thread alone.

@@ -56,7 +56,7 @@ import {
   noFlowCounts,
   shownUrl,
 } from '../contract/bridges.js';
-import { Backoff } from './backoff.js';
+import { Backoff } from '../connector/backoff.js';
 import {
   Client,
   type ClientHandler,
@@ -64,11 +64,11 @@ import {
   NO_ANSWER,
   type Stream,
   type StreamHandler,
-} from './client.js';
+} from '../connector/client.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
-import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from './packets.js';
-import { PROBLEM_LENGTH_MAX, Reporter } from './reporter.js';
+import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from '../connector/packets.js';
+import { PROBLEM_LENGTH_MAX, Reporter } from '../connector/reporter.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
 import { Suspects } from './suspects.js';

@@ -19,7 +19,7 @@ import { remainingSeconds } from '../contract/message.js';
 import { matches, overlaps } from '../topic/topic.js';
 import { type Crossing, Crossings } from './crossings.js';
 import type { Flow, RetainedWatcher, Verdict } from './flow.js';
-import { hashOfPayload, type Message, ownMessage } from './packets.js';
+import { hashOfPayload, type Message, ownMessage } from '../connector/packets.js';
 import { Replay } from './replay.js';
 import { type ReadRetained, RetainedScan, type StoredMessage } from './retained-scan.js';
 import { SyncRecord } from './sync-record.js';

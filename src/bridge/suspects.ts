@@ -1,6 +1,6 @@
 import type { Clock } from '../base/env.js';
-import { type KeepAlive, transferMs } from './keep-alive.js';
-import { hashOfPayload, type Message } from './packets.js';
+import { type KeepAlive, transferMs } from '../connector/keep-alive.js';
+import { hashOfPayload, type Message } from '../connector/packets.js';
 
 /** A message is sent alone once it was unconfirmed at the end of this many connections. */
 const LOSSES_BEFORE_TRIAL = 2;

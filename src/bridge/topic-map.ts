@@ -3,7 +3,7 @@ import { isValidMqttUtf8 } from '../base/utf8.js';
 import { splitShare } from '../config/bridge-filter.js';
 import type { BridgeTopic } from '../config/bridges.js';
 import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
-import { SEND_RETAINED, type Subscription } from './packets.js';
+import { SEND_RETAINED, type Subscription } from '../connector/packets.js';
 
 export type Direction = 'in' | 'out';
 

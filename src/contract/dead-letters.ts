@@ -4,7 +4,7 @@
  * any session is, also by the stores of earlier releases.
  *
  * A kept letter is the original Message without its expiry. Two user properties precede its own: the reason, and the time
- * at which it was given up. The entry's subscription identifiers hold its record id (bridge/sink-record.ts).
+ * at which it was given up. The entry's subscription identifiers hold its record id (connector/sink-record.ts).
  */
 import { bufferOf } from '../base/bytes.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';

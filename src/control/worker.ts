@@ -5,7 +5,7 @@ import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
-import type { SinkPool } from '../bridge/io/sink-thread.js';
+import type { SinkPool } from '../sink/io/sink-thread.js';
 import type { Config } from '../config/config.js';
 import type { WillPolicy } from '../mqtt/server/disconnect.js';
 import type { Shard } from '../mqtt/shard.js';

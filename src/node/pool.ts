@@ -48,7 +48,7 @@ export function openHashPool(threadsMax: number, isPinned: boolean): Piscina {
   });
 }
 
-/** Creates the thread of bridge/io/sink-thread.ts, in which all sinks of one mqtt thread write at the same time. */
+/** Creates the thread of sink/io/sink-thread.ts, in which all sinks of one mqtt thread write at the same time. */
 export function openSinkPool(isPinned: boolean): Piscina {
   return new Piscina({
     filename: new URL('../../workers/sink.js', import.meta.url).href,

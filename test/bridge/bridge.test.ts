@@ -1,8 +1,8 @@
 import { generate, type IConnectPacket, type Packet, parser } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { Bridge } from '../../src/bridge/bridge.js';
-import type { Stream, StreamHandler } from '../../src/bridge/client.js';
-import { PacketSplitter } from '../../src/bridge/packet-splitter.js';
+import type { Stream, StreamHandler } from '../../src/connector/client.js';
+import { PacketSplitter } from '../../src/connector/packet-splitter.js';
 import { bridges } from '../../src/config/bridges.js';
 import { cases, randomFor } from '../seed.js';
 

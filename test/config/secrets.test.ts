@@ -5,7 +5,7 @@ import { SignJWT } from 'jose';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { stringify } from 'yaml';
 import { readToken } from '../../src/api/io/token.js';
-import { readSecrets } from '../../src/bridge/io/secrets.js';
+import { readSecrets } from '../../src/connector/io/secrets.js';
 import { readLine } from '../../src/cli/prompt.js';
 import { suggestionFor, withoutOptionValue } from '../../src/cli/suggestions.js';
 import { readClusterKeys } from '../../src/config/cluster.js';

@@ -5,7 +5,7 @@ import { digestOf } from '../../src/base/digest.js';
 import { hashNumber, hashText } from '../../src/base/hash.js';
 import { HybridClock } from '../../src/base/hlc.js';
 import { rendezvousPick } from '../../src/base/rendezvous.js';
-import { recordIdOf, uuidOf } from '../../src/bridge/sink-record.js';
+import { recordIdOf, uuidOf } from '../../src/connector/sink-record.js';
 import { BRIDGE_ID_PREFIX } from '../../src/contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, QUEUE_SOURCE_PREFIX } from '../../src/contract/dead-letters.js';
 import { NODE_AGENT } from '../../src/contract/host-ports.js';

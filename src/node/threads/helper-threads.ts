@@ -1,7 +1,7 @@
 import type { Piscina } from 'piscina';
 import type { PasswordCheck } from '../../auth/io/password-hash.js';
 import type { Closable } from '../../base/scope.js';
-import type { SinkPool } from '../../bridge/io/sink-thread.js';
+import type { SinkPool } from '../../sink/io/sink-thread.js';
 import { THREAD_COST } from './plan.js';
 
 export interface HashTask {

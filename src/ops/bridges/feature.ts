@@ -42,7 +42,7 @@ export const bridgesFeature = feature({
   name: 'bridges',
   async check({ bridges }) {
     for (const [name, settings] of Object.entries(bridges))
-      await (await import('../../bridge/io/secrets.js')).readSecrets(name, settings);
+      await (await import('../../connector/io/secrets.js')).readSecrets(name, settings);
   },
   start: context => new BridgeControl(context),
   routes: async bridges => (await import('./routes.js')).bridgeRoutes(bridges),

@@ -4,7 +4,7 @@
  * by the next pass, which is much shorter.
  */
 import { crc32 } from 'node:zlib';
-import { recordIdOf } from '../../bridge/sink-record.js';
+import { recordIdOf } from '../../connector/sink-record.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
 import { SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';

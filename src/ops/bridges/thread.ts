@@ -1,4 +1,4 @@
-import type { BridgeRunner } from '../../bridge/io/runner.js';
+import type { BridgeRunner } from './runner.js';
 import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
@@ -19,7 +19,7 @@ export const bridgesInThread: ThreadFeature = context => {
   let isClosed = false;
   const update = async () => {
     if (Object.keys({ ...context.config.bridges, ...assigned }).length > 0)
-      runner ??= import('../../bridge/io/runner.js').then(
+      runner ??= import('./runner.js').then(
         loaded => new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool }),
       );
     const loaded = await runner;

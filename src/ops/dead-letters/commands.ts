@@ -1,6 +1,6 @@
 /** Lists dead letters, sends them again, and deletes them. Each function may throw a ClientsError. */
 import { bufferOf } from '../../base/bytes.js';
-import { uuidOf } from '../../bridge/sink-record.js';
+import { uuidOf } from '../../connector/sink-record.js';
 import {
   ClientsError,
   type MessageView,

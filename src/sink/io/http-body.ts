@@ -1,7 +1,7 @@
 /** The forms in which an HTTP sink sends a batch. */
 import { isUtf8 } from 'node:buffer';
 import type { BridgeSettings } from '../../config/bridges.js';
-import type { SinkRecord } from '../sink-record.js';
+import type { SinkRecord } from '../../connector/sink-record.js';
 
 interface BodyFormat {
   readonly contentType: string;

@@ -1,6 +1,6 @@
 import { setImmediate as settled } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { LetterWriter } from '../../src/bridge/letter-writer.js';
+import { LetterWriter } from '../../src/connector/letter-writer.js';
 import type { Appended } from '../../src/clients/raw-entries.js';
 import { Message } from '../../src/contract/message.js';
 

@@ -2,8 +2,8 @@
 import { crc32 } from 'node:zlib';
 import { type SinkKind, sinkKindOf } from '../../config/bridge-urls.js';
 import type { Outcome } from '../sink.js';
-import { decodeBatch } from '../sink-record.js';
-import { readSecrets } from './secrets.js';
+import { decodeBatch } from '../../connector/sink-record.js';
+import { readSecrets } from '../../connector/io/secrets.js';
 import type { SinkTask } from './sink-thread.js';
 import { failureOf, STORED, type Target, type TargetOptions } from './target.js';
 

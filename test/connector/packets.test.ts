@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { encodeConnect } from '../../src/bridge/packets.js';
+import { encodeConnect } from '../../src/connector/packets.js';
 import { CONNECT } from '../../src/codec/codec.js';
 import { parseControl } from '../../src/codec/control.js';
 

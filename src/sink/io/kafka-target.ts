@@ -11,7 +11,7 @@ import {
   Writer,
 } from '@platformatic/kafka';
 import type { Outcome } from '../sink.js';
-import type { SinkRecord } from '../sink-record.js';
+import type { SinkRecord } from '../../connector/sink-record.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
 import {
   certificateRemedy,

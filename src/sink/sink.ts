@@ -19,12 +19,12 @@ import { later, refused } from '../clients/forecast.js';
 import type { BridgeSettings } from '../config/bridges.js';
 import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
 import type { Publication } from '../mqtt/message/publication.js';
-import { Backoff } from './backoff.js';
+import { Backoff } from '../connector/backoff.js';
 import { BatchLimits } from './batch-limits.js';
-import { SEE_BRIDGES } from './forecast.js';
+import { SEE_BRIDGES } from '../bridge/forecast.js';
 import { RejectionTime } from './rejection-time.js';
-import { Reporter } from './reporter.js';
-import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from './sink-record.js';
+import { Reporter } from '../connector/reporter.js';
+import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from '../connector/sink-record.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
 
 interface Problem {

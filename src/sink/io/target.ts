@@ -2,8 +2,8 @@ import { isIP } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
 import type { BridgeSettings } from '../../config/bridges.js';
 import type { Outcome } from '../sink.js';
-import type { SinkRecord } from '../sink-record.js';
-import type { Secrets } from './secrets.js';
+import type { SinkRecord } from '../../connector/sink-record.js';
+import type { Secrets } from '../../connector/io/secrets.js';
 
 /** The connection of a sink. It is closed after a failure, and the next batch gets a new one. */
 export interface Target {

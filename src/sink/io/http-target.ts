@@ -11,7 +11,7 @@ import { connect as openTls } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
-import type { SinkRecord } from '../sink-record.js';
+import type { SinkRecord } from '../../connector/sink-record.js';
 import { BODY_FORMATS } from './http-body.js';
 import { isOpen } from './open-lines.js';
 import { hostOf, STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';

@@ -9,8 +9,8 @@ import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
 import { Sink } from '../sink.js';
-import { DeadLetters } from './dead-letters.js';
-import { type Delivery, OwnSession } from './own-session.js';
+import { DeadLetters } from '../../connector/io/dead-letters.js';
+import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
 
 export interface SinkBridgeOptions {

@@ -53,18 +53,20 @@ const RANKS: Readonly<Record<string, number>> = {
   retain: 7,
   'session-dict': 7,
   mqtt: 7,
-  bridge: 8,
+  connector: 8,
   store: 8,
-  control: 9,
+  bridge: 9,
+  sink: 9,
   queue: 9,
-  ops: 10,
-  api: 11,
-  node: 12,
-  cli: 13,
-  embed: 13,
-  dashboard: 13,
+  control: 10,
+  ops: 11,
+  api: 12,
+  node: 13,
+  cli: 14,
+  embed: 14,
+  dashboard: 14,
 };
-const ENTRY_RANK = 13;
+const ENTRY_RANK = 14;
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {

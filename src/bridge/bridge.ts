@@ -1,28 +1,17 @@
 /**
- * Component `bridge` passes messages between this broker and another system. A `Bridge` is an MQTT client of this broker and
- * of another one, and the rest of this comment describes it. A `Sink` writes to Kafka, PostgreSQL or HTTP.
+ * A `Bridge` passes messages between this broker and another one, as an MQTT client of both. The component `connector` has
+ * its MQTT client and its reports.
  *
  * | file | contents |
  * | --- | --- |
  * | bridge.ts | opens the two connections, subscribes, reconnects, and reports and publishes the state |
- * | backoff.ts, reporter.ts | the waits between attempts, the state and the log, for a target of any kind |
  * | flow.ts | the messages and acknowledgements of one direction |
  * | forecast.ts | the answer of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
- * | client.ts, keep-alive.ts, packets.ts, packet-splitter.ts | one MQTT connection, as a client |
- * | sink.ts, sink-record.ts | the batches of a sink, and its records with their ids |
- * | io/sink-bridge.ts | connects a sink to its session, its target and its dead-letter topic |
- * | io/own-session.ts, io/dead-letters.ts | a session of the broker's own without packets; the messages that it gives up |
- * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
- * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
- * | io/kafka-batch.ts, io/postgres-arrays.ts | the binary formats of their batches |
- * | io/runner.ts | the bridges of one mqtt thread |
- * | io/local-stream.ts | the connection to the thread's own shard, which needs no socket |
  * | io/retained-reader.ts | reads this broker's retained messages |
- * | io/batch.ts | joins the packets of a turn into one write |
- * | io/remote-stream.ts, io/secrets.ts | TCP, TLS and WebSocket; the files with passwords and keys |
+ * | io/remote-stream.ts | the connection to the other broker: TCP, TLS or WebSocket |
  *
  * ops/bridges/feature.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
  *
@@ -49,13 +38,6 @@ import { hashText } from '../base/hash.js';
 import type { Forecast } from '../clients/clients.js';
 import { PUBREL, REASON, SESSION_EXPIRY_NEVER } from '../codec/codec.js';
 import type { BridgeSettings } from '../config/bridges.js';
-import {
-  BRIDGE_ID_PREFIX,
-  type BridgeDrop,
-  type BridgeStatus,
-  noFlowCounts,
-  shownUrl,
-} from '../contract/bridges.js';
 import { Backoff } from '../connector/backoff.js';
 import {
   Client,
@@ -65,15 +47,29 @@ import {
   type Stream,
   type StreamHandler,
 } from '../connector/client.js';
+import type { Direction } from '../connector/connector.js';
+import {
+  type ConnectRequest,
+  encodePublish,
+  type Message,
+  ownMessage,
+  PACKET_BYTES_MAX,
+} from '../connector/packets.js';
+import { PROBLEM_LENGTH_MAX, Reporter } from '../connector/reporter.js';
+import {
+  BRIDGE_ID_PREFIX,
+  type BridgeDrop,
+  type BridgeStatus,
+  noFlowCounts,
+  shownUrl,
+} from '../contract/bridges.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
-import { type ConnectRequest, encodePublish, type Message, ownMessage, PACKET_BYTES_MAX } from '../connector/packets.js';
-import { PROBLEM_LENGTH_MAX, Reporter } from '../connector/reporter.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
 import { Suspects } from './suspects.js';
 import { recordTopicOf } from './sync-record.js';
-import { type Direction, TopicMap } from './topic-map.js';
+import { TopicMap } from './topic-map.js';
 
 export interface BridgeOptions {
   readonly name: string;

@@ -1,9 +1,9 @@
 import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL } from '../codec/codec.js';
-import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import type { Client, Loss } from '../connector/client.js';
 import { type Connack, encodeAck, encodePublish, type Message, reasonText } from '../connector/packets.js';
+import type { BridgeDrop, FlowCounts } from '../contract/bridges.js';
 import type { Suspects } from './suspects.js';
 import { type Mapping, OWN_TOPIC, type TopicMap } from './topic-map.js';
 

@@ -3,6 +3,7 @@ import { later, refused } from '../clients/forecast.js';
 import { quote } from '../clients/words.js';
 import { plainPublishLength } from '../codec/publish-encoder.js';
 import type { BridgeSettings } from '../config/bridges.js';
+import { SEE_BRIDGES } from '../connector/connector.js';
 import type { BridgeStatus } from '../contract/bridges.js';
 import type { Flow } from './flow.js';
 import { type Mapping, OWN_TOPIC } from './topic-map.js';
@@ -14,8 +15,6 @@ interface Outgoing {
   readonly mapping: Mapping | null;
   readonly drop: 'offline' | 'congested' | undefined;
 }
-
-export const SEE_BRIDGES = '"shoalmq bridges" shows the state of the bridge.';
 
 /** Puts a bridge's decisions on a message into words. */
 export function forecastOf(

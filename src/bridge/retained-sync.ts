@@ -15,11 +15,11 @@
  */
 import { NO_BYTES } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
+import { hashOfPayload, type Message, ownMessage } from '../connector/packets.js';
 import { remainingSeconds } from '../contract/message.js';
 import { matches, overlaps } from '../topic/topic.js';
 import { type Crossing, Crossings } from './crossings.js';
 import type { Flow, RetainedWatcher, Verdict } from './flow.js';
-import { hashOfPayload, type Message, ownMessage } from '../connector/packets.js';
 import { Replay } from './replay.js';
 import { type ReadRetained, RetainedScan, type StoredMessage } from './retained-scan.js';
 import { SyncRecord } from './sync-record.js';

@@ -2,10 +2,9 @@ import { NO_BYTES } from '../base/bytes.js';
 import { isValidMqttUtf8 } from '../base/utf8.js';
 import { splitShare } from '../config/bridge-filter.js';
 import type { BridgeTopic } from '../config/bridges.js';
-import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
+import type { Direction } from '../connector/connector.js';
 import { SEND_RETAINED, type Subscription } from '../connector/packets.js';
-
-export type Direction = 'in' | 'out';
+import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
 
 /** The form in which the messages of one topic are passed on. */
 export interface Mapping {

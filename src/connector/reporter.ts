@@ -1,7 +1,7 @@
 import type { Env } from '../base/env.js';
 import { LimitedLog } from '../base/limited-log.js';
 import type { BridgeDrop, BridgeState, BridgeStatus } from '../contract/bridges.js';
-import type { Direction } from '../bridge/topic-map.js';
+import type { Direction } from './connector.js';
 
 export const PROBLEM_LENGTH_MAX = 300;
 

@@ -5,10 +5,10 @@ import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
-import type { SinkPool } from '../sink/io/sink-thread.js';
 import type { Config } from '../config/config.js';
 import type { WillPolicy } from '../mqtt/server/disconnect.js';
 import type { Shard } from '../mqtt/shard.js';
+import type { SinkPool } from '../sink/io/sink-thread.js';
 
 /** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */
 export type ThreadMessage<Value, Answer = void> = string & { readonly types: (value: Value) => Answer };

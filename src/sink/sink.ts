@@ -1,6 +1,17 @@
 /**
  * A sink is a bridge to Kafka, PostgreSQL or an HTTP server. It writes the messages of its own session in batches.
  *
+ * | file | contents |
+ * | --- | --- |
+ * | sink.ts, batch-limits.ts | form the batches, and repeat those that fail |
+ * | triage.ts, rejection-time.ts | decide whether a rejected record is given up |
+ * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
+ * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
+ * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
+ * | io/kafka-batch.ts, io/postgres-arrays.ts, io/http-body.ts | the formats of their batches |
+ *
+ * Sinks are configured under `bridges`, and ops/bridges/runner.ts runs both kinds.
+ *
  * Invariants
  * - A message is acknowledged only after the target has stored it, or its dead letter is kept. A reconnect, a restart
  *   and a move to another node therefore repeat messages, and lose none.
@@ -17,14 +28,14 @@ import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT } from '../base/queue-limits.js
 import type { Forecast } from '../clients/clients.js';
 import { later, refused } from '../clients/forecast.js';
 import type { BridgeSettings } from '../config/bridges.js';
-import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
-import type { Publication } from '../mqtt/message/publication.js';
 import { Backoff } from '../connector/backoff.js';
-import { BatchLimits } from './batch-limits.js';
-import { SEE_BRIDGES } from '../bridge/forecast.js';
-import { RejectionTime } from './rejection-time.js';
+import { SEE_BRIDGES } from '../connector/connector.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from '../connector/sink-record.js';
+import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
+import type { Publication } from '../mqtt/message/publication.js';
+import { BatchLimits } from './batch-limits.js';
+import { RejectionTime } from './rejection-time.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
 
 interface Problem {

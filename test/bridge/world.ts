@@ -1,9 +1,9 @@
 /** A bridge between two small model brokers, on a simulated clock. The bytes between them are real MQTT. */
 import { generate, type IPublishPacket, type Packet, parser } from 'mqtt-packet';
 import { Bridge } from '../../src/bridge/bridge.js';
-import type { Stream, StreamHandler } from '../../src/connector/client.js';
 import type { ReadRetained } from '../../src/bridge/retained-scan.js';
 import { bridges } from '../../src/config/bridges.js';
+import type { Stream, StreamHandler } from '../../src/connector/client.js';
 import { matches } from '../../src/topic/topic.js';
 import type { SeededRandom } from '../sim/random.js';
 

@@ -1,7 +1,7 @@
 import { setImmediate as settled } from 'node:timers/promises';
 import { expect, it } from 'vitest';
-import { LetterWriter } from '../../src/connector/letter-writer.js';
 import type { Appended } from '../../src/clients/raw-entries.js';
+import { LetterWriter } from '../../src/connector/letter-writer.js';
 import { Message } from '../../src/contract/message.js';
 
 /** A writer before a store that gives every letter the same answer. */

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
-import { encodeConnect } from '../../src/connector/packets.js';
 import { CONNECT } from '../../src/codec/codec.js';
 import { parseControl } from '../../src/codec/control.js';
+import { encodeConnect } from '../../src/connector/packets.js';
 
 it.each([
   {},

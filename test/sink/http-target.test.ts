@@ -5,10 +5,10 @@ import { buffer } from 'node:stream/consumers';
 import { gunzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { bridges } from '../../src/config/bridges.js';
+import type { SinkRecord } from '../../src/connector/sink-record.js';
 import { BODY_FORMATS } from '../../src/sink/io/http-body.js';
 import { openTarget } from '../../src/sink/io/targets.js';
-import type { SinkRecord } from '../../src/connector/sink-record.js';
-import { bridges } from '../../src/config/bridges.js';
 import { cases } from '../seed.js';
 
 const recordsOf = (...texts: string[]) =>

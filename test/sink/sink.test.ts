@@ -1,12 +1,12 @@
 /** Plays generated schedules of messages, outages, rejections and lost sessions through a sink. */
 import { crc32 } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
-import { type Outcome, Sink } from '../../src/sink/sink.js';
-import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
 import { bridges } from '../../src/config/bridges.js';
+import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
 import { Message } from '../../src/contract/message.js';
 import { encodeOrigin } from '../../src/contract/origin.js';
 import { Publication } from '../../src/mqtt/message/publication.js';
+import { type Outcome, Sink } from '../../src/sink/sink.js';
 import { cases, randomFor } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
 

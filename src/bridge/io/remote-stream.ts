@@ -8,10 +8,10 @@ import {
 } from 'node:tls';
 import type { BridgeSettings } from '../../config/bridges.js';
 import type { Stream, StreamHandler } from '../../connector/client.js';
-import { PACKET_BYTES_MAX } from '../../connector/packets.js';
 import { Batch } from '../../connector/io/batch.js';
+import { hostOf, textOf } from '../../connector/io/remote-host.js';
 import { readSecrets } from '../../connector/io/secrets.js';
-import { hostOf, textOf } from '../../sink/io/target.js';
+import { PACKET_BYTES_MAX } from '../../connector/packets.js';
 
 const PORTS: Readonly<Record<string, number>> = { 'mqtt:': 1883, 'mqtts:': 8883, 'ws:': 80, 'wss:': 443 };
 /** A closed stream has this long to flush its output. */

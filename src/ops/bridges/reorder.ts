@@ -4,9 +4,9 @@
  * by the next pass, which is much shorter.
  */
 import { crc32 } from 'node:zlib';
-import { recordIdOf } from '../../connector/sink-record.js';
 import { messageIn, type RawEntry } from '../../clients/raw-entries.js';
 import { SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
+import { recordIdOf } from '../../connector/sink-record.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { readEntries, removeEntries, type SeqSpan } from '../clients/own-queues.js';
 import type { RequestContext } from '../clients/request-context.js';

@@ -1,17 +1,17 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Env } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
+import { Bridge } from '../../bridge/bridge.js';
+import { RemoteStream } from '../../bridge/io/remote-stream.js';
+import { retainedReader } from '../../bridge/io/retained-reader.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
+import { openLocalStream } from '../../connector/io/local-stream.js';
+import { ownAcceptor } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import { setTaps, type Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
-import { Bridge } from '../../bridge/bridge.js';
-import { openLocalStream } from '../../connector/io/local-stream.js';
-import { ownAcceptor } from '../../connector/io/own-session.js';
-import { RemoteStream } from '../../bridge/io/remote-stream.js';
-import { retainedReader } from '../../bridge/io/retained-reader.js';
 import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
 

@@ -1,8 +1,8 @@
-import type { BridgeRunner } from './runner.js';
 import type { Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import type { BridgeStatus } from '../../contract/bridges.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { BridgeRunner } from './runner.js';
 
 /** The bridges that each mqtt thread runs, by its index. */
 export const ASSIGNED_BRIDGES = threadMessage<readonly Bridges[]>('assigned-bridges');

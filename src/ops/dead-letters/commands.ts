@@ -1,6 +1,5 @@
 /** Lists dead letters, sends them again, and deletes them. Each function may throw a ClientsError. */
 import { bufferOf } from '../../base/bytes.js';
-import { uuidOf } from '../../connector/sink-record.js';
 import {
   ClientsError,
   type MessageView,
@@ -11,6 +10,7 @@ import {
 import { viewOf } from '../../clients/message-view.js';
 import { messageIn, newEntry, type RawEntry } from '../../clients/raw-entries.js';
 import { quote } from '../../clients/words.js';
+import { uuidOf } from '../../connector/sink-record.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import {
   DEAD_LETTERS_ID_PREFIX,

@@ -1,10 +1,10 @@
 import type { Env } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import { DROP, DROPS } from '../../base/metrics.js';
-import { DeadLetters } from '../../connector/io/dead-letters.js';
-import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import type { Forecast } from '../../clients/clients.js';
 import { later } from '../../clients/forecast.js';
+import { DeadLetters } from '../../connector/io/dead-letters.js';
+import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import { Message } from '../../contract/message.js';
 import {
   limitsOfQueue,

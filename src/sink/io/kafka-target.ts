@@ -10,18 +10,11 @@ import {
   ResponseError,
   Writer,
 } from '@platformatic/kafka';
-import type { Outcome } from '../sink.js';
+import { hostOf, textOf } from '../../connector/io/remote-host.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
+import type { Outcome } from '../sink.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
-import {
-  certificateRemedy,
-  hostOf,
-  loginRemedy,
-  STORED,
-  type Target,
-  type TargetOptions,
-  textOf,
-} from './target.js';
+import { certificateRemedy, loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
 const REJECTIONS = [...TOO_LARGE, 'INVALID_TIMESTAMP', 'INVALID_RECORD'];

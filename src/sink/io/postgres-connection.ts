@@ -1,6 +1,7 @@
 import { connect as openTcp, type Socket } from 'node:net';
 import pg from 'pg';
-import { hostOf, loginRemedy, SetupError, type TargetOptions, tlsOptionsOf } from './target.js';
+import { hostOf } from '../../connector/io/remote-host.js';
+import { loginRemedy, SetupError, type TargetOptions, tlsOptionsOf } from './target.js';
 
 /** The length and the code of a CancelRequest. */
 const CANCEL_REQUEST = [16, 80_877_102];

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import pg from 'pg';
-import type { Outcome } from '../sink.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
+import type { Outcome } from '../sink.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
 import { PostgresConnection } from './postgres-connection.js';
 import { type Column, withBatch } from './postgres-statement.js';

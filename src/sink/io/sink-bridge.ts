@@ -3,14 +3,14 @@ import type { Env } from '../../base/env.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import type { BridgeSettings } from '../../config/bridges.js';
+import { DeadLetters } from '../../connector/io/dead-letters.js';
+import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
 import { Sink } from '../sink.js';
-import { DeadLetters } from '../../connector/io/dead-letters.js';
-import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
 
 export interface SinkBridgeOptions {

@@ -1,9 +1,10 @@
 import { isIP } from 'node:net';
 import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
 import type { BridgeSettings } from '../../config/bridges.js';
-import type { Outcome } from '../sink.js';
-import type { SinkRecord } from '../../connector/sink-record.js';
+import { textOf } from '../../connector/io/remote-host.js';
 import type { Secrets } from '../../connector/io/secrets.js';
+import type { SinkRecord } from '../../connector/sink-record.js';
+import type { Outcome } from '../sink.js';
 
 /** The connection of a sink. It is closed after a failure, and the next batch gets a new one. */
 export interface Target {
@@ -24,10 +25,6 @@ export interface TargetOptions extends Secrets {
 
 export const STORED: Outcome = { kind: 'stored' };
 
-export function hostOf(url: URL): string {
-  return url.hostname.replace(/^\[|\]$/g, '');
-}
-
 /** Returns options with which Node.js checks the certificate against `serverName`, or else against `host`. */
 export function tlsOptionsOf({ tls, settings }: TargetOptions, host: string): ConnectionOptions {
   const name = settings.serverName ?? host;
@@ -37,12 +34,6 @@ export function tlsOptionsOf({ tls, settings }: TargetOptions, host: string): Co
     ...(isIP(name) === 0 && { servername: name }),
     checkServerIdentity: (_, certificate) => checkServerIdentity(name, certificate),
   };
-}
-
-/** An error for several addresses of one host has a code, but no message. */
-export function textOf(error: unknown): string {
-  const { message, code } = error as NodeJS.ErrnoException;
-  return message?.trim() || String(code ?? error);
 }
 
 export function loginRemedy(name: string): string {

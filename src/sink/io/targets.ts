@@ -1,9 +1,9 @@
 /** The work of the sink thread: it keeps the connection of each sink, and loads a library when a sink first needs it. */
 import { crc32 } from 'node:zlib';
 import { type SinkKind, sinkKindOf } from '../../config/bridge-urls.js';
-import type { Outcome } from '../sink.js';
-import { decodeBatch } from '../../connector/sink-record.js';
 import { readSecrets } from '../../connector/io/secrets.js';
+import { decodeBatch } from '../../connector/sink-record.js';
+import type { Outcome } from '../sink.js';
 import type { SinkTask } from './sink-thread.js';
 import { failureOf, STORED, type Target, type TargetOptions } from './target.js';
 

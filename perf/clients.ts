@@ -8,7 +8,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
 import { withQuery } from '../src/api/calls.js';
-import { type AdminPort, askAdmin, findAdmin } from '../src/api/io/client.js';
+import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js';
 import type { Client as ClientRow, Page } from '../src/clients/clients.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
@@ -69,7 +69,7 @@ class Bench {
   }
 
   private ask(target: string): Promise<Page<ClientRow>> {
-    return askAdmin(this.port, 'GET', `/api/v1${target}`);
+    return requestAdmin(this.port, 'GET', `/api/v1${target}`);
   }
 
   private async medianMs(target: string): Promise<number> {

@@ -8,7 +8,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { askAdmin, findAdmin } from '../src/api/io/client.js';
+import { findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import type { RangesReport } from '../src/ops/storage/ranges.js';
 import { type ClusterFigures, freePort, Peer } from './kv-cluster.js';
@@ -47,7 +47,7 @@ class ProductNode {
   async range(): Promise<RangesReport['ranges'][number] | undefined> {
     try {
       const admin = findAdmin(loadConfig({ set: [`node.dataDir=${this.dataDir}`], env: {} }), {});
-      const { ranges } = await askAdmin<RangesReport>(admin, 'GET', '/kv/ranges');
+      const { ranges } = await requestAdmin<RangesReport>(admin, 'GET', '/kv/ranges');
       return ranges.find(({ service }) => service === 'map');
     } catch {
       return undefined;

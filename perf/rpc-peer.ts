@@ -90,7 +90,7 @@ function loadOurs(load: RpcLoad, port: number, counter: Counter): void {
     if (result.value.length !== PAYLOAD_BYTES) fail(`an answer of ${result.value.length} bytes`);
     counter.count++;
   };
-  const idle = { room: () => undefined, ended: () => undefined };
+  const idle = { writable: () => undefined, ended: () => undefined };
   const failed = ({ kind, detail }: { kind: string; detail: string }): void => fail(`${kind}: ${detail}`);
   switch (load) {
     case 'unary': {
@@ -122,7 +122,7 @@ function loadOurs(load: RpcLoad, port: number, counter: Counter): void {
         counter.count++;
         while (stream.send(chunk)) counter.count++;
       };
-      const stream = client.up.open({}, { ...idle, room: more, message: () => undefined, failed });
+      const stream = client.up.open({}, { ...idle, writable: more, message: () => undefined, failed });
       return more();
     }
     case 'chunks-down': {

@@ -30,7 +30,7 @@ export const handlers: Handlers<Bench> = {
     };
     return {
       message: more,
-      room: more,
+      writable: more,
       closed: () => {
         isOpen = false;
       },

@@ -3,7 +3,7 @@
  * tests with real nodes.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type AdminPort, askAdmin, findAdmin } from '../src/api/io/client.js';
+import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import type { RangesReport } from '../src/ops/storage/ranges.js';
 
@@ -83,13 +83,13 @@ export async function spreadSessions(
 
 /** Orders the next split or move, or returns true if none is left. */
 async function takeStep(port: AdminPort, keys: readonly string[], stores: number): Promise<boolean> {
-  const report = await askAdmin<RangesReport>(port, 'GET', '/kv/ranges');
+  const report = await requestAdmin<RangesReport>(port, 'GET', '/kv/ranges');
   const ranges = report.ranges.filter(({ service }) => service === 'sessions');
   const key = keys.find(one => !ranges.some(({ from }) => from === one));
   if (key !== undefined) {
     const range = ranges.find(({ from, to }) => from < key && (to === '' || key < to));
-    await askAdmin(port, 'POST', '/kv/balancers', { name: 'merge', running: false });
-    if (range !== undefined) await askAdmin(port, 'POST', '/kv/split', { range: range.id, key });
+    await requestAdmin(port, 'POST', '/kv/balancers', { name: 'merge', running: false });
+    if (range !== undefined) await requestAdmin(port, 'POST', '/kv/split', { range: range.id, key });
     return false;
   }
   const nodes = new Set(ranges.flatMap(({ members }) => members.map(({ name }) => name.split('@')[1])));
@@ -98,7 +98,7 @@ async function takeStep(port: AdminPort, keys: readonly string[], stores: number
     const to = `apply-${at % stores}@${[...nodes][0]}`;
     if (nodes.size > 1 || members.every(({ name }) => name === to)) continue;
     if (members.length === 1)
-      await askAdmin(port, 'POST', '/kv/move', { range: id, from: members[0]!.name, to });
+      await requestAdmin(port, 'POST', '/kv/move', { range: id, from: members[0]!.name, to });
     return false;
   }
   return true;

@@ -44,7 +44,7 @@ async function writeAll(): Promise<void> {
   while (waiting.length > 0) {
     const batch = waiting.splice(0, BATCH_MAX);
     const outcome = await target.prepare(batch)();
-    if (outcome.kind !== 'stored') throw new Error(outcome.why);
+    if (outcome.kind !== 'stored') throw new Error(outcome.reason);
     stored += batch.length;
     process.send!(stored);
   }

@@ -9,7 +9,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command } from 'commander';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { askAdmin, findAdmin } from '../src/api/io/client.js';
+import { findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
@@ -32,7 +32,7 @@ const PLUGIN = `export const hooks = {
 
 async function setQuotas(dataDir: string, tenant: string, quotas: object): Promise<void> {
   const port = findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {});
-  await askAdmin(port, 'PUT', `/api/v1/tenants/${tenant}`, { quotas });
+  await requestAdmin(port, 'PUT', `/api/v1/tenants/${tenant}`, { quotas });
 }
 
 function publishPacket(topic: string, payload: Buffer): Buffer {

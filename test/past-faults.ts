@@ -103,7 +103,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a host that was suspected during a partition was not asked to refute that afterwards',
     file: 'test/underlay/view/view.test',
     test: 'from a partition is refuted',
-    edits: [edit('src/underlay/view/view', 'if (isAsked) remind(member);', '')],
+    edits: [edit('src/underlay/view/view', 'if (isRequested) remind(member);', '')],
   },
   {
     about: 'the hosts with the data yielded to their emptied seed',

@@ -107,7 +107,7 @@ function addPromises(benchmarks: Benchmark.Suite): void {
       // Many bursts, since a deferred run costs the benchmark itself some microseconds.
       for (let burst = 0; burst < 16; burst++) {
         const asked: Promise<unknown>[] = [];
-        for (let i = 0; i < BURST; i++) asked.push(client.say.ask(PAYLOAD));
+        for (let i = 0; i < BURST; i++) asked.push(client.say.request(PAYLOAD));
         await Promise.all(asked);
       }
       deferred.resolve();

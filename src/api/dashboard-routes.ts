@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ok, refusal } from '../control/answer.js';
+import { ok, refusal } from '../control/response.js';
 import { type ApiRequest, type Reply, route } from '../control/route.js';
 
 /** A file of the built dashboard. */

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { model } from '../base/data.js';
 import { isObject } from '../base/json.js';
-import { ok } from '../control/answer.js';
 import { TENANT_QUERY } from '../control/invoke.js';
+import { ok } from '../control/response.js';
 import { type Route, route } from '../control/route.js';
 
 /** Generates the OpenAPI 3.1 document from the table of routes. */

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import type { ReloadReport } from '../config/reload.js';
-import { ok, refusal } from '../control/answer.js';
+import { ok, refusal } from '../control/response.js';
 import { route } from '../control/route.js';
 
 export type Reload = () => Promise<ReloadReport>;

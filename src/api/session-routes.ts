@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Log } from '../base/env.js';
-import { ok, refusal } from '../control/answer.js';
+import { ok, refusal } from '../control/response.js';
 import { type Caller, ROLES, route } from '../control/route.js';
 import { type Gate, LINK_SECONDS } from './io/gate.js';
 

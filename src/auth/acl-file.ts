@@ -1,5 +1,5 @@
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { isMisspelt } from './acl-words.js';
 
 /**
@@ -167,7 +167,7 @@ function spellings(text: string): string[] {
 function parseUser(text: string): Line | string {
   const bare = text.replace(/\s+#(?:\s.*)?$/s, '');
   const name = unquoted(bare);
-  if (name.includes(UNREADABLE)) return UNREADABLE_FAULT;
+  if (name.includes(UNREADABLE)) return UNREADABLE_ERROR;
   const names = [...new Set([...spellings(name), text])];
   if (bare !== name || !/\s#/.test(name)) return { kind: 'user', names };
   const note = `the name is taken to be ${JSON.stringify(name)}; write it in quotes, or a blank behind the # of a comment`;
@@ -201,18 +201,18 @@ const COMMENT = /\s+#[^\s/]*(?:\s.*)?$/s;
 
 function rulesOf(access: number, text: string): Rule[] | string {
   const filter = unquoted(text.replace(COMMENT, ''));
-  if (filter.includes(UNREADABLE)) return UNREADABLE_FAULT;
+  if (filter.includes(UNREADABLE)) return UNREADABLE_ERROR;
   const rules: Rule[] = [];
   for (const spelling of spellings(filter)) {
     const levels = spelling.split('/');
-    const fault = filterFault(levels);
-    if (fault !== undefined) return fault;
+    const error = filterError(levels);
+    if (error !== undefined) return error;
     rules.push({ access, filter: spelling, levels });
   }
   return rules;
 }
 
-export function filterFault(levels: readonly string[]): string | undefined {
+export function filterError(levels: readonly string[]): string | undefined {
   for (let at = 0; at < levels.length; at += 1) {
     const level = levels[at]!;
     const isWild = level.includes('+') || level.includes('#');

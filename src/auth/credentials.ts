@@ -1,5 +1,5 @@
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { DEFAULT_TENANT } from '../plugin/login-name.js';
 
 /**
@@ -42,15 +42,15 @@ const SCRAM_ITERATIONS_MAX = 10_000_000;
 const SHA256_BYTES = 32;
 
 /** Why `login` cannot stand in a password file, or undefined when it can. */
-export function loginFault(login: string): string | undefined {
+export function loginError(login: string): string | undefined {
   if (login.startsWith('#')) return 'a user name cannot begin with #';
   if (login.includes(':'))
     return 'a user name in a password file cannot contain ":", but a stored user\'s can';
-  return storedLoginFault(login);
+  return storedLoginError(login);
 }
 
 /** Why no user can have this login, or undefined when one can. */
-export function storedLoginFault(login: string): string | undefined {
+export function storedLoginError(login: string): string | undefined {
   if (login === '') return 'the user name is empty';
   if (Buffer.byteLength(login) > LOGIN_BYTES_MAX)
     return `the user name is longer than ${LOGIN_BYTES_MAX} bytes`;
@@ -92,9 +92,9 @@ export function parsePasswords(text: string, file: string): Map<string, Credenti
   for (let index = 0; index < lines.length; index += 1) {
     const line = lines[index]!.trim();
     if (line === '' || line.startsWith('#')) continue;
-    const fault = addLine(entries, line);
-    if (fault !== undefined)
-      throw new ShoalError('SHOAL_AUTH_FILE', `${file} line ${index + 1}: ${fault}`, { remedy: REMEDY });
+    const error = addLine(entries, line);
+    if (error !== undefined)
+      throw new ShoalError('SHOAL_AUTH_FILE', `${file} line ${index + 1}: ${error}`, { remedy: REMEDY });
   }
   for (const [login, entry] of [...entries]) {
     for (const other of [login.normalize('NFC'), unquoted(login).normalize('NFC')])
@@ -107,8 +107,8 @@ function addLine(entries: Map<string, Credentials>, line: string): string | unde
   const found = passwordLine(line);
   if (!found) return `not of the form LOGIN:$argon2id$…, LOGIN:${SCRAM_METHOD}$…, LOGIN:$7$… or LOGIN:$6$…`;
   const { login, kind } = found;
-  const fault = login.includes(UNREADABLE) ? UNREADABLE_FAULT : loginFault(login);
-  if (fault !== undefined) return fault;
+  const error = login.includes(UNREADABLE) ? UNREADABLE_ERROR : loginError(login);
+  if (error !== undefined) return error;
   const secret = line.slice(login.length + 1).replace(/\s+#.*$/, '');
   const entry: Credentials = entries.get(login) ?? { hash: undefined, scram: undefined };
   if (entry[kind] !== undefined)

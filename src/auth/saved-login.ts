@@ -1,5 +1,5 @@
 import type { Grant, Identity } from '../plugin/plugin.js';
-import type { Question } from './chain/rights-chain.js';
+import type { RightsRequest } from './chain/rights-chain.js';
 import { ClientRules } from './chain/topic-rules.js';
 
 /**
@@ -7,7 +7,7 @@ import { ClientRules } from './chain/topic-rules.js';
  * it leaves out `Grant.source`, which contains the secrets of the link's settings.
  */
 
-export type DueWill = Pick<Question, 'topic' | 'qos' | 'retain'>;
+export type DueWill = Pick<RightsRequest, 'topic' | 'qos' | 'retain'>;
 type Names = Pick<Identity, 'tenant' | 'user' | 'clientId'>;
 type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>>;
 

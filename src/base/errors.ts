@@ -60,7 +60,7 @@ export function isStorageFull(error: unknown): boolean {
 }
 
 /** Returns whether an engine has ended because of its files, its disk, or another process that writes to them. */
-export function isStorageFault(error: unknown): error is ShoalError {
+export function isStorageError(error: unknown): error is ShoalError {
   const codes: ErrorCode[] = ['SHOAL_STORAGE_CORRUPT', 'SHOAL_STORAGE_IO', 'SHOAL_DATA_DIR_LOCKED'];
   return error instanceof ShoalError && codes.includes(error.code);
 }

@@ -13,7 +13,7 @@ export const UNREADABLE = '\ufffd';
 export const UNREAD_REMEDY = 'Check that the file exists and that this user may read it.';
 
 /** The error message for a text that contains {@link UNREADABLE}. */
-export const UNREADABLE_FAULT = 'has a letter that is not UTF-8: save the file as UTF-8';
+export const UNREADABLE_ERROR = 'has a letter that is not UTF-8: save the file as UTF-8';
 
 /** The text, with every line ended by LF and without the mark. */
 export function writtenText(bytes: Uint8Array): string {

@@ -43,7 +43,7 @@ import {
   Client,
   type ClientHandler,
   type Loss,
-  NO_ANSWER,
+  NO_RESPONSE,
   type Stream,
   type StreamHandler,
 } from '../connector/client.js';
@@ -192,7 +192,7 @@ export class Bridge {
   /** Opens the connections that are due, and checks the time-outs. Call it ten times a second. */
   tick(): void {
     this.local?.client.tick();
-    if (this.local?.client.isRequestOverdue) this.onLocalLost({ why: NO_ANSWER });
+    if (this.local?.client.isRequestOverdue) this.onLocalLost({ reason: NO_RESPONSE });
     this.remote?.client.tick();
     if (this.remote?.flow.isStarted) this.watchRemote(this.remote);
     this.local?.flow.tick();
@@ -246,7 +246,7 @@ export class Bridge {
         events.onConnected(end);
       },
       onMessage: message => events.onMessage(end.flow, message),
-      onMalformed: (message, why) => end.flow.drop('malformed', message, why),
+      onMalformed: (message, reason) => end.flow.drop('malformed', message, reason),
       onAck: (type, packetId, reasonCode) => {
         if (type === PUBREL) end.flow.onRelease(packetId);
         else asTarget(flow => flow.onAck(type, packetId, reasonCode));
@@ -333,11 +333,11 @@ export class Bridge {
   }
 
   private onLocalLost(loss: Loss): void {
-    const why = this.explain(loss, this.remote?.flow);
+    const reason = this.explain(loss, this.remote?.flow);
     if (this.remote !== undefined) this.backoff.onFailed();
     this.close();
     this.localDueMs = this.nowMs + LOCAL_RETRY_MS;
-    this.reporter.setState('disconnected', `the local session has no connection: ${why}`);
+    this.reporter.setState('disconnected', `the local session has no connection: ${reason}`);
   }
 
   // -- the remote connection -------------------------------------------------------------------------------------
@@ -441,19 +441,19 @@ export class Bridge {
   private onRemoteLost(loss: Loss): void {
     const { settings, options } = this;
     const wasAccepted = this.remote!.client.connack !== undefined;
-    const why = this.explain(loss, this.local?.flow);
+    const reason = this.explain(loss, this.local?.flow);
     if (wasAccepted) this.close();
     else this.remote = undefined;
     if (this.usesBridgeFlag && FLAG_REFUSALS[settings.version].includes(loss.refusal ?? 0)) {
       this.usesBridgeFlag = false;
-      const fields = { bridge: options.name, why };
+      const fields = { bridge: options.name, why: reason };
       return options.env.log.warn(
         fields,
         'the other broker may refuse the bridge flag, so the bridge does without it',
       );
     }
     this.backoff.onFailed();
-    this.reporter.setState('disconnected', why + this.remedyFor(loss));
+    this.reporter.setState('disconnected', reason + this.remedyFor(loss));
     if (!wasAccepted) this.urlIndex = (this.urlIndex + 1) % settings.url.length;
     this.connectIfDue();
   }
@@ -461,10 +461,10 @@ export class Bridge {
   /** Tells a flow that its target is lost, and returns the reason in words. */
   private explain(loss: Loss, flow: Flow | undefined): string {
     const suspect = flow?.onTargetLost(loss);
-    if (suspect === undefined) return loss.why;
+    if (suspect === undefined) return loss.reason;
     // The next trial should come soon, because all other messages wait for it.
     this.backoff.reset();
-    return `${loss.why}, after a message to ${suspect.topic.toString('utf8', 0, PROBLEM_LENGTH_MAX)}`;
+    return `${loss.reason}, after a message to ${suspect.topic.toString('utf8', 0, PROBLEM_LENGTH_MAX)}`;
   }
 
   private remedyFor({ refusal = 0 }: Loss): string {

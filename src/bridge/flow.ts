@@ -194,7 +194,7 @@ export class Flow {
   /** Handles the target's PINGRESP, which confirms the QoS 0 messages before its ping. */
   onPingresp(): void {
     const { unconfirmed, target } = this;
-    while (unconfirmed.length > 0 && unconfirmed.at(0)!.pings < target!.client.keepAlive.answered) {
+    while (unconfirmed.length > 0 && unconfirmed.at(0)!.pings < target!.client.keepAlive.responded) {
       const sent = unconfirmed.shift()!;
       this.unconfirmedBytes -= costOf(sent.message);
       this.confirm(sent);
@@ -262,7 +262,7 @@ export class Flow {
     const mapping = isState ? { ...OWN_TOPIC, topic: message.topic } : topics.map(message.topic);
     if (mapping === OWN_TOPIC) this.finish(message);
     else if (mapping === null) this.drop('unmapped', message);
-    else if (suspects.mustWait(message, this.hasUnanswered)) return false;
+    else if (suspects.mustWait(message, this.hasUnacknowledged)) return false;
     else {
       const verdict = message.retain === 1 && !isState ? retained.judge(message, mapping) : undefined;
       if (verdict === 'wait') return false;
@@ -272,7 +272,7 @@ export class Flow {
     return true;
   }
 
-  private readonly hasUnanswered = (): boolean => [...this.inflight.values()].some(sent => sent !== null);
+  private readonly hasUnacknowledged = (): boolean => [...this.inflight.values()].some(sent => sent !== null);
 
   private forward(message: Message, mapping: Mapping, verdict: Verdict | undefined, target: Target): void {
     const watched = verdict === 'pass' ? mapping : undefined;
@@ -320,7 +320,7 @@ export class Flow {
 
   private pingUnlessPinged(): void {
     const { keepAlive } = this.target!.client;
-    if (keepAlive.answered === keepAlive.sent) keepAlive.ping();
+    if (keepAlive.responded === keepAlive.sent) keepAlive.ping();
   }
 
   private confirm({ message, watched }: Sent): void {

@@ -13,7 +13,7 @@ const CLOSE_MS_MAX = 2_000;
 const JITTER_MS = 500;
 const JITTER_SHARE = 0.2;
 /** A message that is unanswered for this long has not ended the connection, and no trial waits for it any more. */
-const ANSWER_MS_MAX = 20_000;
+const RESPONSE_MS_MAX = 20_000;
 /** All suspects are forgotten after this time without a trial, because the broker may take an equal message by then. */
 const MEMORY_MS = 60_000;
 /**
@@ -73,7 +73,7 @@ export class Suspects {
   }
 
   /** Returns whether a message needs a trial for which the connection has not been idle long enough. */
-  mustWait(message: Message, hasUnanswered: () => boolean): boolean {
+  mustWait(message: Message, hasUnacknowledged: () => boolean): boolean {
     const suspect = this.dueForTrial(message);
     if (suspect === undefined) return false;
     const keepAlive = this.keepAlive!;
@@ -82,9 +82,9 @@ export class Suspects {
       keepAlive.ping();
       this.pause = { ping: keepAlive.sent, atMs: nowMs };
     }
-    const isIdle = keepAlive.answered >= this.pause.ping && !hasUnanswered();
+    const isIdle = keepAlive.responded >= this.pause.ping && !hasUnacknowledged();
     const quietMs = Math.max(QUIET_MS_MIN * 2 ** suspect.failedTrials, 2 * suspect.delayMs);
-    return nowMs - this.connectedAtMs < quietMs || (!isIdle && nowMs - this.pause.atMs <= ANSWER_MS_MAX);
+    return nowMs - this.connectedAtMs < quietMs || (!isIdle && nowMs - this.pause.atMs <= RESPONSE_MS_MAX);
   }
 
   onSent(message: Message): void {
@@ -104,7 +104,7 @@ export class Suspects {
     if (trial === undefined) {
       const memoryMs = nowMs - this.retainedSkippedAtMs < MEMORY_MS ? REPLAYED_MEMORY_MS : MEMORY_MS;
       if (nowMs - this.lastTrialAtMs > memoryMs) this.suspects.clear();
-    } else if (nowMs - trial.atMs > ANSWER_MS_MAX + transferMs(trial.message.payload.length))
+    } else if (nowMs - trial.atMs > RESPONSE_MS_MAX + transferMs(trial.message.payload.length))
       this.onConfirmed(trial.message);
   }
 

@@ -3,7 +3,7 @@ import { isValidMqttUtf8 } from '../base/utf8.js';
 import { splitShare } from '../config/bridge-filter.js';
 import type { BridgeTopic } from '../config/bridges.js';
 import type { Direction } from '../connector/connector.js';
-import { SEND_RETAINED, type Subscription } from '../connector/packets.js';
+import { SEND_RETAINED, type SubscribeRequest } from '../connector/packets.js';
 import { checkTopicName, matches, PROTOCOL_TOPIC_LIMITS } from '../topic/topic.js';
 
 /** The form in which the messages of one topic are passed on. */
@@ -36,7 +36,7 @@ const ENTRY_BYTES = 200;
 /** Maps the topics of one direction from the sending broker to the receiving one. The first matching rule applies. */
 export class TopicMap {
   /** The subscriptions at the sending broker, with each filter once. */
-  readonly subscriptions: readonly Subscription[];
+  readonly subscriptions: readonly SubscribeRequest[];
   private readonly direction: Direction;
   private readonly stateTopic: string | undefined;
   private readonly rules: readonly Rule[];

@@ -3,7 +3,7 @@ import { packageVersion } from '../base/io/version.js';
 import type { Config } from '../config/config.js';
 import type { RunningNode } from '../node/node.js';
 import { isPretty } from '../node/process/log.js';
-import { print } from './asking.js';
+import { print } from './node-requests.js';
 
 /** Prints the node's listeners to standard output. If the log is JSON, it logs them too. */
 export function announce(config: Config, node: RunningNode, log: Log): void {

@@ -10,7 +10,7 @@ import { report } from './report.js';
  * | commands/ | the commands that query a running node, one file per subject |
  * | tables/ | formats reports for people; `--json` prints the node's answer instead |
  * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
- * | asking.ts | finds the node's administration port, and asks for confirmation |
+ * | node-requests.ts | finds the node's administration port, and asks for confirmation |
  * | announcement.ts | the lines that `start` prints when the node is ready |
  * | suggestions.ts | "did you mean" hints for wrong arguments |
  * | prompt.ts, report.ts, signals.ts, arguments.ts | password input, error output, shutdown signals, argument parsers |

@@ -11,19 +11,19 @@ export async function objects(notice: string, seconds: number): Promise<boolean>
   // A process in the background would be stopped if it used the terminal.
   if (!isInForeground()) return false;
   let timer: NodeJS.Timeout | undefined;
-  const answered = new Promise<string>(resolve => {
+  const responded = new Promise<string>(resolve => {
     timer = setTimeout(resolve, seconds * 1_000, 'y');
     stdin.setRawMode(true).on('data', (keys: Buffer) => {
-      const answer = keys.includes(CTRL_C) ? CTRL_C : /^\s*(no?|y(?:es)?)\s*$/i.exec(String(keys))?.[1];
-      if (answer !== undefined) resolve(answer);
+      const response = keys.includes(CTRL_C) ? CTRL_C : /^\s*(no?|y(?:es)?)\s*$/i.exec(String(keys))?.[1];
+      if (response !== undefined) resolve(response);
     });
   });
   stderr.write(`${notice} in ${seconds} s. Press "n" or Ctrl-C to cancel.\n`);
-  const answer = await answered;
+  const response = await responded;
   clearTimeout(timer);
   stdin.setRawMode(false).pause();
-  if (answer === CTRL_C) process.exit(130);
-  return /^n/i.test(answer);
+  if (response === CTRL_C) process.exit(130);
+  return /^n/i.test(response);
 }
 
 /** Compares the process group with the terminal's. It returns true where there is no /proc. */

@@ -1,7 +1,7 @@
 import { StringDecoder } from 'node:string_decoder';
 import type { ReadStream } from 'node:tty';
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_FAULT, writtenText } from '../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, writtenText } from '../base/written-text.js';
 
 /** The size of the longest password that a CONNECT can carry, plus a line end. */
 const INPUT_BYTES_MAX = 65_535 + 2;
@@ -61,7 +61,7 @@ export async function readLine(input: NodeJS.ReadableStream): Promise<string> {
       });
     if (lines.length > 1) break;
   }
-  if (line.includes(UNREADABLE)) throw new ShoalError('SHOAL_AUTH_FILE', `the password ${UNREADABLE_FAULT}`);
+  if (line.includes(UNREADABLE)) throw new ShoalError('SHOAL_AUTH_FILE', `the password ${UNREADABLE_ERROR}`);
   return line;
 }
 

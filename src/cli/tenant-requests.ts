@@ -4,12 +4,12 @@ import { call, callPages } from '../api/io/client.js';
 import { ShoalError } from '../base/errors.js';
 import { clean } from '../control/finding.js';
 import { wholeNumber } from './arguments.js';
-import { type AskingOptions, asking, portOf, printReport } from './asking.js';
+import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from './node-requests.js';
 import { complain } from './report.js';
 
 /** Holds the options and requests that the commands for clients and messages share. */
 
-export type TenantOptions = AskingOptions & { readonly tenant?: string; readonly json?: true };
+export type TenantOptions = NodeRequestOptions & { readonly tenant?: string; readonly json?: true };
 export type PageOptions = TenantOptions & { readonly limit?: number; readonly cursor?: string };
 
 const LIMIT_DEFAULT = 100;
@@ -26,7 +26,7 @@ export class TenantRequests {
   }
 
   command(parent: Command, usage: string, description: string, options?: CommandOptions): Command {
-    return asking(parent.command(usage, options).description(description))
+    return withNodeOptions(parent.command(usage, options).description(description))
       .option('--tenant <name>', 'the tenant, if there are several')
       .option('--json', 'as JSON')
       .addHelpText('after', this.help);
@@ -38,7 +38,7 @@ export class TenantRequests {
       .option('--cursor <cursor>', 'continue an earlier list');
   }
 
-  ask<Name extends RouteName>(
+  request<Name extends RouteName>(
     options: TenantOptions,
     name: Name,
     input: InputOf<Name>,

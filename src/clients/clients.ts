@@ -86,7 +86,7 @@ export interface Clients {
   /** Lists the subscriptions that match a topic and whose clients may read it. */
   receivers(query: TopicName & Paging): Promise<Page<SubscriptionView>>;
   /** Says whether a client would get a message that is published now, and why. */
-  explain(question: ExplainRequest): Promise<Explanation>;
+  explain(request: ExplainRequest): Promise<Explanation>;
 }
 
 /** The failure of a request. Its message is a sentence for the operator. */

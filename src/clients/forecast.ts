@@ -50,7 +50,7 @@ const REASONS = {
   too_large: 'packet-too-large',
 } as const satisfies { [Drop in DropReason]?: ExplainReason };
 
-const answer =
+const response =
   (verdict: Forecast['verdict'], word: string) =>
   (reason: ExplainReason, cause: string, remedy?: string): Forecast => ({
     verdict,
@@ -59,9 +59,9 @@ const answer =
     remedy,
   });
 
-export const refused = answer('no', 'No');
-export const later = answer('later', 'Later');
-export const maybe = answer('maybe', 'Maybe');
+export const refused = response('no', 'No');
+export const later = response('later', 'Later');
+export const maybe = response('maybe', 'Maybe');
 
 export function dropped(drop: keyof typeof REASONS, cause: string, remedy: string): Forecast {
   return { ...refused(REASONS[drop], cause, remedy), drop };

@@ -110,7 +110,7 @@ export interface Described extends ClientKey {
   readonly lastDisconnect?: Disconnect | undefined;
 }
 
-interface SessionFigures {
+interface SessionStatistics {
   readonly expirySeconds: number;
   readonly subscriptionCount: number;
   readonly queuedMessages: number;
@@ -118,7 +118,7 @@ interface SessionFigures {
   readonly queueDropped: number;
 }
 
-export interface LiveSession extends SessionFigures {
+export interface LiveSession extends SessionStatistics {
   readonly persistent: boolean;
   readonly connection: ConnectionView;
 }
@@ -129,7 +129,7 @@ export interface StoredTimes {
 }
 
 /** A stored session. Its queue includes the messages in flight. */
-export interface StoredSession extends SessionFigures, StoredTimes {
+export interface StoredSession extends SessionStatistics, StoredTimes {
   readonly isAttached: boolean;
   readonly expiresAtMs?: number | undefined;
   readonly hasPendingWill: boolean;
@@ -205,18 +205,18 @@ const STORE_KINDS: ReadonlySet<Kind> = new Set<StoreKind>([
   'delayed',
 ]);
 
-export function isForStores(question: ThreadRequest): question is ThreadRequest<StoreKind> {
-  return STORE_KINDS.has(question.kind);
+export function isForStores(request: ThreadRequest): request is ThreadRequest<StoreKind> {
+  return STORE_KINDS.has(request.kind);
 }
 
 /** The wait for another node that only has to read. A request so stays below two seconds. */
 const READ_MS = 1_700;
 /** The longest wait for an answer. It exceeds the ten seconds after which stores without a majority give up. */
-export const ANSWER_MS_MAX = 12_000;
+export const RESPONSE_MS_MAX = 12_000;
 
 /** Returns how long another node may take to answer. */
-export function timeoutMsOf(question: ThreadRequest): number {
-  return isForStores(question) || question.kind === 'inspect' ? READ_MS : ANSWER_MS_MAX;
+export function timeoutMsOf(request: ThreadRequest): number {
+  return isForStores(request) || request.kind === 'inspect' ? READ_MS : RESPONSE_MS_MAX;
 }
 
 export function mergeFound(slices: readonly Slice<Found>[], limit: number): Slice<Found> {
@@ -234,9 +234,13 @@ export function mergeSubscriptions(
 }
 
 /** Merges the answers of one node's threads where that is possible, so that their number does not matter to RPC. */
-export function condense({ kind, request }: ThreadRequest, answers: readonly unknown[]): readonly unknown[] {
+export function condense(
+  { kind, request }: ThreadRequest,
+  responses: readonly unknown[],
+): readonly unknown[] {
   const { limit } = request as Scan;
-  if (kind === 'findClients') return [mergeFound(answers as Slice<Found>[], limit)];
-  if (kind === 'findSubscriptions') return [mergeSubscriptions(answers as Slice<SubscriptionView>[], limit)];
-  return answers;
+  if (kind === 'findClients') return [mergeFound(responses as Slice<Found>[], limit)];
+  if (kind === 'findSubscriptions')
+    return [mergeSubscriptions(responses as Slice<SubscriptionView>[], limit)];
+  return responses;
 }

@@ -109,7 +109,7 @@ export const rightsLinks = chainOf(
 );
 
 /** Describes the faults inside a list of links without their values, which may be secrets. */
-export function linkFaults(key: string, source: string, { issues }: z.ZodError): string {
+export function linkErrors(key: string, source: string, { issues }: z.ZodError): string {
   const placeOf = (path: readonly PropertyKey[]) =>
     path.map(step => (typeof step === 'number' ? `[${step}]` : `.${shownKey(String(step))}`)).join('');
   const textOf = (issue: z.core.$ZodIssue) =>

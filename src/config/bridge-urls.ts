@@ -8,23 +8,23 @@ export function sinkKindOf(url: string): SinkKind | undefined {
 }
 
 const SCHEMES = 'mqtt://, mqtts://, ws://, wss://, kafka://, kafkas://, postgres://, http:// or https://';
-export const URL_FAULT = `must be ${SCHEMES} with a host; a user name and a password have keys of their own`;
+export const URL_ERROR = `must be ${SCHEMES} with a host; a user name and a password have keys of their own`;
 
 /** Returns what is wrong with a URL. The text never quotes it, because it may hold a secret. */
-export function urlFault(text: string): string | undefined {
+export function urlError(text: string): string | undefined {
   if (/^(kafka|postgres)\w*:\/\/([^/]*@)?[^/@]*,[^/@]*(\/|$)/.test(text))
     return 'names several hosts; make url a list with one URL for each';
-  if (!URL.canParse(text)) return URL_FAULT;
+  if (!URL.canParse(text)) return URL_ERROR;
   const url = new URL(text);
   const kind = sinkKindOf(text);
-  if (kind === 'postgres') return postgresFault(url);
-  if (!/^(mqtt|ws|kafka|http)s?:\/\/[^/?#@]+([/?][^#]*)?$/.test(text)) return URL_FAULT;
+  if (kind === 'postgres') return postgresError(url);
+  if (!/^(mqtt|ws|kafka|http)s?:\/\/[^/?#@]+([/?][^#]*)?$/.test(text)) return URL_ERROR;
   if (kind === 'kafka')
     return /^\/[\w.-]{1,249}$/.test(url.pathname + url.search)
       ? undefined
       : 'must end with a Kafka topic of letters, digits, ., _ and -, as in kafka://127.0.0.1:9092/telemetry';
   return url.protocol.startsWith('mqtt') && (url.pathname.length > 1 || url.search !== '')
-    ? URL_FAULT
+    ? URL_ERROR
     : undefined;
 }
 
@@ -48,7 +48,7 @@ const POSTGRES_KEYS = new Map([
   ['passfile', 'passwordFile'],
 ]);
 
-function parameterFault(parameters: URLSearchParams): string | undefined {
+function parameterError(parameters: URLSearchParams): string | undefined {
   for (const [name, value] of parameters) {
     if (POSTGRES_KEYS.has(name)) return `takes no ${name}; use the key ${POSTGRES_KEYS.get(name)}`;
     const values = POSTGRES_VALUES.get(name);
@@ -59,7 +59,7 @@ function parameterFault(parameters: URLSearchParams): string | undefined {
   return undefined;
 }
 
-function postgresFault({
+function postgresError({
   hostname,
   pathname,
   searchParams,
@@ -71,7 +71,7 @@ function postgresFault({
     return 'must name a host and a database, as in postgres://shoal@127.0.0.1:5432/iot';
   try {
     decodeURIComponent(username + password + pathname);
-    return parameterFault(searchParams);
+    return parameterError(searchParams);
   } catch {
     return 'has a % that must be written as %25';
   }

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
-import { type SinkKind, sinkKindOf, takesTlsKeys, URL_FAULT, urlFault } from './bridge-urls.js';
+import { type SinkKind, sinkKindOf, takesTlsKeys, URL_ERROR, urlError } from './bridge-urls.js';
 import { choice, file, flag, optionalWhole, secret, text, whole, withFacts } from './values.js';
 
 /** Declares the keys inside `bridges`. docs/bridges.md and docs/sinks.md explain them. */
@@ -10,9 +10,9 @@ import { choice, file, flag, optionalWhole, secret, text, whole, withFacts } fro
 const optional = (meaning: string) => text.optional().describe(meaning);
 
 const urls = z
-  .union([text.transform(one => [one]), z.array(text).min(1).max(16)], URL_FAULT)
+  .union([text.transform(one => [one]), z.array(text).min(1).max(16)], URL_ERROR)
   .superRefine((all, context) => {
-    for (const message of all.flatMap(one => urlFault(one) ?? []))
+    for (const message of all.flatMap(one => urlError(one) ?? []))
       context.addIssue({ code: 'custom', message });
   });
 
@@ -263,14 +263,14 @@ const BRIDGES_MAX = 64;
 export const bridges = z.object({}).catchall(bridge);
 
 /** Returns the faults of the bridges, each with its key. They show no value, because that may be a secret. */
-export function bridgeFaults(all: object = {}): string[] {
+export function bridgeErrors(all: object = {}): string[] {
   const { data = {}, error } = bridges.safeParse(all);
-  const faults = (error?.issues ?? []).map(({ path, message }) => {
+  const errors = (error?.issues ?? []).map(({ path, message }) => {
     const isMissing = path.length === 2 && !(path[1]! in all[path[0] as never]);
     return `bridges.${path.join('.')}${isMissing ? ' is missing' : `: ${message}`}`;
   });
-  for (const [name, settings] of Object.entries(data)) faults.push(...strayKeys(name, settings));
-  return Object.keys(all).length > BRIDGES_MAX ? [`there are more than ${BRIDGES_MAX} bridges`] : faults;
+  for (const [name, settings] of Object.entries(data)) errors.push(...strayKeys(name, settings));
+  return Object.keys(all).length > BRIDGES_MAX ? [`there are more than ${BRIDGES_MAX} bridges`] : errors;
 }
 
 /** Returns a fault for each key that is set, and has no effect on this kind of bridge. */

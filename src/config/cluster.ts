@@ -27,30 +27,30 @@ const SEED_FORMS = 'host:port, a DNS name, or an SRV name such as _shoalmq._udp.
 export function resolveCluster(
   config: Config,
   sourceOf: (key: string) => string | undefined,
-  faults: string[],
+  errors: string[],
 ): void {
   const { cluster } = config;
   if (cluster.enabled === 'auto')
     cluster.enabled = SIGNS.some(name => sourceOf(`cluster.${name}`) !== undefined);
-  resolveAdmin(config, sourceOf, faults);
+  resolveAdmin(config, sourceOf, errors);
   const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
   for (const seed of cluster.seeds) {
     if (isSeed(seed)) continue;
-    faults.push(`cluster.seeds has ${shownValue(seed)} ${from('cluster.seeds')}, allowed is ${SEED_FORMS}`);
+    errors.push(`cluster.seeds has ${shownValue(seed)} ${from('cluster.seeds')}, allowed is ${SEED_FORMS}`);
   }
   if (cluster.advertise !== undefined && advertised(cluster.advertise, cluster.port) === undefined) {
-    faults.push(
+    errors.push(
       `cluster.advertise is ${shownValue(cluster.advertise)} ${from('cluster.advertise')}, allowed is a host or host:port that others can reach`,
     );
   }
   for (const name of ['key', 'previousKey'] as const) {
     if (cluster[name] !== undefined && cluster[`${name}File`] !== undefined)
-      faults.push(`cluster.${name} and cluster.${name}File are both set, allowed is one of them`);
+      errors.push(`cluster.${name} and cluster.${name}File are both set, allowed is one of them`);
   }
   if (!hasKey(config) && (cluster.previousKey ?? cluster.previousKeyFile) !== undefined)
-    faults.push('cluster.previousKey is set without cluster.key, allowed is both or cluster.key alone');
+    errors.push('cluster.previousKey is set without cluster.key, allowed is both or cluster.key alone');
   if (cluster.enabled === true && config.storage.kind === 'memory')
-    faults.push(
+    errors.push(
       `storage.kind is "memory" ${from('storage.kind')}, allowed in a cluster is "disk": others count on what this node has acknowledged`,
     );
   resolveRpc(config);
@@ -60,10 +60,10 @@ export function resolveCluster(
       (certFile === undefined) !== (keyFile === undefined) ||
       (caFile !== undefined && certFile === undefined)
     )
-      faults.push(`${section}.tls needs certFile and keyFile together, and caFile only with them`);
+      errors.push(`${section}.tls needs certFile and keyFile together, and caFile only with them`);
   }
   if (cluster.probeTimeoutMs >= cluster.probeIntervalMs) {
-    faults.push(
+    errors.push(
       `cluster.probeTimeoutMs is ${cluster.probeTimeoutMs} ${from('cluster.probeTimeoutMs')}, allowed is less than cluster.probeIntervalMs (${cluster.probeIntervalMs})`,
     );
   }
@@ -73,14 +73,14 @@ export function resolveCluster(
 function resolveAdmin(
   { admin, storage }: Config,
   sourceOf: (key: string) => string | undefined,
-  faults: string[],
+  errors: string[],
 ): void {
-  const isAsked = ['host', 'port', 'keysFile', 'tls.certFile'].some(
+  const isRequested = ['host', 'port', 'keysFile', 'tls.certFile'].some(
     name => sourceOf(`admin.${name}`) !== undefined,
   );
-  if (admin.enabled === 'auto') admin.enabled = storage.kind !== 'memory' || isAsked;
+  if (admin.enabled === 'auto') admin.enabled = storage.kind !== 'memory' || isRequested;
   if ((admin.tls.certFile === undefined) !== (admin.tls.keyFile === undefined))
-    faults.push('admin.tls needs certFile and keyFile together');
+    errors.push('admin.tls needs certFile and keyFile together');
 }
 
 /** Returns whether other machines reach the admin port without TLS. */

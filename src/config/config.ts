@@ -3,9 +3,9 @@ import { resolve } from 'node:path';
 import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
-import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_FAULT, unquoted } from '../base/written-text.js';
-import { linkFaults } from './auth-links.js';
-import { bridgeFaults } from './bridges.js';
+import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
+import { linkErrors } from './auth-links.js';
+import { bridgeErrors } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
@@ -18,7 +18,7 @@ import {
   type QueueHost,
   resolveQueueSettings,
 } from './queue-settings.js';
-import { queueFaults } from './queues.js';
+import { queueErrors } from './queues.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
@@ -128,41 +128,41 @@ export function configReader(input: ConfigInput): () => Config {
 }
 
 /** Returns the given values, of which the last one for a key wins. `text` is the content of `input.file`. */
-function readGiven(input: ConfigInput, text: string, faults: string[]): Given[] {
+function readGiven(input: ConfigInput, text: string, errors: string[]): Given[] {
   return [
-    ...(input.file === undefined ? [] : readYaml(input.file, text, faults)),
-    ...readEnvironment(input.env, faults),
-    ...readAssignments(input.set, faults),
+    ...(input.file === undefined ? [] : readYaml(input.file, text, errors)),
+    ...readEnvironment(input.env, errors),
+    ...readAssignments(input.set, errors),
     ...readValues(input.values ?? {}),
   ];
 }
 
 function parseConfig(input: ConfigInput, text: string): Config {
-  const faults: string[] = [];
+  const errors: string[] = [];
   const effective = new Map<string, { value: unknown; source: string }>();
-  for (const entry of readGiven(input, text, faults)) {
+  for (const entry of readGiven(input, text, errors)) {
     const leaf = leafOf(entry.key);
     if (!leaf) {
-      faults.push(unknownKeyText(entry.key, entry.source));
+      errors.push(unknownKeyText(entry.key, entry.source));
       continue;
     }
     const outcome = check(leaf, entry);
-    if (outcome.kind === 'fault') faults.push(outcome.text);
+    if (outcome.kind === 'fault') errors.push(outcome.text);
     else effective.set(entry.key, { value: outcome.value, source: entry.source });
   }
-  failOn(faults);
-  checkListenerKeys(effective, faults);
-  faults.push(...bridgeFaults(nest(effective).bridges as object | undefined));
-  faults.push(...queueFaults(nest(effective).queues as object | undefined));
-  failOn(faults);
+  failOn(errors);
+  checkListenerKeys(effective, errors);
+  errors.push(...bridgeErrors(nest(effective).bridges as object | undefined));
+  errors.push(...queueErrors(nest(effective).queues as object | undefined));
+  failOn(errors);
 
   const config = configSchema.parse(nest(effective));
   if (config.node.name === 'auto') config.node.name = hostname();
   resolveHosts(config);
-  resolveCluster(config, key => effective.get(key)?.source, faults);
-  resolveServices(config, key => effective.get(key)?.source, faults);
-  crossCheck(config, key => effective.get(key)?.source ?? 'the default', faults);
-  failOn(faults);
+  resolveCluster(config, key => effective.get(key)?.source, errors);
+  resolveServices(config, key => effective.get(key)?.source, errors);
+  crossCheck(config, key => effective.get(key)?.source ?? 'the default', errors);
+  failOn(errors);
   return config;
 }
 
@@ -189,8 +189,8 @@ export function ignoredValues(file: string | undefined): string[] {
   return warnings;
 }
 
-function failOn(faults: readonly string[]): void {
-  if (faults.length > 0) throw new ShoalError('SHOAL_CONFIG_INVALID', faults.join('; '));
+function failOn(errors: readonly string[]): void {
+  if (errors.length > 0) throw new ShoalError('SHOAL_CONFIG_INVALID', errors.join('; '));
 }
 
 function readConfigFile(file: string): string {
@@ -213,13 +213,13 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   for (const reading of readings) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
-    const fault = isSecret ? undefined : textFault(holds, String(reading));
-    if (fault !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${fault}` };
+    const error = isSecret ? undefined : textError(holds, String(reading));
+    if (error !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${error}` };
     return { kind: 'value', value: holds === 'path' ? pathOf(String(parsed.data)) : parsed.data };
   }
   const links = holds === 'items' && readings.find(Array.isArray);
   if (links)
-    return { kind: 'fault', text: linkFaults(leaf.key, source, leaf.schema.safeParse(links).error!) };
+    return { kind: 'fault', text: linkErrors(leaf.key, source, leaf.schema.safeParse(links).error!) };
   const issues = holds === 'items' ? leaf.schema.safeParse(value).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
@@ -228,8 +228,8 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
 }
 
 /** Finds a text that cannot work although its type is right. Later errors would quote it, with the secret that it holds. */
-function textFault(holds: KeyFacts['holds'], text: string): string | undefined {
-  if (text.includes(UNREADABLE)) return UNREADABLE_FAULT;
+function textError(holds: KeyFacts['holds'], text: string): string | undefined {
+  if (text.includes(UNREADABLE)) return UNREADABLE_ERROR;
   if (holds === 'path' && text.includes('-----BEGIN '))
     return 'holds PEM text, allowed is the name of a file';
   if (holds === 'host' && text.includes('@'))
@@ -284,18 +284,18 @@ export function queueCaps(input: ConfigInput, config: Config): string[] {
 }
 
 /** Checks the rules that involve several keys. */
-function crossCheck(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
+function crossCheck(config: Config, sourceOf: (key: string) => string, errors: string[]): void {
   const { limits, features } = config;
-  checkListeners(config, sourceOf, faults);
+  checkListeners(config, sourceOf, errors);
   if (limits.connectBytesMax > limits.packetBytesMax) {
     const source = sourceOf('limits.connectBytesMax');
     if (source === 'the default') limits.connectBytesMax = limits.packetBytesMax;
-    else faults.push(`limits.connectBytesMax (from ${source}) is above limits.packetBytesMax`);
+    else errors.push(`limits.connectBytesMax (from ${source}) is above limits.packetBytesMax`);
   }
   const given = givenLimitsOf(config, key => sourceOf(key) !== 'the default');
   Object.assign(limits, resolveQueueSettings(given, queueHostOf(config)));
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
-    faults.push(
+    errors.push(
       'features.mqtt31, features.mqtt311 and features.mqtt5 are all false, allowed is at least one true',
     );
   }

@@ -21,7 +21,7 @@ const SOCKET_PATH_BYTES_MAX = 103;
 /** Checks that each listener has a kind, the keys that this kind needs, and no key of another kind. */
 export function checkListenerKeys(
   given: ReadonlyMap<string, { readonly value: unknown; readonly source: string }>,
-  faults: string[],
+  errors: string[],
 ): void {
   const seen = new Set<string>();
   for (const [key, { value, source }] of given) {
@@ -32,42 +32,42 @@ export function checkListenerKeys(
     const shape = namedListener.options.find(({ shape }) => shape.kind.value === kind)?.shape;
     const needed = `listeners.${name}.${kind === 'unix' ? 'socketFile' : 'port'}`;
     if (shape !== undefined && !(field in shape))
-      faults.push(`${key} (from ${source}) is not a key of a ${kind} listener`);
+      errors.push(`${key} (from ${source}) is not a key of a ${kind} listener`);
     else if (field === 'kind' && value !== kind)
-      faults.push(
+      errors.push(
         `${key} is "${value}" (from ${source}), allowed is ${kind}: give this listener another name`,
       );
     else if (field === 'kind' && standard === undefined && !given.has(needed))
-      faults.push(`${needed} is missing, ${key} (from ${source}) needs it`);
+      errors.push(`${needed} is missing, ${key} (from ${source}) needs it`);
     else if (shape === undefined && !seen.has(name))
-      faults.push(`${unknownKeyText(key, source)} (a further listener needs listeners.${name}.kind)`);
+      errors.push(`${unknownKeyText(key, source)} (a further listener needs listeners.${name}.kind)`);
     seen.add(name);
   }
 }
 
 /** Checks the rules that involve several keys of the listeners. */
-export function checkListeners(config: Config, sourceOf: (key: string) => string, faults: string[]): void {
+export function checkListeners(config: Config, sourceOf: (key: string) => string, errors: string[]): void {
   const listeners = listenersOf(config);
   const owners = new Map<string, string>();
   for (const listener of listeners) {
     const key = `listeners.${listener.name}`;
     const isStandard = STANDARD_LISTENERS.some(name => name === listener.name);
     if (isTls(listener)) {
-      checkTls(listener, sourceOf, faults);
-      checkTlsVersions(listener, sourceOf, faults);
+      checkTls(listener, sourceOf, errors);
+      checkTlsVersions(listener, sourceOf, errors);
     }
-    checkProxies(listener, sourceOf, faults);
+    checkProxies(listener, sourceOf, errors);
     if (listener.kind === 'unix' && Buffer.byteLength(listener.socketFile) > SOCKET_PATH_BYTES_MAX)
-      faults.push(
+      errors.push(
         `${key}.socketFile (from ${sourceOf(`${key}.socketFile`)}) is too long, allowed are ${SOCKET_PATH_BYTES_MAX} bytes`,
       );
     const address =
       listener.kind === 'unix' ? resolve(listener.socketFile) : `${listener.host}:${listener.port}`;
     if (owners.has(address) && !isStandard && !address.endsWith(':0'))
-      faults.push(`${key} and ${owners.get(address)} both listen on ${address}`);
+      errors.push(`${key} and ${owners.get(address)} both listen on ${address}`);
     owners.set(address, key);
     if (listener.auth.anonymous === false && admitsNobody(config, listener))
-      faults.push(
+      errors.push(
         `${key}.auth.anonymous is false (from ${sourceOf(`${key}.auth.anonymous`)}) while the listener has no source of logins, so nobody could connect`,
       );
   }
@@ -76,20 +76,20 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
     listeners.length > 0 &&
     listeners.every(one => admitsNobody(config, one))
   )
-    faults.push(
+    errors.push(
       `auth.anonymous is false (from ${sourceOf('auth.anonymous')}) while neither auth.passwordFile nor auth.plugin is set, so nobody could connect`,
     );
 }
 
-function checkProxies(listener: ListenerSettings, sourceOf: (key: string) => string, faults: string[]): void {
+function checkProxies(listener: ListenerSettings, sourceOf: (key: string) => string, errors: string[]): void {
   const proxies = proxiesOf(listener);
   if (proxies.length === 0) return;
   const key = `listeners.${listener.name}.proxyCertificatesFrom`;
   if (!listener.proxyProtocol)
-    faults.push(`${key} (from ${sourceOf(key)}) needs listeners.${listener.name}.proxyProtocol`);
+    errors.push(`${key} (from ${sourceOf(key)}) needs listeners.${listener.name}.proxyProtocol`);
   const range = z.union([z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()]);
   for (const proxy of proxies.filter(text => !range.safeParse(text).success))
-    faults.push(
+    errors.push(
       `${key} has "${proxy}" (from ${sourceOf(key)}), allowed are IP addresses and ranges such as 10.0.0.0/24`,
     );
 }
@@ -100,23 +100,23 @@ function admitsNobody(config: Config, listener: ListenerSettings): boolean {
   return auth.anonymous === false && !isAuthenticated(auth) && !hasCertificates;
 }
 
-function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => string, faults: string[]): void {
+function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => string, errors: string[]): void {
   const key = `listeners.${listener.name}`;
   const cause = `${key}.${listener.name === listener.kind ? 'enabled' : 'kind'}`;
   const { pskFile, certFile, keyFile, clientCertificate } = listener;
   const hasOnlyKeys =
     pskFile !== undefined && (certFile ?? keyFile) === undefined && clientCertificate === 'off';
   if (listener.pskHint !== undefined && pskFile === undefined)
-    faults.push(`${key}.pskHint (from ${sourceOf(`${key}.pskHint`)}) has no effect without ${key}.pskFile`);
+    errors.push(`${key}.pskHint (from ${sourceOf(`${key}.pskHint`)}) has no effect without ${key}.pskFile`);
   for (const name of ['certFile', 'keyFile'] as const)
     if (listener[name] === undefined && !hasOnlyKeys)
-      faults.push(`${key}.${name} is missing, ${cause} (from ${sourceOf(cause)}) needs it`);
+      errors.push(`${key}.${name} is missing, ${cause} (from ${sourceOf(cause)}) needs it`);
   if (listener.clientCertificate === 'off' && listener.crlFile !== undefined)
-    faults.push(
+    errors.push(
       `${key}.crlFile (from ${sourceOf(`${key}.crlFile`)}) has no effect while ${key}.clientCertificate is "off"`,
     );
   if (listener.clientCertificate !== 'off' && listener.caFile === undefined)
-    faults.push(
+    errors.push(
       `${key}.caFile is missing, ${key}.clientCertificate is "${listener.clientCertificate}" (from ${sourceOf(`${key}.clientCertificate`)})`,
     );
 }
@@ -125,15 +125,15 @@ function checkTls(listener: TlsListenerSettings, sourceOf: (key: string) => stri
 function checkTlsVersions(
   { name, tlsVersionMin = 'TLSv1.2', tlsVersionMax = 'TLSv1.3', ciphers = '' }: TlsListenerSettings,
   sourceOf: (key: string) => string,
-  faults: string[],
+  errors: string[],
 ): void {
   const [min, max] = [`listeners.${name}.tlsVersionMin`, `listeners.${name}.tlsVersionMax`];
   if (tlsVersionMax < tlsVersionMin)
-    faults.push(
+    errors.push(
       `${max} is ${tlsVersionMax} (from ${sourceOf(max)}), which is below ${min} (${tlsVersionMin})`,
     );
   if (tlsVersionMin < 'TLSv1.2' && !ciphers.includes('@SECLEVEL=0'))
-    faults.push(
+    errors.push(
       `${min} is ${tlsVersionMin} (from ${sourceOf(min)}), which OpenSSL allows only if listeners.${name}.ciphers has @SECLEVEL=0, as in DEFAULT:@SECLEVEL=0`,
     );
 }

@@ -43,8 +43,9 @@ export function proxiesOf(listener: ListenerSettings): readonly string[] {
 
 /** Returns whether some clients of a listener can prove a name by a certificate or a pre-shared key. */
 export function takesCertificates(listener: ListenerSettings): boolean {
-  const isAsked = isTls(listener) && (listener.clientCertificate !== 'off' || listener.pskFile !== undefined);
-  return isAsked || proxiesOf(listener).length > 0;
+  const isRequested =
+    isTls(listener) && (listener.clientCertificate !== 'off' || listener.pskFile !== undefined);
+  return isRequested || proxiesOf(listener).length > 0;
 }
 
 /** Returns whether no client can finish the handshake without a certificate or a pre-shared key. */

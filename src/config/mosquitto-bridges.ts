@@ -1,5 +1,5 @@
 import { hostname } from 'node:os';
-import { bridgeFaults } from './bridges.js';
+import { bridgeErrors } from './bridges.js';
 import { translateTopics, unequalOverlaps } from './mosquitto-bridge-topics.js';
 import { type Bridge, type Directive, firstWord, integerOf, isOn, lastOf } from './mosquitto-conf.js';
 
@@ -72,7 +72,7 @@ export function translateBridges(bridges: readonly Bridge[], isInDoubt: boolean,
       ...(isInDoubt ? ['the access rules of this file are not certain (solve the other problems)'] : []),
       ...(translated.has(key) ? [`another bridge is named ${key} here (rename one)`] : []),
       ...bridge.options.flatMap(obstaclesOf),
-      ...bridgeFaults({ [key]: settings }),
+      ...bridgeErrors({ [key]: settings }),
     ];
     if (obstacles.length > 0) {
       findings.problems.push(

@@ -364,8 +364,8 @@ export function secondsOf(line: Directive): number {
   return integerOf(line) * unit;
 }
 
-function malformed({ name, value, source }: Directive, fault: string): ShoalError {
-  const text = `${source}: ${name} ${JSON.stringify(value.slice(0, 40))} ${fault}`;
+function malformed({ name, value, source }: Directive, error: string): ShoalError {
+  const text = `${source}: ${name} ${JSON.stringify(value.slice(0, 40))} ${error}`;
   return new ShoalError('SHOAL_CONFIG_INVALID', text, {
     remedy: 'Correct the line of mosquitto.conf, and import again.',
   });

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { covers, intersects } from '../auth/acl.js';
-import { filterFault } from '../auth/acl-file.js';
+import { filterError } from '../auth/acl-file.js';
 import { RULES_MAX } from '../auth/chain/topic-rules.js';
-import { isWholeHash, storedLoginFault } from '../auth/credentials.js';
+import { isWholeHash, storedLoginError } from '../auth/credentials.js';
 import type { TopicRule } from '../plugin/plugin.js';
 
 /**
@@ -125,10 +125,10 @@ export function translateDynamicSecurity(text: string, path: string): DynamicSec
     const { username: name } = client;
     const hash = hashOf(client);
     if (client.disabled || hash === undefined) return [];
-    const fault = clientFault(file, client, hash);
-    if (fault !== undefined) problems.push(`${path}: the user ${name} is left out: ${fault}`);
+    const error = clientError(file, client, hash);
+    if (error !== undefined) problems.push(`${path}: the user ${name} is left out: ${error}`);
     const rules =
-      fault === undefined ? rulesFor(`the user ${name} is`, rolesOfClient(file, client), name) : undefined;
+      error === undefined ? rulesFor(`the user ${name} is`, rolesOfClient(file, client), name) : undefined;
     return rules === undefined ? [] : [{ name, hash, rules: [...rules, ...denialsOf(anonymousRules)] }];
   });
   const kept = new Set(users.map(({ name }) => name));
@@ -148,11 +148,11 @@ function hashOf({ encoded_password, password, salt, iterations }: Client): strin
   return encoded_password ?? (password && `$7$${iterations}$${salt}$${password}`);
 }
 
-function clientFault({ clients }: File, { username, clientid }: Client, hash: string): string | undefined {
+function clientError({ clients }: File, { username, clientid }: Client, hash: string): string | undefined {
   if (clientid) return 'it is bound to a client id, which a stored user cannot be';
   if (username.includes('/')) return 'a name with "/" would be a user of another tenant';
   if (clients.filter(other => other.username === username).length > 1) return 'the file has the name twice';
-  return isWholeHash(hash) ? storedLoginFault(username) : 'its password has an unknown form';
+  return isWholeHash(hash) ? storedLoginError(username) : 'its password has an unknown form';
 }
 
 /** Sorts by falling priority, and by name among equals. */
@@ -188,7 +188,7 @@ function aclsOf(file: File, own: readonly Role[], user: string | undefined): Acl
   const hasPatterns = file.changeIndex !== undefined || file.clients.some(client => client.encoded_password);
   for (const { rolename, acls, allowwildcardsubs } of own) {
     if (!allowwildcardsubs) return `the role ${rolename} forbids wildcards in filters`;
-    const odd = acls.find(({ topic }) => /^$|^eq |\$\{/.test(topic) || filterFault(topic.split('/')));
+    const odd = acls.find(({ topic }) => /^$|^eq |\$\{/.test(topic) || filterError(topic.split('/')));
     if (odd !== undefined)
       return `no rule can have the topic ${JSON.stringify(odd.topic)} of the role ${rolename}`;
     if (hasPatterns && /^$|[+#]|\$\{/.test(user ?? '') && acls.some(({ topic }) => topic.includes('%u')))

@@ -126,7 +126,7 @@ function kindOf(listener: Listener): ListenerKind {
 function unusableReason(listener: Listener): string | undefined {
   const { port, address, options, security } = listener;
   const protocol = wordOf(options, 'protocol') ?? 'mqtt';
-  const asksForCertificate = isOn(options, 'require_certificate');
+  const requestsCertificate = isOn(options, 'require_certificate');
   const isSecure = speaksTls(listener);
   if (port === 0 && (isSecure || protocol !== 'mqtt' || address === undefined))
     return 'a Unix socket needs a path, and speaks neither TLS nor WebSocket';
@@ -135,9 +135,9 @@ function unusableReason(listener: Listener): string | undefined {
     if (security.pskFile === undefined) return 'it has psk_hint, but no psk_file';
     return security.userFrom === 'subject' ? 'it has psk_hint with use_subject_as_username' : undefined;
   }
-  if (asksForCertificate && !isSecure)
+  if (requestsCertificate && !isSecure)
     return 'it has require_certificate, but no certfile; if a proxy checks the certificates, add a listener with proxyCertificatesFrom';
-  if (isSecure && !asksForCertificate && security.userFrom !== 'connect')
+  if (isSecure && !requestsCertificate && security.userFrom !== 'connect')
     return 'mosquitto refused all its clients, because it takes the user from a certificate without require_certificate';
   return undefined;
 }

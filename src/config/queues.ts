@@ -63,7 +63,7 @@ export const queues = z.object({}).catchall(queue);
 const QUEUES_MAX = 64;
 
 /** Returns the faults of the queues that concern more than one key. */
-export function queueFaults(all: object = {}): string[] {
+export function queueErrors(all: object = {}): string[] {
   if (Object.keys(all).length > QUEUES_MAX)
     return [`there are more than ${QUEUES_MAX} queues; the API can declare further ones`];
   const { issues = [] } = queues.safeParse(all).error ?? {};

@@ -10,17 +10,17 @@ const NEEDED = ['mqtt', 'inbox', 'retain'] as const;
 export function resolveServices(
   config: Config,
   sourceOf: (key: string) => string | undefined,
-  faults: string[],
+  errors: string[],
 ): void {
   const { services, listeners, admin, cluster } = config;
   if (!services.mqtt.enabled) for (const listener of Object.values(listeners)) listener.enabled = false;
   if (!services.api.enabled) admin.enabled = false;
-  checkGroups(config, sourceOf, faults);
+  checkGroups(config, sourceOf, errors);
   if (cluster.enabled === true) return;
   for (const name of NEEDED) {
     if (services[name].enabled) continue;
     const key = `services.${name}.enabled`;
-    faults.push(
+    errors.push(
       `${key} is false (from ${sourceOf(key) ?? 'the default'}), which is allowed only in a cluster where other nodes run this module: name one of them in cluster.seeds`,
     );
   }
@@ -32,17 +32,17 @@ export const DEFAULT_GROUP = 'default';
 function checkGroups(
   { storage: { groups, keeps } }: Config,
   sourceOf: (key: string) => string | undefined,
-  faults: string[],
+  errors: string[],
 ): void {
   const from = (key: string) => `(from ${sourceOf(key) ?? 'the default'})`;
   if (groups.includes(DEFAULT_GROUP) || new Set(groups).size < groups.length)
-    faults.push(
+    errors.push(
       `storage.groups is ${JSON.stringify(groups)} ${from('storage.groups')}, allowed are distinct names other than "${DEFAULT_GROUP}"`,
     );
   const known = [DEFAULT_GROUP, ...groups];
   for (const name of keeps)
     if (!known.includes(name))
-      faults.push(
+      errors.push(
         `storage.keeps has "${name}" ${from('storage.keeps')}, allowed are the names in storage.groups and "${DEFAULT_GROUP}"`,
       );
 }

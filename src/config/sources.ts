@@ -26,12 +26,12 @@ const QUOTE_HINT = 'A text that begins with ! or * needs quotes';
 const NO_ANCHOR = `An alias has no anchor. ${QUOTE_HINT}`;
 
 /**
- * Values of a YAML file. An empty section is the same as none. Faults of structure go to `faults`, and values that
+ * Values of a YAML file. An empty section is the same as none. Errors of structure go to `errors`, and values that
  * are ignored to `warnings`.
  *
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE when it is not YAML.
  */
-export function readYaml(file: string, text: string, faults: string[], warnings: string[] = []): Given[] {
+export function readYaml(file: string, text: string, errors: string[], warnings: string[] = []): Given[] {
   const { isAlias, isMap, isScalar, LineCounter, parseDocument } = yaml();
   const lines = new LineCounter();
   // At a lower level the library prints warnings that quote the file.
@@ -62,13 +62,13 @@ export function readYaml(file: string, text: string, faults: string[], warnings:
       return;
     }
     // The library's error would quote the alias, which may be a secret.
-    if (hasLoneAlias(node, document)) return void faults.push(`${source}: ${NO_ANCHOR}`);
+    if (hasLoneAlias(node, document)) return void errors.push(`${source}: ${NO_ANCHOR}`);
     const value: unknown = node.toJS(document);
-    if (prefix === '') faults.push(`${file} is ${typeName(value)}, allowed is a mapping of keys`);
+    if (prefix === '') errors.push(`${file} is ${typeName(value)}, allowed is a mapping of keys`);
     else if (isSection(prefix)) {
       // A text in place of a section is often its main value, such as the URL of a webhook.
       const shown = typeof value === 'string' || Array.isArray(value) ? typeName(value) : shownValue(value);
-      faults.push(`${prefix} is ${shown} (from ${source}), allowed is a section of keys`);
+      errors.push(`${prefix} is ${shown} (from ${source}), allowed is a section of keys`);
     } else given.push({ key: prefix, value, readings: yamlReadings(node, value), source });
   };
   visit('', document.contents, 1, 0);
@@ -126,7 +126,7 @@ function isSection(key: string): boolean {
  * Variables without `__` are ignored, because container platforms define `SHOALMQ_PORT` and the like for a service of
  * this name. A valid key with a missing underscore is reported as a fault.
  */
-export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given[] {
+export function readEnvironment(env: NodeJS.ProcessEnv, errors: string[]): Given[] {
   const byFlatName = new Map([...configLeaves().keys()].map(key => [key.toLowerCase(), key]));
   const byLetters = new Map([...byFlatName].map(([flat, key]) => [flat.replaceAll('.', ''), key]));
   const given: Given[] = [];
@@ -143,7 +143,7 @@ export function readEnvironment(env: NodeJS.ProcessEnv, faults: string[]): Given
       given.push({ key, value: text, readings: readingsOf(text), source: variable });
     } else {
       const meant = byLetters.get(rest.replaceAll('_', ''));
-      if (meant !== undefined) faults.push(`${variable} is not a key, did you mean ${variableOf(meant)}?`);
+      if (meant !== undefined) errors.push(`${variable} is not a key, did you mean ${variableOf(meant)}?`);
       else if (rest.includes('__')) given.push({ key: flat, value, readings: [value], source: variable });
     }
   }
@@ -156,14 +156,14 @@ export function variableOf(key: string): string {
 }
 
 /** Values of `--set key=value`. */
-export function readAssignments(assignments: readonly string[], faults: string[]): Given[] {
+export function readAssignments(assignments: readonly string[], errors: string[]): Given[] {
   const given: Given[] = [];
   for (const assignment of assignments) {
     const at = assignment.indexOf('=');
     if (at <= 0) {
       // Whatever is not a known key may be a secret.
       const [key = ''] = /^[\w.-]*/.exec(assignment)!;
-      faults.push(`--set ${leafOf(key) ? key : HIDDEN} is not of the form key=value`);
+      errors.push(`--set ${leafOf(key) ? key : HIDDEN} is not of the form key=value`);
       continue;
     }
     const value = assignment.slice(at + 1);

@@ -28,7 +28,7 @@ import {
   type Message,
   PINGREQ_PACKET,
   reasonText,
-  type Subscription,
+  type SubscribeRequest,
   type Version,
 } from './packets.js';
 
@@ -49,11 +49,11 @@ export interface StreamHandler {
   onData(bytes: Buffer): void;
   /** Called when `pendingBytes` has fallen. */
   onDrain(): void;
-  onClose(why: string): void;
+  onClose(reason: string): void;
 }
 
 export interface Loss {
-  readonly why: string;
+  readonly reason: string;
   /** The reason code of a CONNACK that refused the client. */
   readonly refusal?: number;
   /** True if the broker ended the connection, and named no reason that is unrelated to the messages it got. */
@@ -64,7 +64,7 @@ export interface ClientHandler {
   onConnected(connack: Connack): void;
   onMessage(message: Message): void;
   /** Receives a PUBLISH that breaks the protocol. Only its topic, QoS and packet id are meaningful. */
-  onMalformed(message: Message, why: string): void;
+  onMalformed(message: Message, reason: string): void;
   /** Receives a PUBACK, PUBREC, PUBREL or PUBCOMP. */
   onAck(type: number, packetId: number, reasonCode: number): void;
   onPingresp(): void;
@@ -74,13 +74,13 @@ export interface ClientHandler {
 }
 
 /** A broker has this long to answer a CONNECT or SUBSCRIBE. It exceeds a cluster's wait for a majority. */
-const ANSWER_MS_MAX = 20_000;
-export const NO_ANSWER = `no answer came within ${ANSWER_MS_MAX / 1_000} s`;
+const RESPONSE_MS_MAX = 20_000;
+export const NO_RESPONSE = `no answer came within ${RESPONSE_MS_MAX / 1_000} s`;
 /** AWS IoT Core takes no more filters in one SUBSCRIBE. */
 const FILTERS_PER_PACKET = 8;
-const NOT_MQTT: Loss = { why: 'the answer is not valid MQTT; check the scheme and the port of the url' };
+const NOT_MQTT: Loss = { reason: 'the answer is not valid MQTT; check the scheme and the port of the url' };
 /** The reason codes of a DISCONNECT that a PUBLISH can cause by its content. */
-const MESSAGE_FAULTS: ReadonlySet<number> = new Set([
+const MESSAGE_ERRORS: ReadonlySet<number> = new Set([
   REASON.success,
   REASON.unspecifiedError,
   REASON.malformedPacket,
@@ -97,7 +97,7 @@ const MESSAGE_FAULTS: ReadonlySet<number> = new Set([
 /** A SUBSCRIBE or UNSUBSCRIBE that is not answered yet. */
 interface Request {
   readonly packet: Buffer;
-  onAnswer(reasonCodes: Buffer): void;
+  onResponse(reasonCodes: Buffer): void;
 }
 
 /** One MQTT connection as a client: the handshake, subscriptions and keep-alive. It keeps no state of messages. */
@@ -115,7 +115,7 @@ export class Client implements StreamHandler {
   private readonly requests = new Map<number, Request>();
   private isClosed = false;
   private isPaused = false;
-  private answerDueMs: number;
+  private responseDueMs: number;
 
   constructor(
     open: (handler: StreamHandler) => Stream,
@@ -127,7 +127,7 @@ export class Client implements StreamHandler {
     this.request = request;
     this.handler = handler;
     this.clock = clock;
-    this.answerDueMs = clock.monotonicMs() + ANSWER_MS_MAX;
+    this.responseDueMs = clock.monotonicMs() + RESPONSE_MS_MAX;
     this.keepAlive = new KeepAlive(clock, () => this.send(PINGREQ_PACKET));
     this.splitter = new PacketSplitter(request.packetBytesMax, this.onPacket);
     this.stream = open(this);
@@ -139,7 +139,7 @@ export class Client implements StreamHandler {
 
   /** True if a request is unanswered, and no message that its answer could wait behind has come for a long time. */
   get isRequestOverdue(): boolean {
-    return this.requests.size > 0 && this.clock.monotonicMs() > this.answerDueMs;
+    return this.requests.size > 0 && this.clock.monotonicMs() > this.responseDueMs;
   }
 
   /** True while a part of a packet has arrived. */
@@ -172,63 +172,63 @@ export class Client implements StreamHandler {
    * once, because a SUBACK may wait behind the retained messages of earlier filters.
    */
   subscribe(
-    subscriptions: readonly Subscription[],
+    subscriptions: readonly SubscribeRequest[],
     freeId: () => number,
     done: (refusals: readonly string[]) => void,
   ): void {
     const refusals: string[] = [];
-    const encode = (packetId: number, part: readonly Subscription[]) =>
+    const encode = (packetId: number, part: readonly SubscribeRequest[]) =>
       encodeSubscribe(this.version, packetId, part);
-    const onAnswer = (part: readonly Subscription[], codes: Buffer) => {
+    const onResponse = (part: readonly SubscribeRequest[], codes: Buffer) => {
       for (const [at, { filter }] of part.entries()) {
         const code = codes[at] ?? REASON.unspecifiedError;
         if (code >= 0x80) refusals.push(`the subscription to ${filter} is refused: ${reasonText(code)}`);
       }
     };
-    this.ask(subscriptions, freeId, encode, onAnswer, () => done(refusals));
+    this.sendRequest(subscriptions, freeId, encode, onResponse, () => done(refusals));
   }
 
   unsubscribe(filters: readonly string[], freeId: () => number, done: () => void): void {
     const encode = (packetId: number, part: readonly string[]) =>
       encodeUnsubscribe(this.version, packetId, part);
-    this.ask(filters, freeId, encode, () => undefined, done);
+    this.sendRequest(filters, freeId, encode, () => undefined, done);
   }
 
-  private ask<T>(
+  private sendRequest<T>(
     items: readonly T[],
     freeId: () => number,
     encode: (packetId: number, part: readonly T[]) => Buffer,
-    onAnswer: (part: readonly T[], reasonCodes: Buffer) => void,
+    onResponse: (part: readonly T[], reasonCodes: Buffer) => void,
     done: () => void,
   ): void {
     let left = Math.ceil(items.length / FILTERS_PER_PACKET);
     if (left === 0) return done();
-    this.answerDueMs = this.clock.monotonicMs() + ANSWER_MS_MAX;
+    this.responseDueMs = this.clock.monotonicMs() + RESPONSE_MS_MAX;
     for (let at = 0; at < items.length; at += FILTERS_PER_PACKET) {
       const part = items.slice(at, at + FILTERS_PER_PACKET);
       const packetId = freeId();
       const packet = encode(packetId, part);
       const onCodes = (codes: Buffer) => {
-        onAnswer(part, codes);
+        onResponse(part, codes);
         if (--left === 0) done();
       };
-      this.requests.set(packetId, { packet, onAnswer: onCodes });
+      this.requests.set(packetId, { packet, onResponse: onCodes });
       this.send(packet);
     }
   }
 
   repeatRequests(): void {
-    this.answerDueMs = this.clock.monotonicMs() + ANSWER_MS_MAX;
+    this.responseDueMs = this.clock.monotonicMs() + RESPONSE_MS_MAX;
     for (const { packet } of this.requests.values()) this.send(packet);
   }
 
   /** Checks the time-outs, and sends PINGREQ when it is due. */
   tick(): void {
     const { keepAlive } = this;
-    if (this.connack === undefined && this.clock.monotonicMs() > this.answerDueMs)
-      this.fail({ why: NO_ANSWER });
+    if (this.connack === undefined && this.clock.monotonicMs() > this.responseDueMs)
+      this.fail({ reason: NO_RESPONSE });
     else if (keepAlive.isSilent && !this.isPaused)
-      this.fail({ why: `the broker was silent for ${keepAlive.intervalMs / 1_000} s` });
+      this.fail({ reason: `the broker was silent for ${keepAlive.intervalMs / 1_000} s` });
     else keepAlive.tick();
   }
 
@@ -266,8 +266,8 @@ export class Client implements StreamHandler {
     if (!this.isClosed) this.handler.onDrain();
   }
 
-  onClose(why: string): void {
-    this.fail({ why, mayBeAboutMessage: true });
+  onClose(reason: string): void {
+    this.fail({ reason, mayBeAboutMessage: true });
   }
 
   private readonly onPacket = (bytes: Buffer, start: number, bodyStart: number, end: number): void => {
@@ -283,13 +283,13 @@ export class Client implements StreamHandler {
     if (type === CONNACK) this.onConnack(decodeConnack(body));
     else if (type === DISCONNECT) {
       const { reasonCode, reason } = decodeDisconnect(body);
-      const why = `the broker disconnected: ${reasonText(reasonCode, reason)}`;
-      this.fail({ why, mayBeAboutMessage: MESSAGE_FAULTS.has(reasonCode) });
+      const detail = `the broker disconnected: ${reasonText(reasonCode, reason)}`;
+      this.fail({ reason: detail, mayBeAboutMessage: MESSAGE_ERRORS.has(reasonCode) });
     } else if ((type === SUBACK || type === UNSUBACK) && body.length >= 2) {
       // A request that was repeated can be answered twice.
       const request = this.requests.get(body.readUInt16BE(0));
       this.requests.delete(body.readUInt16BE(0));
-      request?.onAnswer(decodeReasonCodes(this.version, body));
+      request?.onResponse(decodeReasonCodes(this.version, body));
     } else if (type === PINGRESP) {
       this.keepAlive.onPingresp();
       this.handler.onPingresp();
@@ -301,7 +301,7 @@ export class Client implements StreamHandler {
     const { reasonCode, reason } = connack;
     if (reasonCode !== 0)
       return this.fail({
-        why: `the connection is refused: ${reasonText(reasonCode, reason)}`,
+        reason: `the connection is refused: ${reasonText(reasonCode, reason)}`,
         refusal: reasonCode,
       });
     this.connack = connack;
@@ -311,7 +311,7 @@ export class Client implements StreamHandler {
 
   private onPublish(bytes: Buffer, start: number, bodyStart: number, end: number): void {
     const { view, version, clock } = this;
-    if (this.requests.size > 0) this.answerDueMs = clock.monotonicMs() + ANSWER_MS_MAX;
+    if (this.requests.size > 0) this.responseDueMs = clock.monotonicMs() + RESPONSE_MS_MAX;
     // A packet that ends early leaves these fields as they are.
     view.packetId = view.topicStart = view.topicEnd = 0;
     const violation = view.read(version, bytes, start, bodyStart, end);

@@ -29,7 +29,7 @@ interface Ping {
 export class KeepAlive {
   /** The number of pings that were sent, and of those that were answered. */
   sent = 0;
-  answered = 0;
+  responded = 0;
   /** With 0, only `ping` sends pings and no silence is too long. */
   intervalMs = 0;
   private readonly clock: Clock;
@@ -86,7 +86,7 @@ export class KeepAlive {
   onPingresp(): void {
     const ping = this.open.shift();
     if (ping === undefined) return;
-    this.answered++;
+    this.responded++;
     const { sinceMs, unacknowledgedBytes } = ping;
     const share = this.intervalMs / PINGS_PER_INTERVAL / Math.max(1, this.clock.monotonicMs() - sinceMs);
     // A broker's rate limit lets a first burst through, so the spacing at most doubles.

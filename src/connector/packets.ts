@@ -26,7 +26,7 @@ export interface ConnectRequest {
   readonly password?: string | undefined;
 }
 
-export interface Subscription {
+export interface SubscribeRequest {
   readonly filter: string;
   readonly qos: number;
   /** One of `SEND_RETAINED`. MQTT 3.1.1 always sends them. */
@@ -143,7 +143,11 @@ export function encodeConnect(request: ConnectRequest): Buffer {
 }
 
 /** In MQTT 5 the subscriptions have Retain As Published, and No Local unless they are shared [MQTT-3.8.3-4]. */
-export function encodeSubscribe(version: Version, messageId: number, all: readonly Subscription[]): Buffer {
+export function encodeSubscribe(
+  version: Version,
+  messageId: number,
+  all: readonly SubscribeRequest[],
+): Buffer {
   const subscriptions = all.map(({ filter, qos, retainHandling }) => {
     return {
       topic: filter,

@@ -31,9 +31,9 @@ export class Reporter {
     return { name, url: this.shownUrl(), state, sinceMs, problem, remedy, connects };
   }
 
-  setState(state: BridgeState, why: string | undefined, remedy?: string): void {
+  setState(state: BridgeState, reason: string | undefined, remedy?: string): void {
     const { name, env } = this;
-    const problem = why?.slice(0, PROBLEM_LENGTH_MAX);
+    const problem = reason?.slice(0, PROBLEM_LENGTH_MAX);
     if (state === this.state && problem === this.problem) return;
     if (state !== this.state) this.sinceMs = env.clock.wallMs();
     this.state = state;

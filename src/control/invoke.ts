@@ -3,9 +3,9 @@ import { isObject } from '../base/json.js';
 import { ClientsError } from '../clients/clients.js';
 import { RecordsError } from '../records/records.js';
 import { TENANT_PREFIX_LENGTH_MAX } from '../rpc/traffic.js';
-import { type Refusal, refusal } from './answer.js';
 import { describeExtra, extrasOf, findLimit, shapeOf } from './extras.js';
 import { clean } from './finding.js';
+import { type Refusal, refusal } from './response.js';
 import type { ApiRequest, Caller, Reply, Route } from './route.js';
 import { isChange } from './route.js';
 
@@ -111,19 +111,19 @@ function withWarning(reply: Reply, { response }: Route, warning: string): Reply 
 }
 
 function invalid(part: string, { issues }: z.ZodError): Refusal {
-  const faults = issues.slice(0, ISSUES_SHOWN_MAX).map(({ path, message }) => {
-    const fault = message
+  const errors = issues.slice(0, ISSUES_SHOWN_MAX).map(({ path, message }) => {
+    const error = message
       .replace(/^Invalid input: /, '')
       .replace(/^[A-Z](?=[a-z])/, first => first.toLowerCase());
-    return clean(path.length === 0 ? fault : `${path.join('.')}: ${fault}`).slice(0, ISSUE_LENGTH_MAX);
+    return clean(path.length === 0 ? error : `${path.join('.')}: ${error}`).slice(0, ISSUE_LENGTH_MAX);
   });
-  return refusal(400, `the ${part} is invalid: ${faults.join('; ')}`);
+  return refusal(400, `the ${part} is invalid: ${errors.join('; ')}`);
 }
 
-/** Returns a string schema that refuses the strings for which `faultOf` gives a reason. */
-export function checkedText(faultOf: (text: string) => string | undefined): z.ZodString {
+/** Returns a string schema that refuses the strings for which `errorOf` gives a reason. */
+export function checkedText(errorOf: (text: string) => string | undefined): z.ZodString {
   return z.string().superRefine((text, context) => {
-    const message = faultOf(text);
+    const message = errorOf(text);
     if (message !== undefined) context.addIssue({ code: 'custom', message });
   });
 }

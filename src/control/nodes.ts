@@ -22,8 +22,8 @@ export interface NodeName {
 }
 
 /** The outcome of a question to all nodes. Each list is sorted by name. */
-export interface Answers<T> {
-  readonly answers: readonly (NodeName & { readonly isSelf: boolean; readonly value: T })[];
+export interface Responses<T> {
+  readonly responses: readonly (NodeName & { readonly isSelf: boolean; readonly value: T })[];
   /** The members that did not answer in time, or whose release lacks the question. */
   readonly silent: readonly (NodeName & { readonly failure: RpcFailure })[];
   /** The nodes that the cluster has declared dead and still looks for. They were not asked. */
@@ -32,11 +32,11 @@ export interface Answers<T> {
   readonly missing: readonly string[];
 }
 
-export interface QuestionSpec<Request extends object, Answer> {
+export interface NodeRequestSpec<Request extends object, Response> {
   readonly request: z.ZodType<Request>;
-  readonly answer: z.ZodType<Answer>;
+  readonly response: z.ZodType<Response>;
   /** Answers for this node. Undefined, or an error, tells the asking node that there is no answer. */
-  handle(request: NoInfer<Request>): NoInfer<Answer | undefined | Promise<Answer | undefined>>;
+  handle(request: NoInfer<Request>): NoInfer<Response | undefined | Promise<Response | undefined>>;
   /** The default is 1.5 s. */
   readonly deadlineMs?: number;
   /** True if the question must not be sent again when its outcome is unknown. */
@@ -44,10 +44,10 @@ export interface QuestionSpec<Request extends object, Answer> {
 }
 
 export interface ServiceOptions {
-  /** The labels by which traffic directives choose among the nodes in {@link Question.askAny}. */
+  /** The labels by which traffic directives choose among the nodes in {@link NodeRequest.requestAny}. */
   readonly groups?: readonly string[];
   /** False if this node only asks. */
-  readonly isAnswering?: boolean;
+  readonly isResponding?: boolean;
 }
 
 /** The messages of one feature between nodes. */
@@ -105,26 +105,26 @@ export class Nodes implements ClusterPart {
   }
 
   /** Answers these questions from now on, as the RPC service `name`, and returns the means to ask them. */
-  serve<Specs extends Record<string, QuestionSpec<object, unknown>>>(
+  serve<Specs extends Record<string, NodeRequestSpec<object, unknown>>>(
     name: string,
     specs: Specs,
-    { groups = [], isAnswering = true }: ServiceOptions = {},
-  ): { readonly [Key in keyof Specs]: QuestionOf<Specs[Key]> } {
-    const questions = Object.entries(specs).map(([method, spec]) => new Question(this, name, method, spec));
-    const each = <T>(of: (question: Question<object, unknown>) => T) =>
-      Object.fromEntries(questions.map(one => [one.name, of(one)]));
+    { groups = [], isResponding = true }: ServiceOptions = {},
+  ): { readonly [Key in keyof Specs]: NodeRequestOf<Specs[Key]> } {
+    const requests = Object.entries(specs).map(([method, spec]) => new NodeRequest(this, name, method, spec));
+    const each = <T>(of: (request: NodeRequest<object, unknown>) => T) =>
+      Object.fromEntries(requests.map(one => [one.name, of(one)]));
     const service = defineService(
       name,
       each(one => one.method),
     );
     const handlers = each(one => (request: object, reply: Reply<unknown>) => {
-      one.answer(request).then(end => (end.kind === 'ok' ? reply.done(end.value) : reply.failed(end)));
+      one.response(request).then(end => (end.kind === 'ok' ? reply.done(end.value) : reply.failed(end)));
     });
     this.follow({
       join({ rpc, self, own }) {
         // A node that only asks follows the service too, so that it can be given the service's traffic directives.
         rpc.view(name);
-        if (isAnswering) own(rpc.serve(service, handlers, { id: String(self.id), groups }));
+        if (isResponding) own(rpc.serve(service, handlers, { id: String(self.id), groups }));
       },
     });
     return each(one => one) as never;
@@ -162,31 +162,31 @@ export class Nodes implements ClusterPart {
 }
 
 /** Infers the types of a handler from the question's schemas. */
-export function question<Request extends object, Answer>(
-  spec: QuestionSpec<Request, Answer>,
-): QuestionSpec<Request, Answer> {
+export function nodeRequest<Request extends object, Response>(
+  spec: NodeRequestSpec<Request, Response>,
+): NodeRequestSpec<Request, Response> {
   return spec;
 }
 
-type QuestionOf<Spec> =
-  Spec extends QuestionSpec<infer Request, infer Answer> ? Question<Request, Answer> : never;
+type NodeRequestOf<Spec> =
+  Spec extends NodeRequestSpec<infer Request, infer Response> ? NodeRequest<Request, Response> : never;
 
-export class Question<Request extends object, Answer> {
+export class NodeRequest<Request extends object, Response> {
   readonly service: string;
   readonly name: string;
   /** The request names the asked node in its field `host`, whose server has that number as its id. */
-  readonly method: UnaryMethod<Request & { readonly host?: HostId }, Answer>;
+  readonly method: UnaryMethod<Request & { readonly host?: HostId }, Response>;
   private readonly nodes: Nodes;
-  private readonly spec: QuestionSpec<Request, Answer>;
+  private readonly spec: NodeRequestSpec<Request, Response>;
 
-  constructor(nodes: Nodes, service: string, name: string, spec: QuestionSpec<Request, Answer>) {
+  constructor(nodes: Nodes, service: string, name: string, spec: NodeRequestSpec<Request, Response>) {
     this.nodes = nodes;
     this.service = service;
     this.name = name;
     this.spec = spec;
-    this.method = unary<Request & { readonly host?: HostId }, Answer>({
+    this.method = unary<Request & { readonly host?: HostId }, Response>({
       request: json(spec.request),
-      response: json(spec.answer),
+      response: json(spec.response),
       idempotent: !spec.isOnce,
       balance: 'direct',
       key: ({ host }) => String(host),
@@ -195,45 +195,45 @@ export class Question<Request extends object, Answer> {
   }
 
   /** Asks one node. This node's own answer has no deadline. */
-  ask(host: HostId, request: Request, options?: CallOptions): Promise<RpcResult<Answer>> {
-    if (host === this.nodes.self.id) return this.answer(request);
+  request(host: HostId, request: Request, options?: CallOptions): Promise<RpcResult<Response>> {
+    if (host === this.nodes.self.id) return this.response(request);
     return this.call(this.method, { ...request, host }, options);
   }
 
   /** Asks all members at once, or those that `among` selects. */
-  async askAll(
+  async requestAll(
     request: Request,
     options?: CallOptions & { readonly among?: (node: NodeName) => boolean },
-  ): Promise<Answers<Answer>> {
-    const asked = this.nodes.members().filter(options?.among ?? (() => true));
+  ): Promise<Responses<Response>> {
+    const requested = this.nodes.members().filter(options?.among ?? (() => true));
     const lost = this.nodes.lost();
-    const results = await Promise.all(asked.map(({ id }) => this.ask(id, request, options)));
-    const answers: Answers<Answer>['answers'][number][] = [];
-    const silent: Answers<Answer>['silent'][number][] = [];
+    const results = await Promise.all(requested.map(({ id }) => this.request(id, request, options)));
+    const responses: Responses<Response>['responses'][number][] = [];
+    const silent: Responses<Response>['silent'][number][] = [];
     for (const [at, result] of results.entries()) {
-      const node = asked[at]!;
+      const node = requested[at]!;
       if (result.kind !== 'ok') silent.push({ ...node, failure: result });
-      else answers.push({ ...node, isSelf: node.id === this.nodes.self.id, value: result.value });
+      else responses.push({ ...node, isSelf: node.id === this.nodes.self.id, value: result.value });
     }
-    return { answers, silent, lost, missing: [...silent.map(({ name }) => name), ...lost].sort() };
+    return { responses, silent, lost, missing: [...silent.map(({ name }) => name), ...lost].sort() };
   }
 
   /** Asks one of the nodes that answer. The traffic directive for `options.tenant` chooses it. */
-  askAny(request: Request, options?: CallOptions): Promise<RpcResult<Answer>> {
+  requestAny(request: Request, options?: CallOptions): Promise<RpcResult<Response>> {
     return this.call({ ...this.method, balance: 'weighted-round-robin', keyOf: () => '' }, request, options);
   }
 
   private async call(method: this['method'], request: Request, options?: CallOptions) {
     const client = this.nodes.context?.rpc.client({ name: this.service, methods: { [this.name]: method } });
-    return (await client?.[this.name]?.ask(request, options)) ?? NO_CLUSTER;
+    return (await client?.[this.name]?.request(request, options)) ?? NO_CLUSTER;
   }
 
   /** A request may come from another release, so only a violated invariant is allowed to end the process. */
-  async answer(request: Request): Promise<RpcResult<Answer>> {
+  async response(request: Request): Promise<RpcResult<Response>> {
     const { self, log } = this.nodes;
     try {
       const value = await this.spec.handle(request);
-      if (value !== undefined) return { kind: 'ok', value: value as Answer };
+      if (value !== undefined) return { kind: 'ok', value: value as Response };
     } catch (error) {
       if (error instanceof AssertionError) throw error;
       log.error({ question: `${this.service}/${this.name}`, err: error }, 'a question could not be answered');

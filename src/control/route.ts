@@ -1,6 +1,6 @@
 import type { z } from 'zod';
 import type { Frozen } from '../base/data.js';
-import type { Answer } from './answer.js';
+import type { Response } from './response.js';
 
 /** A `viewer` may only read, a `publisher` may only publish, and an `administrator` may do everything. */
 export const ROLES = ['viewer', 'publisher', 'administrator'] as const;
@@ -80,7 +80,7 @@ export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
   readonly signal: AbortSignal;
 }
 
-export type Reply<Result = unknown> = (Answer<Result> | StreamReply<Result> | FileReply | EmptyReply) & {
+export type Reply<Result = unknown> = (Response<Result> | StreamReply<Result> | FileReply | EmptyReply) & {
   readonly headers?: Readonly<Record<string, string>>;
 };
 

@@ -1,7 +1,7 @@
 /** The way from the main thread to its workers, over their control ports. worker.ts is the other side. */
 import { ShoalError } from '../base/errors.js';
 import { CounterBlock } from '../base/metrics.js';
-import type { AnswerEnvelope, Envelope, ThreadMessage } from './worker.js';
+import type { Envelope, ResponseEnvelope, ThreadMessage } from './worker.js';
 
 /** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
 export interface WorkerThread {
@@ -23,7 +23,10 @@ export interface WorkerThread {
 /** The most questions that wait for one thread. Further ones fail at once. */
 const WAITING_MAX = 4_096;
 
-type Waiting = Map<number, { settle: ((answer: Omit<AnswerEnvelope, 'kind' | 'id'>) => void) | undefined }>;
+type Waiting = Map<
+  number,
+  { settle: ((response: Omit<ResponseEnvelope, 'kind' | 'id'>) => void) | undefined }
+>;
 
 export class Threads {
   /** The counters of the main thread. */
@@ -80,12 +83,12 @@ export class Threads {
   }
 
   /** Resolves with the thread's answer. Rejects if the thread refuses, is down, ends first or misses `timeoutMs`. */
-  ask<Value, Answer>(
+  request<Value, Response>(
     thread: WorkerThread,
-    name: ThreadMessage<Value, Answer>,
+    name: ThreadMessage<Value, Response>,
     value: NoInfer<Value>,
     timeoutMs?: number,
-  ): Promise<Answer> {
+  ): Promise<Response> {
     const waiting = this.waiting.get(thread);
     if (waiting === undefined || waiting.size >= WAITING_MAX)
       return Promise.reject(new Error(`thread ${thread.name} is down or overloaded`));
@@ -97,7 +100,7 @@ export class Threads {
       waiting.set(id, {
         settle({ value, error }) {
           clearTimeout(timer);
-          if (error === undefined) resolve(value as Answer);
+          if (error === undefined) resolve(value as Response);
           else reject(error.code ? new ShoalError(error.code, error.message) : new Error(error.message));
         },
       });
@@ -118,8 +121,8 @@ export class Threads {
     const waiting: Waiting = new Map();
     const onEnd = (cause: unknown) => {
       if (this.waiting.get(thread) === waiting) this.waiting.delete(thread);
-      const why = cause instanceof Error ? `: ${cause.message}` : '';
-      const error = { message: `thread ${thread.name} ended before it answered${why}` };
+      const reason = cause instanceof Error ? `: ${cause.message}` : '';
+      const error = { message: `thread ${thread.name} ended before it answered${reason}` };
       for (const id of waiting.keys()) settle(waiting, id, { error });
     };
     this.waiting.set(thread, waiting);
@@ -127,17 +130,21 @@ export class Threads {
     return started;
   }
 
-  receive(thread: WorkerThread, envelope: Envelope | AnswerEnvelope): void {
+  receive(thread: WorkerThread, envelope: Envelope | ResponseEnvelope): void {
     if (envelope.kind === 'answer') settle(this.waiting.get(thread), envelope.id, envelope);
     else this.listeners.get(envelope.name)?.(envelope.value as never, thread);
   }
 }
 
-function settle(waiting: Waiting | undefined, id: number, answer: Omit<AnswerEnvelope, 'kind' | 'id'>): void {
+function settle(
+  waiting: Waiting | undefined,
+  id: number,
+  response: Omit<ResponseEnvelope, 'kind' | 'id'>,
+): void {
   const entry = waiting?.get(id);
   if (entry === undefined) return;
   waiting!.delete(id);
-  entry.settle?.(answer);
+  entry.settle?.(response);
   // V8 keeps a map's former tables until a major collection, and they must not keep the answer alive.
   entry.settle = undefined;
 }

@@ -11,11 +11,11 @@ import type { Shard } from '../mqtt/shard.js';
 import type { SinkPool } from '../sink/io/sink-thread.js';
 
 /** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */
-export type ThreadMessage<Value, Answer = void> = string & { readonly types: (value: Value) => Answer };
+export type ThreadMessage<Value, Response = void> = string & { readonly types: (value: Value) => Response };
 
 /** Declares a message. Its name must be unique, and its value must survive structured cloning. */
-export function threadMessage<Value, Answer = void>(name: string): ThreadMessage<Value, Answer> {
-  return name as ThreadMessage<Value, Answer>;
+export function threadMessage<Value, Response = void>(name: string): ThreadMessage<Value, Response> {
+  return name as ThreadMessage<Value, Response>;
 }
 
 /** A message on a thread's control port, in either direction. One with an `id` wants an answer. */
@@ -26,7 +26,7 @@ export interface Envelope {
   readonly id?: number;
 }
 
-export interface AnswerEnvelope {
+export interface ResponseEnvelope {
   readonly kind: 'answer';
   readonly id: number;
   readonly value?: unknown;
@@ -61,7 +61,7 @@ export interface ThreadContext {
 
 /** The main thread, as a worker sees it. */
 export class MainThread {
-  private readonly port: { postMessage(message: Envelope | AnswerEnvelope): void };
+  private readonly port: { postMessage(message: Envelope | ResponseEnvelope): void };
   private readonly log: Log;
   private readonly fail: (error: unknown) => void;
   private readonly handlers = new Map<string, (value: never) => unknown>();
@@ -79,9 +79,9 @@ export class MainThread {
    * Sets the handler of a message or a question. If it fails on a message, the thread ends. If it fails on a question,
    * the main thread gets the error, and only a violated invariant ends the thread.
    */
-  on<Value, Answer>(
-    name: ThreadMessage<Value, Answer>,
-    handle: (value: Value) => NoInfer<Answer | Promise<Answer>>,
+  on<Value, Response>(
+    name: ThreadMessage<Value, Response>,
+    handle: (value: Value) => NoInfer<Response | Promise<Response>>,
   ): void {
     this.handlers.set(name, handle);
   }
@@ -98,8 +98,8 @@ export class MainThread {
 
   async receive({ name, value, id }: Envelope): Promise<void> {
     try {
-      const answer = await this.handlers.get(name)!(value as never);
-      if (id !== undefined) this.port.postMessage({ kind: 'answer', id, value: answer });
+      const response = await this.handlers.get(name)!(value as never);
+      if (id !== undefined) this.port.postMessage({ kind: 'answer', id, value: response });
     } catch (error) {
       if (id === undefined || error instanceof AssertionError) return this.fail(error);
       const isExpected = error instanceof ShoalError;

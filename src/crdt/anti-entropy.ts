@@ -133,13 +133,13 @@ export class Replicator {
         if (neighbour !== undefined) this.receiveAck(neighbour, message);
         break;
       case 'root':
-        this.reconciliation.answerRoot(from, message, neighbour, nowMs);
+        this.reconciliation.respondToRoot(from, message, neighbour, nowMs);
         break;
       case 'buckets':
-        this.reconciliation.answerBuckets(from, message, neighbour, nowMs);
+        this.reconciliation.respondToBuckets(from, message, neighbour, nowMs);
         break;
       case 'dots':
-        this.reconciliation.answerDots(from, message, neighbour, nowMs);
+        this.reconciliation.respondToDots(from, message, neighbour, nowMs);
         break;
       case 'repair':
         this.receiveRepair(from, message, neighbour);
@@ -215,7 +215,7 @@ export class Replicator {
     this.sends.push({ to: from, message: { kind: 'ack', seq: message.seq + (isRepeated ? 1 : 0) } });
     if (isRepeated) this.makeLazy(neighbour);
     this.publish(applied, markKnown(applied, neighbour));
-    if (applied.stale.length > 0) this.reconciliation.answerRepair(from, applied.stale, []);
+    if (applied.stale.length > 0) this.reconciliation.respondToRepair(from, applied.stale, []);
   }
 
   private receiveRepair(from: number, message: RepairMessage, neighbour: Neighbour | undefined): void {
@@ -226,7 +226,7 @@ export class Replicator {
       for (const key of applied.keys) this.changes.add(key);
       this.showRoot(neighbour);
     }
-    this.reconciliation.answerRepair(from, applied.stale, message.wanted);
+    this.reconciliation.respondToRepair(from, applied.stale, message.wanted);
   }
 
   private receiveAck(neighbour: Neighbour, { seq }: AckMessage): void {

@@ -86,7 +86,7 @@ export class Reconciliation {
    * Answers a root digest. `neighbour` is undefined if the sender is not a neighbour, which is answered but never
    * retried.
    */
-  answerRoot(from: number, theirs: RootMessage, neighbour: Neighbour | undefined, nowMs: number): void {
+  respondToRoot(from: number, theirs: RootMessage, neighbour: Neighbour | undefined, nowMs: number): void {
     const { digest } = this.map;
     if (theirs.low === digest.low >>> 0 && theirs.high === digest.high >>> 0) {
       if (neighbour !== undefined) {
@@ -111,7 +111,12 @@ export class Reconciliation {
     }
   }
 
-  answerBuckets(from: number, theirs: BucketsMessage, neighbour: Neighbour | undefined, nowMs: number): void {
+  respondToBuckets(
+    from: number,
+    theirs: BucketsMessage,
+    neighbour: Neighbour | undefined,
+    nowMs: number,
+  ): void {
     // Both sent their root at once and both answered: one of the two chains is enough.
     const isCrossed = this.hasSentBuckets && this.partner === from && nowMs < this.busyUntilMs;
     if (isCrossed && this.map.replica > from) return;
@@ -122,7 +127,7 @@ export class Reconciliation {
     else if (digest.high >>> 0 !== theirs.check) this.sendDots(from, EVERYTHING);
   }
 
-  answerDots(from: number, theirs: DotsMessage, neighbour: Neighbour | undefined, nowMs: number): void {
+  respondToDots(from: number, theirs: DotsMessage, neighbour: Neighbour | undefined, nowMs: number): void {
     if (!this.join(from, neighbour, nowMs)) return;
     const listed = new Set<Dot>();
     const dropped: number[] = [];
@@ -150,7 +155,7 @@ export class Reconciliation {
    * their keys' current values, which keeps the keys from vanishing there. `wanted` lists the dots that the sender
    * asked for. Those that are no longer live are left out, because the sender lacks them anyway.
    */
-  answerRepair(from: number, stale: readonly Entry[], wanted: readonly number[]): void {
+  respondToRepair(from: number, stale: readonly Entry[], wanted: readonly number[]): void {
     const dots = new Set<Dot>();
     const dropped: number[] = [];
     for (const { key, replica, counter } of stale) {

@@ -13,7 +13,7 @@ import {
 import type { Caller } from '../control/route.js';
 
 /** The status of a request that got no answer. */
-export const NO_ANSWER = 0;
+export const NO_RESPONSE = 0;
 
 /** A request that the node refused or did not answer. */
 export class RequestError extends Error {
@@ -37,8 +37,8 @@ export function onSessionEnded(listener: () => void): void {
   sessionEnded = listener;
 }
 
-function noAnswer(): never {
-  throw new RequestError(NO_ANSWER, 'the node does not answer; check that it is running');
+function noResponse(): never {
+  throw new RequestError(NO_RESPONSE, 'the node does not answer; check that it is running');
 }
 
 async function send({ method, path, body }: HttpRequest, signal: AbortSignal | null): Promise<Response> {
@@ -50,7 +50,7 @@ async function send({ method, path, body }: HttpRequest, signal: AbortSignal | n
     headers: { 'X-CSRF-Token': localStorage.getItem(CSRF_TOKEN) ?? '' },
     body: body === undefined ? null : JSON.stringify(body),
     signal,
-  }).catch(noAnswer);
+  }).catch(noResponse);
   if (response.ok) return response;
   if (response.status === 401 && path !== '/api/v1/session') sessionEnded();
   const { error } = await response.json().catch(() => ({}));
@@ -58,7 +58,7 @@ async function send({ method, path, body }: HttpRequest, signal: AbortSignal | n
 }
 
 async function resultOf<T>(response: Response): Promise<T> {
-  return response.status === 204 ? (undefined as T) : response.json().catch(noAnswer);
+  return response.status === 204 ? (undefined as T) : response.json().catch(noResponse);
 }
 
 /** Calls a route, and waits for as long as it takes, because a change may go on after the page has given up. */
@@ -99,7 +99,7 @@ export async function* stream<Name extends RouteName>(
 ): AsyncIterable<ResultOf<Name>[]> {
   const response = await send(requestOf(name, input), signal);
   const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
-  const next = () => reader.read().catch(noAnswer);
+  const next = () => reader.read().catch(noResponse);
   let rest = '';
   for (let chunk = await next(); !chunk.done; chunk = await next()) {
     const lines = (rest + chunk.value).split('\n');

@@ -7,7 +7,7 @@ import type { Place } from './location.js';
 
 export const DEFAULT_TENANT = 'default';
 
-export interface Session {
+export interface LoginSession {
   readonly caller: Caller;
   /** The tenant that the operator has chosen, or to which the key is bound. Undefined means all tenants. */
   readonly tenant: string | undefined;
@@ -19,9 +19,9 @@ export interface Session {
 
 export type PageProps = Pick<Place, 'params'>;
 
-export const SessionContext = createContext<Session | undefined>(undefined);
+export const SessionContext = createContext<LoginSession | undefined>(undefined);
 
-export function useSession(): Session {
+export function useSession(): LoginSession {
   return useContext(SessionContext)!;
 }
 

@@ -19,7 +19,7 @@ const VERSION = { protocolVersion: 5 } as const;
 const REFUSED = 0x80;
 
 /** Receives the broker's answer, or undefined if the broker is closed. */
-type Answered = (packet: Packet | undefined) => void;
+type Responded = (packet: Packet | undefined) => void;
 
 /** The program as a client of its own broker: MQTT 5, without a socket. */
 export class ProgramClient implements ConnectionSocket {
@@ -34,12 +34,12 @@ export class ProgramClient implements ConnectionSocket {
   private readonly handler: SocketHandler;
   private readonly parser = parser(VERSION);
   /** The callbacks that await an answer, by packet id. Id 0 awaits the CONNACK. */
-  private readonly answers = new Map<number, Answered>();
+  private readonly responses = new Map<number, Responded>();
   /** The messages that wait until the broker's Receive Maximum allows more. */
-  private readonly messages = new Fifo<{ readonly packet: IPublishPacket; readonly answered: Answered }>();
-  /** The number of unacknowledged QoS 1 and 2 messages. `unansweredMax` is its limit. */
-  private unanswered = 0;
-  private unansweredMax = 0;
+  private readonly messages = new Fifo<{ readonly packet: IPublishPacket; readonly answered: Responded }>();
+  /** The number of unacknowledged QoS 1 and 2 messages. `pendingMax` is its limit. */
+  private pending = 0;
+  private pendingMax = 0;
   private listener: (message: ReceivedMessage) => unknown = () => undefined;
   private acknowledgesAfter = false;
   private output: Buffer[] = [];
@@ -47,7 +47,7 @@ export class ProgramClient implements ConnectionSocket {
   private isFlushDue = false;
   private isLeaving = false;
   private isClosed = false;
-  private whyClosed = 'the broker is closed';
+  private closeReason = 'the broker is closed';
   /** Called when the broker or the program has ended the connection. */
   onEnd: () => void = () => undefined;
   private lastId = 0;
@@ -68,20 +68,20 @@ export class ProgramClient implements ConnectionSocket {
       clean: true,
       keepalive: 0,
     });
-    const { reasonCode = 0, properties } = (await this.answerTo(0)) as IConnackPacket;
+    const { reasonCode = 0, properties } = (await this.responseTo(0)) as IConnackPacket;
     if (reasonCode > 0)
       throw new Error(`the broker refused the program's own client (reason code ${reasonCode})`);
-    this.unansweredMax = properties?.receiveMaximum ?? PACKET_IDS;
+    this.pendingMax = properties?.receiveMaximum ?? PACKET_IDS;
   }
 
   async publish(message: ReceivedMessage): Promise<void> {
     const packet = { cmd: 'publish', dup: false, ...message } as IPublishPacket;
-    const answer = await new Promise<Packet | undefined>(answered => {
-      if (this.isClosed) return answered(undefined);
-      this.messages.push({ packet, answered });
+    const response = await new Promise<Packet | undefined>(responded => {
+      if (this.isClosed) return responded(undefined);
+      this.messages.push({ packet, answered: responded });
       this.sendMessages();
     });
-    const { reasonCode = 0 } = this.unlessClosed(answer) as IPubrecPacket;
+    const { reasonCode = 0 } = this.unlessClosed(response) as IPubrecPacket;
     if (reasonCode >= REFUSED)
       throw new Error(`the message to ${message.topic} is refused (reason code ${reasonCode})`);
   }
@@ -96,7 +96,7 @@ export class ProgramClient implements ConnectionSocket {
     this.acknowledgesAfter = acknowledge === 'after';
     const messageId = this.takeId();
     this.send({ cmd: 'subscribe', messageId, subscriptions: [{ topic, qos }] });
-    const [code] = ((await this.answerTo(messageId)) as ISubackPacket).granted as number[];
+    const [code] = ((await this.responseTo(messageId)) as ISubackPacket).granted as number[];
     if (code! < REFUSED) return;
     this.end();
     throw new Error(`the subscription to ${topic} is refused (reason code ${code})`);
@@ -114,20 +114,20 @@ export class ProgramClient implements ConnectionSocket {
 
   private takeId(): number {
     do this.lastId = (this.lastId % PACKET_IDS) + 1;
-    while (this.answers.has(this.lastId));
+    while (this.responses.has(this.lastId));
     return this.lastId;
   }
 
-  private unlessClosed(answer: Packet | undefined): Packet {
-    if (answer === undefined) throw new Error(this.whyClosed);
-    return answer;
+  private unlessClosed(response: Packet | undefined): Packet {
+    if (response === undefined) throw new Error(this.closeReason);
+    return response;
   }
 
-  private async answerTo(id: number): Promise<Packet> {
+  private async responseTo(id: number): Promise<Packet> {
     return this.unlessClosed(
-      await new Promise<Packet | undefined>(answered => {
-        if (this.isClosed) answered(undefined);
-        else this.answers.set(id, answered);
+      await new Promise<Packet | undefined>(responded => {
+        if (this.isClosed) responded(undefined);
+        else this.responses.set(id, responded);
       }),
     );
   }
@@ -136,10 +136,10 @@ export class ProgramClient implements ConnectionSocket {
     for (let next = this.messages.at(0); next !== undefined; next = this.messages.at(0)) {
       const { packet, answered } = next;
       if (packet.qos > 0) {
-        if (this.unanswered === this.unansweredMax) return;
-        this.unanswered++;
+        if (this.pending === this.pendingMax) return;
+        this.pending++;
         packet.messageId = this.takeId();
-        this.answers.set(packet.messageId, answered);
+        this.responses.set(packet.messageId, answered);
       } else answered(packet);
       this.send(packet);
       this.messages.shift();
@@ -168,17 +168,17 @@ export class ProgramClient implements ConnectionSocket {
   private received(packet: Packet): void {
     if (packet.cmd === 'publish') return this.deliver(packet);
     if (packet.cmd === 'disconnect') {
-      this.whyClosed = `the broker closed the connection: ${packet.properties?.reasonString}`;
+      this.closeReason = `the broker closed the connection: ${packet.properties?.reasonString}`;
       return;
     }
     const id = packet.messageId ?? 0;
     if (packet.cmd === 'pubrel') return this.send({ cmd: 'pubcomp', messageId: id, reasonCode: 0 });
-    this.answers.get(id)?.(packet);
-    this.answers.delete(id);
+    this.responses.get(id)?.(packet);
+    this.responses.delete(id);
     if (packet.cmd === 'pubrec' && (packet.reasonCode ?? 0) < REFUSED)
       this.send({ cmd: 'pubrel', messageId: id, reasonCode: 0 });
     if (packet.cmd !== 'pubrec' && packet.cmd !== 'puback') return;
-    this.unanswered--;
+    this.pending--;
     this.sendMessages();
   }
 
@@ -224,9 +224,9 @@ export class ProgramClient implements ConnectionSocket {
   end(): void {
     if (this.isClosed) return;
     this.isClosed = true;
-    for (const answered of this.answers.values()) answered(undefined);
+    for (const responded of this.responses.values()) responded(undefined);
     for (const { answered } of this.messages.takeAll()) answered(undefined);
-    this.answers.clear();
+    this.responses.clear();
     this.onEnd();
     setImmediate(() => this.handler.onClose(undefined));
   }

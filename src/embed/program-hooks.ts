@@ -80,13 +80,13 @@ export class ProgramHooks implements Embedder {
 
   private authenticatorOver(configured: Authenticator): Authenticator {
     const { authenticate } = this.options;
-    const ask = (request: AuthRequest) =>
-      authenticate === undefined ? configured.authenticate(request) : this.ask(authenticate, request);
+    const sendRequest = (request: AuthRequest) =>
+      authenticate === undefined ? configured.authenticate(request) : this.request(authenticate, request);
     return {
       authenticate: request => {
         if (request.userName === this.secretUserName)
           return { kind: 'accept', tenant: DEFAULT_TENANT, user: '', attributes: PROGRAM };
-        return this.known(ask(request), request);
+        return this.known(sendRequest(request), request);
       },
       continue: (exchange, data) => {
         const { inner, request } = exchange as Exchange;
@@ -99,7 +99,7 @@ export class ProgramHooks implements Embedder {
     };
   }
 
-  private async ask(
+  private async request(
     authenticate: NonNullable<BrokerOptions['authenticate']>,
     request: AuthRequest,
   ): Promise<AuthDecision> {
@@ -116,10 +116,10 @@ export class ProgramHooks implements Embedder {
 
   /** Records an accepted client's `ClientInfo` under the attributes object that its identity will have. */
   private async known(
-    answer: AuthDecision | Promise<AuthDecision>,
+    response: AuthDecision | Promise<AuthDecision>,
     request: AuthRequest,
   ): Promise<AuthDecision> {
-    const decision = await answer;
+    const decision = await response;
     if (decision.kind === 'continue')
       return { ...decision, exchange: { inner: decision.exchange, request } satisfies Exchange };
     if (decision.kind === 'refuse') return decision;
@@ -148,15 +148,15 @@ export class ProgramHooks implements Embedder {
     if (authorize === undefined && configured === permitAll) return permitAll;
     const isProgram = ({ attributes }: Identity) => attributes === PROGRAM;
     const withProgram = (
-      answer: boolean | Promise<boolean> | undefined,
+      response: boolean | Promise<boolean> | undefined,
       identity: Identity,
       action: Action,
       topic: string,
     ) => {
       const info = authorize && (this.infoOf(identity) ?? this.senderOf(identity));
-      if (info === undefined) return answer ?? true;
-      const ask = (isAllowed: boolean) => isAllowed && checkedVerdict(authorize!(info, action, topic));
-      return answer instanceof Promise ? answer.then(ask) : ask(answer ?? true);
+      if (info === undefined) return response ?? true;
+      const request = (isAllowed: boolean) => isAllowed && checkedVerdict(authorize!(info, action, topic));
+      return response instanceof Promise ? response.then(request) : request(response ?? true);
     };
     return {
       get version() {

@@ -1,7 +1,7 @@
 import { callerPeer, FRAME_VERSION, HOST_PEER } from '../contract/hosts.js';
 import type { Hello, Welcome } from './frames.js';
 import { Acceptor, type AcceptorOwner, type ConnectionHandler, type Prover } from './greeting.js';
-import type { Connection, Link } from './link.js';
+import type { Link, LinkStream } from './link.js';
 
 /** The time-out for an incoming connection's greeting, and for its host to appear in the host list. */
 const GREETING_TICKS = 50;
@@ -20,7 +20,7 @@ export interface CallersOwner {
   newIncarnation(): number;
   newLink(peer: number, incarnation: number, frameVersion: number): Link;
   onReset(link: Link): void;
-  onRefused(why: string, from: number | undefined): void;
+  onRefused(reason: string, from: number | undefined): void;
 }
 
 /** A thread of another host that has opened a link to this one. */
@@ -45,7 +45,7 @@ export class Callers implements AcceptorOwner {
     this.prover = owner.prover;
   }
 
-  accept(connection: Connection): ConnectionHandler {
+  accept(connection: LinkStream): ConnectionHandler {
     if (this.pending.size >= PENDING_MAX) {
       const [oldest] = this.pending;
       oldest!.fail('too many connections are waiting for their greeting');
@@ -57,7 +57,7 @@ export class Callers implements AcceptorOwner {
 
   /** Retries the pending greetings after the host list has changed, because their hosts may be listed now. */
   retry(): void {
-    for (const acceptor of [...this.pending]) acceptor.answerHello();
+    for (const acceptor of [...this.pending]) acceptor.respondToHello();
   }
 
   greeted(acceptor: Acceptor, hello: Hello): Welcome | null | false {
@@ -110,8 +110,8 @@ export class Callers implements AcceptorOwner {
     return caller.link;
   }
 
-  acceptorClosed(acceptor: Acceptor, why: string): void {
-    if (this.pending.delete(acceptor)) this.owner.onRefused(why, acceptor.hello?.from);
+  acceptorClosed(acceptor: Acceptor, reason: string): void {
+    if (this.pending.delete(acceptor)) this.owner.onRefused(reason, acceptor.hello?.from);
   }
 
   /** Closes and returns the links of a host that is gone. */

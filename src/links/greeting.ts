@@ -10,7 +10,7 @@ import {
   writeHello,
   writeWelcome,
 } from './frames.js';
-import type { Connection, Link } from './link.js';
+import type { Link, LinkStream } from './link.js';
 
 /**
  * The side that makes a proof. It is part of the signed data, so one side's proof cannot be replayed as the other's.
@@ -26,18 +26,18 @@ export interface Prover {
   verifies(side: number, hello: Uint8Array, welcome: Uint8Array, proof: Uint8Array): boolean;
 }
 
-/** The events of one connection. `io/` never calls them from within a method of the `Connection`. */
+/** The events of one connection. `io/` never calls them from within a method of the `LinkStream`. */
 export interface ConnectionHandler {
   /** `bytes` are valid during the call only. */
   onData(bytes: Buffer, start: number, end: number): void;
   onDrain(): void;
-  /** Called once, unless `destroy` was called first. `why` is for the log. */
-  onClose(why: string): void;
+  /** Called once, unless `destroy` was called first. `reason` is for the log. */
+  onClose(reason: string): void;
 }
 
 /** One end of a connection. It first exchanges the greeting, and then passes frames to its link. */
 abstract class Channel implements ConnectionHandler {
-  connection: Connection | null = null;
+  connection: LinkStream | null = null;
   link: Link | null = null;
   /** The number of ticks that the greeting has taken so far. */
   ticks = 0;
@@ -76,11 +76,11 @@ abstract class Channel implements ConnectionHandler {
   }
 
   /** Closes the connection and notifies the owner. */
-  fail(why: string): void {
+  fail(reason: string): void {
     const { connection } = this;
     if (connection === null) return;
     connection.destroy();
-    this.onClose(why);
+    this.onClose(reason);
   }
 
   /** Closes the connection without notifying the owner. */
@@ -90,15 +90,15 @@ abstract class Channel implements ConnectionHandler {
     this.link = null;
   }
 
-  onClose(why: string): void {
+  onClose(reason: string): void {
     const { connection, link } = this;
     if (connection === null) return;
     this.connection = null;
     if (link?.connection === connection) link.detach();
-    this.closed(why);
+    this.closed(reason);
   }
 
-  protected abstract closed(why: string): void;
+  protected abstract closed(reason: string): void;
   protected abstract onMessage(message: Buffer): void;
 }
 
@@ -107,7 +107,7 @@ export interface OpenerOwner {
   readonly prover: Prover;
   /** Called with a verified WELCOME. Returns the link that continues on this connection, or null. */
   welcomed(opener: Opener, welcome: Welcome): Link | null;
-  openerClosed(opener: Opener, why: string): void;
+  openerClosed(opener: Opener, reason: string): void;
 }
 
 export class Opener extends Channel {
@@ -144,8 +144,8 @@ export class Opener extends Channel {
     link.attach(this.connection, welcome.received, this.received);
   }
 
-  protected closed(why: string): void {
-    this.owner.openerClosed(this, why);
+  protected closed(reason: string): void {
+    this.owner.openerClosed(this, reason);
   }
 }
 
@@ -155,7 +155,7 @@ export interface AcceptorOwner {
   greeted(acceptor: Acceptor, hello: Hello): Welcome | null | false;
   /** Called when the opener's proof is valid. Returns the link that continues on this connection, or null. */
   proved(acceptor: Acceptor, hello: Hello): Link | null;
-  acceptorClosed(acceptor: Acceptor, why: string): void;
+  acceptorClosed(acceptor: Acceptor, reason: string): void;
 }
 
 export class Acceptor extends Channel {
@@ -166,9 +166,9 @@ export class Acceptor extends Channel {
   hello: Hello | null = null;
   private readonly owner: AcceptorOwner;
   private signed: Buffer = NO_BYTES;
-  private answer: Buffer = NO_BYTES;
+  private response: Buffer = NO_BYTES;
 
-  constructor(owner: AcceptorOwner, connection: Connection) {
+  constructor(owner: AcceptorOwner, connection: LinkStream) {
     super();
     this.owner = owner;
     this.connection = connection;
@@ -180,11 +180,11 @@ export class Acceptor extends Channel {
       if (hello === undefined) return this.fail('received something other than a link greeting');
       this.hello = hello;
       this.signed = message;
-      return this.answerHello();
+      return this.respondToHello();
     }
-    if (this.answer.length === 0) return this.fail('received something other than a link greeting');
+    if (this.response.length === 0) return this.fail('received something other than a link greeting');
     const { owner, connection, hello } = this;
-    if (!owner.prover.verifies(SIDE.OPENER, this.signed, this.answer, message))
+    if (!owner.prover.verifies(SIDE.OPENER, this.signed, this.response, message))
       return this.fail('it does not have the key of the cluster');
     const link = owner.proved(this, hello);
     if (link === null || connection === null) return;
@@ -193,19 +193,19 @@ export class Acceptor extends Channel {
   }
 
   /** Answers the HELLO if its host is known. It is called again whenever the host list changes. */
-  answerHello(): void {
+  respondToHello(): void {
     const { owner, hello } = this;
-    if (hello === null || this.answer.length > 0) return;
+    if (hello === null || this.response.length > 0) return;
     const welcome = owner.greeted(this, hello);
     if (welcome === false) return this.fail('the greeting is meant for another host or kind of thread');
     if (welcome === null) return;
     this.announced = welcome.received;
-    this.answer = writeWelcome(welcome);
-    const proof = owner.prover.prove(SIDE.ACCEPTOR, this.signed, this.answer);
-    this.connection?.write(framed(this.answer, proof));
+    this.response = writeWelcome(welcome);
+    const proof = owner.prover.prove(SIDE.ACCEPTOR, this.signed, this.response);
+    this.connection?.write(framed(this.response, proof));
   }
 
-  protected closed(why: string): void {
-    this.owner.acceptorClosed(this, why);
+  protected closed(reason: string): void {
+    this.owner.acceptorClosed(this, reason);
   }
 }

@@ -3,9 +3,9 @@ import { type FrameSink, Incoming } from './incoming.js';
 import { Outgoing, type SlabPool } from './outgoing.js';
 
 /** After this many unacknowledged bytes have arrived, an ACK is sent without waiting for outgoing data. */
-const OWED_BYTES_MAX = 128 * 1024; // @tiny 256 1024
+const UNACKNOWLEDGED_BYTES_MAX = 128 * 1024; // @tiny 256 1024
 /** A tick acknowledges this many bytes. Fewer cannot congest a link, and are not worth waking the other thread. */
-const OWED_BYTES_MIN = 4096; // @tiny 64 256
+const UNACKNOWLEDGED_BYTES_MIN = 4096; // @tiny 64 256
 /** A link is given up above this many pending bytes besides its largest frame. Only a user that ignores `congested` gets there. */
 const BACKLOG_BYTES_MAX = 256 * 1024 * 1024;
 /** A heartbeat is sent after this many ticks without a write. */
@@ -16,7 +16,7 @@ const CONNECTED_FACTOR = 3;
 const BYTES_PER_TICK_MIN = 12_500;
 
 /** A byte stream to and from one remote thread. `io/` and the simulator implement it. */
-export interface Connection {
+export interface LinkStream {
   /**
    * Writes all bytes in order. They stay unchanged until the other end has them. Returns false if the kernel has not
    * accepted them yet, and `onDrain` then follows.
@@ -44,7 +44,7 @@ export interface LinkOwner {
  *
  * Acknowledgements are frames of the stream. They are cumulative, so resending them is harmless, and a turn's frames
  * and its acknowledgement make one write. An acknowledgement goes out with the next write, after
- * {@link OWED_BYTES_MAX}, or at the next tick after {@link OWED_BYTES_MIN}. The same frame is the heartbeat of an idle
+ * {@link UNACKNOWLEDGED_BYTES_MAX}, or at the next tick after {@link UNACKNOWLEDGED_BYTES_MIN}. The same frame is the heartbeat of an idle
  * link.
  */
 export class Link implements FrameSink {
@@ -63,7 +63,7 @@ export class Link implements FrameSink {
   isOverfull = false;
   readonly outgoing: Outgoing;
   readonly incoming = new Incoming();
-  connection: Connection | null = null;
+  connection: LinkStream | null = null;
   /** Ticks since something came by the present connection. */
   silentTicks = 0;
   /** Ticks in which it was congested and nothing was acknowledged. */
@@ -75,7 +75,7 @@ export class Link implements FrameSink {
   private readonly owner: LinkOwner;
   private isBlocked = false;
   private isHeld = false;
-  private owed = 0;
+  private unacknowledgedBytes = 0;
   private largestBytes = 0;
   private quietTicks = 0;
   private stuckAt = 0;
@@ -123,7 +123,11 @@ export class Link implements FrameSink {
   flush(): void {
     const { connection, outgoing } = this;
     if (connection === null || this.isBlocked) return;
-    if (this.owed > 0 && (outgoing.written < outgoing.end || this.owed >= OWED_BYTES_MAX)) this.appendAck();
+    if (
+      this.unacknowledgedBytes > 0 &&
+      (outgoing.written < outgoing.end || this.unacknowledgedBytes >= UNACKNOWLEDGED_BYTES_MAX)
+    )
+      this.appendAck();
     for (let bytes = outgoing.nextWrite(); bytes !== undefined; bytes = outgoing.nextWrite()) {
       this.quietTicks = 0;
       if (connection.write(bytes)) continue;
@@ -138,7 +142,7 @@ export class Link implements FrameSink {
     ack.writeUInt32LE(received % 0x1_0000_0000, 0);
     ack.writeUInt32LE(Math.floor(received / 0x1_0000_0000), 4);
     this.outgoing.append(KIND.ACK, this.frameVersion, ack, 0, ack.length);
-    this.lastFrame = this.owed = 0;
+    this.lastFrame = this.unacknowledgedBytes = 0;
   }
 
   // -- connections -------------------------------------------------------------------------------------------
@@ -147,7 +151,7 @@ export class Link implements FrameSink {
    * Continues on a connection whose greeting is complete. The other end has received this end's stream up to `taken`.
    * Its own stream resumes at `announced`, the position that this end gave in the greeting.
    */
-  attach(connection: Connection, taken: number, announced: number): void {
+  attach(connection: LinkStream, taken: number, announced: number): void {
     this.connection?.destroy();
     this.connection = connection;
     this.isBlocked = false;
@@ -172,7 +176,7 @@ export class Link implements FrameSink {
   }
 
   onFrame(bytes: Buffer, start: number, end: number): boolean {
-    this.owed += end - start;
+    this.unacknowledgedBytes += end - start;
     if (kindAt(bytes, start) === KIND.ACK) {
       if (end - start < ACK_BYTES) return false;
       const at = start + HEADER_BYTES;
@@ -182,7 +186,7 @@ export class Link implements FrameSink {
     } else {
       this.owner.onFrame(this, bytes, start + HEADER_BYTES, end);
     }
-    if (this.owed >= OWED_BYTES_MAX && !this.isDirty) this.owner.onDirty(this);
+    if (this.unacknowledgedBytes >= UNACKNOWLEDGED_BYTES_MAX && !this.isDirty) this.owner.onDirty(this);
     return this.connection !== null;
   }
 
@@ -225,7 +229,7 @@ export class Link implements FrameSink {
     }
     if (this.connection === null) return;
     if (!this.isHeld) this.silentTicks++;
-    if (this.owed >= OWED_BYTES_MIN || ++this.quietTicks >= HEARTBEAT_TICKS) {
+    if (this.unacknowledgedBytes >= UNACKNOWLEDGED_BYTES_MIN || ++this.quietTicks >= HEARTBEAT_TICKS) {
       this.quietTicks = 0;
       this.appendAck();
       if (!this.isDirty) this.owner.onDirty(this);

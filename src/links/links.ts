@@ -20,7 +20,7 @@ import {
 import { Callers, type CallersOwner } from './callers.js';
 import type { Welcome } from './frames.js';
 import { type ConnectionHandler, Opener, type OpenerOwner, type Prover } from './greeting.js';
-import { type Connection, Link, type LinkOwner } from './link.js';
+import { Link, type LinkOwner, type LinkStream } from './link.js';
 import { SlabPool } from './outgoing.js';
 
 /**
@@ -110,7 +110,7 @@ export interface LinkSetHandler {
 /** Opens connections. `io/` and the simulator implement it. */
 export interface Dialer {
   /** Connects, and later calls `handler.onOpen` on success or `onClose` on failure, never synchronously. */
-  dial(address: string, port: number, handler: Opener): Connection;
+  dial(address: string, port: number, handler: Opener): LinkStream;
 }
 
 export interface LinkSetOptions {
@@ -155,7 +155,7 @@ class Host {
   retryTicks = 0;
   failures = 0;
   sinceMs: number;
-  why = '';
+  reason = '';
   isStalled = false;
 
   constructor(number: number, own: Link, nowMs: number) {
@@ -414,10 +414,10 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
     }
     own.otherIncarnation = welcome.incarnation;
     if (own.outgoing.end === 0) this.resume(host);
-    if (host.why !== '')
+    if (host.reason !== '')
       this.options.env.log.info({ host: host.remote?.name }, 'the link to another node is up again');
     host.sinceMs = this.options.env.clock.monotonicMs();
-    host.why = '';
+    host.reason = '';
     host.failures = 0;
     this.options.counters.values[LINK_CONNECTS]! += 1;
     return own;
@@ -440,31 +440,31 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
     this.handler.onReset(link.peer);
   }
 
-  openerClosed(opener: Opener, why: string): void {
+  openerClosed(opener: Opener, reason: string): void {
     const host = this.hostBy(opener);
     if (host === undefined) return;
     host.opener = null;
     // The first retry is immediate, and later retries back off.
     host.retryTicks = Math.min(RETRY_TICKS_MAX, host.failures * 2);
     host.failures++;
-    if (host.why !== '') return;
-    host.why = why;
+    if (host.reason !== '') return;
+    host.reason = reason;
     host.sinceMs = this.options.env.clock.monotonicMs();
-    this.options.env.log.warn({ host: host.remote?.name, why }, 'a link to another node broke');
+    this.options.env.log.warn({ host: host.remote?.name, why: reason }, 'a link to another node broke');
   }
 
   // -- connections that others open --------------------------------------------------------------------------
 
   /** Accepts an incoming connection, after its TLS handshake if there is one. */
-  accept(connection: Connection): ConnectionHandler {
+  accept(connection: LinkStream): ConnectionHandler {
     return this.callers.accept(connection);
   }
 
-  onRefused(why: string, from: number | undefined): void {
+  onRefused(reason: string, from: number | undefined): void {
     this.options.counters.values[LINK_REFUSALS]! += 1;
     if (this.refusalTicks > 0) return;
     this.refusalTicks = REFUSAL_LOG_TICKS;
-    this.options.env.log.warn({ why, from }, 'a connection from outside did not become a link');
+    this.options.env.log.warn({ why: reason, from }, 'a connection from outside did not become a link');
   }
 
   // -- time --------------------------------------------------------------------------------------------------
@@ -538,7 +538,7 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   states(): LinkState[] {
     const states: LinkState[] = [];
     const nowMs = this.options.env.clock.monotonicMs();
-    for (const { remote, own, sinceMs, why, isStalled } of this.byNumber.values()) {
+    for (const { remote, own, sinceMs, reason, isStalled } of this.byNumber.values()) {
       if (remote === null || portOf(remote, this.shard) === 0) continue;
       const { pendingBytes } = own.outgoing;
       const isConnected = own.connection !== null;
@@ -548,7 +548,7 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
         isUp: isConnected && !isStalled,
         isStalled,
         forMs: nowMs - sinceMs,
-        why: isConnected && isStalled ? 'it is connected, but reads nothing' : why,
+        why: isConnected && isStalled ? 'it is connected, but reads nothing' : reason,
         pendingBytes,
       });
     }

@@ -50,9 +50,9 @@ export async function choosePath(
   log: Log,
 ): Promise<ListenerPath> {
   const fields = { listener: settings.name };
-  const logSlower = (what: string, why: string) =>
+  const logSlower = (what: string, reason: string) =>
     internalBindings
-      ? log.warn(fields, `${what}: ${why}`)
+      ? log.warn(fields, `${what}: ${reason}`)
       : log.info(fields, `${what}: node.internalBindings is false`);
   const hasHandles = settings.kind === 'tcp' || (settings.kind === 'tls' && settings.pskFile === undefined);
   const handlesWork = hasHandles && internalBindings && (await probe(settings));

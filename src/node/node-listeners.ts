@@ -85,7 +85,7 @@ export class NodeListeners implements Closable {
       const duplicates = socket ? Array.from({ length: this.batchFds }, () => socket.descriptor()) : [];
       const batchFds = await Promise.all(duplicates);
       const listener = { ...shared, fd: (await socket?.descriptor()) ?? shared.fd, batchFds };
-      const { port } = await this.threads.ask(thread, LISTEN, listener);
+      const { port } = await this.threads.request(thread, LISTEN, listener);
       if (!shared.isBound) entry.shared = { ...shared, port, isBound: true };
     }
   }

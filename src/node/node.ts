@@ -45,7 +45,7 @@ import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
 import { openAuth } from '../auth/io/open-auth.js';
 import type { Env, Log } from '../base/env.js';
-import { isStorageFault, type ShoalError } from '../base/errors.js';
+import { isStorageError, type ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
@@ -244,7 +244,7 @@ class Node {
         node: {
           status: () => this.status(),
           hasQuorum: () => this.noQuorumReason === undefined,
-          fullDisk: () => this.disk?.fault(),
+          fullDisk: () => this.disk?.error(),
           sharedMemory: () => this.ownMemoryWatch?.crowded,
           loopDelayMs: () => this.vitals.loopDelayMs(),
           listeners: () => this.listeners.all,
@@ -430,7 +430,7 @@ class Node {
 
   private onEnd(thread: Thread, error: unknown): void {
     if (this.stopping !== undefined || !this.ready) return;
-    if (isStorageFault(error) && !this.mayReopen(thread, error)) return this.giveUp(thread, error);
+    if (isStorageError(error) && !this.mayReopen(thread, error)) return this.giveUp(thread, error);
     this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
     this.control.threads.block.values[THREAD_RESTARTS]! += 1;
     this.down.add(thread.name);
@@ -528,8 +528,8 @@ class Node {
     if (isStrict) reasons.push(...features.reasons('unserved'));
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
-    for (const fault of [this.disk?.fault(), this.noQuorumReason, ...features.reasons('fault')])
-      if (fault !== undefined) reasons.push(fault);
+    for (const error of [this.disk?.error(), this.noQuorumReason, ...features.reasons('fault')])
+      if (error !== undefined) reasons.push(error);
     return { healthy, ready, reasons };
   }
 

@@ -94,7 +94,7 @@ export class Reloads {
     try {
       const added = await node.listeners.bind(config);
       for (const thread of threads.mqtt) {
-        await threads.ask(thread, PREPARE_RELOAD, config);
+        await threads.request(thread, PREPARE_RELOAD, config);
         // A chain may now use stored users or rules for the first time.
         if (applied.some(key => /^(auth|listeners)\./.test(key)))
           for (const envelope of threads.state) thread.send(envelope);
@@ -129,7 +129,7 @@ export class Reloads {
     const { node } = this;
     const end = { isCommitted, admission: node.admission() };
     // A thread that dies now is restarted with the configuration in force.
-    await Promise.allSettled(node.threads.mqtt.map(thread => node.threads.ask(thread, END_RELOAD, end)));
+    await Promise.allSettled(node.threads.mqtt.map(thread => node.threads.request(thread, END_RELOAD, end)));
     await node.listeners.keepOnly(this.running);
   }
 }

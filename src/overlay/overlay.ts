@@ -292,8 +292,8 @@ export class Overlay implements OverlayMachine {
     this.underlay.receive(packet, from, path);
   }
 
-  receiveSealed(from: Address, why: 'key' | 'replay' | 'malformed'): void {
-    this.underlay.receiveSealed(from, why);
+  receiveSealed(from: Address, reason: 'key' | 'replay' | 'malformed'): void {
+    this.underlay.receiveSealed(from, reason);
   }
 
   setSeeds(seeds: readonly Address[]): void {

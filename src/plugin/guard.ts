@@ -70,8 +70,8 @@ export async function closeHooks(hooks: Hooks, log: Log): Promise<void> {
 }
 
 /** Returns the answer of a hook that may be asynchronous. Throws or rejects unless it is true or false. */
-export function checkedVerdict(answer: unknown): boolean | Promise<boolean> {
-  return isThenable(answer) ? Promise.resolve(answer).then(booleanOf) : booleanOf(answer);
+export function checkedVerdict(response: unknown): boolean | Promise<boolean> {
+  return isThenable(response) ? Promise.resolve(response).then(booleanOf) : booleanOf(response);
 }
 
 function reporter({ clock, log }: Pick<Env, 'clock' | 'log'>): Report {
@@ -133,9 +133,9 @@ function checkedDecision(call: () => unknown, isEnhanced: boolean): AuthDecision
     throw errorOf(thrown);
   };
   try {
-    const answer = call();
-    if (!isThenable(answer)) return decisionOf(answer, isEnhanced);
-    return Promise.resolve(answer)
+    const response = call();
+    if (!isThenable(response)) return decisionOf(response, isEnhanced);
+    return Promise.resolve(response)
       .then(settled => decisionOf(settled, isEnhanced))
       .catch(rethrow);
   } catch (thrown) {
@@ -144,10 +144,10 @@ function checkedDecision(call: () => unknown, isEnhanced: boolean): AuthDecision
 }
 
 /** Copies a well-formed decision, so that the plugin cannot change it afterwards. Throws for any other answer. */
-function decisionOf(answer: unknown, isEnhanced: boolean): AuthDecision {
-  if (!isObject(answer)) throw wrongType(answer, "a decision such as { kind: 'accept', tenant, user }");
-  const { kind, reasonCode, reason, detail, passes, exchange, data } = answer;
-  if (kind === 'accept') return acceptanceOf(answer, isEnhanced);
+function decisionOf(response: unknown, isEnhanced: boolean): AuthDecision {
+  if (!isObject(response)) throw wrongType(response, "a decision such as { kind: 'accept', tenant, user }");
+  const { kind, reasonCode, reason, detail, passes, exchange, data } = response;
+  if (kind === 'accept') return acceptanceOf(response, isEnhanced);
   if (kind === 'refuse') {
     if (!REFUSAL_CODES.has(reasonCode)) throw wrongField('reasonCode', 'a code of REFUSE');
     const text = typeof reason === 'string' ? reason : 'the authenticator gave no reason';
@@ -169,8 +169,8 @@ function shortened(text: string): string {
   return text.slice(0, REASON_LENGTH_MAX).replace(FORBIDDEN_CHARACTERS, '\ufffd');
 }
 
-function acceptanceOf(answer: Readonly<Record<string, unknown>>, isEnhanced: boolean): AuthDecision {
-  const { tenant, user, attributes, responseInformation, data } = answer;
+function acceptanceOf(response: Readonly<Record<string, unknown>>, isEnhanced: boolean): AuthDecision {
+  const { tenant, user, attributes, responseInformation, data } = response;
   if (tenant === '') throw wrongField('tenant', 'a name, such as DEFAULT_TENANT');
   if (isGiven(attributes) && !isObject(attributes)) throw wrongField('attributes', 'an object');
   return {
@@ -256,7 +256,7 @@ function guardObserver(inner: Observer, report: Report): Observer {
 /** Returns an Error, which is already logged, if the hook fails. `report` logs a fault that the caller has found. */
 export interface GuardedIntercept {
   (identity: Identity, message: InterceptedMessage): Interception | Error | undefined;
-  report(fault: Error): void;
+  report(error: Error): void;
 }
 
 function guardIntercept(hooks: Hooks, reportOf: Report): GuardedIntercept {
@@ -272,10 +272,10 @@ function guardIntercept(hooks: Hooks, reportOf: Report): GuardedIntercept {
   return Object.assign(intercept, { report });
 }
 
-function interceptionOf(answer: unknown): Interception | undefined {
-  if (!isGiven(answer)) return undefined;
-  if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, 'an object or undefined');
-  const { refuse, topic, payload } = answer;
+function interceptionOf(response: unknown): Interception | undefined {
+  if (!isGiven(response)) return undefined;
+  if (!isObject(response) || isThenable(response)) throw wrongType(response, 'an object or undefined');
+  const { refuse, topic, payload } = response;
   if (refuse !== undefined) return { refuse: shortened(textOf('refuse', refuse)) };
   if (payload !== undefined && typeof payload !== 'string' && !(payload instanceof Uint8Array))
     throw wrongField('payload', 'a string or a Uint8Array');
@@ -295,10 +295,10 @@ function guardTenants(inner: TenantProvider, report: Report): TenantProvider {
     },
     settingsOf(tenant) {
       try {
-        const answer: unknown = inner.settingsOf(tenant);
-        if (!isGiven(answer)) return undefined;
-        if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, 'an object or undefined');
-        return JSON.parse(JSON.stringify(answer, (_, value) => (Number.isNaN(value) ? 'NaN' : value)));
+        const response: unknown = inner.settingsOf(tenant);
+        if (!isGiven(response)) return undefined;
+        if (!isObject(response) || isThenable(response)) throw wrongType(response, 'an object or undefined');
+        return JSON.parse(JSON.stringify(response, (_, value) => (Number.isNaN(value) ? 'NaN' : value)));
       } catch (thrown) {
         throw errorOf(thrown);
       }
@@ -323,26 +323,27 @@ function guardBalancer(inner: Balancer, report: Report): Balancer {
   };
 }
 
-function redirectionOf(answer: unknown): Redirection | undefined {
-  if (!isGiven(answer)) return undefined;
-  if (!isObject(answer) || isThenable(answer)) throw wrongType(answer, '{ serverReference } or undefined');
-  const serverReference = textOf('serverReference', answer.serverReference);
-  return { serverReference, isPermanent: answer.isPermanent === true };
+function redirectionOf(response: unknown): Redirection | undefined {
+  if (!isGiven(response)) return undefined;
+  if (!isObject(response) || isThenable(response))
+    throw wrongType(response, '{ serverReference } or undefined');
+  const serverReference = textOf('serverReference', response.serverReference);
+  return { serverReference, isPermanent: response.isPermanent === true };
 }
 
 // -- values ------------------------------------------------------------------------------------------------------
 
-function booleanOf(answer: unknown): boolean {
-  if (typeof answer === 'boolean') return answer;
-  throw wrongType(answer, 'true or false');
+function booleanOf(response: unknown): boolean {
+  if (typeof response === 'boolean') return response;
+  throw wrongType(response, 'true or false');
 }
 
 /** Names only the type of a wrong answer, because its value may be a secret. */
-function wrongType(answer: unknown, expected: string): TypeError {
-  const isPromise = isThenable(answer);
+function wrongType(response: unknown, expected: string): TypeError {
+  const isPromise = isThenable(response);
   // Nobody awaits this promise, and an unhandled rejection would end the thread.
-  if (isPromise) Promise.resolve(answer).catch(() => undefined);
-  const type = isPromise ? 'promise' : answer === null ? 'null' : typeof answer;
+  if (isPromise) Promise.resolve(response).catch(() => undefined);
+  const type = isPromise ? 'promise' : response === null ? 'null' : typeof response;
   return new TypeError(`the answer has type ${type}, but must be ${expected}`);
 }
 

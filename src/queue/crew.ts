@@ -61,7 +61,7 @@ export class CrewMember<Attempt, Address> {
   /** The jobs that the member was sent while it was failing, and the earliest time for the next. */
   probes = 0;
   probeDueMs = 0;
-  private highestAnswered = 0;
+  private highestResponded = 0;
   /** The attempts up to this token were sent behind one that the member has failed to answer. */
   private blockedTo = 0;
 
@@ -79,8 +79,8 @@ export class CrewMember<Attempt, Address> {
     return !this.isStalled && !this.isFailing;
   }
 
-  onAnswer(token: number, isAcknowledged: boolean): void {
-    this.highestAnswered = Math.max(this.highestAnswered, token);
+  onResponse(token: number, isAcknowledged: boolean): void {
+    this.highestResponded = Math.max(this.highestResponded, token);
     this.blockedTo = 0;
     this.isStalled = false;
     if (!isAcknowledged) return;
@@ -97,7 +97,7 @@ export class CrewMember<Attempt, Address> {
    * one, or this one was next. Call it in the order of the tokens. `lastToken` is the highest that was given out.
    */
   abandon(token: number, lastToken: number): boolean {
-    if (token < this.highestAnswered) return true;
+    if (token < this.highestResponded) return true;
     if (token <= this.blockedTo) return false;
     this.blockedTo = lastToken;
     return true;

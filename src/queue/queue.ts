@@ -111,14 +111,14 @@ interface Attempt<J, Address> {
 type Member<J, Address> = CrewMember<Attempt<J, Address>, Address>;
 
 interface Failure {
-  readonly why: string;
+  readonly reason: string;
   readonly isSuspect: boolean;
   /** True if the job cannot be the cause. */
   readonly isBlameless: boolean;
 }
 
-const DISCONNECTED: Failure = { why: 'the member disconnected', isSuspect: true, isBlameless: false };
-const SILENT: Failure = { why: "the member's node did not answer", isSuspect: true, isBlameless: true };
+const DISCONNECTED: Failure = { reason: 'the member disconnected', isSuspect: true, isBlameless: false };
+const SILENT: Failure = { reason: "the member's node did not answer", isSuspect: true, isBlameless: true };
 
 /** Returns a random start for numbers that must differ from those of other threads and earlier runs. */
 export function randomStart({ random }: Pick<Env, 'random'>): number {
@@ -139,7 +139,7 @@ export class JobQueue<J extends Job, Address> {
   /** The members that may have capacity, with the one that has waited longest first. */
   private readonly idle = new Set<Member<J, Address>>();
   /** The lowest token that each member has answered since the last tick. */
-  private readonly answered = new Map<Member<J, Address>, number>();
+  private readonly responded = new Map<Member<J, Address>, number>();
   private readonly crew = new Crew();
   /** The last time at which the queue had a member or no job. */
   private attendedMs: number;
@@ -228,11 +228,11 @@ export class JobQueue<J extends Job, Address> {
     const inflight = this.attempts.size;
     for (const attempt of this.attempts) {
       const { token, member } = attempt;
-      if (token > (this.answered.get(member) ?? token))
+      if (token > (this.responded.get(member) ?? token))
         attempt.dueMs = nowMs + this.rules.ackTimeoutSeconds * 1_000;
       else if (attempt.dueMs <= nowMs) this.timeOut(attempt);
     }
-    this.answered.clear();
+    this.responded.clear();
     if (nowMs >= this.sweepDueMs) this.sweep(nowMs);
     else if (this.attempts.size === inflight) return;
     this.handOut();
@@ -261,21 +261,21 @@ export class JobQueue<J extends Job, Address> {
     const entry = attempt?.entry ?? this.entries.get(member.overdue.get(token) ?? 0);
     member.overdue.delete(token);
     if (outcome === OUTCOME.BUSY) member.window = 0;
-    else if (outcome !== OUTCOME.UNFIT) this.onAnswer(member, token, outcome === OUTCOME.ACKNOWLEDGED);
+    else if (outcome !== OUTCOME.UNFIT) this.onResponse(member, token, outcome === OUTCOME.ACKNOWLEDGED);
     this.idle.add(member);
     if (entry !== undefined && outcome === OUTCOME.ACKNOWLEDGED) return this.finish(entry, 'acknowledged');
     if (attempt === undefined) return;
     if (outcome !== OUTCOME.REFUSED)
       return this.giveBack(attempt, outcome === OUTCOME.UNFIT ? UNFIT_PAUSE_MS : 0);
     if (this.rules.attemptsMax === undefined) member.refusals++;
-    const why = `the member refused it with reason code 0x${reasonCode.toString(16)}`;
-    this.fail(attempt, { why, isSuspect: false, isBlameless: reasonCode === QUOTA_EXCEEDED });
+    const reason = `the member refused it with reason code 0x${reasonCode.toString(16)}`;
+    this.fail(attempt, { reason, isSuspect: false, isBlameless: reasonCode === QUOTA_EXCEEDED });
   }
 
-  private onAnswer(member: Member<J, Address>, token: number, isAcknowledged: boolean): void {
-    member.onAnswer(token, isAcknowledged);
+  private onResponse(member: Member<J, Address>, token: number, isAcknowledged: boolean): void {
+    member.onResponse(token, isAcknowledged);
     if (isAcknowledged) this.crew.onPassed();
-    if (token <= (this.answered.get(member) ?? token)) this.answered.set(member, token);
+    if (token <= (this.responded.get(member) ?? token)) this.responded.set(member, token);
   }
 
   private timeOut(attempt: Attempt<J, Address>): void {
@@ -283,8 +283,8 @@ export class JobQueue<J extends Job, Address> {
     member.overdue.set(token, entry.index);
     member.isStalled = true;
     if (!member.abandon(token, this.lastToken)) return this.retry(attempt, entry.isSuspect);
-    const why = `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`;
-    this.fail(attempt, { why, isSuspect: true, isBlameless: false });
+    const reason = `the member did not acknowledge it within ${this.rules.ackTimeoutSeconds} s`;
+    this.fail(attempt, { reason, isSuspect: true, isBlameless: false });
   }
 
   private remove(member: Member<J, Address>, failure: Failure): void {
@@ -300,14 +300,14 @@ export class JobQueue<J extends Job, Address> {
     this.idle.delete(member);
   }
 
-  private fail(attempt: Attempt<J, Address>, { why, isSuspect, isBlameless }: Failure): void {
+  private fail(attempt: Attempt<J, Address>, { reason, isSuspect, isBlameless }: Failure): void {
     const { entry } = attempt;
     const { attemptsMax } = this.rules;
     this.options.counts.failedAttempts++;
     this.retry(attempt, isSuspect);
     const isCounted = attemptsMax !== undefined || this.judge(entry, isBlameless);
     if (isCounted && ++entry.failures >= (attemptsMax ?? ATTEMPTS_DEFAULT))
-      this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${why}`);
+      this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${reason}`);
   }
 
   /** Pauses a job that has failed, and returns whether the failure counts against it. */

@@ -1,6 +1,6 @@
 import type { Subject } from '../auth/chain/stored-rules.js';
 import { readRules } from '../auth/chain/topic-rules.js';
-import { type Credentials, isWholeHash, parseScram, storedLoginFault } from '../auth/credentials.js';
+import { type Credentials, isWholeHash, parseScram, storedLoginError } from '../auth/credentials.js';
 import { parseForeignHash } from '../auth/foreign-hashes.js';
 import type { StoredAccess } from '../auth/io/sources.js';
 import { mapKeyError } from '../kv/map/map-codec.js';
@@ -36,7 +36,7 @@ export const USER: RecordKind<User> = {
   read(json) {
     const { tenant, name, hash, scram, changedAtMs } = json as User;
     const isWhole = isUserHash(hash) && (scram === undefined || parseScram(scram) !== undefined);
-    return isWhole && Number.isFinite(changedAtMs) && userFault(tenant, name) === undefined
+    return isWhole && Number.isFinite(changedAtMs) && userError(tenant, name) === undefined
       ? (json as User)
       : undefined;
   },
@@ -60,21 +60,21 @@ export function ruleListId({ tenant, kind, name }: Subject): string {
   return `${tenant}/${kind}/${name}`;
 }
 
-export function tenantFault(tenant: string): string | undefined {
+export function tenantError(tenant: string): string | undefined {
   return tenant.includes('/') ? 'a tenant with stored users or rules cannot have "/" in its name' : undefined;
 }
 
 /** Says why no client could log in as this user. The user name in CONNECT is `TENANT/NAME`, as in the password file. */
-export function userFault(tenant: string, name: string): string | undefined {
+export function userError(tenant: string, name: string): string | undefined {
   if (tenant === DEFAULT_TENANT && name.includes('/'))
     return `a user name of the tenant ${DEFAULT_TENANT} cannot contain "/": name the tenant separately`;
-  return tenantFault(tenant) ?? storedLoginFault(joinLogin(tenant, name));
+  return tenantError(tenant) ?? storedLoginError(joinLogin(tenant, name));
 }
 
 /** Says why this user could not be stored, or could not log in. */
-export function newUserFault(user: Pick<User, 'tenant' | 'name'>): string | undefined {
+export function newUserError(user: Pick<User, 'tenant' | 'name'>): string | undefined {
   if (user.name.length > NAME_LENGTH_MAX) return `a user name has ${NAME_LENGTH_MAX} characters at most`;
-  return userFault(user.tenant, user.name) ?? mapKeyError(prefixOf(USER) + userId(user));
+  return userError(user.tenant, user.name) ?? mapKeyError(prefixOf(USER) + userId(user));
 }
 
 export function isUserHash(hash: string): boolean {
@@ -87,7 +87,7 @@ export function applyAccess({ users, rules }: StoredAccess, changes: readonly Re
     const [, , tenant = '', ...rest] = key.split('/');
     if (users !== undefined && key.startsWith(prefixOf(USER))) {
       const name = rest.join('/');
-      if (userFault(tenant, name) === undefined)
+      if (userError(tenant, name) === undefined)
         users.set(joinLogin(tenant, name), credentialsOf(readRecord(USER, text)));
     } else if (rules !== undefined && key.startsWith(prefixOf(RULE_LIST))) {
       const subject = { tenant, kind: rest[0] as Subject['kind'], name: rest.slice(1).join('/') };

@@ -41,7 +41,7 @@ export class Budgets {
   }
 
   /** Says why a change does not fit, or returns undefined. A record may always shrink. */
-  fault(key: string, previous: string | undefined, next: string): string | undefined {
+  error(key: string, previous: string | undefined, next: string): string | undefined {
     const { name, count, bytes } = this.budgetOf(key);
     if (previous === undefined && count >= RECORDS_MAX)
       return `there are ${RECORDS_MAX} ${name} already: delete some first`;

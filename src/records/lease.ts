@@ -59,9 +59,9 @@ export class Lease {
   }
 
   /** Takes the map's answer to a probe. Returns true if it ends a gap, so that the records must be listed again. */
-  onContact(askedMs: number, nowMs: number): boolean {
-    const endsGap = nowMs >= this.contactUntilMs && nowMs < askedMs + LEASE_MS;
-    this.contactUntilMs = Math.max(this.contactUntilMs, askedMs + LEASE_MS);
+  onContact(requestedMs: number, nowMs: number): boolean {
+    const endsGap = nowMs >= this.contactUntilMs && nowMs < requestedMs + LEASE_MS;
+    this.contactUntilMs = Math.max(this.contactUntilMs, requestedMs + LEASE_MS);
     if (endsGap) this.beginEpoch(nowMs);
     return endsGap;
   }

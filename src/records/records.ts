@@ -173,12 +173,12 @@ export class Records {
   }
 
   /** Says why these records, by their ids, would not all fit beside the present ones. */
-  lackOfRoom<Value>(kind: RecordKind<Value>, values: ReadonlyMap<string, Value>): string | undefined {
+  lackOfCapacity<Value>(kind: RecordKind<Value>, values: ReadonlyMap<string, Value>): string | undefined {
     const budgets = this.budgets.copy();
     for (const [id, value] of values) {
       const key = prefixOf(kind) + id;
       const [previous, next] = [this.copy.get(key)?.text, JSON.stringify(value)];
-      const lack = budgets.fault(key, previous, next);
+      const lack = budgets.error(key, previous, next);
       if (lack !== undefined) return lack;
       budgets.count(key, previous, next);
     }
@@ -187,16 +187,16 @@ export class Records {
 
   /** Updates a record of any kind by its key. @throws RecordsError. */
   async updateText(key: string, update: TextUpdate): Promise<string | undefined> {
-    const fault = key.startsWith(RECORD_PREFIX)
+    const error = key.startsWith(RECORD_PREFIX)
       ? mapKeyError(key)
       : `a key has to start with ${RECORD_PREFIX}`;
-    if (fault !== undefined) throw new RecordsError('invalid', `the name cannot be stored: ${fault}`);
+    if (error !== undefined) throw new RecordsError('invalid', `the name cannot be stored: ${error}`);
     return this.authority.commit(key, text => {
       const next = update(text);
       if (next === undefined) return undefined;
       if (Buffer.byteLength(next) > MAP_VALUE_BYTES_MAX)
         throw new RecordsError('invalid', `a record has ${MAP_VALUE_BYTES_MAX} bytes at most`);
-      const lack = this.budgets.fault(key, text, next);
+      const lack = this.budgets.error(key, text, next);
       if (lack !== undefined) throw new RecordsError('full', lack);
       return next;
     });

@@ -77,14 +77,14 @@ export class Replication {
   /** Probes overlap, so that one which went to a frozen leader does not delay the next. */
   private async probe(): Promise<void> {
     const { map, nowMs, onStatus } = this.options;
-    const askedMs = (this.probedMs = nowMs());
+    const requestedMs = (this.probedMs = nowMs());
     try {
       await map.get(RECORD_PREFIX);
     } catch (error) {
       if (error instanceof RecordsError) return;
       throw error;
     }
-    if (this.lease.onContact(askedMs, nowMs())) this.refresh();
+    if (this.lease.onContact(requestedMs, nowMs())) this.refresh();
     onStatus();
   }
 

@@ -343,7 +343,7 @@ export class Interest {
         return this.rangeIndex.takeRange(stream.host.number, reader, done);
       }
       case OP.INTEREST_REQUEST:
-        return this.ranges.asked(stream);
+        return this.ranges.requested(stream);
       case OP.INTEREST_SEEN:
         return this.onSeen(stream, reader.u53(), reader.u32());
       case OP.INTEREST_BEAT:
@@ -391,11 +391,11 @@ export class Interest {
     if (!isLast) return;
     stream.filters.complete();
     stream.hasFullSet = true;
-    if (this.open) this.askForRanges(stream);
+    if (this.open) this.requestRanges(stream);
     this.updateReadiness();
   }
 
-  private askForRanges(stream: HostStream): void {
+  private requestRanges(stream: HostStream): void {
     if (!this.rangeIndex.needsRanges) return;
     beginInterest(this.frame, OP.INTEREST_REQUEST);
     this.send(stream);
@@ -511,7 +511,7 @@ export class Interest {
       if (missing.length > 0)
         this.env.log.warn({ missing }, 'this node begins without knowing the subscriptions of all others');
       this.open = true;
-      for (const stream of this.streams.values()) if (stream.hasFullSet) this.askForRanges(stream);
+      for (const stream of this.streams.values()) if (stream.hasFullSet) this.requestRanges(stream);
     }
     if (this.open && this.hasCaughtUp) this.caches.onCurrent();
   }

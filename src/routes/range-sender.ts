@@ -97,7 +97,7 @@ export class RangeSender {
   }
 
   /** Handles INTEREST_ASK. */
-  asked(stream: HostStream): void {
+  requested(stream: HostStream): void {
     const listed = [...this.sets].filter(({ isListed }) => isListed);
     this.transfers.set(
       stream,

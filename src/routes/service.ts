@@ -101,12 +101,12 @@ export class RoutesService implements InterestCaches, RangeIndex {
     const callId = body.u32();
     switch (op) {
       case OP.REPLY:
-        return this.feed.answered(peer, callId);
+        return this.feed.responded(peer, callId);
       case OP.ROUTES_LOAD:
         return this.feed.load(peer, callId);
       case OP.ROUTES_MATCH:
       case OP.ROUTES_CONFIRM:
-        return this.ask(peer, op, callId, body);
+        return this.request(peer, op, callId, body);
       case OP.ROUTES_ADD:
       case OP.ROUTES_REMOVE:
         return this.change(peer, op === OP.ROUTES_ADD, callId, body);
@@ -121,16 +121,16 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   // -- Queries -------------------------------------------------------------------------------------------------
 
-  private ask(peer: number, op: Op, callId: number, body: ByteReader): void {
+  private request(peer: number, op: Op, callId: number, body: ByteReader): void {
     if (this.interest?.isCurrent === false)
       this.parked.push({ peer, op, callId, body: Buffer.from(body.raw(body.remaining)) });
     else {
-      this.answer(peer, op, callId, body);
+      this.response(peer, op, callId, body);
       this.out.sendAll(this.options.send);
     }
   }
 
-  private answer(peer: number, op: Op, callId: number, body: ByteReader): void {
+  private response(peer: number, op: Op, callId: number, body: ByteReader): void {
     this.feed.flush();
     const reply = this.out.begin(peer, OP.REPLY, callId).u8(STATUS.OK);
     if (op === OP.ROUTES_MATCH) this.index.match(body, reply);
@@ -142,7 +142,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     if (this.parked.length === 0) return;
     const { parked } = this;
     this.parked = [];
-    for (const { peer, op, callId, body } of parked) this.answer(peer, op, callId, this.reader.over(body));
+    for (const { peer, op, callId, body } of parked) this.response(peer, op, callId, this.reader.over(body));
     this.out.sendAll(this.options.send);
   }
 
@@ -166,7 +166,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
 
   private onStored(store: number, body: ByteReader): void {
     if (this.needsRanges && this.index.stored.setKeySpace(store, readKeySpace(body)))
-      this.feed.forgetAnswers();
+      this.feed.forgetResponses();
   }
 
   takeRange(source: number, part: ByteReader, done: () => void): void {
@@ -175,11 +175,11 @@ export class RoutesService implements InterestCaches, RangeIndex {
   }
 
   private applyRange(source: number, part: ByteReader): void {
-    if (this.needsRanges && this.index.stored.takeRange(source, part)) this.feed.forgetAnswers();
+    if (this.needsRanges && this.index.stored.takeRange(source, part)) this.feed.forgetResponses();
   }
 
   endRanges(host: number): void {
-    if (this.index.stored.endRanges(host)) this.feed.forgetAnswers();
+    if (this.index.stored.endRanges(host)) this.feed.forgetResponses();
   }
 
   /** Records that an mqtt thread has reported all its routes, or has died. */
@@ -236,7 +236,7 @@ export class RoutesService implements InterestCaches, RangeIndex {
     if (interest === null) return;
     const before = [...interest.streams.keys()];
     interest.hosts(list);
-    if (before.some(peer => !interest.streams.has(peer))) this.feed.forgetAnswers();
+    if (before.some(peer => !interest.streams.has(peer))) this.feed.forgetResponses();
   }
 
   /** Runs periodic work. The caller invokes it about once a second. */

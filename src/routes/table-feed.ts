@@ -72,7 +72,7 @@ export class TableFeed {
   }
 
   /** Makes all threads forget the receivers of all signatures, without waiting for them. */
-  forgetAnswers(): void {
+  forgetResponses(): void {
     this.table.changes.forgetReceivers();
     this.flush();
   }
@@ -86,9 +86,9 @@ export class TableFeed {
     const id = (this.lastId = (this.lastId % ID_MAX) + 1);
     const round: Round = { id, waiting: new Set(), done };
     for (const [peer, follower] of this.followers) {
-      const isAsked = peer !== alone && (hasChanges || follower.hasUnconfirmed);
-      if (!isAsked && !hasChanges) continue;
-      if (this.sendChanges(peer, follower, isAsked ? id : 0) && isAsked) round.waiting.add(peer);
+      const isRequested = peer !== alone && (hasChanges || follower.hasUnconfirmed);
+      if (!isRequested && !hasChanges) continue;
+      if (this.sendChanges(peer, follower, isRequested ? id : 0) && isRequested) round.waiting.add(peer);
     }
     this.clear();
     if (round.waiting.size > 0) this.roundsById.set(id, round);
@@ -97,7 +97,7 @@ export class TableFeed {
   }
 
   /** Handles a thread's reply. A reply to an earlier incarnation of this thread matches no round. */
-  answered(peer: number, id: number): void {
+  responded(peer: number, id: number): void {
     this.roundsById.get(id)?.waiting.delete(peer);
     this.release();
   }

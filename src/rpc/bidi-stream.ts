@@ -9,7 +9,7 @@ import { MALFORMED, TOO_LARGE } from './wire.js';
 export interface BidiSink<Response> {
   message(message: Response): void;
   /** Called when the server accepts messages again, after `send` has returned false. */
-  room?(): void;
+  writable?(): void;
   /** The server has ended the stream. Exactly one of `ended` and `failed` is called, unless the stream is cancelled. */
   ended(): void;
   /** `unknown-outcome`: what was sent may have arrived or not. */
@@ -50,7 +50,7 @@ export class BidiStream<Request, Response> implements Dependent, Task {
     const call = { deadlineMs: Number.POSITIVE_INFINITY, tenant, server: picked.id };
     this.stream = picked.endpoint.stream(path, call, {
       message: body => this.onMessage(body),
-      room: () => sink.room?.(),
+      writable: () => sink.writable?.(),
       ended: () => {
         if (this.finish()) sink.ended();
       },
@@ -63,7 +63,7 @@ export class BidiStream<Request, Response> implements Dependent, Task {
     return this.server?.id;
   }
 
-  /** Always accepts the message. Returns false if the sender should wait for `room`. */
+  /** Always accepts the message. Returns false if the sender should wait for `writable`. */
   send(message: Request): boolean {
     if (this.isOver || this.stream === undefined) return true;
     const { method } = this;

@@ -76,7 +76,7 @@ export class UnaryCaller<Request, Response> {
   }
 
   /** Like `call`, but returns a promise, which never rejects. */
-  ask(request: Request, options: CallOptions = {}): Promise<RpcResult<Response>> {
+  request(request: Request, options: CallOptions = {}): Promise<RpcResult<Response>> {
     return new Promise(resolve => this.call(request, options, resolve));
   }
 }

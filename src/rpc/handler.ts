@@ -20,7 +20,7 @@ export interface Reply<Response> {
 /** The server's end of a stream both ways. */
 export interface BidiWriter<Response> {
   readonly caller: Caller;
-  /** Always accepts the message. Returns false if the sender should wait for `room`. */
+  /** Always accepts the message. Returns false if the sender should wait for `writable`. */
   send(message: Response): boolean;
   /** Stops and starts the delivery of messages. */
   pause(): void;
@@ -32,7 +32,7 @@ export interface BidiHandler<Request> {
   message(message: Request): void;
   /** The caller has no more to send. */
   ended?(): void;
-  room?(): void;
+  writable?(): void;
   /** The server is draining, and waits a limited time for this stream to end. */
   draining?(): void;
   /** The stream is over, whoever ended it. */

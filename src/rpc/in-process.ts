@@ -69,7 +69,7 @@ export const NO_STREAM: StreamCall<unknown> = {
 
 const UNARY_SENT = 0;
 const UNARY_RUNNING = 1;
-const UNARY_ANSWERED = 2;
+const UNARY_RESPONDED = 2;
 const UNARY_ENDED = 3;
 
 class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
@@ -104,7 +104,7 @@ class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
     if (this.state === UNARY_SENT) {
       this.state = UNARY_RUNNING;
       this.remote = this.endpoint.unary(this.method, this.body, this.context, this);
-    } else if (this.state === UNARY_ANSWERED) {
+    } else if (this.state === UNARY_RESPONDED) {
       this.state = UNARY_ENDED;
       if (this.failure === undefined) this.sink.done(this.body);
       else this.sink.failed(this.failure);
@@ -113,21 +113,21 @@ class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
 
   done(body: Body): void {
     if (this.state !== UNARY_RUNNING) return;
-    this.state = UNARY_ANSWERED;
+    this.state = UNARY_RESPONDED;
     this.body = body;
     this.agenda.soon(this);
   }
 
   failed(failure: RpcFailure): void {
     if (this.state !== UNARY_RUNNING) return;
-    this.state = UNARY_ANSWERED;
+    this.state = UNARY_RESPONDED;
     this.failure = failure;
     this.agenda.soon(this);
   }
 
   /** Fails the call. The queued task then delivers the failure instead of sending the request. */
   broken(failure: RpcFailure): void {
-    this.state = UNARY_ANSWERED;
+    this.state = UNARY_RESPONDED;
     this.failure = failure;
   }
 
@@ -142,7 +142,7 @@ interface PipeReader<Body> {
   message(body: Body): void;
   ended(): void;
   /** The pipe has space again, after `push` has returned false. */
-  room(): void;
+  writable(): void;
 }
 
 /** One direction of a stream: what was written and not yet read. */
@@ -198,9 +198,9 @@ class Pipe<Body> implements Task {
     if (this.isClosed || this.waiting.length > 0) return;
     if (this.isFull) {
       this.isFull = false;
-      this.reader.room();
+      this.reader.writable();
     }
-    // The writer may have written more, or ended, inside the `room` callback.
+    // The writer may have written more, or ended, inside the `writable` callback.
     if (this.isEnded && this.waiting.length === 0 && !this.isPaused && !this.isClosed) {
       this.isClosed = true;
       this.reader.ended();
@@ -251,7 +251,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
           if (!this.remote.write(body)) this.up.pause();
         },
         ended: () => this.remote.end(),
-        room: () => this.sink.room(),
+        writable: () => this.sink.writable(),
       },
       agenda,
     );
@@ -259,7 +259,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
       {
         message: body => this.sink.message(body),
         ended: () => this.finish(() => this.sink.ended()),
-        room: () => this.remote.resume(),
+        writable: () => this.remote.resume(),
       },
       agenda,
     );
@@ -279,7 +279,7 @@ class InProcessStream<Body> implements StreamCall<Body>, Task {
       message: body => {
         if (!this.down.push(body)) this.remote.pause();
       },
-      room: () => this.up.resume(),
+      writable: () => this.up.resume(),
       ended: () => this.down.end(),
       failed: reason => this.fail(reason),
     });

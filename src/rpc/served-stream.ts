@@ -50,7 +50,7 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
     this.isBlocked = false;
     if (!this.needsDrain || this.isClosed) return;
     this.needsDrain = false;
-    this.handler.room?.();
+    this.handler.writable?.();
   }
 
   /** The caller has no more to send. */
@@ -94,7 +94,7 @@ export class ServedBidiStream implements StreamCall<unknown>, ServedStream {
   private release(): void {
     if (!this.isHeld) return;
     this.isHeld = false;
-    if (!this.isClosed) this.parts.sink.room();
+    if (!this.isClosed) this.parts.sink.writable();
   }
 
   private close(): boolean {

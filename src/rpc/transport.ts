@@ -61,7 +61,7 @@ export interface UnarySink<Body = Uint8Array> {
 export interface StreamSink<Body = Uint8Array> {
   message(body: Body): void;
   /** Called when the peer accepts messages again, after `write` has returned false. */
-  room(): void;
+  writable(): void;
   /** The peer has no more to send, and everything it sent was delivered. A client's call is over then. */
   ended(): void;
   failed(failure: RpcFailure): void;
@@ -72,7 +72,7 @@ export interface Call {
 }
 
 export interface StreamCall<Body = Uint8Array> extends Call {
-  /** Always accepts the body. Returns false if the peer's flow-control window is full: wait for `room`. */
+  /** Always accepts the body. Returns false if the peer's flow-control window is full: wait for `writable`. */
   write(body: Body): boolean;
   /** Stops and starts the delivery of messages: back-pressure to the peer. */
   pause(): void;

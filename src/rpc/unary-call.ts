@@ -82,7 +82,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
   }
 
   run(): void {
-    this.answer(this.failure!);
+    this.response(this.failure!);
   }
 
   done(body: unknown): void {
@@ -90,8 +90,8 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     const { method } = this.scope;
     const value = this.server!.wire.decode(method.response, body, method.messageBytesMax);
     if (value === MALFORMED)
-      this.answer(rpcFailure('unknown-outcome', `${this.where()}: the answer cannot be read`));
-    else this.answer({ kind: 'ok', value });
+      this.response(rpcFailure('unknown-outcome', `${this.where()}: the answer cannot be read`));
+    else this.response({ kind: 'ok', value });
   }
 
   failed(failure: RpcFailure): void {
@@ -115,15 +115,15 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.link?.cancel();
     const last = this.failure === undefined ? '' : `; before: ${this.failure.detail}`;
     if (isUnderWay || this.isInDoubt)
-      this.answer(rpcFailure('deadline', `${this.where()}: no answer in time${last}`));
-    else this.answer(rpcFailure('unavailable', `${this.where()}: no server took it in time${last}`));
+      this.response(rpcFailure('deadline', `${this.where()}: no answer in time${last}`));
+    else this.response(rpcFailure('unavailable', `${this.where()}: no server took it in time${last}`));
   }
 
   cancel(): void {
     if (this.isEnded) return;
     const isInDoubt = this.server !== undefined || this.isInDoubt;
     this.link?.cancel();
-    this.answer(
+    this.response(
       rpcFailure(isInDoubt ? 'unknown-outcome' : 'aborted', `${this.scope.path}: cancelled by the caller`),
     );
   }
@@ -174,7 +174,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     }
     if (!this.mayTryAgain(failure)) {
       if (isFirst) this.refuse(failure);
-      else this.answer(failure);
+      else this.response(failure);
       return;
     }
     const { context } = this.scope;
@@ -224,7 +224,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
     this.link = undefined;
   }
 
-  private answer(result: RpcResult<Response>): void {
+  private response(result: RpcResult<Response>): void {
     if (this.isEnded) return;
     this.isEnded = true;
     this.scope.open--;

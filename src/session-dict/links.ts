@@ -82,7 +82,7 @@ export class OutboundLink {
   sequence = 0;
   firstSentMs = 0;
   /** The sequence number of the last answered batch. An empty batch is sent if it is below `probeSequence`. */
-  answeredSequence = 0;
+  respondedSequence = 0;
   probeSequence = 1;
   retryAtMs = 0;
   /** Releases alone are not sent before this time. */
@@ -224,8 +224,8 @@ export class HostLinks {
   /** Counts the hosts that have answered since the last probe, and the hosts that have not. */
   countResponsive(): { readonly responsive: number; readonly silent: number } {
     let responsive = 0;
-    for (const { answeredSequence, probeSequence } of this.links.values())
-      if (answeredSequence >= probeSequence) responsive++;
+    for (const { respondedSequence, probeSequence } of this.links.values())
+      if (respondedSequence >= probeSequence) responsive++;
     return { responsive, silent: this.links.size - responsive };
   }
 
@@ -238,12 +238,12 @@ export class HostLinks {
   private send(link: OutboundLink): void {
     if (link.inFlight === null) {
       // The first batch is sent even if it is empty, because it tells the receiver that earlier epochs are void.
-      if (link.queued.length === 0 && link.answeredSequence >= link.probeSequence) {
+      if (link.queued.length === 0 && link.respondedSequence >= link.probeSequence) {
         this.busy.delete(link);
         return;
       }
       const { queued } = link;
-      const mayWait = link.hasOnlyReleases && link.answeredSequence >= link.probeSequence;
+      const mayWait = link.hasOnlyReleases && link.respondedSequence >= link.probeSequence;
       if (mayWait && this.nowMs < link.releasesWaitUntilMs) return;
       const count = countFitting(queued);
       if (count === queued.length) link.hasOnlyReleases = true;
@@ -278,7 +278,7 @@ export class HostLinks {
       return;
     }
     link.inFlight = null;
-    link.answeredSequence = link.sequence;
+    link.respondedSequence = link.sequence;
     for (const message of response.messages) this.events.onControlMessage(link.host, message);
   }
 

@@ -5,7 +5,7 @@ import { bidiStream, type Codec, defineService } from '../rpc/service.js';
 const BATCHES_PER_FRAME_MAX = 4_096;
 
 /** The status of a response. */
-const ANSWERED = 0;
+const RESPONDED = 0;
 const REFUSED = 2;
 
 /** The response to a batch, or undefined if the batch was refused. */
@@ -45,10 +45,10 @@ const responses: Codec<readonly Response[]> = {
   encode(all) {
     const writer = writerFor(all);
     for (const response of all)
-      writer.u8(response === undefined ? REFUSED : ANSWERED).blob(response ?? NO_BYTES);
+      writer.u8(response === undefined ? REFUSED : RESPONDED).blob(response ?? NO_BYTES);
     return writer.view();
   },
-  decode: frame => partsOf(frame, 1, (body, status) => (status === ANSWERED ? body : undefined)),
+  decode: frame => partsOf(frame, 1, (body, status) => (status === RESPONDED ? body : undefined)),
 };
 
 /**

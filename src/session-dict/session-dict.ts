@@ -171,7 +171,7 @@ export class SessionDict {
       self: cluster.self,
       nowMs: () => clock.monotonicMs(),
       isSilent: host => this.registrars!.isSilent(host),
-      ask: (host, claim, { key, connectedMs: value }) =>
+      request: (host, claim, { key, connectedMs: value }) =>
         this.registrars!.reply(host, { kind: MESSAGE.CHECK, key, claim, value }),
     });
   }
@@ -210,7 +210,7 @@ export class SessionDict {
       const status = reader.u8() as Status;
       this.onProbed(callId, status === STATUS.GONE);
       this.onPublished(callId, status);
-      this.onKickAnswered(callId);
+      this.onKickResponse(callId);
     } else {
       const ownership = readOwnership(reader);
       const { tenant, clientId, connection, connectedMs } = ownership;
@@ -259,7 +259,7 @@ export class SessionDict {
   private grantOrQueue(waiting: PendingClaim, registrar: OutboundLink | null): void {
     const { key, owner, callId, awaitsRegistrar } = waiting;
     if (registrar === null && !this.evictions.has(key)) {
-      this.answer(owner, callId, STATUS.OK);
+      this.response(owner, callId, STATUS.OK);
       return;
     }
     this.waiting.set(owner.claim, waiting);
@@ -268,7 +268,7 @@ export class SessionDict {
     if (!awaitsRegistrar) this.settle(owner);
   }
 
-  private answer(owner: Owner, callId: number, status: Status): void {
+  private response(owner: Owner, callId: number, status: Status): void {
     owner.isOpen = status === STATUS.OK;
     if (owner.peer === WILL_PEER) this.pendingWills!.onClaimed(callId, status);
     else this.reply(owner.peer, callId, status);
@@ -289,7 +289,7 @@ export class SessionDict {
     )
       return;
     this.waiting.delete(owner.claim);
-    this.answer(owner, waiting.callId, STATUS.OK);
+    this.response(owner, waiting.callId, STATUS.OK);
   }
 
   /** Removes the entry of a connection that has ended. */
@@ -310,16 +310,16 @@ export class SessionDict {
   }
 
   /** Kicks an owner that has lost its client id, or answers GONE if its claim was still waiting. */
-  private displace(key: string, owner: Owner, why: number = KICK.TAKEN_OVER): void {
+  private displace(key: string, owner: Owner, reason: number = KICK.TAKEN_OVER): void {
     const waiting = this.waiting.get(owner.claim);
-    if (waiting === undefined) this.kick(key, owner, why);
+    if (waiting === undefined) this.kick(key, owner, reason);
     else {
       this.waiting.delete(owner.claim);
-      this.answer(owner, waiting.callId, STATUS.GONE);
+      this.response(owner, waiting.callId, STATUS.GONE);
     }
   }
 
-  private kick(key: string, { peer, connection }: Owner, why: number): void {
+  private kick(key: string, { peer, connection }: Owner, reason: number): void {
     const eviction = this.evictions.get(key);
     if (eviction === undefined) this.evictions.set(key, { kicks: 1, closers: [] });
     else eviction.kicks++;
@@ -331,7 +331,7 @@ export class SessionDict {
     const callId = this.nextCall();
     this.kicks.set(callId, { key, peer });
     const { writer } = this;
-    writer.reset().u8(OP.DICT_KICK).u32(callId).u32(connection).u8(why);
+    writer.reset().u8(OP.DICT_KICK).u32(callId).u32(connection).u8(reason);
     this.send(peer, writer.bytes, 0, writer.length);
   }
 
@@ -340,7 +340,7 @@ export class SessionDict {
     return this.lastCall;
   }
 
-  private onKickAnswered(callId: number): void {
+  private onKickResponse(callId: number): void {
     const kick = this.kicks.get(callId);
     if (kick === undefined) return;
     this.kicks.delete(callId);
@@ -361,11 +361,11 @@ export class SessionDict {
   /** Drops the connections of an mqtt thread that died. Its replacement must already be reachable. */
   peerLost(peer: number): void {
     for (const [key, owner] of this.entries) if (owner.peer === peer) this.release(key, owner);
-    for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onKickAnswered(callId);
+    for (const [callId, kick] of [...this.kicks]) if (kick.peer === peer) this.onKickResponse(callId);
     for (const [callId, probe] of this.probes) if (probe.peer === peer) this.onProbed(callId, false);
     for (const callId of this.pendingWills?.callsTo(peer) ?? []) {
       this.onPublished(callId, STATUS.UNAVAILABLE);
-      this.onKickAnswered(callId);
+      this.onKickResponse(callId);
     }
     this.registrars?.drainLocal();
   }
@@ -403,10 +403,10 @@ export class SessionDict {
   receive(batch: Uint8Array): Uint8Array | undefined {
     const { registrars } = this;
     if (registrars === undefined) return undefined;
-    const answer = registrars.receive(batch);
+    const response = registrars.receive(batch);
     registrars.drainLocal();
     registrars.wake();
-    return answer;
+    return response;
   }
 
   private notify(key: string, { registeredAt, claim, sinceMs }: Owner, kind: number): void {
@@ -415,7 +415,7 @@ export class SessionDict {
 
   private onControlMessage(host: number, { kind, key, claim, value }: DictMessage): void {
     if (kind === MESSAGE.CHECK) return this.probe(key, value, host, claim);
-    if (kind > MESSAGE.CHECK) return this.willChecks!.onAnswer(host, claim, kind === MESSAGE.SUPERSEDED);
+    if (kind > MESSAGE.CHECK) return this.willChecks!.onResponse(host, claim, kind === MESSAGE.SUPERSEDED);
     if (kind === MESSAGE.CLOSE) {
       this.close(key, claim, host, value);
       return;
@@ -460,7 +460,7 @@ export class SessionDict {
   /** Handles CHECK. An owner may be waiting for this very will, and only its thread knows whether it has been accepted. */
   private probe(key: string, connectedMs: number, host: number, checkId: number): void {
     const owner = this.entries.get(key);
-    if (!owner?.isOpen || owner.peer === WILL_PEER) return this.answerCheck(host, checkId, false);
+    if (!owner?.isOpen || owner.peer === WILL_PEER) return this.respondToCheck(host, checkId, false);
     const callId = this.nextCall();
     this.probes.set(callId, { peer: owner.peer, host, checkId });
     const writer = this.writer.reset().u8(OP.DICT_PROBE).u32(callId).u32(owner.connection).u53(connectedMs);
@@ -471,10 +471,10 @@ export class SessionDict {
     const probe = this.probes.get(callId);
     if (probe === undefined) return;
     this.probes.delete(callId);
-    this.answerCheck(probe.host, probe.checkId, isSuperseded);
+    this.respondToCheck(probe.host, probe.checkId, isSuperseded);
   }
 
-  private answerCheck(host: number, checkId: number, isSuperseded: boolean): void {
+  private respondToCheck(host: number, checkId: number, isSuperseded: boolean): void {
     const kind = isSuperseded ? MESSAGE.SUPERSEDED : MESSAGE.NOT_SUPERSEDED;
     this.registrars?.reply(host, { kind, key: '', claim: checkId, value: 0 });
   }

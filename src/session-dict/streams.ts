@@ -58,13 +58,13 @@ export class BatchStreams {
   }
 
   private open(host: number): HostStream {
-    const unanswered: SentBatch[] = [];
+    const pending: SentBatch[] = [];
     const message = (responses: readonly Response[]): void => {
-      for (const response of responses) unanswered.shift()?.done(response);
+      for (const response of responses) pending.shift()?.done(response);
     };
     const drop = (): void => this.drop(host, hostStream);
     const stream = this.client.notes.open({ key: String(host) }, { message, ended: drop, failed: drop });
-    const hostStream = { stream, unanswered };
+    const hostStream = { stream, unanswered: pending };
     this.streams.set(host, hostStream);
     return hostStream;
   }
@@ -83,7 +83,7 @@ export function batchHandlers(receive: (batch: Uint8Array) => Uint8Array | undef
       message(batches) {
         if (!writer.send(batches.map(batch => receive(batch)))) writer.pause();
       },
-      room: () => writer.resume(),
+      writable: () => writer.resume(),
       ended: () => writer.end(),
       // Every batch is answered at once, so an open stream has no work that should delay a shutdown.
       draining: () => writer.end(),

@@ -12,8 +12,8 @@ export interface WillChecksContext {
   readonly self: number;
   nowMs(): number;
   isSilent(host: number): boolean;
-  /** Asks a host, which may be this one. Its answer goes to `onAnswer` with the same id. */
-  ask(host: number, id: number, check: WillCheck): void;
+  /** Asks a host, which may be this one. Its answer goes to `onResponse` with the same id. */
+  request(host: number, id: number, check: WillCheck): void;
 }
 
 interface Pending {
@@ -28,8 +28,8 @@ interface Round {
   /** The checks for which no host has reported a newer connection, by id. */
   readonly open: Map<number, Pending>;
   /** The number of missing answers of each host that owes any. */
-  readonly owed: Map<number, number>;
-  readonly answered: Set<number>;
+  readonly outstanding: Map<number, number>;
+  readonly responded: Set<number>;
 }
 
 const ROUND_CHECKS_MAX = 1_000; // @tiny 1 2
@@ -92,18 +92,18 @@ export class WillChecks {
     this.gathered.push({ check, dueMs: this.runningMs + TIMINGS.refuseAfterMs });
   }
 
-  onAnswer(host: number, id: number, isSuperseded: boolean): void {
+  onResponse(host: number, id: number, isSuperseded: boolean): void {
     const { round } = this;
-    const owed = round?.owed.get(host);
-    if (round === undefined || owed === undefined || id < round.firstId) return;
+    const outstanding = round?.outstanding.get(host);
+    if (round === undefined || outstanding === undefined || id < round.firstId) return;
     if (isSuperseded) {
       round.open.get(id)?.check.done(true);
       round.open.delete(id);
     }
-    round.owed.set(host, owed - 1);
-    if (owed > 1) return;
-    round.owed.delete(host);
-    round.answered.add(host);
+    round.outstanding.set(host, outstanding - 1);
+    if (outstanding > 1) return;
+    round.outstanding.delete(host);
+    round.responded.add(host);
   }
 
   /** Ends a round that is answered or overdue, and begins the next one. */
@@ -112,8 +112,8 @@ export class WillChecks {
     this.observeTime();
     const { round } = this;
     if (round !== undefined) {
-      const waitMs = this.isHalf(round.answered.size) ? ROUND_MS : TIMINGS.claimWaitMs;
-      if (round.owed.size > 0 && this.runningMs - round.beganMs < waitMs) return;
+      const waitMs = this.isHalf(round.responded.size) ? ROUND_MS : TIMINGS.claimWaitMs;
+      if (round.outstanding.size > 0 && this.runningMs - round.beganMs < waitMs) return;
       this.end(round);
     }
     if (this.gathered.length > 0) this.begin();
@@ -152,19 +152,19 @@ export class WillChecks {
     const firstId = this.lastId + 1;
     const open = new Map<number, Pending>();
     while (gathered.length > 0 && open.size < ROUND_CHECKS_MAX) open.set(++this.lastId, gathered.shift()!);
-    const asked = this.hostIds.filter(host => !context.isSilent(host));
-    const owed = new Map(asked.map(host => [host, open.size]));
-    this.round = { firstId, beganMs: this.runningMs, open, owed, answered: new Set() };
-    for (const host of asked) for (const [id, { check }] of open) context.ask(host, id, check);
+    const requested = this.hostIds.filter(host => !context.isSilent(host));
+    const outstanding = new Map(requested.map(host => [host, open.size]));
+    this.round = { firstId, beganMs: this.runningMs, open, outstanding, responded: new Set() };
+    for (const host of requested) for (const [id, { check }] of open) context.request(host, id, check);
   }
 
-  private end({ open, answered }: Round): void {
+  private end({ open, responded }: Round): void {
     const { runningMs, hostIds } = this;
     this.round = undefined;
-    const isCutOff = !this.isHalf(answered.size);
+    const isCutOff = !this.isHalf(responded.size);
     if (isCutOff) this.awaitsSilentUntilMs = runningMs + TIMINGS.reconnectGraceMs;
     const mustWait =
-      (runningMs < this.awaitsSilentUntilMs && hostIds.some(host => !answered.has(host))) ||
+      (runningMs < this.awaitsSilentUntilMs && hostIds.some(host => !responded.has(host))) ||
       (runningMs < this.awaitsLostUntilMs && this.lost.size > 0);
     const graceMs = isCutOff ? 0 : TIMINGS.reconnectGraceMs;
     for (const pending of open.values())

@@ -39,7 +39,7 @@ import { RejectionTime } from './rejection-time.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
 
 interface Problem {
-  readonly why: string;
+  readonly reason: string;
   readonly remedy?: string | undefined;
   /** The positions of the records that the target has stored nevertheless. */
   readonly stored?: ReadonlySet<number>;
@@ -266,7 +266,7 @@ export class Sink {
   /** Says what the sink would do with a message that it got now. */
   forecast(qos: number, payloadBytes: number): Forecast {
     const { url, problem, settings } = this;
-    const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.why})`}`;
+    const down = `the bridge cannot write to ${url}${problem === undefined ? '' : ` (${problem.reason})`}`;
     const drop = this.dropOf(settings.durable && (qos > 0 || settings.storeQos0), payloadBytes);
     if (drop === 'offline')
       return refused(
@@ -296,9 +296,9 @@ export class Sink {
     this.putBack(this.waiting.takeAll());
   }
 
-  onLocalLost(why: string): void {
+  onLocalLost(reason: string): void {
     this.forgetStored();
-    this.local = { isReady: false, problem: `the local session has no connection: ${why}` };
+    this.local = { isReady: false, problem: `the local session has no connection: ${reason}` };
     this.report();
   }
 
@@ -434,12 +434,13 @@ export class Sink {
     }
   }
 
-  private onRejectedAlone(item: Item, { why, remedy, isAmbiguous = false }: Rejection): void {
+  private onRejectedAlone(item: Item, { reason, remedy, isAmbiguous = false }: Rejection): void {
     const isLast = ++item.attempts === this.settings.attemptsMax;
     const verdict = isLast ? 'give-up' : this.triage.onRejected(item, isAmbiguous);
-    if (verdict === 'give-up') this.giveUp(item, why);
+    if (verdict === 'give-up') this.giveUp(item, reason);
     else if (verdict === 'wait') this.loneDueMs = this.nowMs + LONE_MS;
-    else if (verdict === 'pause') this.pause({ why, remedy: remedy ?? rejectionRemedy(this.options.name) });
+    else if (verdict === 'pause')
+      this.pause({ reason, remedy: remedy ?? rejectionRemedy(this.options.name) });
   }
 
   private pause(problem: Problem, waitMsMin?: number): void {
@@ -452,13 +453,13 @@ export class Sink {
     this.urlIndex = (this.urlIndex + 1) % this.settings.url.length;
   }
 
-  private giveUp(item: Item, why: string): void {
+  private giveUp(item: Item, reason: string): void {
     this.remove(item);
     this.triage.onGivenUp(item);
     this.backoff.reset();
     this.onProgress();
-    this.countDrop('dead_letter', item.publication, why);
-    this.options.deadLetter(item.publication, why, () => this.finish(item), item);
+    this.countDrop('dead_letter', item.publication, reason);
+    this.options.deadLetter(item.publication, reason, () => this.finish(item), item);
   }
 
   private remove(item: Item): void {
@@ -496,7 +497,7 @@ export class Sink {
     const { local, problem, reporter } = this;
     if (local === undefined) return;
     if (!local.isReady) reporter.setState('disconnected', local.problem);
-    else if (problem !== undefined) reporter.setState('disconnected', problem.why, problem.remedy);
+    else if (problem !== undefined) reporter.setState('disconnected', problem.reason, problem.remedy);
     else if (!this.hasProgressed) reporter.setState('connecting', undefined);
     else {
       if (reporter.state !== 'connected') reporter.connects++;

@@ -37,7 +37,7 @@ class Ledger<Source> {
     return this.sums.get(tenant) ?? NO_STATISTICS;
   }
 
-  figuresOf(source: Source, tenant: string): Statistics {
+  statisticsOf(source: Source, tenant: string): Statistics {
     return this.sources.get(source)?.get(tenant) ?? NO_STATISTICS;
   }
 
@@ -69,7 +69,7 @@ function put(map: Map<string, Statistics>, tenant: string, statistics: Statistic
 }
 
 function heldPartOf(statistics: Statistics): Statistics {
-  return trimStatistics(statistics.map((figure, at) => (HELD_AMOUNTS.includes(at) ? figure : 0)));
+  return trimStatistics(statistics.map((statistic, at) => (HELD_AMOUNTS.includes(at) ? statistic : 0)));
 }
 
 /** Sums the reports of a node's threads and of the other nodes, and passes the changes on at each `flush`. */
@@ -117,10 +117,10 @@ export class UsageExchange {
 
   private elsewhere(thread: string, tenant: string): Statistics {
     const { local, held } = this;
-    const heldByOthers = addStatistics(held.sumOf(tenant), held.figuresOf(thread, tenant), -1);
+    const heldByOthers = addStatistics(held.sumOf(tenant), held.statisticsOf(thread, tenant), -1);
     return addStatistics(
       this.ofCluster(tenant),
-      addStatistics(local.figuresOf(thread, tenant), heldByOthers),
+      addStatistics(local.statisticsOf(thread, tenant), heldByOthers),
       -1,
     );
   }

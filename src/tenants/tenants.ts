@@ -115,11 +115,11 @@ export function addStatistics(one: Statistics, other: Statistics, factor = 1): S
 
 /** Returns a copy without the zeros at the end. */
 export function trimStatistics(statistics: Statistics): Statistics {
-  return statistics.slice(0, statistics.findLastIndex(figure => figure !== 0) + 1);
+  return statistics.slice(0, statistics.findLastIndex(statistic => statistic !== 0) + 1);
 }
 
 export function areSameStatistics(one: Statistics, other: Statistics): boolean {
-  return one.length === other.length && one.every((figure, at) => figure === other[at]);
+  return one.length === other.length && one.every((statistic, at) => statistic === other[at]);
 }
 
 export function usageOf(statistics: Statistics): Usage {
@@ -128,5 +128,5 @@ export function usageOf(statistics: Statistics): Usage {
 
 /** Returns whether a tenant has a connection or stored data. */
 export function holdsAnything(statistics: Statistics): boolean {
-  return statistics.some((figure, at) => at < AMOUNTS.length && figure > 0);
+  return statistics.some((statistic, at) => at < AMOUNTS.length && statistic > 0);
 }

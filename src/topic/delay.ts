@@ -31,6 +31,6 @@ export function parseDelay(name: string, nowMs: number): Delay | InvalidDelay | 
   return { kind: 'valid', topic, dueMs: Math.round(nowMs + Math.max(0, delayMs)) };
 }
 
-function invalid(why: string): InvalidDelay {
-  return { kind: 'invalid', why };
+function invalid(reason: string): InvalidDelay {
+  return { kind: 'invalid', why: reason };
 }

@@ -190,11 +190,11 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 /** This scratch memory is used within one synchronous call only. */
 const TEXT = new TextScratch();
 
-function checkText(text: string, limits: TopicLimits, faultOf: typeof topicNameError): TopicCheck {
+function checkText(text: string, limits: TopicLimits, errorOf: typeof topicNameError): TopicCheck {
   if (text.length > PROTOCOL_BYTES_MAX) return invalid(TOPIC_ERROR.tooLong);
   if (LONE_SURROGATE.test(text)) return invalid(TOPIC_ERROR.illFormed);
   const end = TEXT.encode(text);
-  const error = faultOf(TEXT.bytes, 0, end, limits);
+  const error = errorOf(TEXT.bytes, 0, end, limits);
   return error === TOPIC_ERROR.none ? OK : invalid(error);
 }
 

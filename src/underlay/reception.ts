@@ -75,8 +75,8 @@ export class Reception {
       const address = isHostRecord(message.record) ? message.record.address : from;
       if (!refusals.note(address, 'environment', message.environment)) return;
       const theirs = message.environment.slice(0, DETAIL_UNITS_MAX);
-      const why = `cluster.env is "${environment}" here, not "${theirs}"`;
-      outbox.push(path === 'datagram' ? from : address, 0, 'datagram', { kind: 'refused', why });
+      const reason = `cluster.env is "${environment}" here, not "${theirs}"`;
+      outbox.push(path === 'datagram' ? from : address, 0, 'datagram', { kind: 'refused', why: reason });
       return;
     }
     refusals.note(from, 'environment', '');
@@ -99,7 +99,7 @@ export class Reception {
         else detector.onMistaken(message.sequence, message.target);
         break;
       case 'ping-request': {
-        const to = this.answerAddress(by, from, path);
+        const to = this.responseAddress(by, from, path);
         if (to === undefined) break;
         joins.correct(message.target, 0, by, to);
         detector.onPingRequest(message, by, to, nowMs);
@@ -140,7 +140,7 @@ export class Reception {
   }
 
   private onPing(ping: Extract<Message, { kind: 'ping' }>, by: HostId, from: Address, path: Path): void {
-    const to = this.answerAddress(by, from, path);
+    const to = this.responseAddress(by, from, path);
     const { sequence, target } = ping;
     if (target !== this.parts.own.id) {
       if (to !== undefined) this.parts.outbox.push(to, by, path, { kind: 'mistaken', sequence, target });
@@ -169,7 +169,7 @@ export class Reception {
   }
 
   /** Returns the address for an answer: a member's advertised address, or the source of an unknown host's datagram. */
-  private answerAddress(id: HostId, from: Address, path: Path): Address | undefined {
+  private responseAddress(id: HostId, from: Address, path: Path): Address | undefined {
     const member = this.senderOf(id);
     if (member !== undefined) return member.record.address;
     return path === 'datagram' ? from : undefined;

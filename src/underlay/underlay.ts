@@ -165,7 +165,7 @@ export interface UnderlayMachine {
   /** Returns whether a packet comes from a host with other data, whose clocks must not be followed. */
   isForeign(packet: Packet): boolean;
   /** A packet could not be opened: other key, forged or replayed. Counted, and told in words once a minute. */
-  receiveSealed(from: Address, why: 'key' | 'replay' | 'malformed'): void;
+  receiveSealed(from: Address, reason: 'key' | 'replay' | 'malformed'): void;
   unreachable(to: Address, path: Path): void;
   /** To be called at or after `nextDeadlineMs()` of the monotonic clock; calls at other times do no harm. */
   tick(): void;
@@ -310,8 +310,8 @@ export class Underlay implements UnderlayMachine {
     return this.conflicts.kindOf(packet) === 'data';
   }
 
-  receiveSealed(from: Address, why: 'key' | 'replay' | 'malformed'): void {
-    this.refused.note(from, why, '');
+  receiveSealed(from: Address, reason: 'key' | 'replay' | 'malformed'): void {
+    this.refused.note(from, reason, '');
   }
 
   unreachable(to: Address, path: Path): void {

@@ -2,8 +2,8 @@ import { z } from 'zod';
 import { Gate } from '../../src/api/io/gate.js';
 import { type HttpListener, openHttp } from '../../src/api/io/http.js';
 import { createApiServer } from '../../src/api/io/server.js';
-import type { Answer } from '../../src/control/answer.js';
 import { invoke, type RawRequest } from '../../src/control/invoke.js';
+import type { Response } from '../../src/control/response.js';
 import type { ApiRequest, Caller, Method, Reply, Route } from '../../src/control/route.js';
 import { ApiKeys } from '../../src/ops/access/keys.js';
 import { Records } from '../../src/records/records.js';
@@ -18,7 +18,7 @@ export async function call(
   routes: readonly Route[],
   name: string,
   request: Partial<RawRequest> = {},
-): Promise<Answer> {
+): Promise<Response> {
   const route = routes.find(({ method, path }) => `${method} ${path}` === name)!;
   const { signal } = new AbortController();
   const defaults = {
@@ -30,7 +30,7 @@ export async function call(
     caller: ADMINISTRATOR,
     signal,
   };
-  const answer = (await invoke(route, { ...defaults, ...request })) as Answer;
+  const answer = (await invoke(route, { ...defaults, ...request })) as Response;
   if (answer.status === 200 && !route.isStream) route.response?.parse(answer.body);
   return answer;
 }

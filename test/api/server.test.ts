@@ -13,7 +13,7 @@ import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
-import { askAdmin, findAdmin, streamAdmin } from '../../src/api/io/client.js';
+import { findAdmin, requestAdmin, streamAdmin } from '../../src/api/io/client.js';
 import type { HttpListener } from '../../src/api/io/http.js';
 import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../../src/api/io/token.js';
 import { loadConfig } from '../../src/config/config.js';
@@ -151,7 +151,7 @@ describe('a reply', () => {
   const port = () => ({ url: `http://127.0.0.1:${server.port}`, token: TOKEN });
 
   it('may be empty or a file', async () => {
-    expect(await askAdmin(port(), 'DELETE', '/thing')).toBeUndefined();
+    expect(await requestAdmin(port(), 'DELETE', '/thing')).toBeUndefined();
     expect(await ask({ path: '/file' })).toEqual({ status: 200, body: '<p>' });
   });
 
@@ -213,8 +213,8 @@ describe('the token', () => {
     expect(() => findAdmin(config, {})).toThrow(nobody);
     writeFileSync(tokenFile(directory), `${TOKEN}\n`);
     const port = findAdmin(config, {});
-    expect(await askAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });
-    expect(await askAdmin(port, 'POST', '/thing', { id: 1 })).toEqual({ done: true });
+    expect(await requestAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });
+    expect(await requestAdmin(port, 'POST', '/thing', { id: 1 })).toEqual({ done: true });
     await announced.close();
     expect([announcedUrl(directory), existsSync(join(directory, 'admin.url'))]).toEqual([undefined, false]);
     expect(findAdmin(config, { url: port.url, tokenFile: tokenFile(directory) })).toEqual(port);
@@ -227,11 +227,13 @@ describe('the token', () => {
       code: 'SHOAL_ADMIN_REFUSED',
       message: expect.stringContaining(words),
     });
-    await expect(askAdmin({ url, token: 'wrong' }, 'GET', '/thing')).rejects.toMatchObject(refused('token'));
-    await expect(askAdmin({ url, token: TOKEN }, 'GET', '/x')).rejects.toMatchObject(
+    await expect(requestAdmin({ url, token: 'wrong' }, 'GET', '/thing')).rejects.toMatchObject(
+      refused('token'),
+    );
+    await expect(requestAdmin({ url, token: TOKEN }, 'GET', '/x')).rejects.toMatchObject(
       refused('no such route'),
     );
-    await expect(askAdmin({ url, token: TOKEN }, 'GET', '/fails')).rejects.toMatchObject(
+    await expect(requestAdmin({ url, token: TOKEN }, 'GET', '/fails')).rejects.toMatchObject(
       refused('status 500'),
     );
     for (const [url, reason] of [
@@ -240,7 +242,7 @@ describe('the token', () => {
       [`localhost:${server.port}`, 'ERR_INVALID_URL'],
       [`ftp://127.0.0.1:${server.port}`, 'ERR_INVALID_PROTOCOL'],
     ])
-      await expect(askAdmin({ url, token: TOKEN }, 'GET', '/thing')).rejects.toMatchObject({
+      await expect(requestAdmin({ url, token: TOKEN }, 'GET', '/thing')).rejects.toMatchObject({
         code: 'SHOAL_ADMIN_UNREACHABLE',
         message: expect.stringContaining(`no answer from ${url} (${reason})`),
       });
@@ -250,6 +252,6 @@ describe('the token', () => {
     const other = await serveHandlers(routes, TOKEN, 6566);
     onTestFinished(() => other.close());
     const port = { url: `http://127.0.0.1:${other.port}`, token: TOKEN };
-    expect(await askAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });
+    expect(await requestAdmin(port, 'GET', '/thing')).toEqual({ thing: 1 });
   });
 });

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { loginFault, parsePasswords } from '../../src/auth/credentials.js';
+import { loginError, parsePasswords } from '../../src/auth/credentials.js';
 import { joinLogin, splitLogin } from '../../src/plugin/login-name.js';
 
 const HASH = '$argon2id$v=19$m=8,t=1,p=1$c2FsdHNhbHRzYWx0$nf65EOgLrQMR/uIPnA4rEsF5h7TKyQwu9U5p1vhHkQE';
@@ -58,8 +58,8 @@ describe('logins', () => {
 
   it('refuses names that a line cannot hold', () => {
     for (const login of ['', '#a', ' a', 'a ', 'a:b', 'a\nb', 'acme/', 'x'.repeat(65_536)]) {
-      expect(loginFault(login), login.slice(0, 9)).toBeTypeOf('string');
+      expect(loginError(login), login.slice(0, 9)).toBeTypeOf('string');
     }
-    for (const login of ['a', 'ä ö', 'acme/b', 'a@b.example']) expect(loginFault(login)).toBeUndefined();
+    for (const login of ['a', 'ä ö', 'acme/b', 'a@b.example']) expect(loginError(login)).toBeUndefined();
   });
 });

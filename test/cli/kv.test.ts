@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { HttpListener } from '../../src/api/io/http.js';
-import type { Answer } from '../../src/control/answer.js';
+import type { Response } from '../../src/control/response.js';
 import { rangesReport, storesReport } from '../../src/ops/storage/ranges.js';
 import { type Handler, serveHandlers } from '../api/calls.js';
 import { NOW_MS, pictureOf } from '../ops/storage/stores.js';
@@ -16,7 +16,7 @@ let directory: string;
 let server: HttpListener;
 /** The route and body of each request. A route answers 200 and `{}` unless `answers` has an entry for it. */
 const requests: [string, unknown][] = [];
-const answers = new Map<string, Answer>();
+const answers = new Map<string, Response>();
 
 const PATHS = [
   'GET /kv/ranges',

@@ -3,16 +3,16 @@ import { describe, expect, it } from 'vitest';
 import { z } from 'zod';
 import { AssertionError } from '../../src/base/assert.js';
 import type { ClusterContext } from '../../src/control/cluster.js';
-import { NOTHING, Nodes, question, type ServiceOptions } from '../../src/control/nodes.js';
+import { NOTHING, Nodes, nodeRequest, type ServiceOptions } from '../../src/control/nodes.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import { Cluster, type Host } from '../overlay/cluster.js';
 import { World } from '../rpc/world.js';
 import { SEED } from '../seed.js';
 
 const greeting = (handle: (name: string) => string | undefined | Promise<string>) => ({
-  greet: question({
+  greet: nodeRequest({
     request: z.object({ name: z.string() }),
-    answer: z.string(),
+    response: z.string(),
     handle: ({ name }) => handle(name),
   }),
 });
@@ -71,26 +71,26 @@ describe('a question to all nodes', () => {
       'hello',
       greeting(name => `hello ${name}`),
     );
-    expect(await greet.askAll({ name: 'x' })).toEqual({
-      answers: [{ id: 7, name: 'a', isSelf: true, value: 'hello x' }],
+    expect(await greet.requestAll({ name: 'x' })).toEqual({
+      responses: [{ id: 7, name: 'a', isSelf: true, value: 'hello x' }],
       silent: [],
       lost: [],
       missing: [],
     });
-    expect(await greet.ask(8, { name: 'x' })).toMatchObject({ kind: 'server-not-found' });
+    expect(await greet.request(8, { name: 'x' })).toMatchObject({ kind: 'server-not-found' });
   });
 
   it('gets the answers in the order of the names, from the selected nodes only', async () => {
     const cluster = new RpcCluster();
     const [greet] = ['c', 'a', 'b'].map(name => cluster.greeter(name));
-    const { answers } = await cluster.until(greet!.askAll({ name: 'x' }));
-    expect(answers.map(({ value, isSelf }) => [value, isSelf])).toEqual([
+    const { responses } = await cluster.until(greet!.requestAll({ name: 'x' }));
+    expect(responses.map(({ value, isSelf }) => [value, isSelf])).toEqual([
       ['a greets x', false],
       ['b greets x', false],
       ['c greets x', true],
     ]);
-    const some = await cluster.until(greet!.askAll({ name: 'x' }, { among: ({ name }) => name === 'b' }));
-    expect([namesOf(some.answers), some.missing]).toEqual([['b'], []]);
+    const some = await cluster.until(greet!.requestAll({ name: 'x' }, { among: ({ name }) => name === 'b' }));
+    expect([namesOf(some.responses), some.missing]).toEqual([['b'], []]);
   });
 
   it('calls every node silent that gives no usable answer', async () => {
@@ -101,11 +101,13 @@ describe('a question to all nodes', () => {
     cluster.greeter('garbles', () => 7 as never);
     cluster.greeter('hangs', () => new Promise(() => undefined));
     cluster.add('lacks the question', nodes =>
-      nodes.serve('hello', { other: question({ request: NOTHING, answer: z.number(), handle: () => 1 }) }),
+      nodes.serve('hello', {
+        other: nodeRequest({ request: NOTHING, response: z.number(), handle: () => 1 }),
+      }),
     );
     cluster.add('lacks the service', () => undefined);
-    const { answers, silent, missing } = await cluster.until(greet.askAll({ name: 'x' }));
-    expect(namesOf(answers)).toEqual(['asks']);
+    const { responses, silent, missing } = await cluster.until(greet.requestAll({ name: 'x' }));
+    expect(namesOf(responses)).toEqual(['asks']);
     expect(missing).toEqual([
       'declines',
       'fails',
@@ -123,7 +125,7 @@ describe('a question to all nodes', () => {
     const greet = cluster.greeter('b');
     cluster.greeter('c', () => undefined);
     cluster.lost.push('d', 'a', 'b', 'd');
-    const { lost, missing } = await cluster.until(greet.askAll({ name: 'x' }));
+    const { lost, missing } = await cluster.until(greet.requestAll({ name: 'x' }));
     expect({ lost, missing }).toEqual({ lost: ['a', 'd'], missing: ['a', 'c', 'd'] });
   });
 
@@ -132,8 +134,8 @@ describe('a question to all nodes', () => {
     const [greet] = ['a', 'b'].map(name => cluster.greeter(name));
     cluster.lost.push('c');
     cluster.all[0]!.leftCluster();
-    const { answers, missing } = await greet!.askAll({ name: 'x' });
-    expect([namesOf(answers), missing]).toEqual([['a'], []]);
+    const { responses, missing } = await greet!.requestAll({ name: 'x' });
+    expect([namesOf(responses), missing]).toEqual([['a'], []]);
   });
 });
 
@@ -142,16 +144,16 @@ describe('a question to one node', () => {
     const cluster = new RpcCluster();
     const greet = cluster.greeter('a');
     cluster.greeter('b');
-    const ask = (request: object) => cluster.until(greet.ask(2, request as never));
+    const ask = (request: object) => cluster.until(greet.request(2, request as never));
     expect(await ask({ name: 'x', language: 'en' })).toEqual({ kind: 'ok', value: 'b greets x' });
     expect((await ask({ name: 7 })).kind).not.toBe('ok');
   });
 
   it('goes to any node that answers, and never to one that only asks', async () => {
     const cluster = new RpcCluster();
-    const greet = cluster.greeter('a', undefined, { isAnswering: false });
+    const greet = cluster.greeter('a', undefined, { isResponding: false });
     for (const name of ['b', 'c']) cluster.greeter(name);
-    const results = await cluster.until(Promise.all([1, 2, 3, 4].map(() => greet.askAny({ name: 'x' }))));
+    const results = await cluster.until(Promise.all([1, 2, 3, 4].map(() => greet.requestAny({ name: 'x' }))));
     const values = results.map(result => (result.kind === 'ok' ? result.value : result.kind));
     expect(new Set(values)).toEqual(new Set(['b greets x', 'c greets x']));
   });
@@ -162,7 +164,7 @@ describe('a question to one node', () => {
       'hello',
       greeting(() => Promise.reject(new AssertionError('broken'))),
     );
-    await expect(greet.ask(1, { name: 'x' })).rejects.toThrow(AssertionError);
+    await expect(greet.request(1, { name: 'x' })).rejects.toThrow(AssertionError);
   });
 });
 

@@ -61,7 +61,7 @@ afterEach(() => void vi.useRealTimers());
 describe('a question to a thread', () => {
   it('gets its own answer, in whatever order the thread answers', async () => {
     const { threads, worker } = await started();
-    const answers = Promise.all([1, 2, 3].map(value => threads.ask(worker, DOUBLE, value)));
+    const answers = Promise.all([1, 2, 3].map(value => threads.request(worker, DOUBLE, value)));
     worker.inbox.reverse();
     await worker.work();
     expect(await answers).toEqual([2, 4, 6]);
@@ -71,7 +71,9 @@ describe('a question to a thread', () => {
     const { threads, worker } = await started(value => {
       throw value === 1 ? new ShoalError('SHOAL_CONFIG_INVALID', 'no such file') : new TypeError('a bug');
     });
-    const errors = Promise.all([1, 2].map(value => threads.ask(worker, DOUBLE, value).catch(error => error)));
+    const errors = Promise.all(
+      [1, 2].map(value => threads.request(worker, DOUBLE, value).catch(error => error)),
+    );
     await worker.work();
     const [coded, other] = await errors;
     expect(coded).toMatchObject({ code: 'SHOAL_CONFIG_INVALID', message: 'no such file' });
@@ -84,7 +86,7 @@ describe('a question to a thread', () => {
     const { threads, worker } = await started(() => {
       throw new AssertionError('broken');
     });
-    const answer = threads.ask(worker, DOUBLE, 1);
+    const answer = threads.request(worker, DOUBLE, 1);
     await worker.work();
     expect(worker.failures).toEqual([expect.any(AssertionError)]);
     worker.die();
@@ -95,10 +97,10 @@ describe('a question to a thread', () => {
     const { threads, worker } = await started();
     worker.die();
     await worker.ended.catch(() => undefined);
-    await expect(threads.ask(worker, DOUBLE, 1)).rejects.toThrow('is down');
+    await expect(threads.request(worker, DOUBLE, 1)).rejects.toThrow('is down');
     expect(worker.inbox).toEqual([]);
     await threads.start(worker, {});
-    const answer = threads.ask(worker, DOUBLE, 4);
+    const answer = threads.request(worker, DOUBLE, 4);
     await worker.work();
     expect(await answer).toBe(8);
   });
@@ -106,13 +108,13 @@ describe('a question to a thread', () => {
   it('is not failed by the late end of an earlier incarnation', async () => {
     const { threads, worker } = await started();
     const endFirst = worker.die;
-    const first = threads.ask(worker, DOUBLE, 1);
+    const first = threads.request(worker, DOUBLE, 1);
     worker.inbox.length = 0;
     await threads.start(worker, {});
-    const before = threads.ask(worker, DOUBLE, 2);
+    const before = threads.request(worker, DOUBLE, 2);
     endFirst();
     await expect(first).rejects.toThrow('ended before');
-    const after = threads.ask(worker, DOUBLE, 3);
+    const after = threads.request(worker, DOUBLE, 3);
     await worker.work();
     expect([await before, await after]).toEqual([4, 6]);
   });
@@ -120,8 +122,8 @@ describe('a question to a thread', () => {
   it('fails after its timeout, and its late answer goes to no other question', async () => {
     vi.useFakeTimers();
     const { threads, worker } = await started();
-    const late = threads.ask(worker, DOUBLE, 1, 100);
-    const waiting = threads.ask(worker, DOUBLE, 2, 101);
+    const late = threads.request(worker, DOUBLE, 1, 100);
+    const waiting = threads.request(worker, DOUBLE, 2, 101);
     vi.advanceTimersByTime(100);
     await expect(late).rejects.toThrow('did not answer in time');
     await worker.work();
@@ -131,10 +133,10 @@ describe('a question to a thread', () => {
 
   it('is refused while 4,096 others wait', async () => {
     const { threads, worker } = await started();
-    const waiting = Array.from({ length: 4_096 }, (_, at) => threads.ask(worker, DOUBLE, at));
-    await expect(threads.ask(worker, DOUBLE, 0)).rejects.toThrow('overloaded');
+    const waiting = Array.from({ length: 4_096 }, (_, at) => threads.request(worker, DOUBLE, at));
+    await expect(threads.request(worker, DOUBLE, 0)).rejects.toThrow('overloaded');
     await worker.work();
-    waiting.push(threads.ask(worker, DOUBLE, 5));
+    waiting.push(threads.request(worker, DOUBLE, 5));
     await worker.work();
     expect((await Promise.all(waiting)).slice(-2)).toEqual([8_190, 10]);
   });

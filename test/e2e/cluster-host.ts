@@ -2,7 +2,7 @@
 
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
-import { type AdminPort, askAdmin, findAdmin } from '../../src/api/io/client.js';
+import { type AdminPort, findAdmin, requestAdmin } from '../../src/api/io/client.js';
 import { type Config, loadConfig } from '../../src/config/config.js';
 import type { Finding } from '../../src/control/finding.js';
 import type { MembersReport } from '../../src/ops/members/report.js';
@@ -91,7 +91,7 @@ export class ClusterHost implements AdminTarget {
   }
 
   async ask<T>(method: 'GET' | 'POST', path: string, body?: object): Promise<T> {
-    return askAdmin<T>(this.port, method, path, body);
+    return requestAdmin<T>(this.port, method, path, body);
   }
 
   members(): Promise<MembersReport> {

@@ -4,7 +4,7 @@
  */
 import { vi } from 'vitest';
 import { z } from 'zod';
-import type { ChannelSpec, QuestionSpec } from '../../src/control/nodes.js';
+import type { ChannelSpec, NodeRequestSpec } from '../../src/control/nodes.js';
 import { eventsFeature } from '../../src/ops/events/feature.js';
 import { FEATURES } from '../../src/ops/ops.js';
 import { recordsFeature } from '../../src/ops/records/feature.js';
@@ -63,8 +63,8 @@ const withMembers = (members: object) =>
   new Proxy(members, { get: (own, name) => Reflect.get(own, name) ?? anything });
 
 const nodes = withMembers({
-  serve(service: string, questions: Record<string, QuestionSpec<object, unknown>>) {
-    for (const [name, { request, answer }] of Object.entries(questions))
+  serve(service: string, questions: Record<string, NodeRequestSpec<object, unknown>>) {
+    for (const [name, { request, response: answer }] of Object.entries(questions))
       schemas.set(`${service}/${name} request`, request).set(`${service}/${name} answer`, answer);
     return anything;
   },
@@ -89,7 +89,7 @@ try {
     if (!skipped.includes(feature)) await feature.start(withMembers({ nodes }) as never);
   vi.clearAllTimers();
   // A node with a TLS listener serves its ticket secrets after a while.
-  const client = () => ({ exchange: { ask: async () => ({}) } });
+  const client = () => ({ exchange: { request: async () => ({}) } });
   const rpc = { client, serve: (service: Service) => void (tickets = service) };
   const withTls = {
     nodes: withMembers({ context: withMembers({ rpc }) }),

@@ -380,7 +380,7 @@ golden.lines('part of a range set', () => {
   const stream = { peer: PEER, hasAll: true, parts: 8 };
   const sender = new RangeSender(wire, new Map());
   sender.add({ id: RANGE_SET, isListed: true, filters, verify: () => undefined } as never);
-  sender.asked(stream as never);
+  sender.requested(stream as never);
   return wire.first(OP.INTEREST_RANGE);
 });
 

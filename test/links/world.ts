@@ -7,7 +7,7 @@ import { CounterBlock } from '../../src/base/metrics.js';
 import { HOST_PEER, type HostList, type RemoteHost } from '../../src/contract/hosts.js';
 import { NONCE_BYTES, PROOF_BYTES } from '../../src/links/frames.js';
 import type { ConnectionHandler, Opener, Prover } from '../../src/links/greeting.js';
-import type { Connection } from '../../src/links/link.js';
+import type { LinkStream } from '../../src/links/link.js';
 import { LinkSet, type LinkSetHandler } from '../../src/links/links.js';
 import { NO_LOG } from '../kv/store-harness.js';
 import type { SeededRandom } from '../sim/random.js';
@@ -16,7 +16,7 @@ const TICK_MS = 100;
 const STEP_MS = 5;
 
 /** One side of a connection; `other` is the opposite one. */
-class End implements Connection {
+class End implements LinkStream {
   handler: ConnectionHandler | null = null;
   other: End | null = null;
   isDestroyed = false;
@@ -143,7 +143,7 @@ export class Thread implements LinkSetHandler {
     });
   }
 
-  private dial(port: number, handler: Opener): Connection {
+  private dial(port: number, handler: Opener): LinkStream {
     const near = new End(this);
     near.handler = handler;
     this.ends.push(near);

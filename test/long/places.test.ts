@@ -3,8 +3,8 @@
  * order holds, and QoS 2 messages arrive once. A rolling restart has first given each group two of the three nodes.
  */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { askAdmin } from '../../src/api/io/client.js';
-import { ofGroup } from '../../src/cli/asking.js';
+import { requestAdmin } from '../../src/api/io/client.js';
+import { ofGroup } from '../../src/cli/node-requests.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { PlacesReport } from '../../src/ops/places/places.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
@@ -78,7 +78,7 @@ function expectMovable(): Promise<void> {
   return eventually(async () => {
     for (const { port } of hosts)
       for (const group of ['default', 'gold']) {
-        const { ranges } = await askAdmin<RangesReport>(ofGroup(port, group), 'GET', '/kv/ranges');
+        const { ranges } = await requestAdmin<RangesReport>(ofGroup(port, group), 'GET', '/kv/ranges');
         const kept = ranges.filter(({ service }) => service !== 'map');
         expect(kept).toMatchObject([0, 1].map(() => ({ state: 'well', level: RANGE_VERSION })));
       }

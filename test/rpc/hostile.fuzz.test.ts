@@ -35,7 +35,7 @@ describe('whatever comes in', () => {
         let ends = 0;
         const sink: StreamSink<unknown> = {
           message: () => expect(ends).toBe(0),
-          room: () => expect(ends).toBe(0),
+          writable: () => expect(ends).toBe(0),
           ended: () => ends++,
           failed: () => ends++,
         };

@@ -304,7 +304,7 @@ class NetworkStream implements Open, StreamCall {
       network,
       () => channel.peer,
       () => {
-        if (!this.isOver) sink.room();
+        if (!this.isOver) sink.writable();
       },
     );
     this.down = new Direction(
@@ -388,7 +388,7 @@ class NetworkStream implements Open, StreamCall {
       message: body => {
         if (!this.down.push(() => unlessOver(() => this.sink.message(body)))) this.remote?.pause();
       },
-      room: () => this.up.release(),
+      writable: () => this.up.release(),
       ended: () => finish(() => this.sink.ended()),
       failed: failure => finish(() => this.sink.failed(failure)),
     });

@@ -33,7 +33,7 @@ describe.each(['own process', 'other node'])('a stream both ways with the %s', w
       {},
       {
         message: value => got.push(value),
-        room: () => events.push('room'),
+        writable: () => events.push('room'),
         ended: () => events.push('ended'),
         failed: ({ kind }) => events.push(kind),
       },

@@ -173,7 +173,7 @@ function unaryContract(world: () => RpcWorld): void {
     let isWithin = true;
     const seen: boolean[] = [];
     const note = () => void seen.push(isWithin);
-    const sink = { done: note, failed: note, message: note, room: note, ended: note };
+    const sink = { done: note, failed: note, message: note, writable: note, ended: note };
     channel.onState = note;
     channel.connect();
     channel.unary('s/echo', Buffer.alloc(1), CONTEXT, sink);
@@ -348,7 +348,7 @@ function pressureContract(world: () => RpcWorld): void {
     expect(sent).toBeLessThan(HELD_BYTES_MAX);
     expect(ear.bodies.length).toBeLessThanOrEqual(1);
     ear.hasRoom = true;
-    served!.room();
+    served!.writable();
     await until(() => mine.rooms > 0, 'room');
     call.end();
     expect(await mine.over).toBe('ended');

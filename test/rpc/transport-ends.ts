@@ -103,7 +103,7 @@ export class Hearing implements StreamSink {
     this.onMessage(body);
   }
 
-  room(): void {
+  writable(): void {
     this.rooms++;
     this.onRoom();
   }
@@ -144,7 +144,7 @@ export const MIRROR: StreamMethod = (_context, sink) => {
     sink.message(body);
     ear.hasRoom = !ear.isPaused;
   };
-  ear.onResume = () => sink.room();
+  ear.onResume = () => sink.writable();
   ear.onEnd = () => sink.ended();
   return ear;
 };

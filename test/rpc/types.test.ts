@@ -8,7 +8,7 @@ import { type Bank, number, textual } from './bank.js';
 /** Never run: the compiler is the test. A wrong use that compiles leaves a directive without an error, which is one. */
 function wrongUses(client: Client<Bank>): void {
   // @ts-expect-error a number is no request of this method
-  void client.get.ask(5);
+  void client.get.request(5);
   // @ts-expect-error no such method
   void client.gat;
   // @ts-expect-error a unary method is not opened
@@ -48,8 +48,8 @@ it('infers everything from the one descriptor', () => {
   });
   type Methods = typeof service.methods;
   type Size = Client<Methods>['size'];
-  expectTypeOf<Parameters<Size['ask']>[0]>().toEqualTypeOf<string>();
-  expectTypeOf<Awaited<ReturnType<Size['ask']>>>().toEqualTypeOf<RpcResult<number>>();
+  expectTypeOf<Parameters<Size['request']>[0]>().toEqualTypeOf<string>();
+  expectTypeOf<Awaited<ReturnType<Size['request']>>>().toEqualTypeOf<RpcResult<number>>();
   expectTypeOf<Parameters<Handlers<Methods>['size']>[0]>().toEqualTypeOf<string>();
   type Open = Parameters<Client<Methods>['pipe']['open']>[0];
   expectTypeOf<Open['key']>().toEqualTypeOf<string>();

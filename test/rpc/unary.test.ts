@@ -133,7 +133,7 @@ it('a method can be served and called by promises', async () => {
   );
   node.rpc.serve(bank, handlers({ get }), { id: 's1' });
   const client = node.rpc.client(bank);
-  const asked = [client.get.ask('x'), client.get.ask('y')];
+  const asked = [client.get.request('x'), client.get.request('y')];
   world.run(1);
   await new Promise(resolve => setImmediate(resolve));
   world.run(1);

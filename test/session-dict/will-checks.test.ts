@@ -13,7 +13,7 @@ class Rig {
     self: 1,
     nowMs: () => this.nowMs,
     isSilent: () => false,
-    ask: (host, id) => this.asked.push([host, id]),
+    request: (host, id) => this.asked.push([host, id]),
   });
 
   constructor() {
@@ -27,7 +27,7 @@ class Rig {
       this.checks.tick();
       this.checks.turn();
       for (const [host, id] of this.asked.splice(0))
-        if (answering.includes(host)) this.checks.onAnswer(host, id, host === 3);
+        if (answering.includes(host)) this.checks.onResponse(host, id, host === 3);
     }
     return this.isSuperseded;
   }

@@ -120,7 +120,7 @@ describe('the HTTP target', () => {
     [429, { 'retry-after': '60' }, { kind: 'failed', retryAfterMs: 60_000 }],
     [403, { 'retry-after': 'Fri, 01 Jan 2500 00:00:00 GMT' }, { kind: 'failed', retryAfterMs: 3_600_000 }],
     [503, { 'retry-after': 'soon' }, { kind: 'failed', retryAfterMs: undefined }],
-    [308, { location: '/new?token=secret' }, { kind: 'failed', why: expect.stringMatching(/to \/new$/) }],
+    [308, { location: '/new?token=secret' }, { kind: 'failed', reason: expect.stringMatching(/to \/new$/) }],
   ])('classifies the status %i with %j', async (status, headers, outcome) => {
     expect((await post({}, status, headers)).outcome).toMatchObject(outcome);
   });

@@ -153,14 +153,14 @@ class World {
   }
 }
 
-const DOWN: Outcome = { kind: 'failed', why: 'it is down', remedy: 'Start it.' };
+const DOWN: Outcome = { kind: 'failed', reason: 'it is down', remedy: 'Start it.' };
 const sizeOf = (records: readonly SinkRecord[]) =>
   records.reduce((sum, { payload }) => sum + payload.length, 0);
 
 function judge(records: readonly SinkRecord[]): Outcome {
-  if (sizeOf(records) > 3_000) return { kind: 'rejected', why: 'too large', isTooLarge: true };
+  if (sizeOf(records) > 3_000) return { kind: 'rejected', reason: 'too large', isTooLarge: true };
   return records.some(({ payload }) => payload.includes('bad'))
-    ? { kind: 'rejected', why: 'bad' }
+    ? { kind: 'rejected', reason: 'bad' }
     : { kind: 'stored' };
 }
 
@@ -277,9 +277,9 @@ describe('a sink', () => {
 });
 
 const STORED: Outcome = { kind: 'stored' };
-const INVALID: Outcome = { kind: 'rejected', why: '400' };
-const AMBIGUOUS: Outcome = { kind: 'rejected', why: '500', isAmbiguous: true };
-const TIMEOUT: Outcome = { kind: 'failed', why: 'no answer', isTimeout: true };
+const INVALID: Outcome = { kind: 'rejected', reason: '400' };
+const AMBIGUOUS: Outcome = { kind: 'rejected', reason: '500', isAmbiguous: true };
+const TIMEOUT: Outcome = { kind: 'failed', reason: 'no answer', isTimeout: true };
 const series = (count: number, prefix = '') => Array.from({ length: count }, (_, at) => prefix + at);
 const rejectingBad = (outcome: Outcome) => (records: readonly SinkRecord[]) =>
   records.some(({ payload }) => payload.includes('bad')) ? outcome : STORED;
@@ -446,7 +446,7 @@ describe('a sink with bad messages or a bad target', () => {
 
   it('does not repeat the part of a rejected batch that was stored', () => {
     const world: World = worldWith(() =>
-      world.requests === 0 ? { kind: 'rejected', why: '', stored: new Set([0, 2]) } : STORED,
+      world.requests === 0 ? { kind: 'rejected', reason: '', stored: new Set([0, 2]) } : STORED,
     );
     world.store(...series(4));
     world.run(20);
@@ -454,7 +454,7 @@ describe('a sink with bad messages or a bad target', () => {
   });
 
   it('waits as long as the target asks', () => {
-    const world = worldWith(() => ({ kind: 'failed', why: '429', retryAfterMs: 60_000 }));
+    const world = worldWith(() => ({ kind: 'failed', reason: '429', retryAfterMs: 60_000 }));
     world.store('a');
     world.run(1_190);
     expect(world.requests).toBe(1);

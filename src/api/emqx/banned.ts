@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { addBan, type BanSources, listBans, removeBan } from '../../ops/access/ban-commands.js';
 import { banNote, banned } from '../../ops/access/ban-routes.js';

@@ -6,7 +6,7 @@ import {
   ClientsError,
   type Traffic,
 } from '../../clients/clients.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from '../../ops/clients/node-topics.js';
 import { timeIn, timeText } from '../io/rfc3339.js';

@@ -7,7 +7,7 @@ import {
   type Page,
   type Paging,
 } from '../../clients/clients.js';
-import { type Answer, ok, type Refusal } from '../../control/answer.js';
+import { ok, type Refusal, type Response } from '../../control/response.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 
 /**
@@ -60,7 +60,7 @@ export function readPage<Item, Row>(
   { page, limit }: PageNumber,
   read: (paging: Paging) => Promise<Page<Item>>,
   rowOf: (item: Item) => Row,
-): Promise<Answer<NumberedPage<Row>>> {
+): Promise<Response<NumberedPage<Row>>> {
   const skip = (page - 1) * limit;
   // One more item tells for certain whether there is a next page.
   return read({ skip, limit: Math.min(limit + 1, PAGE_ITEMS_MAX) }).then(({ items, cursor, missing }) => {

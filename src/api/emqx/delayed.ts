@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Clients, ClientsError, type DelayedView } from '../../clients/clients.js';
-import { ok } from '../../control/answer.js';
 import type { FeatureContext } from '../../control/control.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { timeText } from '../io/rfc3339.js';
 import { CHANGING, pageOf, paging, readPage, VIEWING } from './conventions.js';

@@ -7,7 +7,7 @@ import {
   PUBLISH_BODY_BYTES_MAX,
   type PublishResult,
 } from '../../clients/clients.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseNodeTopic } from '../../ops/clients/node-topics.js';
 import { timeText } from '../io/rfc3339.js';
@@ -59,7 +59,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
   } as const;
   // Messages have no ids, so a random one stands in for EMQX's.
   const newId = () => Array.from({ length: 4 }, () => hex(env.random.u32(), 8)).join('');
-  const answerOf = (result: PublishResult) =>
+  const responseOf = (result: PublishResult) =>
     result === 'published' || result === 'delayed'
       ? { status: 200, body: { id: newId() } }
       : FAILURES[result];
@@ -71,7 +71,7 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       body: newMessage,
       response: outcome,
       handle: ({ body, tenant }) =>
-        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result]) => answerOf(result!)),
+        clients.publish({ tenant, messages: [messageOf(body)] }).then(([result]) => responseOf(result!)),
     }),
     route({
       ...publishing,
@@ -81,10 +81,10 @@ export function emqxPublishRoutes(clients: Clients, env: Pick<Env, 'random'>) {
       response: z.array(outcome),
       handle: ({ body, tenant }) =>
         clients.publish({ tenant, messages: body.map(messageOf) }).then(results => {
-          const answers = results.map(answerOf);
+          const responses = results.map(responseOf);
           return {
-            status: Math.max(200, ...answers.map(one => one.status)),
-            body: answers.map(one => one.body),
+            status: Math.max(200, ...responses.map(one => one.status)),
+            body: responses.map(one => one.body),
           };
         }),
     }),

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ok, refusal } from '../../control/answer.js';
+import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { NodeStats, StatsSource } from '../../ops/monitor/monitor.js';
 
@@ -25,7 +25,7 @@ const current = z.object({
   dropped_msg_rate: z.int(),
 });
 
-const figures = z.record(z.string(), z.union([z.number(), z.string()]));
+const statistics = z.record(z.string(), z.union([z.number(), z.string()]));
 
 export function emqxNodeRoutes(source: StatsSource) {
   return [
@@ -47,7 +47,7 @@ export function emqxNodeRoutes(source: StatsSource) {
         return found === undefined ? refusal(404, 'no node has this name') : ok(found);
       },
     }),
-    figuresRoute(
+    statisticsRoute(
       source,
       'stats',
       'Get the numbers of clients, subscriptions and retained messages, as EMQX does',
@@ -71,7 +71,7 @@ export function emqxNodeRoutes(source: StatsSource) {
         });
       },
     }),
-    figuresRoute(source, 'metrics', 'Get the counters of packets and messages, as EMQX does'),
+    statisticsRoute(source, 'metrics', 'Get the counters of packets and messages, as EMQX does'),
     route({
       method: 'GET',
       path: '/api/v5/status',
@@ -96,9 +96,9 @@ export function emqxNodeRoutes(source: StatsSource) {
 }
 
 async function rowsOf(source: StatsSource): Promise<z.infer<typeof node>[]> {
-  const { answers, missing } = await source.all();
+  const { responses, missing } = await source.all();
   const rows = [
-    ...answers.map(({ name, value }) => rowOf(name, value)),
+    ...responses.map(({ name, value }) => rowOf(name, value)),
     ...missing.map(name => rowOf(name, undefined)),
   ];
   return rows.sort((one, other) => (one.node < other.node ? -1 : 1));
@@ -116,19 +116,19 @@ function rowOf(name: string, stats: NodeStats | undefined): z.infer<typeof node>
   };
 }
 
-function figuresRoute<Kind extends 'stats' | 'metrics'>(source: StatsSource, kind: Kind, summary: string) {
+function statisticsRoute<Kind extends 'stats' | 'metrics'>(source: StatsSource, kind: Kind, summary: string) {
   return route({
     ...VIEWING,
     path: `/api/v5/${kind}`,
     summary,
     query: z.object({ aggregate: z.stringbool().default(false) }),
-    response: z.union([figures, z.array(figures)]),
+    response: z.union([statistics, z.array(statistics)]),
     handle: async ({ query }) => {
-      const answered = (await source.all()).answers.map(({ name, value }) => ({ name, own: value[kind] }));
-      if (!query.aggregate) return ok(answered.map(({ name, own }) => ({ node: name, ...own })));
+      const responded = (await source.all()).responses.map(({ name, value }) => ({ name, own: value[kind] }));
+      if (!query.aggregate) return ok(responded.map(({ name, own }) => ({ node: name, ...own })));
       const sums: Record<string, number> = {};
       // Each node counts the retained messages of its own replicas, so a sum would count them several times.
-      for (const [name, value] of answered.flatMap(({ own }) => Object.entries(own)))
+      for (const [name, value] of responded.flatMap(({ own }) => Object.entries(own)))
         sums[name] = name.startsWith('retained.')
           ? Math.max(sums[name] ?? 0, value)
           : (sums[name] ?? 0) + value;

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { queueKeys } from '../../config/queues.js';
 import type { Queue } from '../../contract/queues.js';
-import { type Answer, ok } from '../../control/answer.js';
+import { ok, type Response } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import {
   declareQueue,
@@ -78,12 +78,12 @@ export function emqxQueueRoutes(sources: QueueSources) {
       response: row,
       handle: async ({ body, tenant }) => {
         const exists = { status: 400, body: { error: 'the queue exists already', code: 'ALREADY_EXISTS' } };
-        const answer = await declareQueue(
+        const response = await declareQueue(
           sources,
           { tenant: tenantOf({ tenant }), name: body.name },
           present => (present === undefined ? settingsOf({ filter: body.topic_filter }, body) : exists),
         );
-        return answer.status === 409 ? exists : converted(answer);
+        return response.status === 409 ? exists : converted(response);
       },
     }),
     route({
@@ -129,8 +129,10 @@ function settingsOf(
   });
 }
 
-function converted(answer: Answer<ShownQueue>): Answer<z.infer<typeof row>> {
-  return 'error' in answer.body ? { status: answer.status, body: answer.body } : ok(rowOf(answer.body));
+function converted(response: Response<ShownQueue>): Response<z.infer<typeof row>> {
+  return 'error' in response.body
+    ? { status: response.status, body: response.body }
+    : ok(rowOf(response.body));
 }
 
 function rowOf({ name, filter, ageSecondsMax, messagesMax, bytesMax }: ShownQueue): z.infer<typeof row> {

@@ -7,7 +7,7 @@ import {
   PAGE_ITEMS_MAX,
   type SubscriptionView,
 } from '../../clients/clients.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from '../../ops/clients/node-topics.js';
 import { clientParams } from './clients.js';

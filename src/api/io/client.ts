@@ -35,7 +35,7 @@ export interface AdminOptions {
 }
 
 /** The timeout is generous, because leaving the cluster and running the doctor take several seconds. */
-const ANSWER_TIMEOUT_MS = 15_000;
+const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** The default remedy of a refusal names a command that a standalone node refuses too. */
 const STANDALONE_REMEDY =
@@ -76,7 +76,7 @@ export function call<Name extends RouteName>(
   ...[input]: InputArguments<Name>
 ): Promise<ResultOf<Name>> {
   const { method, path, body } = requestOf(name, input);
-  return askAdmin(port, method, path, body);
+  return requestAdmin(port, method, path, body);
 }
 
 /** Calls a route that answers with a page, until the list has `input.limit` items or ends. */
@@ -85,12 +85,17 @@ export function callPages<Name extends ListName>(
   name: Name,
   input: InputOf<Name>,
 ): Promise<Pages<ItemOf<Name>>> {
-  return readPages(name, input, ({ method, path }) => askAdmin(port, method, path));
+  return readPages(name, input, ({ method, path }) => requestAdmin(port, method, path));
 }
 
 /** Sends a request whose path is percent-encoded, and returns the parsed response, or undefined for status 204. */
-export async function askAdmin<T>(port: AdminPort, method: Method, path: string, body?: object): Promise<T> {
-  const signal = AbortSignal.timeout(ANSWER_TIMEOUT_MS);
+export async function requestAdmin<T>(
+  port: AdminPort,
+  method: Method,
+  path: string,
+  body?: object,
+): Promise<T> {
+  const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS);
   let status: number;
   let text: string;
   try {
@@ -101,8 +106,8 @@ export async function askAdmin<T>(port: AdminPort, method: Method, path: string,
     throw unreachable(port, cause, signal.aborted);
   }
   if (status === 204) return undefined as T;
-  const answer = parsed(text);
-  if (status < 300 && answer !== undefined) return answer as T;
+  const response = parsed(text);
+  if (status < 300 && response !== undefined) return response as T;
   throw refused(port, path, status, text);
 }
 
@@ -118,7 +123,7 @@ export async function* streamAdmin<T>(
   body?: object,
 ): AsyncIterable<T> {
   const ended = new AbortController();
-  const timer = setTimeout(() => ended.abort(), ANSWER_TIMEOUT_MS);
+  const timer = setTimeout(() => ended.abort(), RESPONSE_TIMEOUT_MS);
   try {
     const response = await send(port, method, path, body, ended.signal);
     if (response.statusCode !== 200) throw refused(port, path, response.statusCode!, await textOf(response));
@@ -169,7 +174,7 @@ function trustOnly(ca: string): object {
 
 function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
   const { code, message } = cause as NodeJS.ErrnoException;
-  const reason = isLate ? `within ${ANSWER_TIMEOUT_MS / 1_000} s` : (code ?? message);
+  const reason = isLate ? `within ${RESPONSE_TIMEOUT_MS / 1_000} s` : (code ?? message);
   return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${shownUrl(url)} (${reason})`, { cause });
 }
 

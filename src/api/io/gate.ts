@@ -1,7 +1,7 @@
 import { isIpv4, parseAddress, rangeAround } from '../../base/address.js';
 import type { Env } from '../../base/env.js';
 import type { Config } from '../../config/config.js';
-import { type Refusal, refusal } from '../../control/answer.js';
+import { type Refusal, refusal } from '../../control/response.js';
 import type { ApiRequest, Caller, Reply } from '../../control/route.js';
 import { type ApiKey, type ApiKeys, callerOf } from '../../ops/access/keys.js';
 import { hashOf, isSecret, newSecret } from '../../ops/access/secrets.js';
@@ -154,7 +154,7 @@ export class Gate {
     return staleRecords === 'use' || (staleRecords === 'auto' && !isChange);
   }
 
-  private fail(address: string, key: string, why: string): Denial {
+  private fail(address: string, key: string, reason: string): Denial {
     const source = sourceOf(address);
     let failures = this.failures.get(source);
     if (failures === undefined) this.failures.set(source, (failures = { count: 0, byKey: new Map() }));
@@ -162,10 +162,10 @@ export class Gate {
     failures.byKey.set(key, ofKey);
     const { log } = this.options.env;
     const fields = { address, ...(key !== '' && { key }) };
-    if (ofKey === 1) log.warn({ ...fields, why }, 'a login to the API failed');
+    if (ofKey === 1) log.warn({ ...fields, why: reason }, 'a login to the API failed');
     if (ofKey === FAILURES_MAX)
       log.warn(fields, 'logins to the API keep failing, and are refused for a minute');
-    if (++failures.count <= FAILURES_MAX) return unauthorized(why);
+    if (++failures.count <= FAILURES_MAX) return unauthorized(reason);
     const headers = { 'Retry-After': String(FAILURE_WINDOW_SECONDS) };
     return {
       ...refusal(429, 'too many logins from this address have failed: try again in a minute'),
@@ -233,8 +233,8 @@ function isLoginOf(key: ApiKey | undefined, { caller, secretHash }: Login): bool
  * The challenge does not offer Basic. A browser would open its own dialog, and then add the key to the requests that
  * other sites cause.
  */
-function unauthorized(why: string): Denial {
-  return { ...refusal(401, why), headers: { 'WWW-Authenticate': 'Bearer' } };
+function unauthorized(reason: string): Denial {
+  return { ...refusal(401, reason), headers: { 'WWW-Authenticate': 'Bearer' } };
 }
 
 function sourceOf(address: string): string {

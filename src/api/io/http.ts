@@ -33,7 +33,7 @@ export interface HttpOptions {
 }
 
 /**
- * Opens an HTTP server. If `answer` rejects, the client gets status 500 with the error message.
+ * Opens an HTTP server. If `respond` rejects, the client gets status 500 with the error message.
  *
  * @param what The server's name in error messages.
  * @param port The port to bind, or 0 for any free port.
@@ -43,7 +43,7 @@ export async function openHttp(
   what: string,
   host: string,
   port: number,
-  answer: Respond,
+  respond: Respond,
   { tls, connectionsMax = CONNECTIONS_MAX, headerBytesMax = HEADER_BYTES_MAX }: HttpOptions = {},
 ): Promise<HttpListener> {
   const limits = {
@@ -64,7 +64,7 @@ export async function openHttp(
         });
   server.on('request', (request, response) => {
     connections.onRequest(request.socket, response);
-    answer(request, response).catch(error => {
+    respond(request, response).catch(error => {
       if (response.headersSent) response.destroy();
       else
         sendBody(request, response, 500, 'text/plain', `${error instanceof Error ? error.message : error}\n`);
@@ -89,7 +89,7 @@ class Connections {
    * The connections in the order of their last activity, each with its latest response. They are found by the peer's
    * address, because under TLS a request has another socket object than its connection.
    */
-  private readonly byPeer = new Map<string, { readonly socket: Socket; response?: ServerResponse }>();
+  private readonly byEndpoint = new Map<string, { readonly socket: Socket; response?: ServerResponse }>();
   private readonly countMax: number;
 
   constructor(countMax: number) {
@@ -97,26 +97,28 @@ class Connections {
   }
 
   admit(socket: Socket): void {
-    const { byPeer } = this;
-    const peer = peerOf(socket);
-    byPeer.set(peer, { socket });
-    socket.once('close', () => byPeer.get(peer)?.socket === socket && byPeer.delete(peer));
-    if (byPeer.size <= this.countMax) return;
+    const { byEndpoint } = this;
+    const endpoint = endpointOf(socket);
+    byEndpoint.set(endpoint, { socket });
+    socket.once('close', () => byEndpoint.get(endpoint)?.socket === socket && byEndpoint.delete(endpoint));
+    if (byEndpoint.size <= this.countMax) return;
     // If all others await an answer, this finds the new connection itself.
-    const [idlePeer, idle] = [...byPeer].find(([, { response }]) => response?.writableEnded !== false)!;
-    byPeer.delete(idlePeer);
+    const [idleEndpoint, idle] = [...byEndpoint].find(
+      ([, { response }]) => response?.writableEnded !== false,
+    )!;
+    byEndpoint.delete(idleEndpoint);
     idle.socket.destroy();
   }
 
   /** Protects a connection from being replaced until the response has been written. */
   onRequest(socket: Socket, response: ServerResponse): void {
-    const peer = peerOf(socket);
-    const connection = this.byPeer.get(peer);
-    if (this.byPeer.delete(peer)) this.byPeer.set(peer, { ...connection!, response });
+    const endpoint = endpointOf(socket);
+    const connection = this.byEndpoint.get(endpoint);
+    if (this.byEndpoint.delete(endpoint)) this.byEndpoint.set(endpoint, { ...connection!, response });
   }
 }
 
-function peerOf({ remoteAddress, remotePort, localAddress }: Socket): string {
+function endpointOf({ remoteAddress, remotePort, localAddress }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress}`;
 }
 

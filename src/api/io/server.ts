@@ -10,9 +10,9 @@ import {
 } from 'fastify';
 import type { Log } from '../../base/env.js';
 import { isLoopback } from '../../config/security.js';
-import { type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { forbidden, invoke } from '../../control/invoke.js';
+import { type Refusal, refusal } from '../../control/response.js';
 import { isChange, type Method, type Reply, type Route } from '../../control/route.js';
 import { audit } from '../audit.js';
 import { isEmqxPath, STREAM_TYPE } from '../openapi.js';
@@ -64,11 +64,11 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
     // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
     request.raw.headers['content-type'] = 'application/json';
   });
-  const respond = (route: Route, reply: FastifyReply, answer: Reply) => {
+  const respond = (route: Route, reply: FastifyReply, response: Reply) => {
     const { url, body, ip: address = '' } = reply.request;
     const caller = logins.get(reply.request)?.caller;
-    if (caller !== undefined) audit(log, route, { url, body, address, caller }, answer.status);
-    return send(reply, answer);
+    if (caller !== undefined) audit(log, route, { url, body, address, caller }, response.status);
+    return send(reply, response);
   };
   for (const route of routes)
     app.route({
@@ -170,16 +170,16 @@ function endWhenRevoked({ raw }: FastifyReply, closed: AbortSignal, isValid: () 
   closed.addEventListener('abort', () => clearInterval(timer));
 }
 
-function send(reply: FastifyReply, answer: Reply): FastifyReply {
+function send(reply: FastifyReply, response: Reply): FastifyReply {
   const { request } = reply;
-  reply.code(answer.status).headers({ ...HEADERS, ...answer.headers });
+  reply.code(response.status).headers({ ...HEADERS, ...response.headers });
   // The connection is closed so that the node does not read the rest of a refused body.
-  if (answer.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
-  if ('items' in answer)
-    return reply.type(STREAM_TYPE).send(Readable.from(linesOf(answer.items), { objectMode: false }));
-  if ('bytes' in answer) return reply.type(answer.contentType).send(answer.bytes);
-  if (!('body' in answer)) return reply.send();
-  const body = isEmqxPath(request.url) ? emqxBody(answer.status, answer.body) : answer.body;
+  if (response.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
+  if ('items' in response)
+    return reply.type(STREAM_TYPE).send(Readable.from(linesOf(response.items), { objectMode: false }));
+  if ('bytes' in response) return reply.type(response.contentType).send(response.bytes);
+  if (!('body' in response)) return reply.send();
+  const body = isEmqxPath(request.url) ? emqxBody(response.status, response.body) : response.body;
   return reply.type('application/json').send(Buffer.from(`${JSON.stringify(body)}\n`));
 }
 

@@ -1,7 +1,7 @@
 import { type Action, type Authorizer, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { covers } from '../acl.js';
 
-export interface Question {
+export interface RightsRequest {
   readonly identity: Identity;
   readonly action: Action;
   /** The topic of a PUBLISH, or the filter of a SUBSCRIBE. */
@@ -22,23 +22,23 @@ export interface RightsLink {
 
 export interface RightsSource {
   readonly version: number;
-  /** Answers from the link's rules, or says that only `ask` has the answer. */
-  check(question: Question): Verdict | 'ask';
+  /** Answers from the link's rules, or says that only `request` has the answer. */
+  check(request: RightsRequest): Verdict | 'ask';
   /** Throws or rejects with an {@link UnavailableError} if there is no answer. */
-  ask?(question: Question): Verdict | Promise<Verdict>;
-  /** Returns the monotonic time until which the last answer that `ask` gave at once is kept. */
-  answeredUntilMs?(): number;
-  /** Stands in for `ask` where a filter is checked that the link has not allowed. The default is `pass`. */
+  request?(request: RightsRequest): Verdict | Promise<Verdict>;
+  /** Returns the monotonic time until which the last answer that `request` gave at once is kept. */
+  validUntilMs?(): number;
+  /** Stands in for `request` where a filter is checked that the link has not allowed. The default is `pass`. */
   readonly otherwise?: 'deny' | 'pass';
   /** Returns whether the link may allow some topics of a filter that it does not allow whole. The default is false. */
-  allowsPart?(question: Question): boolean;
+  allowsPart?(request: RightsRequest): boolean;
   /** Names the rule by which the link denies. */
-  explain?(question: Question): string | undefined;
+  explain?(request: RightsRequest): string | undefined;
   changedFor?(identity: Identity, since: number): boolean;
 }
 
-/** The answer of a link's `ask` about a filter. */
-interface FilterAnswer {
+/** The answer of a link's `request` about a filter. */
+interface FilterVerdict {
   readonly link: RightsLink;
   readonly filter: string;
   readonly verdict: Verdict;
@@ -46,12 +46,12 @@ interface FilterAnswer {
   readonly version: number;
 }
 
-/** The answers of `ask` that the chain must remember for one connection. */
-interface Answers {
-  /** The last answers by {@link answerKey}. Subscriptions are checked against them again when rules change. */
-  readonly filters: Map<string, FilterAnswer>;
+/** The answers of `request` that the chain must remember for one connection. */
+interface ClientVerdicts {
+  /** The last answers by {@link verdictKey}. Subscriptions are checked against them again when rules change. */
+  readonly filters: Map<string, FilterVerdict>;
   /** The last answer that denied an action. */
-  denial?: { readonly action: Action; readonly topic: string; readonly why: string } | undefined;
+  denial?: { readonly action: Action; readonly topic: string; readonly reason: string } | undefined;
 }
 
 /** A client whose rights are older than this many versions is always checked again. */
@@ -63,7 +63,7 @@ const SPARE_FILTERS = 64;
  * Asks its links in order. The first that allows or denies an action decides, and an action that no link allows is
  * denied.
  *
- * If a link has `ask`, the chain has `decide`, which the broker calls before `maySubscribe` and beside `mayPublish`.
+ * If a link has `request`, the chain has `decide`, which the broker calls before `maySubscribe` and beside `mayPublish`.
  * `mayPublish` leaves the rest to `decide` when it reaches such a link, and `maySubscribe` uses the remembered answers.
  * When rules change, a subscription may reach a link that was never asked about it, and `confirm` then asks that link.
  */
@@ -72,7 +72,7 @@ export class RightsChain implements Authorizer {
   readonly decide?: NonNullable<Authorizer['decide']>;
   readonly confirm?: NonNullable<Authorizer['confirm']>;
   private readonly links: readonly RightsLink[];
-  private readonly answers = new WeakMap<object, Answers>();
+  private readonly responses = new WeakMap<object, ClientVerdicts>();
   /** The links' versions at each recent version of the chain. */
   private readonly history = new Map<number, readonly number[]>();
   private latest: readonly number[];
@@ -84,13 +84,13 @@ export class RightsChain implements Authorizer {
     this.takesWider = takesWider;
     this.latest = links.map(({ source }) => source.version);
     this.history.set(0, this.latest);
-    if (links.every(({ source }) => source.ask === undefined)) return;
+    if (links.every(({ source }) => source.request === undefined)) return;
     this.decide = (identity, action, topic, qos, retain = false) => {
       this.untilMs = Number.POSITIVE_INFINITY;
-      return this.askFrom(0, { identity, action, topic, qos, retain }, false);
+      return this.requestFrom(0, { identity, action, topic, qos, retain }, false);
     };
     this.confirm = (identity, topic, qos) =>
-      this.askFrom(0, { identity, action: 'subscribe', topic, qos, retain: false }, true);
+      this.requestFrom(0, { identity, action: 'subscribe', topic, qos, retain: false }, true);
   }
 
   decidedUntilMs(): number {
@@ -134,40 +134,40 @@ export class RightsChain implements Authorizer {
   }
 
   explain(identity: Identity, topic: string, action: Action = 'subscribe', qos = 0, retain = false): string {
-    const denial = this.answers.get(keyOf(identity))?.denial;
-    if (denial?.action === action && denial.topic === topic) return denial.why;
-    const question = { identity, action, topic, qos, retain };
-    const found = this.check(question);
-    if (found === undefined) return this.nobodyAllows(question);
-    return found.verdict === 'deny' ? denialBy(found.link, question) : 'a rule for its QoS denies it';
+    const denial = this.responses.get(keyOf(identity))?.denial;
+    if (denial?.action === action && denial.topic === topic) return denial.reason;
+    const request = { identity, action, topic, qos, retain };
+    const found = this.check(request);
+    if (found === undefined) return this.nobodyAllows(request);
+    return found.verdict === 'deny' ? denialBy(found.link, request) : 'a rule for its QoS denies it';
   }
 
   prune(identity: Identity, count: number, filters: () => Iterable<string>): void {
-    const answers = this.answers.get(keyOf(identity))?.filters;
-    if (answers === undefined || answers.size <= 2 * count * this.links.length + SPARE_FILTERS) return;
+    const responses = this.responses.get(keyOf(identity))?.filters;
+    if (responses === undefined || responses.size <= 2 * count * this.links.length + SPARE_FILTERS) return;
     const kept = new Set(filters());
-    for (const [key, { filter }] of answers) if (!kept.has(filter)) answers.delete(key);
+    for (const [key, { filter }] of responses) if (!kept.has(filter)) responses.delete(key);
   }
 
   /** Returns the first link that does not pass, without asking anybody. */
-  private check(question: Question): { link: RightsLink; verdict: Verdict | 'ask' } | undefined {
+  private check(request: RightsRequest): { link: RightsLink; verdict: Verdict | 'ask' } | undefined {
     for (const link of this.links) {
-      let verdict = link.source.check(question);
-      if (verdict === 'ask' && question.action === 'subscribe') verdict = this.recall(link, question);
+      let verdict = link.source.check(request);
+      if (verdict === 'ask' && request.action === 'subscribe') verdict = this.recall(link, request);
       if (verdict !== 'pass') return { link, verdict };
     }
     return undefined;
   }
 
   /** Returns what a link has said about a filter. Without such an answer, an allowed filter that covers it will do. */
-  private recall(link: RightsLink, question: Question): Verdict {
-    const answers = this.answers.get(keyOf(question.identity))?.filters;
-    const answer = answers?.get(answerKey(link, question));
-    if (answer !== undefined) return answer.verdict;
-    if (answers !== undefined && question.filter === undefined) {
-      const levels = question.topic.split('/');
-      for (const { link: asked, verdict, filter } of answers.values())
-        if (asked === link && verdict === 'allow' && covers(filter.split('/'), levels)) return 'allow';
+  private recall(link: RightsLink, request: RightsRequest): Verdict {
+    const responses = this.responses.get(keyOf(request.identity))?.filters;
+    const response = responses?.get(verdictKey(link, request));
+    if (response !== undefined) return response.verdict;
+    if (responses !== undefined && request.filter === undefined) {
+      const levels = request.topic.split('/');
+      for (const { link: requested, verdict, filter } of responses.values())
+        if (requested === link && verdict === 'allow' && covers(filter.split('/'), levels)) return 'allow';
     }
     return link.source.otherwise ?? 'pass';
   }
@@ -176,74 +176,75 @@ export class RightsChain implements Authorizer {
    * A subscription that a link's rules deny or pass is still put to that link and the later ones, because the client
    * may read a part of it. `isKnown` is true for a subscription that the client already has.
    */
-  private askFrom(start: number, question: Question, isKnown: boolean): boolean | Promise<boolean> {
-    const isSubscription = question.action === 'subscribe';
+  private requestFrom(start: number, request: RightsRequest, isKnown: boolean): boolean | Promise<boolean> {
+    const isSubscription = request.action === 'subscribe';
     for (let at = start; at < this.links.length; at++) {
       const link = this.links[at]!;
-      const checked = link.source.check(question);
+      const checked = link.source.check(request);
       if (checked === 'allow') return true;
-      if (checked === 'deny' && !isSubscription) return this.deny(question, denialBy(link, question));
-      if (isSubscription ? link.source.ask === undefined : checked === 'pass') continue;
+      if (checked === 'deny' && !isSubscription) return this.deny(request, denialBy(link, request));
+      if (isSubscription ? link.source.request === undefined : checked === 'pass') continue;
       const proceed = (verdict: Verdict) => {
-        if (verdict === 'deny') return this.onDenied(at, question, isKnown);
-        return (verdict === 'allow' && checked === 'ask') || this.askFrom(at + 1, question, isKnown);
+        if (verdict === 'deny') return this.onDenied(at, request, isKnown);
+        return (verdict === 'allow' && checked === 'ask') || this.requestFrom(at + 1, request, isKnown);
       };
-      const answer = (isKnown && this.validAnswer(link, question)) || this.ask(link, question);
-      return typeof answer === 'string' ? proceed(answer) : answer.then(proceed);
+      const response = (isKnown && this.validVerdict(link, request)) || this.request(link, request);
+      return typeof response === 'string' ? proceed(response) : response.then(proceed);
     }
-    return isSubscription || this.deny(question, this.nobodyAllows(question));
+    return isSubscription || this.deny(request, this.nobodyAllows(request));
   }
 
-  private validAnswer(link: RightsLink, question: Question): Verdict | undefined {
+  private validVerdict(link: RightsLink, request: RightsRequest): Verdict | undefined {
     const { source } = link;
-    const answer = this.answers.get(keyOf(question.identity))?.filters.get(answerKey(link, question));
-    if (answer === undefined) return undefined;
+    const response = this.responses.get(keyOf(request.identity))?.filters.get(verdictKey(link, request));
+    if (response === undefined) return undefined;
     const isValid =
-      answer.version === source.version || source.changedFor?.(question.identity, answer.version) === false;
-    return isValid ? answer.verdict : undefined;
+      response.version === source.version ||
+      source.changedFor?.(request.identity, response.version) === false;
+    return isValid ? response.verdict : undefined;
   }
 
-  private ask(link: RightsLink, question: Question): Verdict | Promise<Verdict> {
+  private request(link: RightsLink, request: RightsRequest): Verdict | Promise<Verdict> {
     const { version } = link.source;
-    const answer = link.source.ask!(question);
-    this.untilMs = Math.min(this.untilMs, link.source.answeredUntilMs?.() ?? 0);
-    if (typeof answer === 'string') return this.remember(link, question, answer, version);
-    return answer.then(
-      verdict => this.remember(link, question, verdict, version),
+    const response = link.source.request!(request);
+    this.untilMs = Math.min(this.untilMs, link.source.validUntilMs?.() ?? 0);
+    if (typeof response === 'string') return this.remember(link, request, response, version);
+    return response.then(
+      verdict => this.remember(link, request, verdict, version),
       (error: unknown) => {
         if (error instanceof UnavailableError)
-          this.deny(question, `${link.name} is unavailable: ${error.message}`);
+          this.deny(request, `${link.name} is unavailable: ${error.message}`);
         throw error;
       },
     );
   }
 
-  private remember(link: RightsLink, question: Question, verdict: Verdict, version: number): Verdict {
-    if (question.action !== 'subscribe') return verdict;
-    const answers = this.answersOf(question.identity);
-    if (answers.denial?.topic === question.topic) answers.denial = undefined;
-    answers.filters.set(answerKey(link, question), { link, filter: question.topic, verdict, version });
+  private remember(link: RightsLink, request: RightsRequest, verdict: Verdict, version: number): Verdict {
+    if (request.action !== 'subscribe') return verdict;
+    const responses = this.verdictsOf(request.identity);
+    if (responses.denial?.topic === request.topic) responses.denial = undefined;
+    responses.filters.set(verdictKey(link, request), { link, filter: request.topic, verdict, version });
     return verdict;
   }
 
   /** An existing subscription outlasts a link's denial if an earlier link allows some of its topics. */
-  private onDenied(at: number, question: Question, isKnown: boolean): boolean {
-    this.deny(question, denialBy(this.links[at]!, question));
-    return isKnown && this.links.slice(0, at).some(({ source }) => source.allowsPart?.(question));
+  private onDenied(at: number, request: RightsRequest, isKnown: boolean): boolean {
+    this.deny(request, denialBy(this.links[at]!, request));
+    return isKnown && this.links.slice(0, at).some(({ source }) => source.allowsPart?.(request));
   }
 
-  private deny({ identity, action, topic }: Question, why: string): false {
-    this.answersOf(identity).denial = { action, topic, why };
+  private deny({ identity, action, topic }: RightsRequest, reason: string): false {
+    this.verdictsOf(identity).denial = { action, topic, reason };
     return false;
   }
 
-  private answersOf(identity: Identity): Answers {
-    let answers = this.answers.get(keyOf(identity));
-    if (answers === undefined) this.answers.set(keyOf(identity), (answers = { filters: new Map() }));
-    return answers;
+  private verdictsOf(identity: Identity): ClientVerdicts {
+    let responses = this.responses.get(keyOf(identity));
+    if (responses === undefined) this.responses.set(keyOf(identity), (responses = { filters: new Map() }));
+    return responses;
   }
 
-  private nobodyAllows({ action }: Question): string {
+  private nobodyAllows({ action }: RightsRequest): string {
     const names = this.links.map(({ name }) => name).join(', ');
     return `none of these has allowed the client to ${action} there: ${names}`;
   }
@@ -254,11 +255,11 @@ function keyOf(identity: Identity): object {
   return identity.grant?.peer ?? identity;
 }
 
-function answerKey({ name }: RightsLink, { topic, filter = topic, qos }: Question): string {
+function verdictKey({ name }: RightsLink, { topic, filter = topic, qos }: RightsRequest): string {
   return `${name}\0${qos}${filter}`;
 }
 
-function denialBy({ name, source }: RightsLink, question: Question): string {
-  const rule = source.explain?.(question);
+function denialBy({ name, source }: RightsLink, request: RightsRequest): string {
+  const rule = source.explain?.(request);
   return rule === undefined ? `${name} denies it` : `the rule ${rule} of ${name} applies`;
 }

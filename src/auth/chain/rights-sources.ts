@@ -1,6 +1,6 @@
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import type { AclAuthorizer } from '../acl.js';
-import type { Question, RightsSource } from './rights-chain.js';
+import type { RightsRequest, RightsSource } from './rights-chain.js';
 import { ClientRules, ruleText } from './topic-rules.js';
 
 /** Presents the rights of a login, an ACL file and a plugin as links of a chain. */
@@ -17,17 +17,17 @@ export function loginRights(isAlone: boolean): RightsSource {
       compiled.set(identity, (rules = new ClientRules(identity.grant?.rules ?? [], identity)));
     return rules;
   };
-  const find = (question: Question) => rulesOf(question.identity).find(question);
+  const find = (request: RightsRequest) => rulesOf(request.identity).find(request);
   return {
     version: 0,
-    check(question) {
-      const { grant } = question.identity;
+    check(request) {
+      const { grant } = request.identity;
       if (grant?.isSuperuser) return 'allow';
       if (grant?.rules === undefined) return isAlone ? 'allow' : 'pass';
-      return find(question)?.permission ?? 'pass';
+      return find(request)?.permission ?? 'pass';
     },
-    allowsPart: question => rulesOf(question.identity).allowsPart(question),
-    explain: question => ruleText(find(question)!),
+    allowsPart: request => rulesOf(request.identity).allowsPart(request),
+    explain: request => ruleText(find(request)!),
   };
 }
 
@@ -37,9 +37,9 @@ export function aclFileRights(acl: AclAuthorizer): RightsSource {
     get version() {
       return acl.version;
     },
-    check(question) {
-      if (isAllowedBy(acl, question)) return 'allow';
-      return acl.denyingRule(question.identity, question.topic) === undefined ? 'pass' : 'deny';
+    check(request) {
+      if (isAllowedBy(acl, request)) return 'allow';
+      return acl.denyingRule(request.identity, request.topic) === undefined ? 'pass' : 'deny';
     },
     allowsPart: ({ identity, topic }) => acl.mayReadPart(identity, topic),
     explain: ({ identity, topic }) => JSON.stringify(`deny ${acl.denyingRule(identity, topic)?.filter}`),
@@ -50,26 +50,29 @@ export function aclFileRights(acl: AclAuthorizer): RightsSource {
 /** A plugin answers only true or false, so `otherwise` says what false means. */
 export function pluginRights(authorizer: Authorizer, otherwise: 'deny' | 'pass'): RightsSource {
   const verdictOf = (isAllowed: boolean) => (isAllowed ? 'allow' : otherwise);
-  const ask = ({ identity, action, topic, qos, retain }: Question) => {
-    const answer = authorizer.decide!(identity, action, topic, qos, retain);
-    return typeof answer === 'boolean' ? verdictOf(answer) : answer.then(verdictOf);
+  const request = ({ identity, action, topic, qos, retain }: RightsRequest) => {
+    const response = authorizer.decide!(identity, action, topic, qos, retain);
+    return typeof response === 'boolean' ? verdictOf(response) : response.then(verdictOf);
   };
   return {
     get version() {
       return authorizer.version;
     },
     otherwise,
-    check(question) {
-      const isAllowed = isAllowedBy(authorizer, question);
+    check(request) {
+      const isAllowed = isAllowedBy(authorizer, request);
       return isAllowed && authorizer.decide !== undefined ? 'ask' : verdictOf(isAllowed);
     },
     allowsPart: ({ topic }) => /[+#]/.test(topic),
-    ...(authorizer.decide && { ask }),
+    ...(authorizer.decide && { request }),
     changedFor: (identity, since) => authorizer.changedFor?.(identity, since) ?? true,
   };
 }
 
-function isAllowedBy(authorizer: Authorizer, { identity, action, topic, qos, retain }: Question): boolean {
+function isAllowedBy(
+  authorizer: Authorizer,
+  { identity, action, topic, qos, retain }: RightsRequest,
+): boolean {
   return action === 'publish'
     ? authorizer.mayPublish(identity, topic, qos, retain)
     : authorizer.maySubscribe(identity, topic, qos);

@@ -1,5 +1,5 @@
 import { DEFAULT_TENANT, type Identity, type TopicRule } from '../../plugin/plugin.js';
-import type { Question, RightsSource, Verdict } from './rights-chain.js';
+import type { RightsRequest, RightsSource, Verdict } from './rights-chain.js';
 import { ClientRules, ruleText } from './topic-rules.js';
 
 /** The kinds of clients that stored rules are written for, in the order in which their rules are tried. */
@@ -49,16 +49,16 @@ export class StoredRules implements RightsSource {
     return (this.tenants.get(tenant)?.changedAt ?? this.version) > since;
   }
 
-  check(question: Question): Verdict {
-    return this.find(question)?.permission ?? 'pass';
+  check(request: RightsRequest): Verdict {
+    return this.find(request)?.permission ?? 'pass';
   }
 
-  explain(question: Question): string {
-    return ruleText(this.find(question)!);
+  explain(request: RightsRequest): string {
+    return ruleText(this.find(request)!);
   }
 
-  allowsPart(question: Question): boolean {
-    return this.compile(question.identity)?.rules.allowsPart(question) ?? false;
+  allowsPart(request: RightsRequest): boolean {
+    return this.compile(request.identity)?.rules.allowsPart(request) ?? false;
   }
 
   private setList(tenant: string, key: string, rules: readonly TopicRule[] | undefined): void {
@@ -70,10 +70,10 @@ export class StoredRules implements RightsSource {
     else this.tenants.set(tenant, state);
   }
 
-  private find(question: Question): TopicRule | undefined {
-    const compiled = this.compile(question.identity);
-    const first = compiled?.denials?.find(question);
-    return first?.permission === 'deny' ? first : compiled?.rules.find(question);
+  private find(request: RightsRequest): TopicRule | undefined {
+    const compiled = this.compile(request.identity);
+    const first = compiled?.denials?.find(request);
+    return first?.permission === 'deny' ? first : compiled?.rules.find(request);
   }
 
   private compile(identity: Identity): Compiled | undefined {

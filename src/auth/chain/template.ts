@@ -18,7 +18,7 @@ export function placeholdersOf(template: string): string[] {
 }
 
 /** Describes the first of `names` that is not allowed, if there is one. */
-export function placeholderFault(names: readonly string[], allowed: readonly string[]): string | undefined {
+export function placeholderError(names: readonly string[], allowed: readonly string[]): string | undefined {
   const unknown = names.find(
     name => !allowed.includes(name.startsWith(ATTRIBUTE) ? `${ATTRIBUTE}NAME` : name),
   );

@@ -1,13 +1,13 @@
 import { isObject } from '../../base/json.js';
 import type { Action, Identity, TopicRule } from '../../plugin/plugin.js';
 import { covers, intersects } from '../acl.js';
-import { filterFault } from '../acl-file.js';
-import type { Question } from './rights-chain.js';
+import { filterError } from '../acl-file.js';
+import type { RightsRequest } from './rights-chain.js';
 import {
   fill,
   IDENTITY_PLACEHOLDERS,
   identityValues,
-  placeholderFault,
+  placeholderError,
   placeholdersOf,
   type Values,
 } from './template.js';
@@ -65,8 +65,8 @@ function readRule(json: unknown): TopicRule[] | string {
   if (!RETAIN_VALUES.has(retain)) return 'has a retain other than true, false and all';
   const filters = topics ?? [topic];
   if (!Array.isArray(filters) || (topic !== null && topics !== null)) return 'needs either topic or topics';
-  const fault = filters.map(topicFault).find(one => one !== undefined);
-  if (fault !== undefined) return fault;
+  const error = filters.map(topicError).find(one => one !== undefined);
+  if (error !== undefined) return error;
   const isRetained = RETAIN_VALUES.get(retain);
   const conditions = {
     ...(levels !== undefined && { qos: levels }),
@@ -83,12 +83,12 @@ function qosLevelsOf(json: unknown): number[] {
     : [];
 }
 
-function topicFault(topic: unknown): string | undefined {
+function topicError(topic: unknown): string | undefined {
   if (typeof topic !== 'string' || topic === '') return 'needs a topic';
   if (topic.startsWith(LITERAL)) return undefined;
-  const fault = filterFault(topic.split('/'));
-  if (fault !== undefined) return `has a topic in which ${fault.slice(0, 100)}`;
-  return placeholderFault(placeholdersOf(topic), IDENTITY_PLACEHOLDERS);
+  const error = filterError(topic.split('/'));
+  if (error !== undefined) return `has a topic in which ${error.slice(0, 100)}`;
+  return placeholderError(placeholdersOf(topic), IDENTITY_PLACEHOLDERS);
 }
 
 export function ruleText({ permission, action, topic = 'everything else' }: TopicRule): string {
@@ -110,7 +110,13 @@ export class ClientRules {
   }
 
   /** Returns the first rule that matches. A literal rule also matches the topics that its filter delivers. */
-  find({ action, topic, qos, retain, filter = topic }: Omit<Question, 'identity'>): TopicRule | undefined {
+  find({
+    action,
+    topic,
+    qos,
+    retain,
+    filter = topic,
+  }: Omit<RightsRequest, 'identity'>): TopicRule | undefined {
     const wanted = topic.split('/');
     return this.entries.find(({ rule, levels }) => {
       if (!appliesTo(rule, action, qos) || (action === 'publish' && rule.retain === !retain)) return false;
@@ -121,7 +127,7 @@ export class ClientRules {
   }
 
   /** Returns whether an allowing rule overlaps a filter. */
-  allowsPart({ action, topic, qos }: Question): boolean {
+  allowsPart({ action, topic, qos }: RightsRequest): boolean {
     const wanted = topic.split('/');
     return this.entries.some(({ rule, levels = rule.topic?.slice(LITERAL.length).split('/') ?? wanted }) => {
       return rule.permission === 'allow' && appliesTo(rule, action, qos) && intersects(levels, wanted);

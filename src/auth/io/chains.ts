@@ -14,7 +14,7 @@ import { RightsChain, type RightsLink, type RightsSource } from '../chain/rights
 import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
 import { StoredRules } from '../chain/stored-rules.js';
-import { pluginFault, type Sources } from './sources.js';
+import { pluginError, type Sources } from './sources.js';
 
 /** These keys of a link do not change whom it admits. */
 const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
@@ -132,7 +132,7 @@ async function rightsChain(
   if (acl) links.push({ name: `${section}.aclFile`, source: aclFileRights(acl) });
   else if (hook) {
     if (rights.length > 0)
-      throw pluginFault(plugin!, 'has an authorizer, so auth.rights would not be used', AS_LINK);
+      throw pluginError(plugin!, 'has an authorizer, so auth.rights would not be used', AS_LINK);
     links.push({ name: 'auth.plugin', source: pluginRights(hook, 'deny') });
   }
   for (const [at, settings] of rights.entries()) {
@@ -202,7 +202,7 @@ async function rightsLink(name: string, settings: RightsSettings, sources: Sourc
 const AS_LINK = 'Name the module in a link of auth.rights instead: { kind: plugin, module: FILE }.';
 
 function lacks(module: string, hook: string, link: string): never {
-  throw pluginFault(module, `has no ${hook}, which ${link} needs`);
+  throw pluginError(module, `has no ${hook}, which ${link} needs`);
 }
 
 /** Passes every client except those that `auth.certificateLogin` admits by their certificate. */

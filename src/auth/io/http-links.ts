@@ -10,22 +10,22 @@ import {
   pass,
   UnavailableError,
 } from '../../plugin/plugin.js';
-import { AnswerCache } from '../chain/answer-cache.js';
 import { acceptanceOf, type Claims, claimOf, timeMsOf } from '../chain/claims.js';
 import { inOneStep, unavailable, wrongLogin } from '../chain/login-chain.js';
-import type { Question, RightsSource, Verdict } from '../chain/rights-chain.js';
+import { ResponseCache } from '../chain/response-cache.js';
+import type { RightsRequest, RightsSource, Verdict } from '../chain/rights-chain.js';
 import type { HttpLoginSettings, HttpSettings } from '../chain/settings.js';
 import {
   ACTION_PLACEHOLDERS,
   IDENTITY_PLACEHOLDERS,
   identityValues,
   LOGIN_PLACEHOLDERS,
-  placeholderFault,
+  placeholderError,
   requestValues,
   type Values,
 } from '../chain/template.js';
-import { type Answer, answerOf } from './http-answers.js';
 import { HttpClient, readAuthorities } from './http-client.js';
+import { type Response, responseOf } from './http-responses.js';
 import { HttpTemplate } from './http-template.js';
 
 /** The links that ask an HTTP server about logins and rights. */
@@ -33,10 +33,14 @@ import { HttpTemplate } from './http-template.js';
 interface Server {
   readonly placeholders: readonly string[];
   /** @throws UnavailableError. */
-  ask(values: Values): Promise<Answer>;
+  request(values: Values): Promise<Response>;
 }
 
-const NO_PATH: Answer = { verdict: 'deny', why: 'a value cannot stand in the path of the URL', fields: {} };
+const NO_PATH: Response = {
+  verdict: 'deny',
+  reason: 'a value cannot stand in the path of the URL',
+  fields: {},
+};
 
 export async function openHttpLogin(
   name: string,
@@ -44,8 +48,8 @@ export async function openHttpLogin(
   clock: Clock,
   scope: Scope,
 ): Promise<Authenticator> {
-  const { placeholders, ask } = await openServer(name, settings, LOGIN_PLACEHOLDERS, scope);
-  const cache = new AnswerCache<Answer>(
+  const { placeholders, request: sendRequest } = await openServer(name, settings, LOGIN_PLACEHOLDERS, scope);
+  const cache = new ResponseCache<Response>(
     clock,
     settings.cacheSeconds,
     settings.cacheEntriesMax,
@@ -62,8 +66,8 @@ export async function openHttpLogin(
       .update(JSON.stringify(placeholders.map(values)))
       .digest('base64');
     try {
-      const { verdict, why, fields } = await cache.get(key, () => ask(values));
-      if (verdict !== 'allow') return verdict === 'pass' ? pass(why) : wrongLogin(why);
+      const { verdict, reason, fields } = await cache.get(key, () => sendRequest(values));
+      if (verdict !== 'allow') return verdict === 'pass' ? pass(reason) : wrongLogin(reason);
       // A user name that the server has not seen is not verified.
       const user = placeholders.includes('username') ? values('username') : '';
       const decision = admission(fields, user, settings, clock.wallMs());
@@ -106,36 +110,36 @@ export async function openHttpRights(
   clock: Clock,
   scope: Scope,
 ): Promise<RightsSource> {
-  const { placeholders, ask } = await openServer(
+  const { placeholders, request } = await openServer(
     name,
     settings,
     [...IDENTITY_PLACEHOLDERS, ...ACTION_PLACEHOLDERS],
     scope,
   );
-  const cache = new AnswerCache<Verdict>(clock, settings.cacheSeconds, settings.cacheEntriesMax);
+  const cache = new ResponseCache<Verdict>(clock, settings.cacheSeconds, settings.cacheEntriesMax);
   const ofClient = placeholders.filter(one => !ACTION_PLACEHOLDERS.includes(one));
   const ofAction = placeholders.filter(one => ACTION_PLACEHOLDERS.includes(one));
   const clientKeys = new WeakMap<Identity, string>();
   return {
     version: 0,
     check: () => 'ask',
-    answeredUntilMs: () => cache.lastUntilMs,
-    ask(question) {
-      const { identity } = question;
+    validUntilMs: () => cache.lastUntilMs,
+    request(query) {
+      const { identity } = query;
       let key = clientKeys.get(identity);
       if (key === undefined)
         clientKeys.set(identity, (key = JSON.stringify(ofClient.map(identityValues(identity)))));
       // No topic contains U+0000.
-      for (const one of ofAction) key += `\0${actionValue(question, one)}`;
+      for (const one of ofAction) key += `\0${actionValue(query, one)}`;
       return cache.get(key, async () => {
         const values = identityValues(identity);
-        return (await ask(one => actionValue(question, one) ?? values(one))).verdict;
+        return (await request(one => actionValue(query, one) ?? values(one))).verdict;
       });
     },
   };
 }
 
-function actionValue({ action, topic, qos, retain }: Question, name: string): string | undefined {
+function actionValue({ action, topic, qos, retain }: RightsRequest, name: string): string | undefined {
   switch (name) {
     case 'topic':
       return topic;
@@ -160,14 +164,16 @@ async function openServer(
 ): Promise<Server> {
   const template = new HttpTemplate(settings);
   const { placeholders, origin } = template;
-  const fault = placeholderFault(placeholders, allowed);
-  if (fault !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${fault}`);
+  const error = placeholderError(placeholders, allowed);
+  if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
   const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings.caFile)));
   return {
     placeholders,
-    async ask(values) {
+    async request(values) {
       const request = template.render(values);
-      return request === undefined ? NO_PATH : answerOf(await client.send(request), settings.responseFormat);
+      return request === undefined
+        ? NO_PATH
+        : responseOf(await client.send(request), settings.responseFormat);
     },
   };
 }

@@ -14,7 +14,7 @@ import type { JwtSettings } from '../chain/settings.js';
 import {
   fill,
   LOGIN_PLACEHOLDERS,
-  placeholderFault,
+  placeholderError,
   placeholdersOf,
   requestValues,
   type Values,
@@ -39,8 +39,8 @@ export async function openJwt(
   env: Env,
   resources: Resources,
 ): Promise<Authenticator> {
-  const fault = placeholderFault(Object.values(settings.claims).flatMap(placeholdersOf), LOGIN_PLACEHOLDERS);
-  if (fault !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${fault}`);
+  const error = placeholderError(Object.values(settings.claims).flatMap(placeholdersOf), LOGIN_PLACEHOLDERS);
+  if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
   const keys = await openJwtKeys(name, settings, env, resources);
   return inOneStep(async request => {
     const token = tokenOf(request, settings);
@@ -48,7 +48,7 @@ export async function openJwt(
     let claims: JWTPayload;
     try {
       // This check comes before that of the signature, so that a token never waits for the keys of another issuer.
-      const foreign = whyForeign(decodeJwt(token), settings);
+      const foreign = foreignReason(decodeJwt(token), settings);
       if (foreign !== undefined) return pass(foreign);
       const currentDate = new Date(env.clock.wallMs());
       claims = await verify(token, keys, { clockTolerance: settings.leewaySeconds, currentDate });
@@ -67,7 +67,7 @@ function tokenOf({ authMethod, authData, userName, password }: AuthRequest, { fr
 }
 
 /** Returns the reason why a token is not meant for this link, if there is one. */
-function whyForeign({ iss, aud }: Claims, { issuer, audience, claims }: JwtSettings): string | undefined {
+function foreignReason({ iss, aud }: Claims, { issuer, audience, claims }: JwtSettings): string | undefined {
   if (issuer !== undefined && ![issuer].flat().some(one => one === iss))
     return iss === undefined ? 'the token lacks the claim iss' : 'the token is from another issuer';
   if (audience !== undefined && ![audience].flat().some(one => [aud].flat().includes(one)))

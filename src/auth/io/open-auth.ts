@@ -6,7 +6,7 @@ import type { Access } from '../auth.js';
 import type { PermitIssuer } from '../permits.js';
 import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
-import { type AuthLimits, pluginFault, Sources, type StoredAccess } from './sources.js';
+import { type AuthLimits, pluginError, Sources, type StoredAccess } from './sources.js';
 
 /** The part of the configuration that decides who is let in. */
 export interface AuthSettings {
@@ -108,13 +108,13 @@ function checkOverlap(
   const isOpen = ({ passwordFile, login = [], anonymous, loginSection }: AccessSettings) =>
     isShared(loginSection) && passwordFile === undefined && login.length === 0 && anonymous !== true;
   if (authenticator && passwordFile !== undefined)
-    throw pluginFault(plugin, 'has an authenticator, so auth.passwordFile would not be used', ONE_SOURCE);
+    throw pluginError(plugin, 'has an authenticator, so auth.passwordFile would not be used', ONE_SOURCE);
   if (!authenticator && inForce.some(isOpen))
-    throw pluginFault(
+    throw pluginError(
       plugin,
       'has no authenticator',
       'Set auth.passwordFile, or say auth.anonymous: true outright, which admits other machines too unless the host of each listener is 127.0.0.1.',
     );
   if (authorizer && aclFile !== undefined)
-    throw pluginFault(plugin, 'has an authorizer, so auth.aclFile would not be used', ONE_SOURCE);
+    throw pluginError(plugin, 'has an authorizer, so auth.aclFile would not be used', ONE_SOURCE);
 }

@@ -5,7 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { readWritten } from '../../base/io/written-file.js';
 import { UNREAD_REMEDY } from '../../base/written-text.js';
-import { formatScram, loginFault, type PasswordLine, parsePasswords, passwordLine } from '../credentials.js';
+import { formatScram, loginError, type PasswordLine, parsePasswords, passwordLine } from '../credentials.js';
 import { deriveScramKeys } from './scram.js';
 
 const PASSWORD_FILE_BYTES_MAX = 256 * 1024 * 1024;
@@ -26,9 +26,9 @@ export async function setPassword(
   password: string,
   kind: PasswordKind,
 ): Promise<void> {
-  const fault = loginFault(login) ?? passwordFault(password);
-  if (fault !== undefined)
-    throw new ShoalError('SHOAL_AUTH_FILE', fault, { remedy: 'Choose another name or password.' });
+  const error = loginError(login) ?? passwordError(password);
+  if (error !== undefined)
+    throw new ShoalError('SHOAL_AUTH_FILE', error, { remedy: 'Choose another name or password.' });
   const secret = await secretOf(password, kind);
   const lines = await readLines(file, 'may be missing');
   const fresh = `${login}:${secret}`;
@@ -57,7 +57,7 @@ function isOf(line: string, login: string, kind?: PasswordLine['kind']): boolean
   return found?.login === login && (kind === undefined || found.kind === kind);
 }
 
-function passwordFault(password: string): string | undefined {
+function passwordError(password: string): string | undefined {
   if (password === '') return 'the password is empty';
   if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX)
     return `the password is longer than ${PASSWORD_BYTES_MAX} bytes`;

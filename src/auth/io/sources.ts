@@ -148,7 +148,7 @@ export class Sources implements Closable {
   }
 }
 
-export function pluginFault(plugin: string, message: string, remedy?: string): ShoalError {
+export function pluginError(plugin: string, message: string, remedy?: string): ShoalError {
   return new ShoalError('SHOAL_AUTH_PLUGIN', `${plugin} ${message}`, remedy === undefined ? {} : { remedy });
 }
 
@@ -161,7 +161,7 @@ async function loadHooks(plugin: string, path: string): Promise<Hooks> {
     throw new ShoalError('SHOAL_AUTH_PLUGIN', `cannot load ${plugin}: ${reason}`, { cause });
   }
   if (typeof module.hooks !== 'object' || module.hooks === null)
-    throw pluginFault(plugin, 'does not export "hooks"');
+    throw pluginError(plugin, 'does not export "hooks"');
   return module.hooks;
 }
 
@@ -174,9 +174,9 @@ async function digestOf(path: string): Promise<string> {
 function checkHooks(hooks: Hooks, plugin: string): void {
   const { authenticator, authorizer, observer, tenants, balancer } = hooks;
   if (tenants && typeof tenants.settingsOf !== 'function')
-    throw pluginFault(plugin, 'has tenants without settingsOf()');
+    throw pluginError(plugin, 'has tenants without settingsOf()');
   if (balancer && typeof balancer.redirect !== 'function')
-    throw pluginFault(plugin, 'has a balancer without redirect()');
+    throw pluginError(plugin, 'has a balancer without redirect()');
   const optional = {
     intercept: hooks.intercept,
     'authenticator.isKnown': authenticator?.isKnown,
@@ -186,15 +186,15 @@ function checkHooks(hooks: Hooks, plugin: string): void {
   };
   for (const [name, hook] of Object.entries(optional))
     if (hook !== undefined && hook !== null && typeof hook !== 'function')
-      throw pluginFault(plugin, `has ${name}, which is not a function`);
+      throw pluginError(plugin, `has ${name}, which is not a function`);
   if (
     authenticator &&
     (typeof authenticator.authenticate !== 'function' || typeof authenticator.continue !== 'function')
   )
-    throw pluginFault(plugin, 'has an authenticator without authenticate() and continue()');
+    throw pluginError(plugin, 'has an authenticator without authenticate() and continue()');
   if (
     authorizer &&
     (typeof authorizer.mayPublish !== 'function' || typeof authorizer.maySubscribe !== 'function')
   )
-    throw pluginFault(plugin, 'has an authorizer without mayPublish() and maySubscribe()');
+    throw pluginError(plugin, 'has an authorizer without mayPublish() and maySubscribe()');
 }

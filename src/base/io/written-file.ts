@@ -2,7 +2,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import { readFile, stat } from 'node:fs/promises';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
-import { UNREADABLE, UNREADABLE_FAULT, withoutEmptyLines, writtenPem, writtenText } from '../written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, withoutEmptyLines, writtenPem, writtenText } from '../written-text.js';
 
 /** Reads all files that people write: configuration, rules, passwords, keys and certificates. */
 
@@ -21,7 +21,7 @@ export function readWrittenSync(path: string, bytesMax: number): string {
 /** Reads a password or passphrase, without the empty lines around it. Throws also if the file is not text. */
 export async function readSecret(path: string, bytesMax: number): Promise<string> {
   const secret = withoutEmptyLines(await readWritten(path, bytesMax));
-  if (secret.includes(UNREADABLE)) throw new Error(`it ${UNREADABLE_FAULT}`);
+  if (secret.includes(UNREADABLE)) throw new Error(`it ${UNREADABLE_ERROR}`);
   return secret;
 }
 

@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander';
 import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
-import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';
 
@@ -18,21 +18,21 @@ const KEYS_HELP = `
 A viewer may only read, a publisher may only publish, and an administrator may do everything. A key with a tenant sees
 nothing of other tenants or of the cluster. Commands use a key if --token-file names a file with KEY:SECRET.`;
 
-type Options = AskingOptions & { json?: true; role: Role; tenant?: string };
+type Options = NodeRequestOptions & { json?: true; role: Role; tenant?: string };
 
 export function addAccessCommands(program: Command): void {
   const keys = program
     .command('keys')
     .description('manage the keys of the HTTP API')
     .addHelpText('after', KEYS_HELP);
-  const ask = (usage: string, description: string) =>
-    asking(keys.command(usage).description(description)).addHelpText('after', KEYS_HELP);
-  ask('list', 'list the keys, without their secrets')
+  const define = (usage: string, description: string) =>
+    withNodeOptions(keys.command(usage).description(description)).addHelpText('after', KEYS_HELP);
+  define('list', 'list the keys, without their secrets')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
       printReport(options, await call(portOf(options), 'GET /api/v1/keys'), ({ items }) => keysText(items));
     });
-  ask('create <name>', 'create a key, and print it as KEY:SECRET')
+  define('create <name>', 'create a key, and print it as KEY:SECRET')
     .addOption(new Option('--role <role>', 'what the key may do').choices(ROLES).default('viewer'))
     .option('--tenant <tenant>', 'bind the key to this tenant')
     .option('--json', 'print JSON')
@@ -43,13 +43,13 @@ export function addAccessCommands(program: Command): void {
       print(`${key.name}:${key.secret}`);
       complain(`the key has the role ${key.role}; its secret cannot be shown again`);
     });
-  ask('delete <name>', 'delete a key, and end its dashboard sessions').action(
+  define('delete <name>', 'delete a key, and end its dashboard sessions').action(
     async (name: string, options: Options) => {
       await call(portOf(options), 'DELETE /api/v1/keys/:name', { name });
       print(`the key ${clean(name)} is deleted`);
     },
   );
-  asking(program.command('dashboard').description('print a link that logs in to the dashboard once'))
+  withNodeOptions(program.command('dashboard').description('print a link that logs in to the dashboard once'))
     .option('--json', 'print JSON')
     .action(async (options: Options) => {
       const port = portOf(options);

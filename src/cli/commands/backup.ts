@@ -6,7 +6,7 @@ import { RecordReader, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
-import { type AskingOptions, asking, ofGroup, portOf, print } from '../asking.js';
+import { type NodeRequestOptions, ofGroup, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import {
   type Backup,
@@ -32,21 +32,21 @@ Exit code 0: all is done. 1: it is not; a line says why.`;
 const PROGRESS_INTERVAL_MS = 5_000;
 
 export function addBackupCommands(program: Command): void {
-  asking(
+  withNodeOptions(
     program
       .command('backup <file>')
       .description('write everything that the running cluster stores into one file'),
   )
     .addHelpText('after', HELP)
     .option('--partial', 'leave out the keys of which no running node has a replica, and list them')
-    .action((file: string, options: AskingOptions & { partial?: true }) =>
+    .action((file: string, options: NodeRequestOptions & { partial?: true }) =>
       backup(file, portOf(options), options.partial === true),
     );
-  asking(
+  withNodeOptions(
     program.command('restore <file>').description('restore a backup into a running cluster that is empty'),
   )
     .addHelpText('after', HELP)
-    .action((file: string, options: AskingOptions) => restore(file, portOf(options)));
+    .action((file: string, options: NodeRequestOptions) => restore(file, portOf(options)));
 }
 
 async function backup(file: string, port: AdminPort, isPartial: boolean): Promise<void> {
@@ -55,7 +55,7 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
   const writer = await BackupWriter.create(file);
   const progress = reportProgress(counts);
   try {
-    const placements = await PlacementSnapshot.ask(port);
+    const placements = await PlacementSnapshot.request(port);
     const kept = new ByteWriter();
     for (const service of ['retained', 'sessions', 'map'] as const)
       for (const group of service === 'map' ? [''] : placements.groups) {
@@ -104,7 +104,7 @@ async function restore(file: string, port: AdminPort): Promise<void> {
 
 /** Refuses to restore into a cluster that has data, unless an interrupted restore of the same backup put it there. */
 async function refuseFilled({ file, head }: Backup, port: AdminPort): Promise<void> {
-  const placements = await PlacementSnapshot.ask(port);
+  const placements = await PlacementSnapshot.request(port);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   for (const group of placements.groups)
     for (const service of ['sessions', 'retained'] as const) {

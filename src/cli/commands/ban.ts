@@ -2,7 +2,7 @@ import { Argument, type Command } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
 import type { BanKind } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
-import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { bansText, banText, targetText } from '../tables/access.js';
 
 /** Defines the commands `shoalmq ban …`. */
@@ -22,20 +22,20 @@ const KINDS = { client: 'clientId', user: 'user', address: 'address' } as const 
 >;
 
 type Kind = keyof typeof KINDS;
-type Options = AskingOptions & { json?: true; tenant?: string; for?: number; reason?: string };
+type Options = NodeRequestOptions & { json?: true; tenant?: string; for?: number; reason?: string };
 
 export function addBanCommands(program: Command): void {
   const ban = program
     .command('ban')
     .description('ban client ids, users and addresses')
     .addHelpText('after', HELP);
-  const ask = (name: string, description: string) =>
-    asking(ban.command(name).description(description))
+  const define = (name: string, description: string) =>
+    withNodeOptions(ban.command(name).description(description))
       .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
       .addHelpText('after', HELP);
   const targeted = (command: Command) =>
     command.addArgument(new Argument('<kind>').choices(Object.keys(KINDS))).argument('<who>');
-  targeted(ask('add', 'ban a client id, a user, an address or a range of addresses'))
+  targeted(define('add', 'ban a client id, a user, an address or a range of addresses'))
     .option(
       '--for <duration>',
       'end the ban after this time, such as 90s, 15m, 2h or 7d; default: never',
@@ -48,13 +48,13 @@ export function addBanCommands(program: Command): void {
       const body = { kind: KINDS[kind], who, seconds, reason };
       printReport(options, await call(portOf(options), 'POST /api/v1/bans', { tenant, body }), banText);
     });
-  ask('list', 'list the bans that are in force; with --tenant, those that apply to it')
+  define('list', 'list the bans that are in force; with --tenant, those that apply to it')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
       const { items } = await callPages(portOf(options), 'GET /api/v1/bans', { tenant: options.tenant });
       printReport(options, { items }, () => bansText(items));
     });
-  targeted(ask('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
+  targeted(define('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
     const target = { kind: KINDS[kind], who, tenant: options.tenant };
     await call(portOf(options), 'DELETE /api/v1/bans/:kind/:who', target);
     print(`the ban of ${targetText(target)} is removed`);

@@ -3,7 +3,7 @@ import { call } from '../../api/io/client.js';
 import { counted } from '../../clients/words.js';
 import { type BridgesReport, droppedOf } from '../../contract/bridges.js';
 import { bridgeFindings } from '../../ops/bridges/report.js';
-import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
 
@@ -14,16 +14,16 @@ const NUMBER_COLUMNS = new Set([5, 6, 7, 8]);
 const CELL_MAX = 80;
 
 export function addBridgesCommand(program: Command): void {
-  const bridges = asking(
+  const bridges = withNodeOptions(
     program.command('bridges').description('show the state and the backlog of each bridge'),
   )
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
-    .action(async (options: AskingOptions & { json?: true; tenant?: string }) => {
+    .action(async (options: NodeRequestOptions & { json?: true; tenant?: string }) => {
       const report = await call(portOf(options), 'GET /api/v1/bridges', { tenant: options.tenant });
       printReport(options, report, bridgesText);
     });
-  asking(bridges.command('hand-over <name> <sink>'))
+  withNodeOptions(bridges.command('hand-over <name> <sink>'))
     .description('give the backlog of a renamed or removed bridge to a sink')
     .option('--tenant <tenant>', 'default: the default tenant')
     .action(handOver);
@@ -32,7 +32,7 @@ export function addBridgesCommand(program: Command): void {
 async function handOver(
   name: string,
   to: string,
-  options: AskingOptions & { tenant?: string },
+  options: NodeRequestOptions & { tenant?: string },
 ): Promise<void> {
   const request = { name, tenant: options.tenant, body: { to } };
   let count = 0;
@@ -50,14 +50,14 @@ function bridgesText(report: BridgesReport): string {
   const { items, missing } = report;
   const rows = items.map(row => {
     const dropped = droppedOf(row.in) + droppedOf(row.out) + (row.backlog?.dropped ?? 0);
-    const figures = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
+    const statistics = [row.backlog?.messages ?? '-', row.out.forwarded, row.in.forwarded, dropped];
     return [
       row.name,
       row.tenant,
       row.url,
       row.durable === false ? '(all)' : (row.node ?? '-'),
       row.state,
-      ...figures.map(String),
+      ...statistics.map(String),
     ];
   });
   return [

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import { clean } from '../../control/finding.js';
 import { wholeNumber } from '../arguments.js';
-import { printReport, warnOfNewTenant } from '../asking.js';
+import { printReport, warnOfNewTenant } from '../node-requests.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -53,7 +53,7 @@ export function addClientCommands(program: Command): void {
   requests
     .command(clients, 'show <id>', 'show a client with its counters, subscriptions and queue')
     .action(async (id: string, options: TenantOptions) =>
-      printResult(options, await requests.ask(options, 'GET /api/v1/clients/:id', { id }), detailsText),
+      printResult(options, await requests.request(options, 'GET /api/v1/clients/:id', { id }), detailsText),
     );
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
@@ -81,7 +81,7 @@ export function addClientCommands(program: Command): void {
       const input = { id, topic, qos: Number(options.qos), payloadBytes: options.bytes };
       printReport(
         options,
-        await requests.ask(options, 'GET /api/v1/clients/:id/explain', input),
+        await requests.request(options, 'GET /api/v1/clients/:id/explain', input),
         explanationText,
       );
     });
@@ -125,17 +125,17 @@ function addList(clients: Command, requests: TenantRequests): void {
     }
     if (prefix !== undefined) list.error('error: --largest-queues and --slowest take no prefix');
     const name = slowest ? 'GET /api/v1/slowest-subscribers' : 'GET /api/v1/largest-queues';
-    const page = await requests.ask(options, name, { limit });
+    const page = await requests.request(options, name, { limit });
     printResult(options, page, ({ items }) => clientsText(items, 'No message is waiting.'));
   });
 }
 
 async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {
   if (options.endSession) {
-    await requests.ask(options, 'DELETE /api/v1/clients/:id/session', { id });
+    await requests.request(options, 'DELETE /api/v1/clients/:id/session', { id });
     return printResult(options, { ended: true }, () => `the session of ${clean(id)} is ended`);
   }
   const body = { serverReference: options.serverReference, reason: options.reason };
-  const kicked = await requests.ask(options, 'POST /api/v1/clients/:id/kick', { id, body });
+  const kicked = await requests.request(options, 'POST /api/v1/clients/:id/kick', { id, body });
   printReport(options, kicked, () => `${clean(id)} is disconnected; it may connect again`);
 }

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import type { HostName } from '../../ops/members/report.js';
-import { type AskingOptions, agrees, asking, portOf, print } from '../asking.js';
+import { agrees, type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { report } from '../report.js';
 import { findingsText, membersText } from '../tables/cluster.js';
 
@@ -31,15 +31,17 @@ export function addClusterCommands(program: Command): void {
     .command('cluster')
     .description('show and change the cluster that a running node is in')
     .addHelpText('after', CLUSTER_HELP);
-  const ask = (command: Command) => asking(command).addHelpText('after', CLUSTER_HELP);
-  ask(cluster.command('members').description('list the hosts that the node sees, including lost ones'))
+  const define = (command: Command) => withNodeOptions(command).addHelpText('after', CLUSTER_HELP);
+  define(cluster.command('members').description('list the hosts that the node sees, including lost ones'))
     .option('-w, --watch', 'repeat every second until Ctrl-C')
     .option('--json', 'as JSON, one line each time')
     .action((options: MembersOptions) => members(portOf(options), options));
-  ask(cluster.command('doctor').description('explain what looks wrong; exit with 1 if anything does'))
+  define(cluster.command('doctor').description('explain what looks wrong; exit with 1 if anything does'))
     .option('--json', 'as JSON')
-    .action((options: AskingOptions & { json?: true }) => doctor(portOf(options), options.json === true));
-  ask(
+    .action((options: NodeRequestOptions & { json?: true }) =>
+      doctor(portOf(options), options.json === true),
+    );
+  define(
     cluster
       .command('evict <host>')
       .description(
@@ -47,19 +49,19 @@ export function addClusterCommands(program: Command): void {
       ),
   )
     .option('-y, --yes', 'do not ask for confirmation')
-    .action((host: string, options: AskingOptions & { yes?: true }) => {
+    .action((host: string, options: NodeRequestOptions & { yes?: true }) => {
       return evict(portOf(options), host, options.yes === true);
     });
-  ask(
+  define(
     cluster
       .command('leave')
       .description('let the node leave the cluster; it continues to serve its clients alone'),
-  ).action((options: AskingOptions) => leave(portOf(options)));
+  ).action((options: NodeRequestOptions) => leave(portOf(options)));
 }
 
 // -- members -----------------------------------------------------------------------------------------------
 
-type MembersOptions = AskingOptions & { watch?: true; json?: true };
+type MembersOptions = NodeRequestOptions & { watch?: true; json?: true };
 
 async function members(port: AdminPort, { watch, json }: MembersOptions): Promise<void> {
   const fetchText = async () => {
@@ -82,9 +84,9 @@ async function members(port: AdminPort, { watch, json }: MembersOptions): Promis
 // -- doctor ------------------------------------------------------------------------------------------------
 
 async function doctor(port: AdminPort, isJson: boolean): Promise<void> {
-  const answer = await call(port, 'GET /cluster/doctor');
-  const { self, findings } = answer;
-  print(isJson ? JSON.stringify(answer) : findingsText(self.name, findings, self.address === ''));
+  const response = await call(port, 'GET /cluster/doctor');
+  const { self, findings } = response;
+  print(isJson ? JSON.stringify(response) : findingsText(self.name, findings, self.address === ''));
   if (findings.some(({ severity }) => severity === 'wrong')) process.exitCode = 1;
 }
 
@@ -97,8 +99,8 @@ async function evict(port: AdminPort, wanted: string, isSure: boolean): Promise<
   const words = `${host.name} (${host.address}, id ${host.id})`;
   if (!isSure && process.stdin.isTTY) {
     const own = host.id === self.id ? ' It is the asked node itself.' : '';
-    const question = `Evict ${words}?${own} It stays out until its process starts again. [y/N] `;
-    if (!(await agrees(question))) {
+    const request = `Evict ${words}?${own} It stays out until its process starts again. [y/N] `;
+    if (!(await agrees(request))) {
       process.stderr.write('nothing was done\n');
       process.exitCode = 1;
       return;

@@ -1,6 +1,6 @@
 import { Argument, type Command, type Option } from 'commander';
 import { configLeaves } from '../../config/keys.js';
-import { print } from '../asking.js';
+import { print } from '../node-requests.js';
 
 /**
  * Provides shell completion. The scripts know no commands: they ask `shoalmq complete` for the candidates at the

@@ -9,7 +9,7 @@ import type { LetterView } from '../../ops/dead-letters/commands.js';
 import type { LettersReport } from '../../ops/dead-letters/report.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
-import { agrees } from '../asking.js';
+import { agrees } from '../node-requests.js';
 import { complain } from '../report.js';
 import { previewOf } from '../tables/clients.js';
 import { alignedTable } from '../tables/cluster.js';
@@ -44,7 +44,7 @@ export function addDeadLetterCommands(program: Command): void {
   requests
     .command(letters, 'count', 'count the dead letters of each source', { isDefault: true })
     .action(async (options: Options) =>
-      printResult(options, await requests.ask(options, 'GET /api/v1/dead-letters', {}), sourcesText),
+      printResult(options, await requests.request(options, 'GET /api/v1/dead-letters', {}), sourcesText),
     );
   requests
     .listCommand(letters, 'list <source>', 'list dead letters with their reasons, oldest first')
@@ -59,7 +59,7 @@ export function addDeadLetterCommands(program: Command): void {
     .action(async (source: string, number: number, options: Options) =>
       printPayload(
         options,
-        await requests.ask(options, 'GET /api/v1/dead-letters/message', { source, number }),
+        await requests.request(options, 'GET /api/v1/dead-letters/message', { source, number }),
       ),
     );
   addChanges(letters, requests);
@@ -72,7 +72,7 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .option('--to <source>', 'send them to another sink or queue')
     .action(async (source: string, number: number | undefined, options: Options) => {
       const count = await countAll(cursor =>
-        requests.ask(options, 'POST /api/v1/dead-letters/resend', {
+        requests.request(options, 'POST /api/v1/dead-letters/resend', {
           body: { source, number, to: options.to, cursor },
         }),
       );
@@ -86,7 +86,7 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .action(async (source: string, number: number | undefined, options: Options) => {
       if (number === undefined && !options.yes) await confirmDeletion(source);
       const count = await countAll(cursor =>
-        requests.ask(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
+        requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
       );
       if (count === 0) await hintAtOthers(requests, source, options);
       printResult(options, { count }, () => `deleted ${counted(count, 'dead letter')}`);
@@ -95,7 +95,7 @@ function addChanges(letters: Command, requests: TenantRequests): void {
 
 /** Names the sources that have dead letters, because `source` may be misspelt or lack `queue/`. */
 async function noneText(requests: TenantRequests, source: string, options: Options): Promise<string> {
-  const { items } = await requests.ask(options, 'GET /api/v1/dead-letters', {});
+  const { items } = await requests.request(options, 'GET /api/v1/dead-letters', {});
   const others = items
     .map(one =>
       one.tenant === (options.tenant ?? DEFAULT_TENANT)

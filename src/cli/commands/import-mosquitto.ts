@@ -17,7 +17,7 @@ import { yaml } from '../../config/sources.js';
 import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
 import { createLog } from '../../node/process/log.js';
 import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';
-import { print } from '../asking.js';
+import { print } from '../node-requests.js';
 import { complain } from '../report.js';
 import { reportProgress } from './backup.js';
 
@@ -81,7 +81,7 @@ async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Fi
     throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {
       remedy: 'Name another file with --output, or overwrite this one with --force.',
     });
-  const result = translate(conf, { faults: fileFaults, read: readIfPossible, withoutRevocationList });
+  const result = translate(conf, { faults: fileErrors, read: readIfPossible, withoutRevocationList });
   const { problems } = result;
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
@@ -156,14 +156,14 @@ function readFolder(folder: string): ConfFile[] | undefined {
 }
 
 /** Returns the entries of a file that allow more here than in mosquitto. `checkStart` reports an unusable file. */
-function fileFaults(kind: 'password' | 'acl', file: string): string[] {
-  const fault = 'mosquitto takes quotes, comments and decomposed accents literally, and ShoalMQ does not';
+function fileErrors(kind: 'password' | 'acl', file: string): string[] {
+  const error = 'mosquitto takes quotes, comments and decomposed accents literally, and ShoalMQ does not';
   try {
     const text = readText(file);
-    if (kind === 'acl') return nonLiteralLines(text).map(line => `${file} line ${line}: ${fault}`);
+    if (kind === 'acl') return nonLiteralLines(text).map(line => `${file} line ${line}: ${error}`);
     const literal = new Set(text.split('\n').map(line => passwordLine(line.trim())?.login));
     const others = [...parsePasswords(text, file).keys()].filter(login => !literal.has(login));
-    return others.map(login => `${file} would admit the user ${login}: ${fault}`);
+    return others.map(login => `${file} would admit the user ${login}: ${error}`);
   } catch (error) {
     if (error instanceof ShoalError) return [];
     throw error;

@@ -5,7 +5,7 @@ import { streamAdmin } from '../../api/io/client.js';
 import { DIGEST_BYTES } from '../../auth/foreign-hashes.js';
 import { ShoalError } from '../../base/errors.js';
 import { wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import type { ImportOptions } from '../user-files/user-files.js';
 
 const HELP = `
@@ -24,7 +24,7 @@ const ALGORITHMS = ['plain', 'bcrypt', ...DIGESTS, ...DIGESTS.map(digest => `pbk
 type Outcome = ResultOf<'POST /api/v1/users/import'>;
 
 export function addUserImportCommand(users: Command): void {
-  asking(users.command('import <file>'))
+  withNodeOptions(users.command('import <file>'))
     .description("add users with their password hashes, from a password file, CSV, JSON or EMQX's export")
     .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
     .addOption(
@@ -45,7 +45,7 @@ export function addUserImportCommand(users: Command): void {
 
 async function importUsers(
   file: string,
-  options: AskingOptions & ImportOptions & { json?: true },
+  options: NodeRequestOptions & ImportOptions & { json?: true },
 ): Promise<void> {
   const port = portOf(options);
   const { readUsers } = await import('../user-files/user-files.js');

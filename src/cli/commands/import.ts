@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { AdminPort } from '../../api/io/client.js';
-import { type AskingOptions, asking, portOf, print } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';
 import { importRecords } from '../state/cluster-state.js';
@@ -30,7 +30,7 @@ that it already has: an existing session only gains the imported queued messages
 
 A node of a cluster may hold only some ranges of sessions. Then name the directories of all its nodes at once.`;
 
-interface ImportOptions extends AskingOptions {
+interface ImportOptions extends NodeRequestOptions {
   output: string;
   dataDir: string;
   force?: true;
@@ -42,7 +42,7 @@ export function addImportCommand(program: Command): void {
     .description(
       'import the configuration and data of mosquitto, or the data directory of another ShoalMQ node',
     );
-  asking(command)
+  withNodeOptions(command)
     .option('-o, --output <file>', 'from mosquitto: configuration to write', 'shoalmq.yaml')
     .option('--data-dir <directory>', 'from mosquitto: node.dataDir of the new configuration', './data')
     .option('--force', 'overwrite an existing configuration')

@@ -2,7 +2,7 @@ import { Argument, type Command } from 'commander';
 import type { InputOf, ResultOf, RouteName } from '../../api/calls.js';
 import { call } from '../../api/io/client.js';
 import { addRule } from '../arguments.js';
-import { type AskingOptions, askingStores, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withStoreOptions } from '../node-requests.js';
 import { balancersText, rangesText, rulesText, storesText } from '../tables/kv.js';
 import { addMapCommands } from './map.js';
 import { addRecoveryCommands, NOT_FINISHED } from './recovery.js';
@@ -48,7 +48,7 @@ const BALANCERS_HELP = `
 
 type Report = Extract<RouteName, `GET /kv/${string}`>;
 type Order = `POST /kv/${'transfer' | 'split' | 'merge' | 'move'}`;
-type Options = AskingOptions & { json?: true };
+type Options = NodeRequestOptions & { json?: true };
 
 export function addKvCommands(program: Command): void {
   const kv = program
@@ -56,14 +56,14 @@ export function addKvCommands(program: Command): void {
     .enablePositionalOptions()
     .description('show and control the replicated storage; store small values in it')
     .addHelpText('after', KV_HELP);
-  const ask = (command: Command, help = KV_HELP) => askingStores(command).addHelpText('after', help);
+  const define = (command: Command, help = KV_HELP) => withStoreOptions(command).addHelpText('after', help);
   const show = <Name extends Report>(
     command: Command,
     name: Name,
     text: (report: ResultOf<Name>) => string,
     help?: string,
   ) =>
-    ask(command, help)
+    define(command, help)
       .option('--json', 'as JSON')
       .action(async (options: Options) =>
         printReport(options, (await call<Report>(portOf(options), name)) as ResultOf<Name>, text),
@@ -86,7 +86,7 @@ export function addKvCommands(program: Command): void {
     .description('list the balancers, which place, split and merge ranges');
   show(balancers, 'GET /kv/balancers', balancersText, BALANCERS_HELP);
   for (const [word, running] of Object.entries({ stop: false, start: true }))
-    ask(balancers.command(`${word} <name>`), BALANCERS_HELP)
+    define(balancers.command(`${word} <name>`), BALANCERS_HELP)
       .description(`${word} a balancer on all nodes`)
       .action(async (name: string, options: Options) => {
         await call(portOf(options), 'POST /kv/balancers', { body: { name, running } });
@@ -97,7 +97,7 @@ export function addKvCommands(program: Command): void {
     .enablePositionalOptions()
     .description('list the rules that the balancers follow');
   show(rules, 'GET /kv/rules', rulesText, RULES_HELP);
-  addRules(ask(rules.command('set'), RULES_HELP), ask(rules.command('unset'), RULES_HELP));
+  addRules(define(rules.command('set'), RULES_HELP), define(rules.command('unset'), RULES_HELP));
   addMapCommands(kv);
 }
 
@@ -118,7 +118,7 @@ function addRules(set: Command, unset: Command): void {
 
 function addRangeOrders(kv: Command): void {
   const steer = (usage: string, description: string) =>
-    askingStores(kv.command(usage).description(description)).addHelpText('after', ORDERS_HELP);
+    withStoreOptions(kv.command(usage).description(description)).addHelpText('after', ORDERS_HELP);
   const give = async <Name extends Order>(
     name: Name,
     input: InputOf<Name>,

@@ -4,7 +4,7 @@ import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/storage/map-commands.js';
 import { readAll, wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, portOf, print } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
 
@@ -28,7 +28,7 @@ because a node died meanwhile. Read the key, or repeat the command: with --expec
 /** The exit code for a change whose outcome is unknown. */
 const EXIT_UNKNOWN = 2;
 
-type Options = AskingOptions & {
+type Options = NodeRequestOptions & {
   json?: true;
   expect?: number;
   timeout: number;
@@ -38,7 +38,7 @@ type Options = AskingOptions & {
 
 export function addMapCommands(kv: Command): void {
   const one = (usage: string, description: string) =>
-    asking(kv.command(usage).description(description))
+    withNodeOptions(kv.command(usage).description(description))
       .option('--timeout <ms>', 'give up after so many milliseconds', wholeNumber, TIMEOUT_MS)
       .addHelpText('after', MAP_HELP);
 
@@ -113,7 +113,7 @@ function show(found: MapFound, key: string, isJson: boolean): void {
 
 const LINE_FEED = 0x0a;
 
-function notDone(why: string): void {
-  complain(`not done: ${clean(why)}`);
+function notDone(reason: string): void {
+  complain(`not done: ${clean(reason)}`);
   process.exitCode = 1;
 }

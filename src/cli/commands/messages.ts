@@ -4,7 +4,7 @@ import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { readAll, wholeNumber } from '../arguments.js';
-import { agrees, print, warnOfNewTenant } from '../asking.js';
+import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
@@ -98,12 +98,12 @@ async function publish(
     userProperties: options.property,
   };
   const body = { topic, payloadBase64: bytes.toString('base64'), qos: Number(qos), retain, properties };
-  const answer = await requests.ask(options, 'POST /api/v1/publish', { body });
-  if (answer.result === 'delayed') return printResult(options, answer, () => 'stored until it is due');
+  const response = await requests.request(options, 'POST /api/v1/publish', { body });
+  if (response.result === 'delayed') return printResult(options, response, () => 'stored until it is due');
   const retained =
     bytes.length === 0 ? 'published, and the retained message is deleted' : 'published and retained';
-  const unheard = answer.result === 'no-subscribers' ? '; no client receives it now' : '';
-  printResult(options, answer, () => (retain ? retained : 'published') + unheard);
+  const unheard = response.result === 'no-subscribers' ? '; no client receives it now' : '';
+  printResult(options, response, () => (retain ? retained : 'published') + unheard);
 }
 
 function addRetained(program: Command, requests: TenantRequests): void {
@@ -117,7 +117,7 @@ function addRetained(program: Command, requests: TenantRequests): void {
   requests
     .command(retained, 'get <topic>', 'print the payload of a retained message')
     .action(async (topic: string, options: TenantOptions) =>
-      printPayload(options, await requests.ask(options, 'GET /api/v1/retained/message', { topic })),
+      printPayload(options, await requests.request(options, 'GET /api/v1/retained/message', { topic })),
     );
   requests
     .command(
@@ -128,8 +128,8 @@ function addRetained(program: Command, requests: TenantRequests): void {
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .action(async (filter: string, options: TenantOptions & { readonly yes?: true }) => {
       if (!options.yes) await confirmDeletion('retained', filter);
-      const answer = await requests.ask(options, 'DELETE /api/v1/retained', { filter });
-      printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
+      const response = await requests.request(options, 'DELETE /api/v1/retained', { filter });
+      printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
     });
 }
 
@@ -144,7 +144,7 @@ function addDelayed(program: Command, requests: TenantRequests): void {
   requests
     .command(delayed, 'get <id>', 'print the payload of a delayed message')
     .action(async (id: string, options: TenantOptions) =>
-      printPayload(options, await requests.ask(options, 'GET /api/v1/delayed/:id', { id })),
+      printPayload(options, await requests.request(options, 'GET /api/v1/delayed/:id', { id })),
     );
   const deleting = requests.command(
     delayed,
@@ -163,10 +163,10 @@ function addDelayed(program: Command, requests: TenantRequests): void {
         if ((id === undefined) === (filter === undefined))
           deleting.error('error: give either an id or --filter');
         if (filter !== undefined && !yes) await confirmDeletion('delayed', filter);
-        const answer = await (filter === undefined
-          ? requests.ask(options, 'DELETE /api/v1/delayed/:id', { id: id! })
-          : requests.ask(options, 'DELETE /api/v1/delayed', { filter }));
-        printResult(options, answer, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
+        const response = await (filter === undefined
+          ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
+          : requests.request(options, 'DELETE /api/v1/delayed', { filter }));
+        printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
       },
     );
 }

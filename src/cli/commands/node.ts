@@ -5,7 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
 import type { NodeRow } from '../../ops/maintenance/commands.js';
 import { wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, portOf, print } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
 
 /** Defines the commands `shoalmq node …`, which drain nodes and rebalance clients. */
@@ -30,19 +30,19 @@ const POLL_MS = 500;
 const RATE = 500;
 const NOTICE_SECONDS = 10;
 
-type Options = AskingOptions & { rate: number; notice: number; forGood?: true; force?: true };
+type Options = NodeRequestOptions & { rate: number; notice: number; forGood?: true; force?: true };
 
 export function addNodeCommands(program: Command): void {
   const node = program
     .command('node')
     .description('empty a node before it is stopped, and spread clients over all of them')
     .addHelpText('after', NODE_HELP);
-  const ask = (usage: string, description: string) =>
-    asking(node.command(usage).description(description)).addHelpText('after', NODE_HELP);
+  const define = (usage: string, description: string) =>
+    withNodeOptions(node.command(usage).description(description)).addHelpText('after', NODE_HELP);
   const paced = (command: Command) =>
     command.option('--rate <clients>', 'how many clients each node sends away a second', wholeNumber, RATE);
   paced(
-    ask(
+    define(
       'drain [name]',
       'move clients and ranges of a node to the others; default: of the node that is asked',
     ),
@@ -56,13 +56,13 @@ export function addNodeCommands(program: Command): void {
     .option('--for-good', 'the node will not come back: remove it as a voter of all ranges')
     .option('--force', 'even if it is the last node, or needed for a majority')
     .action((name: string | undefined, options: Options) => drain(portOf(options), name, options));
-  ask('undrain [name]', 'let a drained node serve again').action(
+  define('undrain [name]', 'let a drained node serve again').action(
     async (name: string | undefined, options: Options) => {
       const row = await call(portOf(options), 'POST /node/undrain', { body: { node: name } });
       print(`${clean(row.name)} serves again`);
     },
   );
-  paced(ask('rebalance', 'move clients away from nodes that have more than their share')).action(
+  paced(define('rebalance', 'move clients away from nodes that have more than their share')).action(
     (options: Options) => rebalance(portOf(options), options),
   );
 }

@@ -9,7 +9,14 @@ import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queue
 import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { durationSeconds, wholeNumber } from '../arguments.js';
-import { type AskingOptions, asking, portOf, print, printReport, warnOfNewTenant } from '../asking.js';
+import {
+  type NodeRequestOptions,
+  portOf,
+  print,
+  printReport,
+  warnOfNewTenant,
+  withNodeOptions,
+} from '../node-requests.js';
 import { objects } from '../objection.js';
 import { complain } from '../report.js';
 import { retainedText } from '../tables/clients.js';
@@ -46,7 +53,7 @@ const NUMBER_COLUMNS = new Set([5, 6, 7, 8, 9, 10]);
 const CELL_MAX = 60;
 const JOBS_SHOWN = 10;
 
-type Options = AskingOptions & {
+type Options = NodeRequestOptions & {
   json?: true;
   yes?: true;
   tenant?: string;
@@ -78,8 +85,10 @@ export function addQueueCommands(program: Command): void {
     .description('show, declare and delete queues for workers')
     .addHelpText('after', HELP);
   const ofOneTenant = (command: Command) =>
-    asking(command).option('--tenant <tenant>', 'default: the default tenant').addHelpText('after', HELP);
-  asking(
+    withNodeOptions(command)
+      .option('--tenant <tenant>', 'default: the default tenant')
+      .addHelpText('after', HELP);
+  withNodeOptions(
     queues
       .command('list', { isDefault: true })
       .description('show the depth and the oldest job of each queue'),
@@ -234,6 +243,13 @@ function cellsOf({
   counts,
 }: QueueRow): string[] {
   const age = oldest === undefined ? '-' : duration(Date.now() - oldest.publishedAtMs);
-  const figures = [members, depth?.messages ?? '-', inflight, age, counts.acknowledged, counts.deadLettered];
-  return [name, tenant, filter, node, state, ...figures.map(String)];
+  const statistics = [
+    members,
+    depth?.messages ?? '-',
+    inflight,
+    age,
+    counts.acknowledged,
+    counts.deadLettered,
+  ];
+  return [name, tenant, filter, node, state, ...statistics.map(String)];
 }

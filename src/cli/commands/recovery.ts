@@ -4,7 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import { clean, list } from '../../control/finding.js';
 import { affectedWords, holeWords } from '../../ops/storage/holes.js';
 import type { AffectedReport } from '../../ops/storage/recovery-commands.js';
-import { type AskingOptions, agrees, askingStores, portOf, print } from '../asking.js';
+import { agrees, type NodeRequestOptions, portOf, print, withStoreOptions } from '../node-requests.js';
 
 /** Defines the commands `shoalmq kv recover`, `recreate` and `forget`, which give up data after a loss. */
 
@@ -37,11 +37,11 @@ If the lost nodes still have their disks, start them again instead: then nothing
 
 export const NOT_FINISHED = 'started, not finished yet; "shoalmq kv ranges" shows the progress';
 
-type Options = AskingOptions & { yes?: true; force?: true };
+type Options = NodeRequestOptions & { yes?: true; force?: true };
 
 export function addRecoveryCommands(kv: Command): void {
   const confirmed = (usage: string, description: string, help: string) =>
-    askingStores(kv.command(usage))
+    withStoreOptions(kv.command(usage))
       .description(description)
       .addHelpText('after', help)
       .option('-y, --yes', 'do not ask for confirmation');
@@ -77,13 +77,13 @@ async function recover(port: AdminPort, range: string, store: string, options: O
     found === undefined
       ? []
       : affectedLines((await affectedBy(port, range, store)) ?? { ...found, tenants: null, more: 0 });
-  const question = [
+  const request = [
     `THIS LOSES DATA. ${clean(store)} continues range ${clean(range)} alone, with the data it has. What only ${names} had is lost,`,
     'although it was acknowledged. Do this only if they are gone for good.',
     ...effects,
     `Let ${clean(store)} continue alone? [y/N] `,
   ].join('\n');
-  if (!(await isConfirmed(options.yes === true, question))) return;
+  if (!(await isConfirmed(options.yes === true, request))) return;
   const body = { range, store, forced: options.force === true };
   const { state } = await call(port, 'POST /kv/recover', { body });
   print(
@@ -126,13 +126,13 @@ async function recreate(port: AdminPort, service: string, store: string, isSure:
         'The services are sessions, retained and map. "shoalmq cluster doctor" says what is wrong, and what helps.',
     });
   const stores = [...new Set(lost.flatMap(hole => hole.stores))];
-  const question = [
+  const request = [
     'THIS LOSES DATA. Empty ranges take the place of',
     ...lost.map(hole => `  ${holeWords(hole)}`),
     `Do this only if the disks of ${clean(list(stores)) || 'the nodes that had this data'} are gone for good.`,
     'Create the empty ranges? [y/N] ',
   ].join('\n');
-  if (!(await isConfirmed(isSure, question))) return;
+  if (!(await isConfirmed(isSure, request))) return;
   const report = await call(port, 'POST /kv/recreate', { body: { service, store } });
   print(
     report.state === 'done'
@@ -148,14 +148,14 @@ async function forget(port: AdminPort, store: string, isSure: boolean): Promise<
     members.some(({ name, id, alive }) => !alive && (name === store || id === store)),
   ).length;
   const replaced = held === 0 ? '' : ` It has replicas of ${held} ranges, which are replaced where possible.`;
-  const question = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;
-  if (!(await isConfirmed(isSure, question))) return;
+  const request = `Forget ${clean(store)}? Its data is then given up.${replaced} [y/N] `;
+  if (!(await isConfirmed(isSure, request))) return;
   await call(port, 'POST /kv/forget', { body: { store } });
   print(`${store} is forgotten`);
 }
 
 /** Asks for confirmation. Without a terminal, the command must be given `--yes`. */
-async function isConfirmed(isSure: boolean, question: string): Promise<boolean> {
+async function isConfirmed(isSure: boolean, request: string): Promise<boolean> {
   if (isSure) return true;
   if (!process.stdin.isTTY)
     throw new ShoalError(
@@ -165,7 +165,7 @@ async function isConfirmed(isSure: boolean, question: string): Promise<boolean> 
         remedy: 'If you are sure, add --yes.',
       },
     );
-  if (await agrees(question)) return true;
+  if (await agrees(request)) return true;
   process.stderr.write('nothing was done\n');
   process.exitCode = 1;
   return false;

@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import type { ReloadReport } from '../../config/reload.js';
-import { type AskingOptions, asking, portOf, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 
 const HELP = `
   $ shoalmq reload --config shoalmq.yaml
@@ -11,10 +11,12 @@ Each node of a cluster is reloaded by itself. A file with a mistake changes noth
 
 /** Defines the command `shoalmq reload`. */
 export function addReloadCommand(program: Command): void {
-  asking(program.command('reload').description("apply the changes of a running node's configuration file"))
+  withNodeOptions(
+    program.command('reload').description("apply the changes of a running node's configuration file"),
+  )
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (options: AskingOptions & { json?: true }) =>
+    .action(async (options: NodeRequestOptions & { json?: true }) =>
       printReport(options, await call(portOf(options), 'POST /api/v1/config/reload'), reportText),
     );
 }

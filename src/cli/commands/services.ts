@@ -4,7 +4,7 @@ import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
 import type { Directive } from '../../rpc/traffic.js';
-import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { addWeight, servicesText, trafficText } from '../tables/services.js';
 import { addPlaceCommands } from './places.js';
 
@@ -27,11 +27,11 @@ steer the calls between nodes: each of those calls is addressed to one particula
   $ shoalmq traffic get
   $ shoalmq traffic unset acme`;
 
-type Options = AskingOptions & { json?: true; service?: string };
+type Options = NodeRequestOptions & { json?: true; service?: string };
 
 export function addServiceCommands(program: Command): void {
-  const ask = (command: Command, help: string) => asking(command).addHelpText('after', help);
-  ask(program.command('services'), SERVICES_HELP)
+  const define = (command: Command, help: string) => withNodeOptions(command).addHelpText('after', help);
+  define(program.command('services'), SERVICES_HELP)
     .description('list the services that nodes offer each other, and the state of their servers')
     .option('--json', 'as JSON')
     .action(async (options: Options) =>
@@ -42,7 +42,7 @@ export function addServiceCommands(program: Command): void {
     .description('show and change which group of stores keeps the data of which tenants')
     .addHelpText('after', TRAFFIC_HELP);
   const one = (command: Command) =>
-    ask(command, TRAFFIC_HELP).option(
+    define(command, TRAFFIC_HELP).option(
       '--service <name>',
       'only for this service; default: all that the node knows',
     );

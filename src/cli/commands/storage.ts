@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { ByteWriter } from '../../base/bytes.js';
 import { writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
-import { type ConfigOptions, configOf, print, withConfig } from '../asking.js';
+import { type ConfigOptions, configOf, print, withConfig } from '../node-requests.js';
 import { BackupWriter, type Counts } from '../state/backup-file.js';
 import { count } from '../state/cluster-state.js';
 import { countsText } from './backup.js';

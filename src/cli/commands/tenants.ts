@@ -11,7 +11,14 @@ import {
   type Section,
   valueOfText,
 } from '../../tenants/settings.js';
-import { type AskingOptions, agrees, asking, portOf, print, printReport } from '../asking.js';
+import {
+  agrees,
+  type NodeRequestOptions,
+  portOf,
+  print,
+  printReport,
+  withNodeOptions,
+} from '../node-requests.js';
 import { complain } from '../report.js';
 import { tenantsText, tenantText } from '../tables/tenants.js';
 
@@ -31,7 +38,7 @@ const KEYS_HELP = `\nThe keys are:${SECTIONS.flatMap(section =>
   Object.keys(SETTINGS[section]).map(key => `\n  ${section}.${key}`),
 ).join('')}`;
 
-type Options = AskingOptions & { json?: true; yes?: true };
+type Options = NodeRequestOptions & { json?: true; yes?: true };
 type Changes = Pick<InputOf<'PUT /api/v1/tenants/:name'>['body'], Section>;
 
 export function addTenantCommands(program: Command): void {
@@ -39,10 +46,10 @@ export function addTenantCommands(program: Command): void {
     .command('tenants')
     .description('list, limit, suspend and delete tenants')
     .addHelpText('after', HELP);
-  const ask = (usage: string, description: string) =>
-    asking(tenants.command(usage).description(description)).addHelpText('after', HELP);
+  const define = (usage: string, description: string) =>
+    withNodeOptions(tenants.command(usage).description(description)).addHelpText('after', HELP);
   const reporting = (usage: string, description: string) =>
-    ask(usage, description).option('--json', 'print JSON');
+    define(usage, description).option('--json', 'print JSON');
   const show = (name: string, options: Options) =>
     call(portOf(options), 'GET /api/v1/tenants/:name', { name });
   const change = async (name: string, body: Changes & { suspended?: boolean }, options: Options) =>
@@ -71,7 +78,7 @@ export function addTenantCommands(program: Command): void {
     setSuspended(true),
   );
   reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
-  ask('delete <name>', 'delete a tenant with its sessions, retained messages, users, rules, bans and keys')
+  define('delete <name>', 'delete a tenant with its sessions, retained messages, users, rules, bans and keys')
     .option('-y, --yes', 'do not ask')
     .action(deleteTenant);
 }
@@ -80,8 +87,8 @@ async function deleteTenant(name: string, options: Options): Promise<void> {
   const port = portOf(options);
   const { usage } = await call(port, 'GET /api/v1/tenants/:name', { name });
   const data = `${usage.persistentSessions} stored sessions and ${usage.retainedMessages} retained messages`;
-  const question = `Delete ${clean(name)} with ${data}, and its users, rules and keys? [y/N] `;
-  if (!options.yes && !(process.stdin.isTTY && (await agrees(question))))
+  const request = `Delete ${clean(name)} with ${data}, and its users, rules and keys? [y/N] `;
+  if (!options.yes && !(process.stdin.isTTY && (await agrees(request))))
     throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
       remedy: 'Answer with "y", or add --yes.',
     });

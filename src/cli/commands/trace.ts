@@ -3,7 +3,7 @@ import { type ResultOf, requestOf } from '../../api/calls.js';
 import { streamAdmin } from '../../api/io/client.js';
 import { TRACE_SECONDS_DEFAULT } from '../../contract/trace.js';
 import { durationSeconds } from '../arguments.js';
-import { portOf, printReport } from '../asking.js';
+import { portOf, printReport } from '../node-requests.js';
 import { traceLine } from '../tables/trace.js';
 import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
 

@@ -1,7 +1,7 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { InputOf } from '../../api/calls.js';
 import { call, callPages } from '../../api/io/client.js';
-import { type AskingOptions, asking, portOf, print, printReport } from '../asking.js';
+import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
 import { addUserImportCommand } from './import-users.js';
@@ -27,7 +27,7 @@ A rule is allow or deny, then publish, subscribe or all, then a filter. The firs
 the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules }.`;
 
 type Rule = InputOf<'PUT /api/v1/access-rules/all'>['body']['rules'][number];
-type Options = AskingOptions & {
+type Options = NodeRequestOptions & {
   json?: true;
   tenant?: string;
   stdin?: true;
@@ -38,9 +38,9 @@ type Options = AskingOptions & {
 
 export function addUserCommands(program: Command): void {
   const users = program.command('users').description('manage the users that are stored in the cluster');
-  const ask = group(users, USERS_HELP);
+  const define = group(users, USERS_HELP);
 
-  ask('set <name>', 'add a user, or set its password')
+  define('set <name>', 'add a user, or set its password')
     .option('--stdin', 'read the password from standard input instead of asking twice')
     .option('--scram', 'let the user log in by SCRAM-SHA-256 too')
     .action(async (name: string, options: Options) => {
@@ -49,7 +49,7 @@ export function addUserCommands(program: Command): void {
       const input = { name, tenant: options.tenant, body: { password, scram: options.scram } };
       printReport(options, await call(port, 'PUT /api/v1/users/:name', input), user => usersText([user]));
     });
-  ask('list', 'list the users')
+  define('list', 'list the users')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
       const { items, warnings } = await callPages(portOf(options), 'GET /api/v1/users', {
@@ -57,7 +57,7 @@ export function addUserCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => usersText(items));
     });
-  ask('delete <name>', 'delete a user, and disconnect its clients').action(
+  define('delete <name>', 'delete a user, and disconnect its clients').action(
     async (name: string, options: Options) => {
       await call(portOf(options), 'DELETE /api/v1/users/:name', { name, tenant: options.tenant });
       print('the user is deleted');
@@ -69,21 +69,21 @@ export function addUserCommands(program: Command): void {
 
 function addAclCommands(program: Command): void {
   const acl = program.command('acl').description('manage the access rules that are stored in the cluster');
-  const ask = group(acl, ACL_HELP);
+  const define = group(acl, ACL_HELP);
   const targeted = (command: Command) =>
     command
       .option('--user <name>', 'the rules of this user; default: those for all clients of the tenant', named)
       .addOption(
         new Option('--client <id>', 'the rules of this client id').argParser(named).conflicts('user'),
       );
-  targeted(ask('set', 'replace the rules of a user, a client id or all clients'))
+  targeted(define('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
     .action(async (rules: Rule[], options: Options) => {
       const [path, subject] = subjectOf(options);
       const list = await call(portOf(options), `PUT ${path}`, { ...subject, body: { rules } });
       printReport(options, list, () => rulesText([list]));
     });
-  ask('list', 'list the rules')
+  define('list', 'list the rules')
     .option('--json', 'print JSON instead of a table')
     .action(async (options: Options) => {
       const { items, warnings } = await callPages(portOf(options), 'GET /api/v1/access-rules', {
@@ -91,7 +91,7 @@ function addAclCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => rulesText(items));
     });
-  targeted(ask('delete', 'delete the rules of a user, a client id or all clients')).action(
+  targeted(define('delete', 'delete the rules of a user, a client id or all clients')).action(
     async (options: Options) => {
       const [path, subject] = subjectOf(options);
       await call(portOf(options), `DELETE ${path}`, subject);
@@ -104,7 +104,7 @@ function addAclCommands(program: Command): void {
 function group(parent: Command, help: string) {
   parent.addHelpText('after', help);
   return (usage: string, description: string): Command =>
-    asking(parent.command(usage).description(description))
+    withNodeOptions(parent.command(usage).description(description))
       .option('--tenant <tenant>', usage === 'list' ? 'only this tenant' : 'the tenant; default: "default"')
       .addHelpText('after', help);
 }

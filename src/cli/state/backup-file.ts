@@ -221,6 +221,6 @@ function firstLineOf(file: string, piece: Buffer): Buffer {
   return piece;
 }
 
-function damaged(file: string, why: string): ShoalError {
-  return new ShoalError('SHOAL_BACKUP_FILE', `${file} cannot be restored: ${why}`);
+function damaged(file: string, reason: string): ShoalError {
+  return new ShoalError('SHOAL_BACKUP_FILE', `${file} cannot be restored: ${reason}`);
 }

@@ -9,7 +9,7 @@ import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/storage/state-commands.js';
 import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
-import { ofGroup } from '../asking.js';
+import { ofGroup } from '../node-requests.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
 
@@ -124,14 +124,14 @@ class Feed {
     this.gathered.reset();
     for (let from = 0; from < bytes.length; ) {
       const piece = bytes.subarray(from, from + PIECE_BYTES_MAX);
-      const { taken } = await this.ask({ at: this.at, piece: piece.toString('base64') });
+      const { taken } = await this.request({ at: this.at, piece: piece.toString('base64') });
       if (taken === this.at) await this.backoff.wait('the cluster has imported nothing');
       else from += piece.length;
       this.at = taken;
     }
   }
 
-  private async ask(given: { readonly at?: number; readonly piece?: string }): Promise<StateImported> {
+  private async request(given: { readonly at?: number; readonly piece?: string }): Promise<StateImported> {
     const { service, source, store } = this;
     const body = { service, source, store, ...given };
     const imported = await call(this.port, 'POST /kv/state/adopt', { body });
@@ -144,7 +144,7 @@ class Feed {
   /** Sends the remaining records, and waits until the cluster has imported all of them. */
   async finish(): Promise<void> {
     await this.send();
-    while ((await this.ask({})).steps < this.records)
+    while ((await this.request({})).steps < this.records)
       await this.backoff.wait('the cluster has imported nothing');
   }
 }
@@ -166,7 +166,7 @@ export async function importRecords(
   counts: Counts,
   remark: Remark,
 ): Promise<void> {
-  const placements = await PlacementSnapshot.ask(port);
+  const placements = await PlacementSnapshot.request(port);
   /** The current import stream of each store group. */
   const feeds = new Map<string, Feed>();
   const entries = new Entries(port, remark);

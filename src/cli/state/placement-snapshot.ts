@@ -23,7 +23,7 @@ export class PlacementSnapshot {
   }
 
   /** @throws ShoalError SHOAL_ADMIN_REFUSED while a tenant is being moved. */
-  static async ask(port: AdminPort): Promise<PlacementSnapshot> {
+  static async request(port: AdminPort): Promise<PlacementSnapshot> {
     const report = await call(port, 'GET /traffic/places');
     const moving = report.places.find(({ to }) => to !== undefined);
     if (moving !== undefined) throw disturbed(`the tenant ${clean(moving.tenant)} is being moved`);
@@ -37,7 +37,7 @@ export class PlacementSnapshot {
 
   /** @throws ShoalError SHOAL_ADMIN_REFUSED if a tenant has been moved since the snapshot was taken. */
   async confirm(): Promise<void> {
-    if ((await PlacementSnapshot.ask(this.port)).moves !== this.moves)
+    if ((await PlacementSnapshot.request(this.port)).moves !== this.moves)
       throw disturbed('a tenant was moved meanwhile');
   }
 
@@ -50,8 +50,8 @@ export class PlacementSnapshot {
   }
 }
 
-function disturbed(why: string): ShoalError {
-  return new ShoalError('SHOAL_ADMIN_REFUSED', why, {
+function disturbed(reason: string): ShoalError {
+  return new ShoalError('SHOAL_ADMIN_REFUSED', reason, {
     remedy:
       'Start again when "shoalmq traffic places" shows no move; a restore needs an empty cluster for that.',
   });

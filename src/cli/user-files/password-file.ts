@@ -2,7 +2,7 @@
 
 import { SCRAM_METHOD } from '../../auth/credentials.js';
 import { NO_BYTES } from '../../base/bytes.js';
-import { UNREADABLE, UNREADABLE_FAULT } from '../../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR } from '../../base/written-text.js';
 import type { UserFile, UserRow } from './rows.js';
 
 const LINE = new RegExp(`^(.*?):((?:\\$[a-z\\d]+|${SCRAM_METHOD})\\$\\S*)(?:\\s+#.*)?$`);
@@ -18,7 +18,7 @@ export function readPasswordFile(text: string): UserFile | undefined {
     const [, name = '', secret = ''] = LINE.exec(line) ?? [];
     const row = { place, name, secret, salt: NO_BYTES, tenant: '', isSuperuser: false };
     if (secret === '') return { ...row, fault: 'the line is not of the form NAME:HASH' };
-    if (name.includes(UNREADABLE)) return { ...row, fault: `the name ${UNREADABLE_FAULT}` };
+    if (name.includes(UNREADABLE)) return { ...row, fault: `the name ${UNREADABLE_ERROR}` };
     if (!secret.startsWith(SCRAM_METHOD)) return row;
     return { ...row, leftOut: 'SCRAM keys need "shoalmq users set --scram"' };
   });

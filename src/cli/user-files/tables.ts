@@ -1,6 +1,6 @@
 /** Reads users from CSV, from the JSON that EMQX 5 imports, and from the JSON that EMQX 4.3 and 4.4 export. */
 import { isObject } from '../../base/json.js';
-import { UNREADABLE, UNREADABLE_FAULT } from '../../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR } from '../../base/written-text.js';
 import { list } from '../../control/finding.js';
 import { type CsvRow, csvRows } from './csv.js';
 import { fileError, RULES_LEFT_OUT, type UserFile, type UserRow } from './rows.js';
@@ -48,10 +48,10 @@ function unusedColumns(headings: Iterable<string>): string[] {
 function rowOf(place: string, columns: readonly (Column | undefined)[], cells: readonly string[]): UserRow {
   const cell = (column: Column) => cells[columns.indexOf(column)] ?? '';
   const used = COLUMNS.map(column => cell(column).trim());
-  let fault: string | undefined;
-  if (used.some(text => text.includes(UNREADABLE))) fault = `the row ${UNREADABLE_FAULT}`;
+  let error: string | undefined;
+  if (used.some(text => text.includes(UNREADABLE))) error = `the row ${UNREADABLE_ERROR}`;
   if (used.some(text => ROUNDED.test(text)))
-    fault = 'a spreadsheet has rounded a long number: open the original with its columns as text';
+    error = 'a spreadsheet has rounded a long number: open the original with its columns as text';
   return {
     place,
     name: cell('name').trim(),
@@ -59,7 +59,7 @@ function rowOf(place: string, columns: readonly (Column | undefined)[], cells: r
     salt: Buffer.from(cell('salt').trim()),
     tenant: cell('tenant').trim(),
     isSuperuser: !FALSE.test(cell('isSuperuser').trim()),
-    fault,
+    fault: error,
   };
 }
 

@@ -4,7 +4,7 @@ import { ShoalError } from '../../base/errors.js';
 import { writtenText } from '../../base/written-text.js';
 import { clean, list } from '../../control/finding.js';
 import { splitLogin } from '../../plugin/login-name.js';
-import { newUserFault, type User, userId } from '../../records/access.js';
+import { newUserError, type User, userId } from '../../records/access.js';
 import { readEmqxArchive } from './emqx-archive.js';
 import { readPasswordFile } from './password-file.js';
 import { fileError, type Scheme, type UserFile, type UserRow } from './rows.js';
@@ -23,7 +23,7 @@ const GZIP = '1f8b';
 const WORKBOOKS = ['504b0304', 'd0cf11e0'];
 /** A comment or a Markdown fence in front of JSON is reported as a fault of JSON, and not of CSV. */
 const JSON_START = /^\s*((\/\/|```).*\n\s*)?[[{]/;
-const FAULTS_SHOWN_MAX = 10;
+const ERRORS_SHOWN_MAX = 10;
 
 /** @throws ShoalError SHOAL_AUTH_FILE, which names the bad rows. */
 export async function readUsers(path: string, options: ImportOptions): Promise<ImportedUsers> {
@@ -48,9 +48,9 @@ export async function readUsers(path: string, options: ImportOptions): Promise<I
 }
 
 function leftOutOf(rows: readonly UserRow[]): string[] {
-  return [...new Set(rows.flatMap(({ leftOut }) => leftOut ?? []))].map(why => {
-    const names = rows.filter(({ leftOut }) => leftOut === why).map(({ name }) => name);
-    return clean(`Left out, because ${why}: ${list(names)}.`);
+  return [...new Set(rows.flatMap(({ leftOut }) => leftOut ?? []))].map(reason => {
+    const names = rows.filter(({ leftOut }) => leftOut === reason).map(({ name }) => name);
+    return clean(`Left out, because ${reason}: ${list(names)}.`);
   });
 }
 
@@ -73,17 +73,17 @@ function parse(bytes: Buffer): UserFile {
 }
 
 function check(rows: readonly UserRow[], options: ImportOptions) {
-  const placesByFault = new Map<string, string[]>();
+  const placesByError = new Map<string, string[]>();
   const firstRows = new Map<string, UserRow>();
-  const refuse = ({ place }: UserRow, why: string): [] => {
-    if (!placesByFault.has(why)) placesByFault.set(why, []);
-    placesByFault.get(why)!.push(place);
+  const refuse = ({ place }: UserRow, reason: string): [] => {
+    if (!placesByError.has(reason)) placesByError.set(reason, []);
+    placesByError.get(reason)!.push(place);
     return [];
   };
   const users = rows.flatMap(row => {
     const user = userOf(row, options.tenant);
-    const fault = row.fault ?? newUserFault(user);
-    if (fault !== undefined) return refuse(row, fault);
+    const error = row.fault ?? newUserError(user);
+    if (error !== undefined) return refuse(row, error);
     if (user.tenant !== (options.tenant ?? user.tenant))
       return refuse(row, 'the row names another tenant than --tenant');
     const first = firstRows.get(userId(user));
@@ -93,10 +93,10 @@ function check(rows: readonly UserRow[], options: ImportOptions) {
     const secret = secretOfRow(row, options);
     return secret.kind === 'fault' ? refuse(row, secret.why) : [{ ...user, secret }];
   });
-  if (placesByFault.size === 0) return users;
-  const faults = Array.from(placesByFault, ([why, places]) => clean(`${list(places)}: ${why}`));
-  const more = faults.length > FAULTS_SHOWN_MAX ? ['further rows are bad'] : [];
-  throw fileError([...faults.slice(0, FAULTS_SHOWN_MAX), ...more].join('; '));
+  if (placesByError.size === 0) return users;
+  const errors = Array.from(placesByError, ([reason, places]) => clean(`${list(places)}: ${reason}`));
+  const more = errors.length > ERRORS_SHOWN_MAX ? ['further rows are bad'] : [];
+  throw fileError([...errors.slice(0, ERRORS_SHOWN_MAX), ...more].join('; '));
 }
 
 /** As in `users set`, `acme/bob` is the user bob of the tenant acme, unless another tenant is named. */

@@ -62,10 +62,10 @@ export class DeadLetters {
   }
 
   /** Calls `done`, possibly at once, when the letter is both kept and published. */
-  send({ publication, number, id: earlierId }: Numbered, why: string, done: () => void): void {
+  send({ publication, number, id: earlierId }: Numbered, detail: string, done: () => void): void {
     const { shard, tenant } = this.options;
     // MQTT forbids U+0000 in a string, and a target may quote it.
-    const reason = why.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
+    const reason = detail.slice(0, REASON_LENGTH_MAX).replaceAll('\0', ' ');
     const parts = new WaitGroup(done);
     if (this.bytesMax > 0) {
       const message = publication.toMessage(new Message());

@@ -6,7 +6,7 @@ import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { acceptAll, permitAll } from '../../plugin/plugin.js';
 import type { Accept } from '../../transport/transport.js';
-import { Client, type ClientHandler, NO_ANSWER } from '../client.js';
+import { Client, type ClientHandler, NO_RESPONSE } from '../client.js';
 import { type ConnectRequest, encodeAck, PACKET_BYTES_MAX, SEND_RETAINED } from '../packets.js';
 import type { RecordId } from '../sink-record.js';
 import { openLocalStream } from './local-stream.js';
@@ -42,7 +42,7 @@ export interface OwnSessionOptions {
   /** Called when the subscriptions are in effect, with a description of each that was refused. */
   onReady(refusals: readonly string[]): void;
   /** Called when the connection has ended. The next connection gets all unacknowledged messages again. */
-  onLost(why: string): void;
+  onLost(reason: string): void;
 }
 
 const RETRY_MS = 1_000;
@@ -74,7 +74,7 @@ export class OwnSession {
   /** Connects when that is due, and checks the time-outs. Call it ten times a second. */
   tick(): void {
     this.client?.tick();
-    if (this.client?.isRequestOverdue) this.onLost(NO_ANSWER);
+    if (this.client?.isRequestOverdue) this.onLost(NO_RESPONSE);
     if (this.client === undefined && this.options.clock.monotonicMs() >= this.dueMs) this.connect();
   }
 
@@ -104,7 +104,7 @@ export class OwnSession {
     };
     const handler: ClientHandler = {
       onConnected: () => this.subscribe(client),
-      onLost: ({ why }) => this.onLost(why),
+      onLost: ({ reason }) => this.onLost(reason),
       onMessage: ignore,
       onMalformed: ignore,
       onAck: ignore,
@@ -146,9 +146,9 @@ export class OwnSession {
     client.unsubscribe(obsolete, nextId, () => client.subscribe(wanted, nextId, onReady));
   }
 
-  private onLost(why: string): void {
+  private onLost(reason: string): void {
     this.disconnect();
     this.dueMs = this.options.clock.monotonicMs() + RETRY_MS;
-    this.options.onLost(why);
+    this.options.onLost(reason);
   }
 }

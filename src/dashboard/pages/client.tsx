@@ -22,7 +22,7 @@ import {
   When,
 } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
-import { ClientState, SUBSCRIPTION, type Subscription } from '../widgets/subscriptions.js';
+import { ClientState, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
 import { NewBan } from './bans.js';
 
@@ -143,32 +143,32 @@ const TONES: Readonly<Record<Explanation['verdict'], Tone>> = {
 };
 
 function Explain(name: ClientProps): VNode {
-  const [answer, setAnswer] = useState<Explanation | undefined>(undefined);
-  const ask = async ({ topic = '', qos, payloadBytes }: Values) => {
-    setAnswer(undefined);
+  const [response, setResponse] = useState<Explanation | undefined>(undefined);
+  const request = async ({ topic = '', qos, payloadBytes }: Values) => {
+    setResponse(undefined);
     const message = {
       topic,
       qos: Number(qos),
       payloadBytes: payloadBytes ? Number(payloadBytes) : undefined,
     };
-    setAnswer(await call('GET /api/v1/clients/:id/explain', { ...name, ...message }));
+    setResponse(await call('GET /api/v1/clients/:id/explain', { ...name, ...message }));
   };
   return (
     <Card title="Would this client get a message?">
-      <Form action="Explain" onSubmit={ask}>
+      <Form action="Explain" onSubmit={request}>
         <Input label="Topic" name="topic" placeholder="home/lamp" required />
         <QosSelect />
         <Input label="Payload bytes (optional)" name="payloadBytes" type="number" />
       </Form>
-      {answer && (
-        <Notice tone={TONES[answer.verdict]}>
-          <strong>{visible(answer.summary)}</strong>
+      {response && (
+        <Notice tone={TONES[response.verdict]}>
+          <strong>{visible(response.summary)}</strong>
           <ul>
-            {answer.facts.map(fact => (
+            {response.facts.map(fact => (
               <li key={fact}>{visible(fact)}</li>
             ))}
           </ul>
-          {answer.remedy && <p>{visible(answer.remedy)}</p>}
+          {response.remedy && <p>{visible(response.remedy)}</p>}
         </Notice>
       )}
     </Card>
@@ -260,7 +260,7 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
       'no longer subscribes to',
     );
   };
-  const removal = ({ filter }: Subscription) => (
+  const removal = ({ filter }: SubscriptionRow) => (
     <Dialog
       action="Unsubscribe"
       title="Remove this subscription?"

@@ -3,7 +3,7 @@ import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
-import { NO_ANSWER } from '../requests.js';
+import { NO_RESPONSE } from '../requests.js';
 import type { PageProps } from '../session.js';
 import { compact, count, percent, plural, size } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
@@ -66,7 +66,7 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
           <>
             {report.total.connections === 0 && <FirstClient report={report} />}
             <Tiles total={report.total} bridgeDrops={bridgeDrops} />
-            {history.error && history.error.status !== NO_ANSWER && (
+            {history.error && history.error.status !== NO_RESPONSE && (
               <Notice tone="bad">{history.error.message}</Notice>
             )}
             <div class="charts">{history.data && <Charts history={history.data} />}</div>
@@ -200,7 +200,7 @@ function Drops({
 }
 
 function Nodes({ report: { nodes, missing } }: { readonly report: Stats }): VNode {
-  const figure = (title: string, text: (node: Stats['nodes'][number]) => string): Column<string> => ({
+  const statistic = (title: string, text: (node: Stats['nodes'][number]) => string): Column<string> => ({
     title,
     isNumber: true,
     cell: name => nodes.filter(node => node.name === name).map(text)[0],
@@ -217,12 +217,12 @@ function Nodes({ report: { nodes, missing } }: { readonly report: Stats }): VNod
         keyOf={name => name}
         columns={[
           { title: 'Node', cell: nameCell },
-          figure('Clients', node => count(node.connections)),
-          figure('Received/s', node => compact(node.messagesReceivedRate)),
-          figure('Sent/s', node => compact(node.messagesSentRate)),
-          figure('Busiest thread', node => percent(node.utilization)),
-          figure('Memory', node => size(node.residentBytes)),
-          figure('Up', node => duration(node.uptimeMs)),
+          statistic('Clients', node => count(node.connections)),
+          statistic('Received/s', node => compact(node.messagesReceivedRate)),
+          statistic('Sent/s', node => compact(node.messagesSentRate)),
+          statistic('Busiest thread', node => percent(node.utilization)),
+          statistic('Memory', node => size(node.residentBytes)),
+          statistic('Up', node => duration(node.uptimeMs)),
         ]}
         empty={null}
       />

@@ -3,7 +3,7 @@ import { NEVER, usePages } from '../loading.js';
 import { type PageProps, useSession } from '../session.js';
 import { Card, Empty, Heading, Link } from '../widgets/layout.js';
 import { queryOf, SearchForm } from '../widgets/search.js';
-import { keyOfSubscription, SUBSCRIPTION, type Subscription } from '../widgets/subscriptions.js';
+import { keyOfSubscription, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 
 const PER_PAGE = 50;
@@ -41,7 +41,7 @@ export function SubscriptionsPage({ params: { by = 'topic', text = '' } }: PageP
           text={text}
           onSearch={paged.reload}
         />
-        <PagedTable<Subscription>
+        <PagedTable<SubscriptionRow>
           paged={paged}
           keyOf={keyOfSubscription}
           columns={[

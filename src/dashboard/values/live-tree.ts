@@ -46,8 +46,8 @@ export class LiveTree<Value> {
       if (isNew) level.topics++;
     }
     if (isNew) return;
-    const hasRoom = isWatched || this.earlierValues < EARLIER_VALUES_MAX;
-    if (hasRoom && values.length <= VALUES_PER_TOPIC_MAX) this.earlierValues++;
+    const hasCapacity = isWatched || this.earlierValues < EARLIER_VALUES_MAX;
+    if (hasCapacity && values.length <= VALUES_PER_TOPIC_MAX) this.earlierValues++;
     else values.shift();
   }
 

@@ -1,5 +1,5 @@
 import type { VNode } from 'preact';
-import { messageOf, NO_ANSWER } from '../requests.js';
+import { messageOf, NO_RESPONSE } from '../requests.js';
 import { useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
 import { Badge, Link, type Tone } from './layout.js';
@@ -25,7 +25,7 @@ function useHealth(): Health {
   const { data, error } = useSession().health;
   if (error) {
     const summary =
-      error.status === NO_ANSWER ? 'This node does not answer' : 'The state of health is unknown';
+      error.status === NO_RESPONSE ? 'This node does not answer' : 'The state of health is unknown';
     const remedy =
       'The page keeps trying. In a cluster, the dashboard of another node shows the present state.';
     return { tone: 'bad', summary, findings: [{ tone: 'bad', what: messageOf(error), remedy }] };

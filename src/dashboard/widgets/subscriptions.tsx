@@ -4,7 +4,7 @@ import { optionsOf } from '../../clients/words.js';
 import { Badge, ClientLink, Name } from './layout.js';
 import type { Column } from './table.js';
 
-export type Subscription = ItemOf<'GET /api/v1/subscriptions'>;
+export type SubscriptionRow = ItemOf<'GET /api/v1/subscriptions'>;
 
 export function ClientState({ connected }: { readonly connected: boolean }): VNode {
   return connected ? <Badge tone="good">connected</Badge> : <Badge tone="plain">offline</Badge>;
@@ -21,8 +21,8 @@ export const SUBSCRIPTION = {
     cell: ({ denied, connected }) =>
       denied ? <Badge tone="bad">denied</Badge> : <ClientState connected={connected} />,
   },
-} as const satisfies Readonly<Record<string, Column<Subscription>>>;
+} as const satisfies Readonly<Record<string, Column<SubscriptionRow>>>;
 
-export function keyOfSubscription({ tenant, clientId, filter }: Subscription): string {
+export function keyOfSubscription({ tenant, clientId, filter }: SubscriptionRow): string {
   return `${tenant}\0${clientId}\0${filter}`;
 }

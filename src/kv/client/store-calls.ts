@@ -88,7 +88,7 @@ export class StoreCalls implements ClientWire {
       { key: serverIdOf(store) },
       {
         message: bytes => this.onResponses(link, bytes),
-        room: () => {
+        writable: () => {
           link.isFull = false;
           sendWaiting(link);
         },

@@ -55,7 +55,7 @@ export class StoreLinks {
       { key: serverIdOf(store) },
       {
         message: () => undefined,
-        room: () => sendWaiting(link),
+        writable: () => sendWaiting(link),
         ended: over,
         failed: over,
       },

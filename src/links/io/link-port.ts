@@ -11,7 +11,7 @@ import { type ErrorCode, ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { type StreamSecurity, type StreamTls, streamSecurity } from '../../underlay/io/stream-tls.js';
 import type { Opener } from '../greeting.js';
-import type { Connection } from '../link.js';
+import type { LinkStream } from '../link.js';
 import type { Dialer, LinkSet } from '../links.js';
 import { KeyProver } from './key-prover.js';
 import { SocketConnection } from './socket-connection.js';
@@ -112,7 +112,7 @@ export class LinkPort implements Dialer, Closable {
     else connection.handler = this.linkSet.accept(connection);
   }
 
-  dial(address: string, port: number, opener: Opener): Connection {
+  dial(address: string, port: number, opener: Opener): LinkStream {
     const { tls } = this;
     const connection = new SocketConnection(onread => {
       const target = { host: address, port };

@@ -1,16 +1,16 @@
 import type { OnReadOpts, Socket } from 'node:net';
 import type { ConnectionHandler } from '../greeting.js';
-import type { Connection } from '../link.js';
+import type { LinkStream } from '../link.js';
 
 /** The read buffer that a thread's plain TCP links share. A buffer per read kept the garbage collector busy. */
 const READ_BUFFER = Buffer.allocUnsafeSlow(256 * 1024);
 
 /** A TCP or TLS connection of a link. */
-export class SocketConnection implements Connection {
+export class SocketConnection implements LinkStream {
   handler: ConnectionHandler | null = null;
   readonly socket: Socket;
   private isBlocked = false;
-  private why = 'closed by the other end';
+  private reason = 'closed by the other end';
 
   /** `open` returns the socket, which may or may not use the given `onread` option. */
   constructor(open: (onread: OnReadOpts) => Socket) {
@@ -24,12 +24,12 @@ export class SocketConnection implements Connection {
     socket.on('data', (bytes: Buffer) => this.handler?.onData(bytes, 0, bytes.length));
     // 'close' follows each error.
     socket.on('error', error => {
-      this.why = (error as NodeJS.ErrnoException).code ?? error.message;
+      this.reason = (error as NodeJS.ErrnoException).code ?? error.message;
     });
     socket.on('close', () => {
       const { handler } = this;
       this.handler = null;
-      handler?.onClose(this.why);
+      handler?.onClose(this.reason);
     });
   }
 

@@ -11,11 +11,11 @@ export function warnWhileAlone(cluster: ClusterState, seeds: readonly string[], 
   const { machine, underlay } = cluster;
   const check = () => {
     timer = setTimeout(check, EACH_MS);
-    const asked = machine.seedStates().filter(({ answeredMs, tries }) => answeredMs === 0 && tries > 1);
-    if (cluster.standing !== 'member' || machine.hosts().length > 1 || asked.length === 0) return;
+    const requested = machine.seedStates().filter(({ answeredMs, tries }) => answeredMs === 0 && tries > 1);
+    if (cluster.standing !== 'member' || machine.hosts().length > 1 || requested.length === 0) return;
     if (underlay.conflicts.all().length > 0) return;
     log.warn(
-      { seeds, asked: asked.length },
+      { seeds, asked: requested.length },
       'alone: no seed answers. The seeds are not running, are unreachable by UDP and TCP, or have another cluster.key; run "shoalmq cluster doctor"',
     );
   };

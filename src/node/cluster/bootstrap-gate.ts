@@ -20,16 +20,16 @@ const SILENT_MS = 60_000;
 /** The knowledge that an unsettled node has about other hosts. */
 export interface DiscoveryState {
   /** Another host is in the membership view. */
-  readonly hasPeers: boolean;
+  readonly hasOtherHosts: boolean;
   /** The node has seeds besides itself, or seed names that do not resolve. */
   readonly hasSeeds: boolean;
-  /** When `hasPeers` last changed; initially when the cluster port opened. */
+  /** When `hasOtherHosts` last changed; initially when the cluster port opened. */
   readonly sinceMs: number;
 }
 
 /** Returns the time at which the node settles if its state does not change before then. */
-export function settledAtMs({ hasPeers, hasSeeds, sinceMs }: DiscoveryState): number {
-  if (hasPeers) return sinceMs + FOUND_MS;
+export function settledAtMs({ hasOtherHosts, hasSeeds, sinceMs }: DiscoveryState): number {
+  if (hasOtherHosts) return sinceMs + FOUND_MS;
   return sinceMs + (hasSeeds ? SILENT_MS : LONE_MS);
 }
 
@@ -52,7 +52,7 @@ export class BootstrapGate implements Closable {
   private readonly clock: Clock;
   private readonly onStatus: (status: NodeClusterStatus) => void;
   private readonly isExpectingData: () => boolean;
-  private hasPeers = false;
+  private hasOtherHosts = false;
   private sinceMs: number | undefined;
   private isSettled = false;
   private lastReported = '';
@@ -79,9 +79,9 @@ export class BootstrapGate implements Closable {
     const { machine } = this;
     const hosts = machine.hosts().map(({ record }) => record.id);
     const nowMs = this.clock.monotonicMs();
-    const hasPeers = hosts.length > 1;
-    if (this.sinceMs === undefined || hasPeers !== this.hasPeers) this.sinceMs = nowMs;
-    this.hasPeers = hasPeers;
+    const hasOtherHosts = hosts.length > 1;
+    if (this.sinceMs === undefined || hasOtherHosts !== this.hasOtherHosts) this.sinceMs = nowMs;
+    this.hasOtherHosts = hasOtherHosts;
     this.settle(nowMs, this.sinceMs);
     const fingerprint = `${this.isSettled} ${hosts.sort((a, b) => a - b).join(' ')}`;
     if (fingerprint === this.lastReported) return;
@@ -92,10 +92,10 @@ export class BootstrapGate implements Closable {
   private settle(nowMs: number, sinceMs: number): void {
     clearTimeout(this.timer);
     if (this.isSettled) return;
-    const { hasPeers, hasSeeds } = this;
+    const { hasOtherHosts, hasSeeds } = this;
     const dueMs = this.isExpectingData()
       ? Number.POSITIVE_INFINITY
-      : settledAtMs({ hasPeers, hasSeeds, sinceMs });
+      : settledAtMs({ hasOtherHosts, hasSeeds, sinceMs });
     if (nowMs >= dueMs) this.isSettled = true;
     else this.timer = setTimeout(() => this.check(), Math.ceil(Math.min(dueMs - nowMs, CHECK_MS)));
   }

@@ -57,7 +57,7 @@ export async function openMetricsServer(options: MetricsServerOptions): Promise<
 
   const { host, port } = options;
   return openHttp('metrics', host, port, (request, response) =>
-    answer(request, response, options, render, registry.contentType),
+    respond(request, response, options, render, registry.contentType),
   );
 }
 
@@ -71,7 +71,7 @@ function untypeMisnamedGauges(registry: Registry): void {
       Object.assign(metric, { type: 'untyped' });
 }
 
-async function answer(
+async function respond(
   request: IncomingMessage,
   response: ServerResponse,
   { status }: MetricsServerOptions,

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, readdirSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
-import { isStorageFault, ShoalError } from '../../base/errors.js';
+import { isStorageError, ShoalError } from '../../base/errors.js';
 import type { Closable } from '../../base/scope.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { applyJournal } from '../../inbox/state/journal.js';
@@ -134,7 +134,7 @@ function hasReadableVersion(dataDir: string): boolean {
   try {
     return versionOf(dataDir) !== undefined;
   } catch (error) {
-    if (isStorageFault(error)) return false;
+    if (isStorageError(error)) return false;
     throw error;
   }
 }

@@ -17,11 +17,11 @@ export class DiskWatch implements Closable {
     this.dataDir = dataDir;
     this.log = log;
     this.isFull = isFull;
-    this.timer = everyTick(CHECK_MS, () => this.fault());
+    this.timer = everyTick(CHECK_MS, () => this.error());
   }
 
   /** Returns a message while the disk is full, and undefined otherwise. Logs each change. */
-  fault(): string | undefined {
+  error(): string | undefined {
     const { dataDir, log } = this;
     if (this.isFull() === (this.message !== undefined)) return this.message;
     const fields = { dataDir, ...diskOf(dataDir) };

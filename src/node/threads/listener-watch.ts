@@ -40,9 +40,9 @@ export class ListenerWatch {
     this.reportedAtMs = nowMs;
     const { connectionsMax, isLimitedByOpenFiles } = this.input;
     const remedy = isLimitedByOpenFiles ? DESCRIPTORS_REMEDY : 'raise limits.connectionsMax';
-    const why = isLimitedByOpenFiles
+    const reason = isLimitedByOpenFiles
       ? 'the limit of open files is reached'
       : 'limits.connectionsMax is reached';
-    this.log.warn({ refused, connectionsMax }, `connections are refused, ${why}: ${remedy}`);
+    this.log.warn({ refused, connectionsMax }, `connections are refused, ${reason}: ${remedy}`);
   }
 }

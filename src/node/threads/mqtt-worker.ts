@@ -12,9 +12,9 @@ import { REASON } from '../../codec/codec.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
 import {
-  type AnswerEnvelope,
   type Envelope,
   MainThread,
+  type ResponseEnvelope,
   type ThreadContext,
   type ThreadHooks,
 } from '../../control/worker.js';
@@ -103,7 +103,7 @@ export type MqttControl =
 export type MqttReport =
   | LinksReport
   | Envelope
-  | AnswerEnvelope
+  | ResponseEnvelope
   | { readonly kind: 'ready' }
   | { readonly kind: 'drained' };
 

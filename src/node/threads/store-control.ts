@@ -3,7 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
-import type { AnswerEnvelope, Envelope } from '../../control/worker.js';
+import type { Envelope, ResponseEnvelope } from '../../control/worker.js';
 import type { SharedUsageSlot } from '../../inbox/backlog/backlog-usage.js';
 import { pinThread } from '../../rings/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
@@ -71,7 +71,7 @@ export interface LimitsControl {
 export type StoreReport =
   | LinksReport
   | Envelope
-  | AnswerEnvelope
+  | ResponseEnvelope
   /** The match thread has learned the subscriptions of other nodes and answers requests. */
   | { readonly kind: 'open' }
   /** A store sends this before `ready`, unless it neither holds nor accepts any range. */

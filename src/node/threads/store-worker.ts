@@ -18,7 +18,7 @@ import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import type { LinkPort } from '../../links/io/link-port.js';
-import { CLIENTS_QUESTION } from '../../ops/clients/thread-messages.js';
+import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
 import { USAGE } from '../../ops/tenants/thread.js';
@@ -52,10 +52,10 @@ import {
   type StoreControl,
   type StoreWorkerInput,
 } from './store-control.js';
-import { measureStore } from './store-figures.js';
 import { StoreHealth } from './store-health.js';
 import { StoreMesh } from './store-mesh.js';
 import { StoreNetwork } from './store-network.js';
+import { measureStore } from './store-statistics.js';
 
 /**
  * Runs a store thread until it is told to stop. Rejects with a coded error if its database cannot be opened or is
@@ -136,7 +136,7 @@ class StoreWorker {
     scope.own(this.port);
     if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
-    this.main.on(CLIENTS_QUESTION, question => this.answer(question));
+    this.main.on(CLIENTS_REQUEST, request => this.respond(request));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -400,7 +400,7 @@ class StoreWorker {
     this.turnSoon();
   }
 
-  private async answer({ kind, request, isFirst }: ThreadRequest): Promise<unknown> {
+  private async respond({ kind, request, isFirst }: ThreadRequest): Promise<unknown> {
     const reader = this.ranges.sessionReader;
     if (isFirst) {
       this.turnSoon();

@@ -1,5 +1,5 @@
 import type { Env } from '../../base/env.js';
-import { type Answer, ok, type Refusal, refusal } from '../../control/answer.js';
+import { ok, type Refusal, type Response, refusal } from '../../control/response.js';
 import {
   BAN,
   type Ban,
@@ -32,7 +32,7 @@ export function* listBans({ records, env }: BanSources, idPrefix: string, afterI
 }
 
 /** Stores a ban, unless its target is banned already. @throws RecordsError. */
-export async function addBan({ records, env }: BanSources, wanted: Ban): Promise<Answer<Ban>> {
+export async function addBan({ records, env }: BanSources, wanted: Ban): Promise<Response<Ban>> {
   const ban = canonical(wanted);
   if (ban === undefined) return NO_RANGE;
   const nowMs = env.clock.wallMs();

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { model } from '../../base/data.js';
-import { ok } from '../../control/answer.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { BAN_KINDS, type Ban, banId, banIdPrefix } from '../../records/bans.js';
 import { addBan, type BanSources, listBans, removeBan } from './ban-commands.js';

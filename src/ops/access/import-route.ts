@@ -8,9 +8,9 @@
 import { z } from 'zod';
 import { parseForeignHash } from '../../auth/foreign-hashes.js';
 import { type Data, model, warnings } from '../../base/data.js';
-import { type Refusal, refusal } from '../../control/answer.js';
+import { type Refusal, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import { isUserHash, newUserFault, USER, type User, userId } from '../../records/access.js';
+import { isUserHash, newUserError, USER, type User, userId } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { type Records, RecordsError } from '../../records/records.js';
 import { type AccessSources, warningsOf } from './routes.js';
@@ -60,14 +60,14 @@ export function importRoute(sources: AccessSources, isUpgraded: () => boolean) {
 function refusalOf(records: Records, users: readonly User[], isUpgraded: boolean): Refusal | undefined {
   const byId = new Map<string, User>();
   for (const [at, user] of users.entries()) {
-    const fault = isUserHash(user.hash) ? newUserFault(user) : 'the hash has no known form';
-    if (fault !== undefined) return refusal(400, `users.${at}: ${fault}`);
+    const error = isUserHash(user.hash) ? newUserError(user) : 'the hash has no known form';
+    if (error !== undefined) return refusal(400, `users.${at}: ${error}`);
     if (byId.has(userId(user))) return refusal(400, `users.${at}: the user is named twice`);
     byId.set(userId(user), user);
   }
   if (!isUpgraded && users.some(({ hash }) => parseForeignHash(hash) !== undefined))
     return refusal(409, 'release 0.4.0 cannot verify these hashes: finish the upgrade of the cluster first');
-  const lack = records.lackOfRoom(USER, byId);
+  const lack = records.lackOfCapacity(USER, byId);
   return lack === undefined ? undefined : refusal(409, `not all users would fit, because then ${lack}`);
 }
 

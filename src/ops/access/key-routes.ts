@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { model } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
-import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
+import { ok, refusal } from '../../control/response.js';
 import { NO_CONTENT, ROLES, route } from '../../control/route.js';
 import type { ApiKey, ApiKeys } from './keys.js';
 

@@ -81,14 +81,14 @@ export function parseKeysFile(text: string, file: string): Map<string, ApiKey> {
   const keys = new Map<string, ApiKey>();
   for (const [at, line] of text.split('\n').entries()) {
     if (/^\s*(#|$)/.test(line)) continue;
-    const fault = (why: string) => new ShoalError('SHOAL_AUTH_FILE', `${file}, line ${at + 1}: ${why}`);
+    const error = (reason: string) => new ShoalError('SHOAL_AUTH_FILE', `${file}, line ${at + 1}: ${reason}`);
     const fields = line.split(':').map(field => field.trim());
     const [name = '', secret = '', roleName = 'administrator', tenant] = fields;
     if (fields.length < 2 || fields.length > 4 || fields.includes(''))
-      throw fault('a line has to be KEY:SECRET:ROLE or KEY:SECRET:ROLE:TENANT');
+      throw error('a line has to be KEY:SECRET:ROLE or KEY:SECRET:ROLE:TENANT');
     const role = ROLES.find(one => one === roleName);
-    if (role === undefined) throw fault(`the role has to be one of ${ROLES.join(', ')}`);
-    if (keys.has(name)) throw fault('an earlier line has the same key');
+    if (role === undefined) throw error(`the role has to be one of ${ROLES.join(', ')}`);
+    if (keys.has(name)) throw error('an earlier line has the same key');
     keys.set(name, { name, role, tenant, secretHash: hashOf(secret) });
   }
   return keys;

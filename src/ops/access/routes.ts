@@ -5,9 +5,9 @@ import { RULES_MAX, readRules } from '../../auth/chain/topic-rules.js';
 import type { Data } from '../../base/data.js';
 import { model, warnings } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
-import { ok, type Refusal, refusal } from '../../control/answer.js';
 import type { Finding } from '../../control/finding.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
+import { ok, type Refusal, refusal } from '../../control/response.js';
 import { type ApiRequest, NO_CONTENT, route } from '../../control/route.js';
 import { joinLogin, splitLogin } from '../../plugin/login-name.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -16,10 +16,10 @@ import {
   RULE_LIST,
   type RuleList,
   ruleListId,
-  tenantFault,
+  tenantError,
   USER,
   type User,
-  userFault,
+  userError,
   userId,
 } from '../../records/access.js';
 import { bytesOf } from '../../records/budgets.js';
@@ -119,7 +119,7 @@ export function userRoutes(sources: AccessSources) {
         const { body } = request;
         const { tenant, name } = userNamed(request, one => sources.records.get(USER, userId(one)));
         const id = userId({ tenant, name });
-        const refused = invalid(userFault(tenant, name)) ?? overLimit(sources.records, USER, id, request);
+        const refused = invalid(userError(tenant, name)) ?? overLimit(sources.records, USER, id, request);
         if (refused !== undefined) return refused;
         const { secretOf } = await import('../../auth/io/password-edit.js');
         const hash = await secretOf(body.password, 'argon2');
@@ -139,7 +139,7 @@ export function userRoutes(sources: AccessSources) {
       handle: async request => {
         const { tenant, name } = userNamed(request, one => sources.records.get(USER, userId(one)));
         const previous =
-          !tenantFault(tenant) &&
+          !tenantError(tenant) &&
           (await sources.records.update(USER, userId({ tenant, name }), () => undefined));
         return previous ? NO_CONTENT : refusal(404, 'this tenant has no such user');
       },
@@ -202,7 +202,7 @@ function subjectRoutes<Path extends string, Params extends object>(
         const rules = readRules(request.body.rules);
         if (typeof rules === 'string') return refusal(400, rules);
         const refused =
-          invalid(tenantFault(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
+          invalid(tenantError(subject.tenant)) ?? overLimit(sources.records, RULE_LIST, id, request);
         if (refused !== undefined) return refused;
         const wholeNameTenant =
           rules.length === 0 ? undefined : wholeNameTenantOf(sources.records, subject, request);
@@ -224,7 +224,7 @@ function subjectRoutes<Path extends string, Params extends object>(
       handle: async request => {
         const subject = subjectOf(request);
         const previous =
-          !tenantFault(subject.tenant) &&
+          !tenantError(subject.tenant) &&
           (await sources.records.update(RULE_LIST, ruleListId(subject), () => undefined));
         return previous ? NO_CONTENT : refusal(404, 'this tenant has no such rules');
       },
@@ -306,12 +306,12 @@ function list<Value>(
   { tenant, query }: ApiRequest<unknown, Parameters<typeof readPage>[0]>,
 ): { items: Value[]; cursor?: string } {
   // The prefix of a tenant "a/b" would match records of the tenant "a".
-  if (tenant !== undefined && tenantFault(tenant) !== undefined) return { items: [] };
+  if (tenant !== undefined && tenantError(tenant) !== undefined) return { items: [] };
   return readPage(query, after => records.list(kind, tenant === undefined ? '' : `${tenant}/`, after), idOf);
 }
 
-function invalid(fault: string | undefined): Refusal | undefined {
-  return fault === undefined ? undefined : refusal(400, fault);
+function invalid(error: string | undefined): Refusal | undefined {
+  return error === undefined ? undefined : refusal(400, error);
 }
 
 function overLimit(

@@ -15,7 +15,7 @@ import {
 } from '../../contract/bridges.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
-import { NOTHING, objectOf, question } from '../../control/nodes.js';
+import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
@@ -64,7 +64,7 @@ export const bridgesFeature = feature({
  */
 export class BridgeControl implements Hooks {
   private readonly context: FeatureContext;
-  private readonly questions;
+  private readonly requests;
   private configured: Bridges = {};
   private readonly election: Election;
   /** The last assignment of bridges to threads, as JSON. */
@@ -84,10 +84,10 @@ export class BridgeControl implements Hooks {
   constructor(context: FeatureContext) {
     const { config, nodes, threads } = context;
     this.context = context;
-    this.questions = nodes.serve('bridges', {
-      list: question({
+    this.requests = nodes.serve('bridges', {
+      list: nodeRequest({
         request: NOTHING,
-        answer: z.array(objectOf<NodeBridge>()),
+        response: z.array(objectOf<NodeBridge>()),
         handle: () =>
           this.statuses.map(one => ({
             ...one,
@@ -114,7 +114,7 @@ export class BridgeControl implements Hooks {
   async report(tenant?: string, isThorough = true): Promise<BridgesReport> {
     const { use, env } = this.context;
     const { clients, access } = use(clientsFeature);
-    const all = await this.questions.list.askAll({});
+    const all = await this.requests.list.requestAll({});
     const report = await reportBridges(all, clients, env.clock.wallMs(), tenant);
     if (report.missing.length > 0 || !(isThorough || this.leftovers.length + report.items.length > 0))
       return report;
@@ -209,7 +209,7 @@ export class BridgeControl implements Hooks {
     );
     if (awaited.length === 0) return;
     await this.election.awaitStart(async () => {
-      const all = (await this.questions.list.askAll({})).answers.flatMap(({ value }) => value);
+      const all = (await this.requests.list.requestAll({})).responses.flatMap(({ value }) => value);
       const started = all.filter(({ state }) => state !== 'unassigned' && state !== 'starting');
       return awaited.every(([name]) => started.some(one => one.name === name));
     });

@@ -15,7 +15,7 @@ import {
   type Leftover,
 } from '../../contract/bridges.js';
 import { clean, type Finding, note, since, wrong } from '../../control/finding.js';
-import type { Answers } from '../../control/nodes.js';
+import type { Responses } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 
 /** The count of a bridge's lost messages when its node last looked, and the time at which that count last rose. */
@@ -44,7 +44,7 @@ export function withLosses(before: Losses | undefined, row: BridgeRow, nowMs: nu
   // The queue's count is unknown while its store does not answer.
   if (row.backlog === undefined) return before;
   const count = LOSSES.reduce(
-    (sum, why) => sum + row.in.dropped[why] + row.out.dropped[why],
+    (sum, reason) => sum + row.in.dropped[reason] + row.out.dropped[reason],
     row.backlog.dropped,
   );
   return { count, atMs: before !== undefined && count > before.count ? nowMs : before?.atMs };
@@ -90,13 +90,13 @@ function withSums<Row extends NodeBridge>(worse: Row, other: Row): Row {
 }
 
 export async function reportBridges(
-  { answers, missing }: Pick<Answers<readonly NodeBridge[]>, 'answers' | 'missing'>,
+  { responses, missing }: Pick<Responses<readonly NodeBridge[]>, 'responses' | 'missing'>,
   clients: Pick<Clients, 'list'>,
   nowMs: number,
   tenant?: string,
 ): Promise<BridgesReport> {
   const rows = oneForEach(
-    answers
+    responses
       .flatMap(({ name, value }) =>
         value.map(one => (one.state === 'unassigned' ? one : { ...one, node: name })),
       )
@@ -196,10 +196,12 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
     return full === 0
       ? undefined
       : note(`The queue of the bridge ${name} was full and has lost ${counted(full, 'message')}.`, enlarge);
-  const counts = LOSSES.map(why => [why, flows.in.dropped[why] + flows.out.dropped[why]] as const);
+  const counts = LOSSES.map(
+    reason => [reason, flows.in.dropped[reason] + flows.out.dropped[reason]] as const,
+  );
   const words = [['queue_full', full] as const, ...counts].filter(([, count]) => count > 0);
   return wrong(
-    `The bridge ${name} has ${words.every(([why]) => why === 'dead_letter') ? 'given up' : 'lost'} messages within the last minute. In all: ${words.map(([why, count]) => `${count} ${why}`).join(', ')}.`,
+    `The bridge ${name} has ${words.every(([reason]) => reason === 'dead_letter') ? 'given up' : 'lost'} messages within the last minute. In all: ${words.map(([reason, count]) => `${count} ${reason}`).join(', ')}.`,
     full > 0
       ? enlarge
       : flows.out.dropped.dead_letter > 0

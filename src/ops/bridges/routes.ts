@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { BRIDGE_DROPS, BRIDGE_ID_PREFIX, BRIDGE_STATES } from '../../contract/bridges.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { refuseBridge } from '../clients/node-topics.js';

@@ -2,21 +2,21 @@
 import { z } from 'zod';
 import { ClientsError } from '../../clients/clients.js';
 import {
-  ANSWER_MS_MAX,
   condense,
   isForStores,
+  RESPONSE_MS_MAX,
   type ThreadRequest,
   timeoutMsOf,
 } from '../../clients/requests.js';
 import type { Config } from '../../config/config.js';
 import { type FeatureContext, feature } from '../../control/control.js';
-import { objectOf, question } from '../../control/nodes.js';
+import { nodeRequest, objectOf } from '../../control/nodes.js';
 import type { Threads, WorkerThread } from '../../control/threads.js';
 import { absentHolders } from '../storage/holes.js';
 import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
 import type { ClusterAccess } from './request-context.js';
-import { CLIENTS_QUESTION } from './thread-messages.js';
+import { CLIENTS_REQUEST } from './thread-messages.js';
 
 export const clientsFeature = feature({
   name: 'clients',
@@ -31,33 +31,34 @@ export const clientsFeature = feature({
 });
 
 /** The answer holds those of the asked threads. */
-const ASKING = {
+const REQUEST_SCHEMAS = {
   request: z.object({
     kind: z.string(),
     request: objectOf(),
     isFirst: z.boolean(),
   }) as z.ZodType as z.ZodType<ThreadRequest>,
-  answer: z.array(z.unknown()).readonly(),
+  response: z.array(z.unknown()).readonly(),
   isOnce: true,
 };
 
 function connect({ config, env, nodes, threads, groups }: FeatureContext): ClusterAccess {
-  const ofAllThreads = async (asked: ThreadRequest) => {
-    const answers = await askThreads(
+  const ofAllThreads = async (requested: ThreadRequest) => {
+    const responses = await requestFromThreads(
       threads,
-      [...threads.mqtt, ...(isForStores(asked) ? threads.stores : [])],
-      asked,
+      [...threads.mqtt, ...(isForStores(requested) ? threads.stores : [])],
+      requested,
     );
-    return answers && condense(asked, answers);
+    return responses && condense(requested, responses);
   };
   // All messages of operators pass through the first mqtt thread, which keeps them in order.
-  const ofOneThread = (asked: ThreadRequest) => askThreads(threads, threads.mqtt.slice(0, 1), asked);
+  const ofOneThread = (requested: ThreadRequest) =>
+    requestFromThreads(threads, threads.mqtt.slice(0, 1), requested);
   const hasMqtt = config.services.mqtt.enabled;
-  const all = nodes.serve('clients', { ask: question({ ...ASKING, handle: ofAllThreads }) });
+  const all = nodes.serve('clients', { ask: nodeRequest({ ...REQUEST_SCHEMAS, handle: ofAllThreads }) });
   const any = nodes.serve(
     'messages',
-    { ask: question({ ...ASKING, handle: ofOneThread }) },
-    { groups: config.rpc.groups, isAnswering: hasMqtt },
+    { ask: nodeRequest({ ...REQUEST_SCHEMAS, handle: ofOneThread }) },
+    { groups: config.rpc.groups, isResponding: hasMqtt },
   );
   return {
     clock: env.clock,
@@ -68,10 +69,11 @@ function connect({ config, env, nodes, threads, groups }: FeatureContext): Clust
       groups.all.flatMap(({ statuses, bootstrappedServices }) =>
         absentHolders(statuses.view(), bootstrappedServices),
       ),
-    askAll: (asked, among) => all.ask.askAll(asked, { among, deadlineMs: timeoutMsOf(asked) }),
-    async askAny(asked, tenant) {
-      const options = { tenant, deadlineMs: timeoutMsOf(asked) };
-      const result = await (hasMqtt ? any.ask.answer(asked) : any.ask.askAny(asked, options));
+    requestAll: (requested, among) =>
+      all.ask.requestAll(requested, { among, deadlineMs: timeoutMsOf(requested) }),
+    async requestAny(requested, tenant) {
+      const options = { tenant, deadlineMs: timeoutMsOf(requested) };
+      const result = await (hasMqtt ? any.ask.response(requested) : any.ask.requestAny(requested, options));
       if (result.kind === 'ok' && result.value.length > 0) return result.value[0];
       throw new ClientsError(
         'unavailable',
@@ -84,13 +86,13 @@ function connect({ config, env, nodes, threads, groups }: FeatureContext): Clust
 }
 
 /** Returns the answers of the threads, or undefined if one of them gave none. */
-function askThreads(
+function requestFromThreads(
   threads: Threads,
-  asked: readonly WorkerThread[],
+  requested: readonly WorkerThread[],
   what: ThreadRequest,
 ): Promise<unknown[] | undefined> {
-  const answers = asked.map(thread => threads.ask(thread, CLIENTS_QUESTION, what, ANSWER_MS_MAX));
-  return Promise.all(answers).catch(() => undefined);
+  const responses = requested.map(thread => threads.request(thread, CLIENTS_REQUEST, what, RESPONSE_MS_MAX));
+  return Promise.all(responses).catch(() => undefined);
 }
 
 function limitsOf({ limits, features }: Config): ClientLimits {

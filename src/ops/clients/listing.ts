@@ -49,7 +49,7 @@ export async function listClients(
 }
 
 export async function findClients(context: RequestContext, scan: ClientScan): Promise<Slice<Found>> {
-  return mergeFound(await context.askAll('findClients', scan), scan.limit);
+  return mergeFound(await context.requestAll('findClients', scan), scan.limit);
 }
 
 export async function listSubscriptions(
@@ -58,7 +58,7 @@ export async function listSubscriptions(
   isWanted: (subscription: SubscriptionView) => boolean = () => true,
 ): Promise<Page<SubscriptionView>> {
   const page = await context.page(query, async scan => {
-    const slices = await context.askAll('findSubscriptions', { ...scan, filter: query });
+    const slices = await context.requestAll('findSubscriptions', { ...scan, filter: query });
     const { items, next } = mergeSubscriptions(slices, scan.limit);
     return { items: items.filter(isWanted), next };
   });
@@ -107,7 +107,7 @@ export async function inspect(
   context: RequestContext,
   request: RequestOf<'inspect'>,
 ): Promise<Inspection | undefined> {
-  const inspections = await context.askAll('inspect', request);
+  const inspections = await context.requestAll('inspect', request);
   return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];
 }
 
@@ -115,10 +115,10 @@ export async function inspect(
 export async function noSuchClient(
   context: RequestContext,
   { tenant, clientId, lastDisconnect }: Described,
-  asked: ClientName,
+  requested: ClientName,
 ): Promise<ClientsError> {
   const search = { from: '', limit: NAMES_MAX, filter: { clientIds: [clientId] } };
-  const others = asked.tenant === undefined ? (await findClients(context, search)).items : [];
+  const others = requested.tenant === undefined ? (await findClients(context, search)).items : [];
   const hint =
     others.length === 0
       ? ''
@@ -154,7 +154,7 @@ export async function describe(
   const described: Described[] = [];
   for (let at = 0; at < keys.length; ) {
     const clients = keys.slice(at, at + SLICE_ITEMS_MAX);
-    const slices = await context.askAll('describe', { clients, seesAllTenants });
+    const slices = await context.requestAll('describe', { clients, seesAllTenants });
     const { items, next } = mergeSlices(slices, clients.length, joinDescribed);
     described.push(...items);
     at += clients.filter(key => next === undefined || compareText(positionOf(key), next) < 0).length;
@@ -186,9 +186,9 @@ export function clientOf(
   { tenant, clientId, live, stored, lastDisconnect }: Described,
   silent: readonly string[],
 ): Client | undefined {
-  const figures = live ?? stored;
-  if (figures === undefined) return undefined;
-  const queue = live?.persistent === false ? live : (stored ?? figures);
+  const statistics = live ?? stored;
+  if (statistics === undefined) return undefined;
+  const queue = live?.persistent === false ? live : (stored ?? statistics);
   const inflight = live?.connection.inflight ?? 0;
   const unfinished = queue.queuedMessages + (queue === stored ? 0 : inflight);
   const detached = live === undefined && stored?.isAttached === false ? stored : undefined;
@@ -198,8 +198,8 @@ export function clientOf(
     // An attached session without a connection has just lost it, unless the connection's node did not answer.
     connected: live !== undefined || (detached === undefined && silent.length > 0),
     persistent: live?.persistent ?? true,
-    expirySeconds: figures.expirySeconds,
-    subscriptionCount: figures.subscriptionCount,
+    expirySeconds: statistics.expirySeconds,
+    subscriptionCount: statistics.subscriptionCount,
     // The messages in flight to a bridge or a queue still wait inside the broker.
     queuedMessages: clientId.startsWith(BRIDGE_ID_PREFIX) ? unfinished : Math.max(0, unfinished - inflight),
     queuedBytes: queue.queuedBytes,

@@ -9,8 +9,8 @@ import {
   subscription,
   topicLevel,
 } from '../../clients/schemas.js';
-import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
+import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { refuseNodeTopic } from './node-topics.js';
@@ -166,7 +166,7 @@ function delayedRoutes(clients: Clients) {
     scope: 'tenant',
     response: z.object({ deleted: z.number() }),
   } as const;
-  const answer = (deleted: number) => ok({ deleted });
+  const response = (deleted: number) => ok({ deleted });
   return [
     route({
       ...VIEWING,
@@ -185,7 +185,7 @@ function delayedRoutes(clients: Clients) {
       path: '/api/v1/delayed',
       summary: 'Delete the delayed messages of some topics',
       query: z.object({ filter: z.string().describe('A topic or a filter, without $delayed/SECONDS/.') }),
-      handle: ({ query, tenant }) => clients.deleteDelayed({ ...query, tenant }).then(answer),
+      handle: ({ query, tenant }) => clients.deleteDelayed({ ...query, tenant }).then(response),
     }),
     route({
       ...VIEWING,
@@ -198,7 +198,7 @@ function delayedRoutes(clients: Clients) {
       ...deleting,
       ...one,
       summary: 'Delete a delayed message',
-      handle: ({ params, tenant }) => clients.deleteDelayed({ ...params, tenant }).then(answer),
+      handle: ({ params, tenant }) => clients.deleteDelayed({ ...params, tenant }).then(response),
     }),
   ];
 }

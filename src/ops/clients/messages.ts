@@ -29,7 +29,7 @@ export async function publish(context: RequestContext, request: Query<'publish'>
   const results: PublishResult[] = [];
   try {
     for (const messages of batchesOf(request.messages))
-      results.push(...unwrap(await context.askAny('publish', { tenant, messages })));
+      results.push(...unwrap(await context.requestAny('publish', { tenant, messages })));
   } catch (error) {
     if (results.length === 0 || !(error instanceof ClientsError)) throw error;
   }
@@ -63,7 +63,7 @@ export async function listQueue(
   const { tenant, clientId } = described;
   const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   return context.page(query, async scan => {
-    const slices = await context.askAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
+    const slices = await context.requestAll('queue', { ...scan, tenant, clientId, payloadBytesMax });
     return slices.find(slice => slice !== null) ?? { items: [] };
   });
 }
@@ -71,7 +71,9 @@ export async function listQueue(
 export function listRetained(context: RequestContext, query: Query<'retained'>): Promise<Page<MessageView>> {
   const { filter = '#', payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), filter, payloadBytesMax };
-  return context.page(query, async scan => unwrap(await context.askAny('retained', { ...scan, ...request })));
+  return context.page(query, async scan =>
+    unwrap(await context.requestAny('retained', { ...scan, ...request })),
+  );
 }
 
 export async function getRetained(context: RequestContext, name: TopicName): Promise<MessageView> {
@@ -91,7 +93,7 @@ export function listChildren(
   const { parent, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), parent, payloadBytesMax };
   return context.page(query, async scan =>
-    unwrap(await context.askAny('retainedChildren', { ...scan, ...request })),
+    unwrap(await context.requestAny('retainedChildren', { ...scan, ...request })),
   );
 }
 
@@ -107,7 +109,7 @@ export async function deleteRetained(
   };
   let deleted = 0;
   for (let from: string | undefined = ''; from !== undefined; ) {
-    const slice: Slice<string> = unwrap(await context.askAny('deleteRetained', { ...request, from }));
+    const slice: Slice<string> = unwrap(await context.requestAny('deleteRetained', { ...request, from }));
     deleted += slice.items.length;
     from = slice.next;
   }
@@ -123,7 +125,7 @@ export function listDelayed(context: RequestContext, query: Query<'delayed'>): P
 
 /** One range has all delayed messages of a tenant, so any replica's answer is complete. */
 async function readDelayed(context: RequestContext, scan: DelayedScan): Promise<Slice<DelayedView>> {
-  return (await context.askAll('delayed', scan)).find(slice => slice) ?? { items: [] };
+  return (await context.requestAll('delayed', scan)).find(slice => slice) ?? { items: [] };
 }
 
 export async function getDelayed(context: RequestContext, name: Query<'getDelayed'>): Promise<DelayedView> {
@@ -141,7 +143,7 @@ export async function deleteDelayed(context: RequestContext, query: Query<'delet
   const remove = async (all: readonly DelayedView[]) =>
     all.length === 0
       ? 0
-      : unwrap(await context.askAny('deleteDelayed', { tenant, ids: all.map(one => one.id) }));
+      : unwrap(await context.requestAny('deleteDelayed', { tenant, ids: all.map(one => one.id) }));
   if (id !== undefined) return remove([await getDelayed(context, { tenant, id })]);
   let deleted = 0;
   for (let from: string | undefined = ''; from !== undefined; ) {

@@ -1,5 +1,5 @@
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { type Refusal, refusal } from '../../control/answer.js';
+import { type Refusal, refusal } from '../../control/response.js';
 import type { Caller } from '../../control/route.js';
 
 /**

@@ -54,11 +54,11 @@ export async function readEntries(
   { tenant, clientId }: ClientKey,
   scan: { readonly from: string; readonly limit: number; readonly payloadBytesMax: number },
 ): Promise<RawEntries & { readonly next?: string | undefined }> {
-  const answers = await context.askAll('queue', { ...scan, tenant, clientId, isRaw: true });
-  const slices = answers.flatMap(one => (one?.raw === undefined ? [] : { ...one.raw, next: one.next }));
+  const responses = await context.requestAll('queue', { ...scan, tenant, clientId, isRaw: true });
+  const slices = responses.flatMap(one => (one?.raw === undefined ? [] : { ...one.raw, next: one.next }));
   const [newest] = slices.sort((one, other) => other.endSeq - one.endSeq);
   if (newest !== undefined) return newest;
-  if (answers.some(one => one !== null))
+  if (responses.some(one => one !== null))
     throw new ClientsError(
       'unavailable',
       'only nodes of an earlier release store these messages; upgrade one of them',
@@ -88,7 +88,7 @@ export async function removeEntries(
     const entries = slice.entries.slice(0, end < 0 ? undefined : end).filter(one => !removal.skips?.(one));
     const results = await copy(context, removal, entries);
     const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
-    if (removedSeqs.length > 0) unwrap(await context.askAny('editQueue', { ...from, removedSeqs }));
+    if (removedSeqs.length > 0) unwrap(await context.requestAny('editQueue', { ...from, removedSeqs }));
     count += to ? [...results.values()].filter(isQueued).length : entries.length;
     if ((end >= 0 || slice.next === undefined) && removedSeqs.length === entries.length) return { count };
     const problem = [...results.values()].find(result => result !== 'queued');
@@ -109,7 +109,7 @@ async function copy(
     return converted === undefined ? [] : { ...converted, seq: entry.seq };
   });
   if (entries.length === 0) return new Map();
-  const results = await context.askAny('appendEntries', { tenant, clientId: to!.clientId, entries });
+  const results = await context.requestAny('appendEntries', { tenant, clientId: to!.clientId, entries });
   return new Map(entries.map(({ seq }, at) => [seq, results[at]!]));
 }
 

@@ -16,7 +16,7 @@ import type {
 } from '../../clients/requests.js';
 import { type Scan, SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
-import type { Answers, NodeName } from '../../control/nodes.js';
+import type { NodeName, Responses } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import type { ClientLimits } from './checks.js';
 
@@ -25,17 +25,17 @@ export interface ClusterAccess {
   readonly clock: Clock;
   readonly limits: ClientLimits;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */
-  askAll(
-    question: ThreadRequest,
+  requestAll(
+    request: ThreadRequest,
     among: (node: NodeName) => boolean,
-  ): Promise<Pick<Answers<readonly unknown[]>, 'answers' | 'silent'>>;
+  ): Promise<Pick<Responses<readonly unknown[]>, 'responses' | 'silent'>>;
   nodes(): readonly NodeName[];
   /** Returns the names of the nodes that the cluster has declared dead and still looks for. */
   lost(): readonly string[];
   /** Returns the names of the nodes that have the only replicas of some range of sessions, and are all down. */
   absentHolders?(): readonly string[];
   /** Asks one mqtt thread of any node. Fails with `unavailable` if none answers. */
-  askAny(question: ThreadRequest, tenant: string): Promise<unknown>;
+  requestAny(request: ThreadRequest, tenant: string): Promise<unknown>;
 }
 
 /** A search that finds little returns a short page after this time. */
@@ -63,22 +63,22 @@ export class RequestContext {
   }
 
   /** Returns the answers of the threads of all nodes, or of the named node only. */
-  async askAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<ResponseOf<K>[]> {
-    const question = { kind, request, isFirst: this.isFirst };
+  async requestAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<ResponseOf<K>[]> {
+    const query = { kind, request, isFirst: this.isFirst };
     this.isFirst = false;
-    const { answers, silent } = await this.access.askAll(
-      question,
+    const { responses, silent } = await this.access.requestAll(
+      query,
       ({ id, name }) => !this.silentIds.has(id) && (only === undefined || name === only),
     );
     for (const { id, name } of silent) {
       if (!this.silentIds.has(id)) this.silent.push(name);
       this.silentIds.add(id);
     }
-    return answers.flatMap(({ value }) => value) as ResponseOf<K>[];
+    return responses.flatMap(({ value }) => value) as ResponseOf<K>[];
   }
 
-  async askAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<ResponseOf<K>> {
-    return (await this.access.askAny({ kind, request, isFirst: true }, request.tenant)) as ResponseOf<K>;
+  async requestAny<K extends AnyThreadKind>(kind: K, request: RequestOf<K>): Promise<ResponseOf<K>> {
+    return (await this.access.requestAny({ kind, request, isFirst: true }, request.tenant)) as ResponseOf<K>;
   }
 
   /** Reads slice after slice until the page is full, the list ends, or a search has taken too long. */

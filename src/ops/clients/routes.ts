@@ -14,8 +14,8 @@ import {
   whole,
 } from '../../clients/schemas.js';
 import { quote, silenceOf } from '../../clients/words.js';
-import { ok, refusal } from '../../control/answer.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
+import { ok, refusal } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from './node-topics.js';
 import { tenantIn } from './request-context.js';

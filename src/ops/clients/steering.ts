@@ -30,7 +30,7 @@ export async function kickClients(
     const { items, next }: Slice<Found> = await findClients(context, { from, limit: KICKED_AT_ONCE, filter });
     const clients = items.filter(({ clientId }) => !sparesBridges || !clientId.startsWith(BRIDGE_ID_PREFIX));
     if (clients.length > 0)
-      for (const count of await context.askAll('kick', { ...options, clients })) kicked += count;
+      for (const count of await context.requestAll('kick', { ...options, clients })) kicked += count;
     from = next;
   }
   return {
@@ -72,7 +72,7 @@ export async function changeSession(
     );
   const { expirySeconds, detachedAtMs } = stored;
   return unwrap(
-    await context.askAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
+    await context.requestAny('changeStored', { tenant, clientId, change, expirySeconds, detachedAtMs }),
   );
 }
 
@@ -84,7 +84,9 @@ async function changeConnected(
   request: SessionChange,
   node: string,
 ): Promise<FilterResult[] | undefined> {
-  const outcome = (await context.askAll('changeConnected', request, node)).find(answer => answer !== null);
+  const outcome = (await context.requestAll('changeConnected', request, node)).find(
+    response => response !== null,
+  );
   if (outcome !== undefined) return unwrap(outcome);
   if (!context.silent.includes(node)) return undefined;
   throw new ClientsError(

@@ -146,7 +146,7 @@ export async function expireLetters(
   const sweep = async ({ tenant, clientId, expirySeconds }: OwnSession) => {
     const name = { tenant, source: clientId.slice(DEAD_LETTERS_ID_PREFIX.length) };
     const wanted = sessionOf(sources, name);
-    if (expirySeconds < wanted.expirySeconds) await context.askAny('editQueue', wanted);
+    if (expirySeconds < wanted.expirySeconds) await context.requestAny('editQueue', wanted);
     await expire(name);
   };
   for (const session of await ownSessions(context, { tenant: undefined, prefix: DEAD_LETTERS_ID_PREFIX }))

@@ -75,8 +75,8 @@ export class DeadLetterControl implements Hooks, LetterSources {
 
   /** Returns the filter of a queue as each node has it. */
   private async declaredFilters({ tenant, source }: SourceName): Promise<string[]> {
-    const { answers } = await this.queues.askAll(tenant);
-    return answers.flatMap(({ value }) =>
+    const { responses } = await this.queues.requestAll(tenant);
+    return responses.flatMap(({ value }) =>
       value.flatMap(({ queue }) => (QUEUE_SOURCE_PREFIX + queue.name === source ? queue.filter : [])),
     );
   }

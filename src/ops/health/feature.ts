@@ -6,7 +6,7 @@ import { z } from 'zod';
 import { packageVersion } from '../../base/io/version.js';
 import { type FeatureContext, feature, type NamedFinding } from '../../control/control.js';
 import { clean, type Finding, wrong } from '../../control/finding.js';
-import { NOTHING, question } from '../../control/nodes.js';
+import { NOTHING, nodeRequest } from '../../control/nodes.js';
 import type { Status } from './routes.js';
 
 /** While nothing is wrong, the ports and ranges that look well are probed only this often, or for the doctor. */
@@ -28,7 +28,7 @@ export const healthFeature = feature({
 
 export class Health {
   private readonly context: FeatureContext;
-  private readonly questions;
+  private readonly requests;
   /** The time at which each present finding was first seen, by its text without the figures. */
   private firstSeen = new Map<string, number>();
   private probeAtMs = 0;
@@ -38,8 +38,8 @@ export class Health {
     const version = packageVersion();
     const handle = () => ({ ...context.node.status(), version });
     this.context = context;
-    this.questions = context.nodes.serve('health', {
-      status: question({ request: NOTHING, answer: nodeStatus, handle }),
+    this.requests = context.nodes.serve('health', {
+      status: nodeRequest({ request: NOTHING, response: nodeStatus, handle }),
     });
   }
 
@@ -54,7 +54,7 @@ export class Health {
   async examine(isThorough: boolean): Promise<Status> {
     const { env, nodes, cluster } = this.context;
     const [all, found] = await Promise.all([
-      this.questions.status.askAll({}),
+      this.requests.status.requestAll({}),
       this.context.findings(isThorough),
     ]);
     const problems = found.filter(({ severity }) => severity === 'wrong');
@@ -62,7 +62,7 @@ export class Health {
     if (problems.length > 0) this.probeAtMs = 0;
     else if (isThorough) this.probeAtMs = env.clock.monotonicMs() + PROBE_EACH_MS;
     const rows: Status['nodes'] = [
-      ...all.answers.map(({ name, isSelf, value: { ready, reasons, version } }) => {
+      ...all.responses.map(({ name, isSelf, value: { ready, reasons, version } }) => {
         return { name, isSelf, state: ready ? 'ready' : 'unready', reasons, version } as const;
       }),
       ...all.silent.map(({ name }) => ({ name, isSelf: false, state: 'silent', reasons: [] }) as const),
@@ -90,8 +90,8 @@ export class Health {
   }
 
   async findings(): Promise<Finding[]> {
-    const { answers } = await this.questions.status.askAll({});
-    return answers
+    const { responses } = await this.requests.status.requestAll({});
+    return responses
       .filter(({ value }) => !value.healthy)
       .map(({ name }) => ({
         ...wrong(`The threads of ${clean(name)} keep dying.`, 'Read its log for the cause, and restart it.'),

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Data } from '../../base/data.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { isClientAlarm } from '../monitor/merge.js';
 import type { Health } from './feature.js';

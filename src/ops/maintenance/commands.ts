@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { type Data, model, texts } from '../../base/data.js';
-import { type Answer, type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import type { NodeName } from '../../control/nodes.js';
+import { type Refusal, type Response, refusal } from '../../control/response.js';
 import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
 import { serviceWords } from '../storage/ranges.js';
 import type { DrainCluster, DrainDecider } from './drain-decision.js';
@@ -41,18 +41,18 @@ export type RebalanceReport = Data<typeof rebalanceSchema>;
 
 export async function nodesReport(source: MaintenanceSource): Promise<NodesReport> {
   const names = [...source.nodes()].sort((one, other) => (one.name < other.name ? -1 : 1));
-  const answers = await Promise.all(names.map(({ id }) => source.ask(id, { kind: 'look' })));
-  return { nodes: names.map((name, at) => rowOf(source, name, answers[at]!)) };
+  const responses = await Promise.all(names.map(({ id }) => source.request(id, { kind: 'look' })));
+  return { nodes: names.map((name, at) => rowOf(source, name, responses[at]!)) };
 }
 
-function rowOf(source: MaintenanceSource, node: NodeName, answer: RpcResult<MaintenanceReport>): NodeRow {
+function rowOf(source: MaintenanceSource, node: NodeName, response: RpcResult<MaintenanceReport>): NodeRow {
   const isSelf = node.id === source.self;
-  if (answer.kind !== 'ok') {
+  if (response.kind !== 'ok') {
     const nothing = { clients: 0, shedding: false, leads: 0, missedBy: [] };
     const noVotes = { votes: 0, votesKept: 0, votesHeld: 0 };
     return { ...node, phase: null, takesClients: false, ...nothing, ...noVotes, isSelf };
   }
-  const { phase, takesClients, clients, isShedding, stores, isForGood } = answer.value;
+  const { phase, takesClients, clients, isShedding, stores, isForGood } = response.value;
   const { leads, votes, kept, held, stranded } = source.departure(stores, isForGood);
   const missedBy = [...stranded].map(serviceWords);
   const ranges = { leads, votes, votesKept: kept, votesHeld: held, missedBy };
@@ -70,23 +70,23 @@ export interface DrainRequest {
   readonly forced: boolean;
 }
 
-export async function drain(source: MaintenanceSource, request: DrainRequest): Promise<Answer<NodeRow>> {
+export async function drain(source: MaintenanceSource, request: DrainRequest): Promise<Response<NodeRow>> {
   const { noticeSeconds, clientsPerSecond, forGood, forced } = request;
   const node = nodeOf(source, request.node);
   if ('status' in node) return node;
   const noticeMs = Math.round(noticeSeconds * 1_000);
   const order: Drain = { kind: 'drain', noticeMs, clientsPerSecond, isForGood: forGood };
   if (forced) return sendOrder(source, node, order);
-  const answer = await source.decider.request(node.id, order);
-  if (answer.kind !== 'ok') return unanswered(node, answer);
-  if ('refusal' in answer.value) return refusal(409, clean(answer.value.refusal));
-  return { status: 200, body: rowOf(source, node, { kind: 'ok', value: answer.value.report }) };
+  const response = await source.decider.request(node.id, order);
+  if (response.kind !== 'ok') return pending(node, response);
+  if ('refusal' in response.value) return refusal(409, clean(response.value.refusal));
+  return { status: 200, body: rowOf(source, node, { kind: 'ok', value: response.value.report }) };
 }
 
 export async function undrain(
   source: MaintenanceSource,
   wanted: string | undefined,
-): Promise<Answer<NodeRow>> {
+): Promise<Response<NodeRow>> {
   const node = nodeOf(source, wanted);
   return 'status' in node ? node : sendOrder(source, node, { kind: 'undrain' });
 }
@@ -111,15 +111,17 @@ async function sendOrder(
   source: MaintenanceSource,
   node: NodeName,
   order: MaintenanceOrder,
-): Promise<Answer<NodeRow>> {
-  const answer = await source.ask(node.id, order);
-  return answer.kind === 'ok' ? { status: 200, body: rowOf(source, node, answer) } : unanswered(node, answer);
+): Promise<Response<NodeRow>> {
+  const response = await source.request(node.id, order);
+  return response.kind === 'ok'
+    ? { status: 200, body: rowOf(source, node, response) }
+    : pending(node, response);
 }
 
-function unanswered(node: NodeName, answer: RpcFailure): Refusal {
+function pending(node: NodeName, response: RpcFailure): Refusal {
   return refusal(
     504,
-    `${clean(node.name)} did not answer (${clean(answer.detail)}); try again, or ask it on its own machine`,
+    `${clean(node.name)} did not answer (${clean(response.detail)}); try again, or ask it on its own machine`,
   );
 }
 
@@ -129,7 +131,7 @@ function unanswered(node: NodeName, answer: RpcFailure): Refusal {
 export async function rebalance(
   source: MaintenanceSource,
   clientsPerSecond: number,
-): Promise<Answer<RebalanceReport>> {
+): Promise<Response<RebalanceReport>> {
   const serving = (await nodesReport(source)).nodes.filter(
     ({ phase, takesClients }) => takesClients && phase === 'serving',
   );
@@ -141,8 +143,8 @@ export async function rebalance(
       // A round-robin load balancer sends some clients straight back, so more than the excess may have to be
       // disconnected.
       const countMax = away * serving.length;
-      const answer = await source.ask(of.id, { kind: 'shed', downTo, countMax, clientsPerSecond });
-      return answer.kind === 'ok' ? [{ name: of.name, clients: of.clients, away }] : [];
+      const response = await source.request(of.id, { kind: 'shed', downTo, countMax, clientsPerSecond });
+      return response.kind === 'ok' ? [{ name: of.name, clients: of.clients, away }] : [];
     }),
   );
   const clients = serving.reduce((sum, node) => sum + node.clients, 0);

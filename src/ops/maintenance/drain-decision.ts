@@ -16,7 +16,7 @@ export interface DrainCluster {
   nodes(): readonly NodeName[];
   /** Predicts what happens to the ranges when these stores are drained. Stores on `absent` hosts count as draining. */
   departure(stores: readonly number[], isForGood: boolean, absent?: readonly HostId[]): Departure;
-  ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>>;
+  request(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>>;
   /** Passes a request for a drain to the `DrainDecider` of another node. */
   forward(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>>;
 }
@@ -58,7 +58,7 @@ export class DrainDecider {
     const { cluster, clock } = this;
     const endMs = clock.monotonicMs() + WAIT_MS_MAX;
     // A silent node is noticed here within the short deadline of a look.
-    const target = await cluster.ask(host, LOOK);
+    const target = await cluster.request(host, LOOK);
     if (target.kind !== 'ok') return target;
     if (host !== cluster.self) return cluster.forward(host, order);
     while (this.isBusy) {
@@ -67,10 +67,10 @@ export class DrainDecider {
     }
     this.isBusy = true;
     try {
-      const why = await this.decide(host, target.value, order, endMs);
-      if (why !== undefined) return refused(why);
-      const answer = await cluster.ask(host, order);
-      return answer.kind === 'ok' ? { kind: 'ok', value: { report: answer.value } } : answer;
+      const reason = await this.decide(host, target.value, order, endMs);
+      if (reason !== undefined) return refused(reason);
+      const response = await cluster.request(host, order);
+      return response.kind === 'ok' ? { kind: 'ok', value: { report: response.value } } : response;
     } finally {
       this.isBusy = this.isDeciding = false;
     }
@@ -84,13 +84,13 @@ export class DrainDecider {
     endMs: number,
   ): Promise<string | undefined> {
     const { cluster } = this;
-    let why: string | undefined = STILL_DECIDING;
+    let reason: string | undefined = STILL_DECIDING;
     for (let nodes = await this.acquire(endMs); nodes !== undefined; nodes = await this.acquire(endMs)) {
-      why = whyNot(cluster, nodes, host, report, order);
-      if (why === undefined || cluster.departure(report.stores, order.isForGood).electing === 0) break;
+      reason = reasonAgainst(cluster, nodes, host, report, order);
+      if (reason === undefined || cluster.departure(report.stores, order.isForGood).electing === 0) break;
       await this.sleep(POLL_MS);
     }
-    return why;
+    return reason;
   }
 
   /** Waits until only this node is deciding, and returns the answers that show it, or undefined at `endMs`. */
@@ -100,7 +100,7 @@ export class DrainDecider {
     this.isDeciding = true;
     while (clock.monotonicMs() < endMs) {
       const nodes = await Promise.all(
-        cluster.nodes().map(async node => ({ ...node, answer: await cluster.ask(node.id, LOOK) })),
+        cluster.nodes().map(async node => ({ ...node, answer: await cluster.request(node.id, LOOK) })),
       );
       const rivals = nodes.filter(
         ({ id, answer }) => id !== self && answer.kind === 'ok' && answer.value.isDeciding,
@@ -120,7 +120,7 @@ function refused(refusal: string): RpcResult<DrainVerdict> {
 }
 
 /** Returns why the cluster cannot spare the node and what to do instead, or undefined if the node can be drained. */
-function whyNot(
+function reasonAgainst(
   cluster: DrainCluster,
   nodes: readonly Polled[],
   host: HostId,

@@ -1,6 +1,6 @@
 import { MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
-import { type NodeName, question } from '../../control/nodes.js';
+import { type NodeName, nodeRequest } from '../../control/nodes.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
 import { type DrainMode, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
 import type { RpcResult } from '../../rpc/failure.js';
@@ -37,7 +37,7 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
   private readonly readiness: StoreReadiness;
   private readonly machine = new Maintenance();
   private readonly context: FeatureContext;
-  private readonly questions;
+  private readonly requests;
   private timer: NodeJS.Timeout | undefined;
   /** The last drain state that all local stores have confirmed. */
   private confirmed: DrainMode = 'no';
@@ -50,9 +50,9 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     this.context = context;
     this.decider = new DrainDecider(this, env.clock, TIMERS.sleep);
     this.readiness = new StoreReadiness(env, groups.all);
-    this.questions = nodes.serve('maintenance', {
-      order: question({ ...ORDER, handle: ({ order }) => this.execute(order) }),
-      drain: question({ ...DRAIN, handle: ({ order }) => this.decide(order) }),
+    this.requests = nodes.serve('maintenance', {
+      order: nodeRequest({ ...ORDER, handle: ({ order }) => this.execute(order) }),
+      drain: nodeRequest({ ...DRAIN, handle: ({ order }) => this.decide(order) }),
     });
     nodes.follow({
       join: ({ self }) => this.readiness.start(self.id),
@@ -61,8 +61,8 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
   }
 
   private async decide(order: Drain): Promise<DrainVerdict> {
-    const answer = await this.decider.request(this.context.nodes.self.id, order);
-    return answer.kind === 'ok' ? answer.value : { refusal: answer.detail };
+    const response = await this.decider.request(this.context.nodes.self.id, order);
+    return response.kind === 'ok' ? response.value : { refusal: response.detail };
   }
 
   /** Cancels a drain, because no other node can take the clients of a node that has left its cluster. */
@@ -96,12 +96,12 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     return sumDepartures(all);
   }
 
-  ask(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
-    return this.questions.order.ask(host, { order });
+  request(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
+    return this.requests.order.request(host, { order });
   }
 
   forward(host: HostId, order: Drain): Promise<RpcResult<DrainVerdict>> {
-    return this.questions.drain.ask(host, { order });
+    return this.requests.drain.request(host, { order });
   }
 
   // -- This node -----------------------------------------------------------------------------------------------
@@ -116,9 +116,9 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     }
     const { phase, isForGood, isShedding } = machine;
     const { clients } = this;
-    const figures = { takesClients: clients.length > 0, clients: sum(clients), stores: this.ownStores };
+    const statistics = { takesClients: clients.length > 0, clients: sum(clients), stores: this.ownStores };
     const isUnready = this.isClosed || this.readiness.reason !== undefined;
-    return { phase, isForGood, isShedding, isDeciding: this.decider.isDeciding, isUnready, ...figures };
+    return { phase, isForGood, isShedding, isDeciding: this.decider.isDeciding, isUnready, ...statistics };
   }
 
   private tick(): void {
@@ -160,12 +160,12 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     this.isSending = true;
     this.sentMs = nowMs;
     const order = encodeOrder({ kind: 'drain', wanted });
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       this.context.groups.all.flatMap(relay => relay.ownStores.map(store => relay.steer(store, order))),
     );
     this.isSending = false;
-    const isConfirmed = answers.every(answer => {
-      const decoded = answer.kind === 'ok' ? decodeResponse(answer.value) : undefined;
+    const isConfirmed = responses.every(response => {
+      const decoded = response.kind === 'ok' ? decodeResponse(response.value) : undefined;
       return decoded?.kind === 'done' || decoded?.kind === 'begun';
     });
     if (isConfirmed) this.confirmed = wanted;

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { NO_CLUSTER } from '../members/routes.js';
 import {
@@ -21,7 +21,7 @@ const clientsPerSecond = z.int().min(1).max(RATE_MAX);
 
 /** Returns the routes for draining and rebalancing nodes. */
 export function maintenanceRoutes(source: MaintenanceSource) {
-  const inCluster = <T>(run: () => Answer<T> | Promise<Answer<T>>) =>
+  const inCluster = <T>(run: () => Response<T> | Promise<Response<T>>) =>
     source.self === undefined ? refusal(409, NO_CLUSTER) : run();
   const change = { method: 'POST', role: 'administrator', scope: 'cluster' } as const;
   return [

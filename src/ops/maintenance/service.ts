@@ -43,15 +43,15 @@ export const ORDER = {
       z.object({ kind: z.literal('undrain') }),
     ]),
   }),
-  answer: report,
+  response: report,
 };
 
 /** Asks a node to drain itself if the cluster can spare it. It answers with its report, or says why it cannot. */
 export const DRAIN = {
   request: z.object({ order: drain }),
-  answer: z.union([z.object({ refusal: z.string() }), z.object({ report })]),
+  response: z.union([z.object({ refusal: z.string() }), z.object({ report })]),
   deadlineMs: DECIDE_MS,
 };
 
 export type MaintenanceReport = z.infer<typeof report>;
-export type DrainVerdict = z.infer<typeof DRAIN.answer>;
+export type DrainVerdict = z.infer<typeof DRAIN.response>;

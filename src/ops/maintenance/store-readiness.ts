@@ -51,7 +51,7 @@ export class StoreReadiness implements Closable {
     const { host, sinceMs } = this.starting;
     const nowMs = this.env.clock.monotonicMs();
     const all = this.groups.flatMap(group => arrivalsOf(group, host, nowMs));
-    const sum = (figure: keyof Arrival) => all.reduce((total, one) => total + one[figure], 0);
+    const sum = (statistic: keyof Arrival) => all.reduce((total, one) => total + one[statistic], 0);
     const isEarly = nowMs - sinceMs < LEADERLESS_MS_MAX;
     if (sum('behind') > 0) return `the node is catching up in ${ranges(sum('behind'))}`;
     if (sum('votes') > 0) return `the node is waiting for the new voters of ${ranges(sum('votes'))}`;

@@ -1,7 +1,7 @@
 import { clean, type Finding, NAMES_MAX, nameOf, note, wrong } from '../../control/finding.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Address, HostId } from '../../underlay/message.js';
-import type { NodeReport } from './peers.js';
+import type { NodeReport } from './contacts.js';
 import type { Reached } from './reach.js';
 import { tcpText } from './reach.js';
 import type { MemberRow, MembersReport } from './report.js';
@@ -9,7 +9,7 @@ import type { MemberRow, MembersReport } from './report.js';
 /** Produces the doctor's findings about RPC between nodes, and relays the findings of other nodes. */
 
 /** The state of another host as a target of RPC calls. */
-export interface Peer {
+export interface NodeContact {
   /** The RPC address that the host announces, or undefined if it announces no services. */
   readonly address: Address | undefined;
   /** True if the host has announced that it is shutting down. */
@@ -20,12 +20,12 @@ export interface Peer {
   readonly answer: RpcResult<NodeReport> | undefined;
 }
 
-export type Peers = ReadonlyMap<HostId, Peer>;
+export type NodeContacts = ReadonlyMap<HostId, NodeContact>;
 
 interface DoctorInput {
   readonly report: MembersReport;
   readonly reached: ReadonlyMap<Address, Reached>;
-  readonly peers: Peers;
+  readonly contacts: NodeContacts;
 }
 
 /**
@@ -37,19 +37,20 @@ const GRACE_MS = 5_000;
 const ELSEWHERE_MAX = 32;
 
 /** Returns whether calls to a host fail although it announces services. The doctor probes the ports of such hosts. */
-export function isUnreachable({ address, isDraining, isBroken, answer }: Peer): boolean {
+export function isUnreachable({ address, isDraining, isBroken, answer }: NodeContact): boolean {
   if (address === undefined || isDraining) return false;
   return answer === undefined ? isBroken : answer.kind !== 'ok';
 }
 
 /** Reports the hosts that are alive according to gossip but cannot be called. */
-export function callFindings({ report, reached, peers }: DoctorInput): Finding[] {
+export function callFindings({ report, reached, contacts }: DoctorInput): Finding[] {
   return report.members
     .filter(({ isSelf, state }) => !isSelf && state === 'alive')
     .flatMap(member => {
-      const peer = peers.get(member.id);
-      if (peer === undefined) return [];
-      if (peer.address !== undefined) return isUnreachable(peer) ? [unreachable(member, peer, reached)] : [];
+      const contact = contacts.get(member.id);
+      if (contact === undefined) return [];
+      if (contact.address !== undefined)
+        return isUnreachable(contact) ? [unreachable(member, contact, reached)] : [];
       return report.atMs - member.sinceMs > GRACE_MS ? [silent(member)] : [];
     });
 }
@@ -61,12 +62,16 @@ function silent(member: MemberRow): Finding {
   );
 }
 
-function unreachable(member: MemberRow, peer: Peer, reached: ReadonlyMap<Address, Reached>): Finding {
-  const tcp = reached.get(peer.address!);
-  const { answer } = peer;
-  const why =
+function unreachable(
+  member: MemberRow,
+  contact: NodeContact,
+  reached: ReadonlyMap<Address, Reached>,
+): Finding {
+  const tcp = reached.get(contact.address!);
+  const { answer } = contact;
+  const reason =
     answer === undefined || answer.kind === 'ok' ? '' : ` (${answer.kind}: ${clean(answer.detail)})`;
-  const what = `Gossip reaches ${nameOf(member)}, but its RPC port ${clean(peer.address!)} does not answer${why}. ${tcpText(tcp)}`;
+  const what = `Gossip reaches ${nameOf(member)}, but its RPC port ${clean(contact.address!)} does not answer${reason}. ${tcpText(tcp)}`;
   return wrong(what.trim(), unreachableRemedy(tcp));
 }
 
@@ -79,13 +84,13 @@ function unreachableRemedy(tcp: Reached | undefined): string {
 }
 
 /** Returns the findings of other nodes, without duplicates and without the findings in `own`. */
-export function elsewhere({ report, peers }: DoctorInput, own: readonly Finding[]): Finding[] {
+export function elsewhere({ report, contacts }: DoctorInput, own: readonly Finding[]): Finding[] {
   const known = new Set(own.map(({ what }) => keyOf(what)));
   const found = new Map<string, { readonly what: string; readonly names: string[] }>();
   for (const member of report.members) {
-    const answer = peers.get(member.id)?.answer;
-    if (member.isSelf || answer?.kind !== 'ok') continue;
-    for (const what of answer.value.findings) {
+    const response = contacts.get(member.id)?.answer;
+    if (member.isSelf || response?.kind !== 'ok') continue;
+    for (const what of response.value.findings) {
       const key = keyOf(what);
       if (known.has(key)) continue;
       const row = found.get(key) ?? { what, names: [] };

@@ -4,7 +4,7 @@ import { stat } from 'node:fs/promises';
 import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
-import type { Setting } from './peers.js';
+import type { Setting } from './contacts.js';
 
 /** These limits are chosen to fit a machine, so they may differ between nodes. */
 const MACHINE_LIMITS = /^(connectionsMax$|connectRate|connectedQueues|topicCache|auth)/;

@@ -21,7 +21,7 @@ export function linkFindings({ report, links }: DoctorInput & Pick<LinkHealth, '
   }
   return [...byHost].map(([host, broken]) => {
     const sinceMs = Math.min(...broken.map(link => link.sinceMs));
-    const whys = [...new Set(broken.map(({ why }) => clean(why)).filter(why => why !== ''))];
+    const whys = [...new Set(broken.map(({ why }) => clean(why)).filter(reason => reason !== ''))];
     const threads = list(broken.map(({ from }) => from));
     return wrong(
       `Messages for clients of ${clean(host)} do not leave this node${since(sinceMs, report.atMs)}: ${threads} cannot connect to it${whys.length > 0 ? ` (${list(whys)})` : ''}.`,

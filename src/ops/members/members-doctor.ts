@@ -5,7 +5,7 @@ import type { Conflict } from '../../underlay/admission/conflicts.js';
 import type { SeedResolution } from '../../underlay/io/resolve.js';
 import type { Address, HostId } from '../../underlay/message.js';
 import type { Refusal, SeedState } from '../../underlay/underlay.js';
-import { callFindings, elsewhere, type Peers } from './calls-doctor.js';
+import { callFindings, elsewhere, type NodeContacts } from './calls-doctor.js';
 import { conflictFindings } from './conflicts-doctor.js';
 import { lateFindings, linkFindings, oldReleaseFindings } from './links-doctor.js';
 import type { Reached } from './reach.js';
@@ -34,7 +34,7 @@ export interface LocalKnowledge extends LinkHealth {
 export interface DoctorInput extends LocalKnowledge {
   /** The results of the TCP connections that were just attempted, by address. */
   readonly reached: ReadonlyMap<Address, Reached>;
-  readonly peers: Peers;
+  readonly contacts: NodeContacts;
 }
 
 /** The doctor reports clocks that differ by more than this. */
@@ -144,8 +144,8 @@ function seeds(input: DoctorInput): Finding[] {
     ...refusals.filter(({ why }) => why === 'environment'),
     ...conflicts.map(({ host }) => host),
   ];
-  const answered = seedStates.filter(({ answeredMs }) => answeredMs > 0);
-  const known = new Set([...report.members, ...refusing, ...answered].map(({ address }) => address));
+  const responded = seedStates.filter(({ answeredMs }) => answeredMs > 0);
+  const known = new Set([...report.members, ...refusing, ...responded].map(({ address }) => address));
   const unresolved = resolutions
     .filter(({ error }) => error !== '')
     .map(({ seed, error, addresses }) =>
@@ -296,11 +296,11 @@ function refused({ report, refusals, staleRefused }: DoctorInput): Finding[] {
   const recent = refusals.filter(({ lastMs }) => report.atMs - lastMs < REFUSAL_AGE_MS_MAX);
   const inWords = recent.filter(isRefusalOfUs);
   const others = recent.filter(row => !isRefusalOfUs(row));
-  const found = Object.entries(REFUSAL_TEXTS).flatMap(([why, [severity, what, remedy]]) => {
-    const rows = others.filter(row => row.why === why);
+  const found = Object.entries(REFUSAL_TEXTS).flatMap(([reason, [severity, what, remedy]]) => {
+    const rows = others.filter(row => row.why === reason);
     if (rows.length === 0) return [];
     const stale =
-      why === 'replay' && staleRefused > 0
+      reason === 'replay' && staleRefused > 0
         ? ` Since the start, ${staleRefused} packets had a clock too far from this node's.`
         : '';
     return [{ severity, what: `${what}: ${senders(rows, report.atMs)}.${stale}`, remedy }];

@@ -3,15 +3,21 @@ import { CONNECTIONS, LOOP_UTILIZATION, TRANSPORT_INDEX, total } from '../../bas
 import type { ClusterState } from '../../control/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
 import type { Finding } from '../../control/finding.js';
-import { NOTHING, type Question, question } from '../../control/nodes.js';
+import { NOTHING, type NodeRequest, nodeRequest } from '../../control/nodes.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { Directive } from '../../rpc/traffic.js';
 import type { HostRecord } from '../../underlay/message.js';
-import { isUnreachable, type Peers } from './calls-doctor.js';
+import { isUnreachable, type NodeContacts } from './calls-doctor.js';
 import { CommonSettings } from './common-settings.js';
+import {
+  contactsOf,
+  type NodeReport,
+  nodeReport,
+  type Reports,
+  requestOverNewConnection,
+} from './contacts.js';
 import { diagnose, type LocalKnowledge } from './members-doctor.js';
-import { askOverNewConnection, type NodeReport, nodeReport, peersOf, type Reports } from './peers.js';
 import { reach, worthReaching } from './reach.js';
 import {
   type Evicted,
@@ -19,7 +25,7 @@ import {
   type MembersReport,
   membersReport,
   type WantedHost,
-  withAnswers,
+  withResponses,
 } from './report.js';
 import { type ServicesReport, servicesReport } from './services.js';
 import { changeTraffic, type TrafficChange, type TrafficReport, trafficReport } from './traffic.js';
@@ -43,7 +49,7 @@ type Context = Pick<FeatureContext, 'config' | 'env' | 'nodes'> & {
 
 /** Answers an operator's questions about the members and their services. */
 export class Members {
-  readonly report: Question<object, NodeReport>;
+  readonly report: NodeRequest<object, NodeReport>;
   private readonly cluster: ClusterState;
   private readonly context: Context;
   private readonly settings: CommonSettings;
@@ -53,7 +59,7 @@ export class Members {
     this.cluster = cluster;
     this.context = context;
     this.settings = new CommonSettings(config);
-    const report = question({ request: NOTHING, answer: nodeReport, handle: () => this.ownReport() });
+    const report = nodeRequest({ request: NOTHING, response: nodeReport, handle: () => this.ownReport() });
     this.report = nodes.serve(SERVICE, { report }, { groups: config.rpc.groups }).report;
   }
 
@@ -73,44 +79,44 @@ export class Members {
   /** Returns the members together with each node's own report. A silent node delays the result by 1.5 s. */
   async members(): Promise<MembersReport> {
     const reports = await this.collectReports();
-    return withAnswers(this.view(), reports);
+    return withResponses(this.view(), reports);
   }
 
   /** Diagnoses the cluster. It queries all nodes and probes their TCP ports, which may take seconds. */
   async doctor(isThorough = true): Promise<Finding[]> {
-    const [asked, reached] = await Promise.all([
+    const [requested, reached] = await Promise.all([
       this.collectReports(),
       reach(worthReaching(this.diagnosisInput(), isThorough)),
     ]);
-    const unresponsive = [...this.peers(asked)]
-      .filter(([, peer]) => isUnreachable(peer))
+    const unresponsive = [...this.contacts(requested)]
+      .filter(([, contact]) => isUnreachable(contact))
       .slice(0, UNRESPONSIVE_MAX);
     // A call that failed as unavailable may not have dialed at all, so it is repeated on a new connection.
     const repeated = unresponsive
       .filter(([, { answer }]) => answer?.kind === 'unavailable')
       .map(async ([host, { address }]) => {
         const { transport } = this.cluster.services!;
-        return [host, await askOverNewConnection(this.report, transport, host, address!)] as const;
+        return [host, await requestOverNewConnection(this.report, transport, host, address!)] as const;
       });
     const [ports, again] = await Promise.all([
       reach(unresponsive.map(([, { address }]) => address!)),
       Promise.all(repeated),
     ]);
-    const reports = new Map([...asked, ...again]);
+    const reports = new Map([...requested, ...again]);
     const input = this.diagnosisInput();
-    const report = withAnswers(input.report, reports);
+    const report = withResponses(input.report, reports);
     return diagnose({
       ...input,
       report,
-      peers: this.peers(reports),
+      contacts: this.contacts(reports),
       reached: new Map([...reached, ...ports]),
     });
   }
 
   async servicesReport(): Promise<ServicesReport> {
-    const answers = await this.collectReports();
+    const responses = await this.collectReports();
     const hosts = hostsInView(this.cluster.machine, this.cluster.standing);
-    const report = servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers });
+    const report = servicesReport({ report: this.view(), hosts, rpc: this.rpc, answers: responses });
     return { ...report, services: withFormerName(report.services) };
   }
 
@@ -174,18 +180,18 @@ export class Members {
   }
 
   private async collectReports(): Promise<Reports> {
-    const { answers, silent } = await this.report.askAll({});
+    const { responses, silent } = await this.report.requestAll({});
     const reports: Map<number, RpcResult<NodeReport>> = new Map(
       silent.map(({ id, failure }) => [id, failure]),
     );
-    for (const { id, value } of answers) reports.set(id, { kind: 'ok', value });
+    for (const { id, value } of responses) reports.set(id, { kind: 'ok', value });
     return reports;
   }
 
-  private peers(reports: Reports): Peers {
+  private contacts(reports: Reports): NodeContacts {
     const servers = this.rpc?.view(this.report.service).servers() ?? [];
     const hosts = hostsInView(this.cluster.machine, this.cluster.standing).map(({ record }) => record.id);
-    return peersOf(hosts, servers, reports);
+    return contactsOf(hosts, servers, reports);
   }
 
   /** Builds this node's report from local knowledge only. Asking other nodes here would recurse. */
@@ -194,7 +200,11 @@ export class Members {
     const { machine } = this.cluster;
     const { env, threads, node } = this.context;
     const { heapUsed, rss } = process.memoryUsage();
-    const findings = diagnose({ ...this.diagnosisInput(), reached: new Map(), peers: this.peers(new Map()) })
+    const findings = diagnose({
+      ...this.diagnosisInput(),
+      reached: new Map(),
+      contacts: this.contacts(new Map()),
+    })
       .filter(({ severity }) => severity === 'wrong')
       .map(({ what }) => what);
     return {

@@ -81,10 +81,10 @@ function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
       ['state'],
       () => {
         const states = machine.seedStates();
-        const answered = states.filter(({ answeredMs }) => answeredMs > 0).length;
+        const responded = states.filter(({ answeredMs }) => answeredMs > 0).length;
         return [
-          [{ state: 'answered' }, answered],
-          [{ state: 'unanswered' }, states.length - answered],
+          [{ state: 'answered' }, responded],
+          [{ state: 'unanswered' }, states.length - responded],
           [{ state: 'unresolved' }, driver.seeds().filter(({ error }) => error !== '').length],
         ];
       },

@@ -3,7 +3,7 @@ import { type Data, model, texts, time } from '../../base/data.js';
 import type { MembershipStatus, Modules } from '../../control/cluster.js';
 import type { HostId, HostRecord } from '../../underlay/message.js';
 import type { HostView, UnderlayMachine } from '../../underlay/underlay.js';
-import type { NodeReport, Reports } from './peers.js';
+import type { NodeReport, Reports } from './contacts.js';
 
 export const hostSchema = model('Host', { id: z.int(), name: z.string(), address: z.string() });
 export type HostName = Data<typeof hostSchema>;
@@ -99,11 +99,11 @@ export function hostsInView(machine: UnderlayMachine, standing: MembershipStatus
 }
 
 /** Returns the report with the health and load that the members have reported. */
-export function withAnswers(report: MembersReport, answers: Reports): MembersReport {
+export function withResponses(report: MembersReport, responses: Reports): MembersReport {
   const members = report.members.map(member => {
-    const answer = answers.get(member.id);
-    if (answer?.kind !== 'ok') return member;
-    return { ...member, health: answer.value.health, load: loadRow(answer.value) };
+    const response = responses.get(member.id);
+    if (response?.kind !== 'ok') return member;
+    return { ...member, health: response.value.health, load: loadRow(response.value) };
   });
   return { ...report, members };
 }

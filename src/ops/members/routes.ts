@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { Members } from './members.js';
 import { type HostName, hostSchema, membersSchema, type WantedHost } from './report.js';
@@ -53,7 +53,7 @@ export function clusterRoutes(cluster: Members | undefined) {
   ];
 }
 
-function evict(cluster: Members, wanted: WantedHost): Answer<{ readonly evicted: HostName }> {
+function evict(cluster: Members, wanted: WantedHost): Response<{ readonly evicted: HostName }> {
   const evicted = cluster.evict(wanted);
   if (evicted.kind === 'evicted') return ok({ evicted: evicted.host });
   const shown = 'id' in wanted ? String(wanted.id) : JSON.stringify(clean(wanted.name)).slice(0, 100);

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { Directive } from '../../rpc/traffic.js';
 import type { Members } from './members.js';
@@ -61,7 +61,7 @@ function change(
   cluster: Members,
   wanted: z.infer<typeof target>,
   newWeights: Directive['weights'] | undefined,
-): Answer<{ readonly services: readonly string[] }> {
+): Response<{ readonly services: readonly string[] }> {
   const { standing } = cluster.view();
   if (standing !== 'member') return refusal(409, `the asked node is in no cluster any more: ${standing}`);
   const result = cluster.changeTraffic(wanted.service, wanted.prefix, newWeights);

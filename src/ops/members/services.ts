@@ -3,7 +3,7 @@ import { type Data, model, texts } from '../../base/data.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { ServerRow } from '../../rpc/service-view.js';
 import type { HostView } from '../../underlay/underlay.js';
-import type { Reports } from './peers.js';
+import type { Reports } from './contacts.js';
 import { CONDITION, loadRow, type MembersReport, VIEWPOINT } from './report.js';
 import { directiveSchema } from './traffic.js';
 
@@ -90,11 +90,11 @@ function serviceRow(name: string, isFollowed: boolean, { hosts, rpc, answers }: 
   };
 }
 
-function serverRow(row: ServerRow, host: string, answers: Reports): ServiceServer {
+function serverRow(row: ServerRow, host: string, responses: Reports): ServiceServer {
   const { announcement, isLocal, underWay, begun, failed } = row;
   const { id, address, groups, attributes, version } = announcement;
-  const answer = answers.get(row.host);
-  const report = answer?.kind === 'ok' ? answer.value : undefined;
+  const response = responses.get(row.host);
+  const report = response?.kind === 'ok' ? response.value : undefined;
   const health = report?.health ?? null;
   const load = report === undefined ? null : loadRow(report);
   return {

@@ -1,6 +1,6 @@
 import { TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { clean, type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
-import type { Peers } from './calls-doctor.js';
+import type { NodeContacts } from './calls-doctor.js';
 import type { MembersReport } from './report.js';
 
 /** The names of the nodes that have each value of one setting. */
@@ -12,15 +12,15 @@ type Values = Map<string, string[]>;
  */
 export function settingFindings({
   report,
-  peers,
+  contacts,
 }: {
   readonly report: MembersReport;
-  readonly peers: Peers;
+  readonly contacts: NodeContacts;
 }): Finding[] {
   const byKey = new Map<string, Values>();
   for (const { id, name } of report.members) {
-    const answer = peers.get(id)?.answer;
-    for (const { key, value } of answer?.kind === 'ok' ? answer.value.settings : []) {
+    const response = contacts.get(id)?.answer;
+    for (const { key, value } of response?.kind === 'ok' ? response.value.settings : []) {
       const values: Values = byKey.get(key) ?? new Map();
       byKey.set(key, values.set(value, [...(values.get(value) ?? []), name]));
     }

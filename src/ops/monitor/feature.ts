@@ -24,12 +24,12 @@ import {
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
-import { type Answers, NOTHING, objectOf, question } from '../../control/nodes.js';
+import { NOTHING, nodeRequest, objectOf, type Responses } from '../../control/nodes.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import { isWindow, type Series, windowOf } from './history.js';
 import { alarmFindings, compactionFindings, fullDiskFindings, mergeHistory, mergeStats } from './merge.js';
-import { FIGURE_NAMES } from './meter.js';
+import { STATISTIC_NAMES } from './meter.js';
 import type { NodeState, NodeStats, StatsSource } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
 import { all, CONNECTED_KINDS, Sampler, type Span } from './sampler.js';
@@ -77,19 +77,19 @@ const COUNTERS: Readonly<Record<string, Span>> = {
   'authorization.deny': all(ACL_DENIALS),
 };
 
-const figures = z.record(z.string(), z.number());
+const statistics = z.record(z.string(), z.number());
 const nodeStats = z.object({
   state: objectOf<NodeState>().refine(
     ({ figures, stores, alarms }) => figures && [stores, alarms].every(Array.isArray),
   ),
-  resources: figures,
-  stats: figures,
-  metrics: figures,
+  resources: statistics,
+  stats: statistics,
+  metrics: statistics,
 });
 const historyWindow = z
   .object({ stepMs: z.number(), firstStep: z.number(), steps: z.number() })
   .refine(isWindow);
-const series = objectOf<Series>().refine(one => FIGURE_NAMES.every(name => Array.isArray(one[name])));
+const series = objectOf<Series>().refine(one => STATISTIC_NAMES.every(name => Array.isArray(one[name])));
 
 export const monitorFeature = feature({
   name: 'monitor',
@@ -106,7 +106,7 @@ export class ClusterStats implements StatsSource, Hooks {
   readonly name: string;
   private readonly context: FeatureContext;
   private readonly sampler: Sampler;
-  private readonly questions;
+  private readonly requests;
   private readonly amounts: Record<string, number> = {};
   private readonly sampling = everyTick(SAMPLE_MS, () => {
     this.sampleAmounts();
@@ -121,11 +121,11 @@ export class ClusterStats implements StatsSource, Hooks {
     this.sampler = new Sampler(context, () => use(tenantsFeature).exchange.total);
     // Nodes of release 0.3.0 read the bridges here. Without them they would report that no node runs a bridge.
     const read = () => ({ ...this.own(), bridges: use(bridgesFeature).statuses });
-    this.questions = nodes.serve('stats', {
-      read: question({ request: NOTHING, answer: nodeStats, handle: read }),
-      history: question({
+    this.requests = nodes.serve('stats', {
+      read: nodeRequest({ request: NOTHING, response: nodeStats, handle: read }),
+      history: nodeRequest({
         request: historyWindow,
-        answer: series,
+        response: series,
         handle: window => this.sampler.history.read(window),
       }),
     });
@@ -145,13 +145,13 @@ export class ClusterStats implements StatsSource, Hooks {
     return this.context.node.status().ready;
   }
 
-  all(): Promise<Answers<NodeStats>> {
-    return this.questions.read.askAll({});
+  all(): Promise<Responses<NodeStats>> {
+    return this.requests.read.requestAll({});
   }
 
-  async states(): Promise<Answers<NodeState>> {
+  async states(): Promise<Responses<NodeState>> {
     const all = await this.all();
-    return { ...all, answers: all.answers.map(node => ({ ...node, value: node.value.state })) };
+    return { ...all, responses: all.responses.map(node => ({ ...node, value: node.value.state })) };
   }
 
   async stats(): Promise<StatsReport> {
@@ -160,7 +160,7 @@ export class ClusterStats implements StatsSource, Hooks {
 
   async history(seconds: number): Promise<HistoryReport> {
     const window = windowOf(seconds, this.context.env.clock.wallMs());
-    return mergeHistory(await this.questions.history.askAll(window), window);
+    return mergeHistory(await this.requests.history.requestAll(window), window);
   }
 
   private sampleAmounts(): void {

@@ -1,5 +1,5 @@
-import { eachFigure, FIGURE_NAMES, rounded } from './meter.js';
-import type { Figures, HistoryReport } from './reports.js';
+import { eachStatistic, rounded, STATISTIC_NAMES } from './meter.js';
+import type { HistoryReport, Statistics } from './reports.js';
 
 /** The resolutions cover a quarter of an hour, an hour, six hours and a day. */
 const RESOLUTIONS = [
@@ -43,20 +43,20 @@ export class History {
     RESOLUTIONS.map(({ stepMs, steps }) => [stepMs, new Ring(steps + 1)]),
   );
 
-  add(figures: Figures, wallMs: number): void {
-    for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), figures);
+  add(statistics: Statistics, wallMs: number): void {
+    for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), statistics);
   }
 
   read({ stepMs, firstStep, steps }: HistoryWindow): Series {
     const ring = this.rings.get(stepMs)!;
-    return eachFigure((_, figure) =>
-      Array.from({ length: steps }, (_, at) => ring.mean(firstStep + at, figure)),
+    return eachStatistic((_, statistic) =>
+      Array.from({ length: steps }, (_, at) => ring.mean(firstStep + at, statistic)),
     );
   }
 }
 
 /** A row holds its step, its number of samples, and the sum of each figure. */
-const ROW = { STEP: 0, SAMPLES: 1, SUMS: 2, LENGTH: 2 + FIGURE_NAMES.length } as const;
+const ROW = { STEP: 0, SAMPLES: 1, SUMS: 2, LENGTH: 2 + STATISTIC_NAMES.length } as const;
 
 class Ring {
   private readonly rows: number;
@@ -67,19 +67,20 @@ class Ring {
     this.values = new Float64Array(rows * ROW.LENGTH);
   }
 
-  add(step: number, figures: Figures): void {
+  add(step: number, statistics: Statistics): void {
     const { values } = this;
     const row = (step % this.rows) * ROW.LENGTH;
     if (values[row + ROW.STEP] !== step) values.fill(0, row, row + ROW.LENGTH);
     values[row + ROW.STEP] = step;
     values[row + ROW.SAMPLES]! += 1;
-    for (const [figure, name] of FIGURE_NAMES.entries()) values[row + ROW.SUMS + figure]! += figures[name];
+    for (const [statistic, name] of STATISTIC_NAMES.entries())
+      values[row + ROW.SUMS + statistic]! += statistics[name];
   }
 
-  mean(step: number, figure: number): number | null {
+  mean(step: number, statistic: number): number | null {
     const { values } = this;
     const row = (step % this.rows) * ROW.LENGTH;
     const samples = values[row + ROW.STEP] === step ? values[row + ROW.SAMPLES]! : 0;
-    return samples === 0 ? null : rounded(values[row + ROW.SUMS + figure]! / samples);
+    return samples === 0 ? null : rounded(values[row + ROW.SUMS + statistic]! / samples);
   }
 }

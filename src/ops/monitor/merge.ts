@@ -1,17 +1,17 @@
 import { clean, type Finding } from '../../control/finding.js';
-import type { Answers } from '../../control/nodes.js';
+import type { Responses } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
 import { isLimitAlarm } from './limit-alarms.js';
-import { eachFigure, rounded } from './meter.js';
+import { eachStatistic, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
 
-type Reports<T> = Pick<Answers<T>, 'answers' | 'missing'>;
+type Reports<T> = Pick<Responses<T>, 'responses' | 'missing'>;
 
-export function mergeStats({ answers, missing }: Reports<NodeState>, atMs: number): StatsReport {
-  const states = answers.map(({ value }) => value);
+export function mergeStats({ responses, missing }: Reports<NodeState>, atMs: number): StatsReport {
+  const states = responses.map(({ value }) => value);
   const stores = states.flatMap(state => state.stores);
   const dropped: Record<string, number> = {};
   for (const [reason, count] of states.flatMap(state => Object.entries(state.dropped)))
@@ -19,13 +19,13 @@ export function mergeStats({ answers, missing }: Reports<NodeState>, atMs: numbe
   return {
     atMs,
     total: {
-      ...eachFigure(name => sum(states.map(({ figures }) => figures[name]))),
+      ...eachStatistic(name => sum(states.map(({ figures }) => figures[name]))),
       offlineSessions: sum(states.map(state => state.offlineSessions)),
       queuedMessages: sum(states.map(state => state.queuedMessages)),
       retainedMessages: retainedIn(stores),
       dropped,
     },
-    nodes: answers.map(({ name, isSelf, value }) => ({ name, isSelf, ...value.figures })),
+    nodes: responses.map(({ name, isSelf, value }) => ({ name, isSelf, ...value.figures })),
     missing,
   };
 }
@@ -39,13 +39,13 @@ function retainedIn(stores: readonly StoreContents[]): number {
 }
 
 export function mergeHistory(
-  { answers, missing }: Reports<Series>,
+  { responses, missing }: Reports<Series>,
   { stepMs, firstStep, steps }: HistoryWindow,
 ): HistoryReport {
   const atMs = Array.from({ length: steps }, (_, at) => (firstStep + at) * stepMs);
-  const series = eachFigure(name =>
+  const series = eachStatistic(name =>
     atMs.map((_, at) => {
-      const values = answers.flatMap(({ value }) => value[name][at] ?? []);
+      const values = responses.flatMap(({ value }) => value[name][at] ?? []);
       return values.length === 0 ? null : sum(values);
     }),
   );
@@ -57,8 +57,8 @@ const UNUSED_BYTES_MIN = 256 * MIB;
 const UNUSED_SHARE_MIN = 0.75;
 
 /** Suggests a compaction for each node whose data files are large and mostly unused. */
-export function compactionFindings({ answers }: Reports<NodeState>): Finding[] {
-  return answers.flatMap(({ name, value }) => {
+export function compactionFindings({ responses }: Reports<NodeState>): Finding[] {
+  return responses.flatMap(({ name, value }) => {
     const { bytes = 0, unusedBytes = 0 } = value.dataFiles ?? {};
     if (unusedBytes < Math.max(UNUSED_BYTES_MIN, UNUSED_SHARE_MIN * bytes)) return [];
     return {
@@ -72,8 +72,8 @@ export function compactionFindings({ answers }: Reports<NodeState>): Finding[] {
 }
 
 /** Names each node that a full disk would kill. */
-export function fullDiskFindings({ answers }: Reports<NodeState>): Finding[] {
-  return answers.flatMap(({ name, value: { fullDiskHazard: hazard } }) => {
+export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
+  return responses.flatMap(({ name, value: { fullDiskHazard: hazard } }) => {
     if (hazard === undefined) return [];
     return {
       severity: 'note',
@@ -90,9 +90,9 @@ export function isClientAlarm(name: string): boolean {
 }
 
 /** Returns the alarms of all nodes. */
-export function alarmFindings({ answers, missing }: Reports<NodeState>): Finding[] {
-  const isLone = answers.length + missing.length === 1;
-  return answers
+export function alarmFindings({ responses, missing }: Reports<NodeState>): Finding[] {
+  const isLone = responses.length + missing.length === 1;
+  return responses
     .flatMap(({ value }) => [...value.alarms, ...(value.limitAlarms ?? [])])
     .map(alarm => ({
       ...alarm,

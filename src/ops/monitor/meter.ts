@@ -1,4 +1,4 @@
-import type { Figures } from './reports.js';
+import type { Statistics } from './reports.js';
 
 const RATES = [
   'messagesReceivedRate',
@@ -8,14 +8,20 @@ const RATES = [
   'bytesSentRate',
 ] as const;
 
-export const FIGURE_NAMES = ['connections', 'subscriptions', ...RATES] as const satisfies (keyof Figures)[];
+export const STATISTIC_NAMES = [
+  'connections',
+  'subscriptions',
+  ...RATES,
+] as const satisfies (keyof Statistics)[];
 
 /** The present rates are the means of this many samples. */
 const SAMPLES_KEPT = 3;
 
 /** Returns an object with one value for each figure. */
-export function eachFigure<T>(read: (name: keyof Figures, index: number) => T): Record<keyof Figures, T> {
-  const entries = FIGURE_NAMES.map((name, index) => [name, read(name, index)]);
+export function eachStatistic<T>(
+  read: (name: keyof Statistics, index: number) => T,
+): Record<keyof Statistics, T> {
+  const entries = STATISTIC_NAMES.map((name, index) => [name, read(name, index)]);
   return Object.fromEntries(entries);
 }
 
@@ -26,9 +32,9 @@ export function rounded(value: number): number {
 
 /** Turns readings of a node's counters into rates. In a reading, the field of a rate holds the total since the start. */
 export class Meter {
-  private last: Figures = eachFigure(() => 0);
+  private last: Statistics = eachStatistic(() => 0);
   private lastMs: number;
-  private recent: readonly Figures[] = [];
+  private recent: readonly Statistics[] = [];
 
   /** All times must come from a monotonic clock. */
   constructor(nowMs: number) {
@@ -36,23 +42,23 @@ export class Meter {
   }
 
   /** Returns the figures for the time since the previous reading. */
-  sample(reading: Figures, nowMs: number): Figures {
+  sample(reading: Statistics, nowMs: number): Statistics {
     const seconds = Math.max(1, nowMs - this.lastMs) / 1_000;
-    const figures = { ...reading };
+    const statistics = { ...reading };
     // A total falls when a thread restarts and counts from 0 again.
-    for (const name of RATES) figures[name] = Math.max(0, reading[name] - this.last[name]) / seconds;
+    for (const name of RATES) statistics[name] = Math.max(0, reading[name] - this.last[name]) / seconds;
     this.last = reading;
     this.lastMs = nowMs;
-    this.recent = [...this.recent, figures].slice(-SAMPLES_KEPT);
-    return figures;
+    this.recent = [...this.recent, statistics].slice(-SAMPLES_KEPT);
+    return statistics;
   }
 
   /** Returns the amounts of `reading` with the rates of the latest samples. */
-  present(reading: Figures): Figures {
+  present(reading: Statistics): Statistics {
     const { recent } = this;
-    const figures = { ...reading };
+    const statistics = { ...reading };
     for (const name of RATES)
-      figures[name] = rounded(recent.reduce((sum, sample) => sum + sample[name] / recent.length, 0));
-    return figures;
+      statistics[name] = rounded(recent.reduce((sum, sample) => sum + sample[name] / recent.length, 0));
+    return statistics;
   }
 }

@@ -10,8 +10,8 @@
  * - A report names each node that did not answer in `missing`, and its sums leave that node out.
  * - The history is not stored. A node that restarts begins a new one.
  */
-import type { Answers } from '../../control/nodes.js';
-import type { Alarm, HistoryReport, NodeFigures, StatsReport } from './reports.js';
+import type { Responses } from '../../control/nodes.js';
+import type { Alarm, HistoryReport, NodeStatistics, StatsReport } from './reports.js';
 
 export interface Monitor {
   stats(): Promise<StatsReport>;
@@ -21,7 +21,7 @@ export interface Monitor {
 
 /** The present state of one node, as it reports it to the others. */
 export interface NodeState {
-  readonly figures: Omit<NodeFigures, 'name' | 'isSelf'>;
+  readonly figures: Omit<NodeStatistics, 'name' | 'isSelf'>;
   /** These two count only the ranges that the node leads. */
   readonly offlineSessions: number;
   readonly queuedMessages: number;
@@ -42,22 +42,22 @@ export interface StoreContents {
   readonly retainedMessages: number;
 }
 
-type Figures = Readonly<Record<string, number>>;
+type NamedStatistics = Readonly<Record<string, number>>;
 
 /** The figures of one node. Apart from `state`, they have the names that EMQX's API gives them. */
 export interface NodeStats {
   readonly state: NodeState;
   /** The uptime, load and memory of the node. */
-  readonly resources: Figures;
+  readonly resources: NamedStatistics;
   /** The present amounts (`.count`) and their peaks since the start (`.max`). */
-  readonly stats: Figures;
+  readonly stats: NamedStatistics;
   /** The counters since the start. */
-  readonly metrics: Figures;
+  readonly metrics: NamedStatistics;
 }
 
 export interface StatsSource extends Monitor {
   readonly name: string;
   /** Returns whether this node accepts clients, as `/readyz` does. */
   isReady(): boolean;
-  all(): Promise<Answers<NodeStats>>;
+  all(): Promise<Responses<NodeStats>>;
 }

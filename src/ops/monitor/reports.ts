@@ -1,10 +1,10 @@
 /** The reports of the monitoring routes. */
 import { z } from 'zod';
 import { type Data, missing, model, texts, time } from '../../base/data.js';
-import { eachFigure } from './meter.js';
+import { eachStatistic } from './meter.js';
 
 /** The figures of one node, or their sums. Rates are per second, over the last few seconds. */
-const figuresSchema = z.object({
+const statisticsSchema = z.object({
   connections: z.number(),
   subscriptions: z.number(),
   messagesReceivedRate: z.number(),
@@ -13,7 +13,7 @@ const figuresSchema = z.object({
   bytesReceivedRate: z.number(),
   bytesSentRate: z.number(),
 });
-export type Figures = Data<typeof figuresSchema>;
+export type Statistics = Data<typeof statisticsSchema>;
 
 const listenerSchema = model('Listener', {
   name: z.string(),
@@ -35,7 +35,7 @@ const listenerSchema = model('Listener', {
 });
 
 const nodeSchema = model('NodeFigures', {
-  ...figuresSchema.shape,
+  ...statisticsSchema.shape,
   name: z.string(),
   isSelf: z.boolean(),
   version: z.string(),
@@ -44,11 +44,11 @@ const nodeSchema = model('NodeFigures', {
   residentBytes: z.number(),
   listeners: z.array(listenerSchema),
 });
-export type NodeFigures = Data<typeof nodeSchema>;
+export type NodeStatistics = Data<typeof nodeSchema>;
 
 /** Stored things are counted once, however many replicas they have. */
 const total = model('TotalFigures', {
-  ...figuresSchema.shape,
+  ...statisticsSchema.shape,
   offlineSessions: z.number(),
   queuedMessages: z.number(),
   retainedMessages: z.number(),
@@ -61,7 +61,7 @@ export type StatsReport = Data<typeof statsSchema>;
 export const historySchema = model('History', {
   atMs: z.array(time).describe('The beginning of each step.'),
   series: z
-    .object(eachFigure(() => z.array(z.number().nullable())))
+    .object(eachStatistic(() => z.array(z.number().nullable())))
     .describe('A value is null where no node has a sample.'),
   missing,
 });

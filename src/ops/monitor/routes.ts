@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { HISTORY_SECONDS_MAX } from './history.js';
 import type { Monitor } from './monitor.js';

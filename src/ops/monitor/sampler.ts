@@ -44,7 +44,7 @@ import { describeListener } from './listeners.js';
 import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
-import type { Figures } from './reports.js';
+import type { Statistics } from './reports.js';
 
 /** The operating system is probed once in this many samples. */
 const SAMPLES_PER_PROBE = 5;
@@ -122,9 +122,9 @@ export class Sampler {
     const { config, threads } = this.context;
     const { block } = threads;
     if (!isClustered(config) || !config.services.inbox.enabled) return;
-    const figures = this.usage();
+    const statistics = this.usage();
     const blocks = threads.all.map(thread => thread.block);
-    const rest = (gauge: number, at: number) => Math.max(0, (figures[at] ?? 0) - total(blocks, gauge));
+    const rest = (gauge: number, at: number) => Math.max(0, (statistics[at] ?? 0) - total(blocks, gauge));
     block.values[QUEUED] = rest(QUEUED, STATISTIC.QUEUED_MESSAGES);
     block.values[QUEUED_BYTES] = rest(QUEUED_BYTES, AMOUNT.QUEUED_BYTES);
   }
@@ -185,7 +185,7 @@ export class Sampler {
   }
 }
 
-function readingOf(blocks: readonly CounterBlock[]): Figures {
+function readingOf(blocks: readonly CounterBlock[]): Statistics {
   const sum = (base: number) => total(blocks, ...all(base));
   return {
     connections: total(blocks, SESSIONS, CONNECTED_KINDS) - total(blocks, OWN_SESSIONS),

@@ -13,10 +13,10 @@ import { SERVICE } from '../../kv/keys.js';
 import { BODIES_VERSION } from '../../kv/replicated/records.js';
 import { PIECE_BYTES_MAX } from '../storage/state-commands.js';
 import {
-  askStores,
   EXPORT_START,
   type ExportPosition,
   readExport,
+  requestFromStores,
   type Stores,
 } from '../storage/store-requests.js';
 
@@ -89,12 +89,12 @@ export class TenantMove {
   /** Repeats the placement request until a store reports this phase or a later one. */
   private async reach(stores: Stores, service: number, phase: MovePhase) {
     const placement = { ...this.plan, phase };
-    const ask = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
+    const request = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
     for (this.pauses = 0; ; await this.pause()) {
-      const asked = await askStores(stores, undefined, ask);
-      if (asked.kind !== 'answer') continue;
-      const [found] = readPlacements(asked.reader).placements;
-      if (comparePlacement(found, placement) >= 0) return { store: asked.store, found: found! };
+      const requested = await requestFromStores(stores, undefined, request);
+      if (requested.kind !== 'answer') continue;
+      const [found] = readPlacements(requested.reader).placements;
+      if (comparePlacement(found, placement) >= 0) return { store: requested.store, found: found! };
     }
   }
 
@@ -134,9 +134,9 @@ export class TenantMove {
     store: number,
     at: number,
     piece: Uint8Array,
-    isDone: (answer: ImportStatus) => boolean,
+    isDone: (response: ImportStatus) => boolean,
   ): Promise<void> {
-    const ask = encodeStateRequest({
+    const request = encodeStateRequest({
       kind: STATE_REQUEST.IMPORT,
       service,
       source: this.plan.source,
@@ -144,10 +144,10 @@ export class TenantMove {
       piece,
     });
     for (this.pauses = 0; ; await this.pause()) {
-      const asked = await askStores(this.to, store, ask);
-      const answer = asked.kind === 'answer' ? readImportStatus(asked.reader) : undefined;
-      if (answer?.state !== STATE.OK && answer?.state !== STATE.LATER) throw new MoveStalled(INTERRUPTED);
-      if (isDone(answer)) return;
+      const requested = await requestFromStores(this.to, store, request);
+      const response = requested.kind === 'answer' ? readImportStatus(requested.reader) : undefined;
+      if (response?.state !== STATE.OK && response?.state !== STATE.LATER) throw new MoveStalled(INTERRUPTED);
+      if (isDone(response)) return;
     }
   }
 

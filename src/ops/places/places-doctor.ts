@@ -7,8 +7,10 @@ export function placeFindings(
   hindrance: (group: string) => string | undefined,
 ): Finding[] {
   const findings = groups.flatMap(group => {
-    const why = hindrance(group);
-    return why === undefined ? [] : [wrong(`${why}.`, 'Restart those nodes with the same storage.groups.')];
+    const reason = hindrance(group);
+    return reason === undefined
+      ? []
+      : [wrong(`${reason}.`, 'Restart those nodes with the same storage.groups.')];
   });
   const strays = places.filter(({ group, to = group }) => to !== '' && !groups.includes(to));
   if (strays.length > 0)

@@ -17,7 +17,7 @@ import {
 import { SERVICE, TENANT_SERVICES } from '../../kv/keys.js';
 import { randomU53 } from '../../kv/replicated/identity.js';
 import type { Directive } from '../../rpc/traffic.js';
-import { askStores, type Stores } from '../storage/store-requests.js';
+import { requestFromStores, type Stores } from '../storage/store-requests.js';
 import { MoveStalled, type Sleep, TenantMove } from './moving.js';
 
 const placeSchema = model('TenantPlace', {
@@ -120,14 +120,14 @@ export class Places {
     if (place.to === undefined || source === undefined) return place;
     let copied = 0;
     for (const service of TENANT_SERVICES) {
-      const answer = await this.ask(place.to, {
+      const response = await this.request(place.to, {
         kind: STATE_REQUEST.IMPORT,
         service,
         source,
         at: 0,
         piece: NO_BYTES,
       });
-      if (answer !== undefined) copied += readImportStatus(answer).steps;
+      if (response !== undefined) copied += readImportStatus(response).steps;
     }
     return { ...place, copied };
   }
@@ -208,9 +208,10 @@ export class Places {
         for await (const tenant of this.tenants(group, service)) {
           const wanted = this.directedTo(tenant);
           if (wanted === undefined || wanted === this.placeOf(tenant).group) continue;
-          const why = await this.place(tenant, wanted);
-          if (why === undefined) await this.finishMoves();
-          else this.options.env.log.debug({ tenant, why }, 'a tenant cannot follow its directive yet');
+          const reason = await this.place(tenant, wanted);
+          if (reason === undefined) await this.finishMoves();
+          else
+            this.options.env.log.debug({ tenant, why: reason }, 'a tenant cannot follow its directive yet');
         }
   }
 
@@ -234,22 +235,22 @@ export class Places {
 
   private async *tenants(group: string, service: number): AsyncGenerator<string> {
     for (let after: string | undefined = ''; after !== undefined; ) {
-      const answer = await this.ask(group, { kind: STATE_REQUEST.TENANTS, service, after });
-      const page: readonly string[] = answer === undefined ? [] : readTenants(answer);
+      const response = await this.request(group, { kind: STATE_REQUEST.TENANTS, service, after });
+      const page: readonly string[] = response === undefined ? [] : readTenants(response);
       yield* page;
       after = page.at(-1);
     }
   }
 
   private async placements(group: string, service: number, since: number) {
-    const answer = await this.ask(group, { kind: STATE_REQUEST.PLACEMENTS, service, since });
-    return answer && readPlacements(answer);
+    const response = await this.request(group, { kind: STATE_REQUEST.PLACEMENTS, service, since });
+    return response && readPlacements(response);
   }
 
-  private async ask(group: string, ask: StateRequest) {
+  private async request(group: string, request: StateRequest) {
     const stores = this.options.groups.get(group);
-    const asked = stores && (await askStores(stores, undefined, encodeStateRequest(ask)));
-    return asked?.kind === 'answer' ? asked.reader : undefined;
+    const requested = stores && (await requestFromStores(stores, undefined, encodeStateRequest(request)));
+    return requested?.kind === 'answer' ? requested.reader : undefined;
   }
 }
 

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { model } from '../../base/data.js';
-import { type Answer, ok, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
 import { tenantId } from '../../control/invoke.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import type { Places } from './places.js';
 import { placesSchema } from './places.js';
@@ -37,12 +37,12 @@ export function placeRoutes(places: Places) {
   ];
 }
 
-async function place(places: Places, { tenant, group }: Placement): Promise<Answer<Placement>> {
+async function place(places: Places, { tenant, group }: Placement): Promise<Response<Placement>> {
   const { groups } = places;
   if (group !== '' && !groups.includes(group)) {
     const known = groups.length === 0 ? 'is empty' : `has ${groups.join(', ')}`;
     return refusal(404, `there is no group ${clean(group).slice(0, 100)}: storage.groups ${known}`);
   }
-  const why = await places.place(tenant, group);
-  return why === undefined ? ok({ tenant, group }) : refusal(409, why);
+  const reason = await places.place(tenant, group);
+  return reason === undefined ? ok({ tenant, group }) : refusal(409, reason);
 }

@@ -11,7 +11,7 @@ import {
   type QueueName,
   queueKey,
 } from '../../contract/queues.js';
-import { type Answer, ok, type Refusal, refusal } from '../../control/answer.js';
+import { ok, type Refusal, type Response, refusal } from '../../control/response.js';
 import type { Records } from '../../records/records.js';
 import type { Timers } from '../storage/ranges-commands.js';
 import { QUEUE, queueOf, shown } from './record.js';
@@ -32,7 +32,7 @@ const POLL_MS = 50;
 export async function getQueue(
   sources: QueueSources,
   { tenant, name }: QueueName,
-): Promise<Answer<QueueRow>> {
+): Promise<Response<QueueRow>> {
   const row = (await reportQueues(sources, tenant, false)).items.find(one => one.name === name);
   return row === undefined ? noSuchQueue({ tenant, name }) : ok(row);
 }
@@ -42,7 +42,7 @@ export async function declareQueue(
   sources: QueueSources,
   name: QueueName,
   decide: (present: Queue | undefined) => QueueSettings | Refusal,
-): Promise<Answer<QueueRow>> {
+): Promise<Response<QueueRow>> {
   const { records } = sources;
   if ((await copiesOf(sources, name)).some(({ source }) => source === 'file')) return inFile(name);
   let result!: Queue | Refusal;
@@ -51,7 +51,7 @@ export async function declareQueue(
     result =
       'status' in settings
         ? settings
-        : (faultOf(records, name, present, settings) ?? queueOf(name, settings));
+        : (errorOf(records, name, present, settings) ?? queueOf(name, settings));
     return 'status' in result ? present : result;
   });
   if ('status' in result) return result;
@@ -70,7 +70,7 @@ export async function declareQueue(
   return getQueue(sources, name);
 }
 
-function faultOf(
+function errorOf(
   records: Records,
   { tenant }: QueueName,
   present: Queue | undefined,
@@ -124,8 +124,8 @@ function inFile({ name }: QueueName): Refusal {
 
 /** Returns, for each node that answers, a list with its copy of the queue if it has one. */
 async function byNode(sources: QueueSources, { tenant, name }: QueueName): Promise<NodeQueue[][]> {
-  const { answers } = await sources.askAll(tenant);
-  return answers.map(({ value }) => value.filter(({ queue }) => queue.name === name));
+  const { responses } = await sources.requestAll(tenant);
+  return responses.map(({ value }) => value.filter(({ queue }) => queue.name === name));
 }
 
 async function copiesOf(sources: QueueSources, name: QueueName): Promise<NodeQueue[]> {

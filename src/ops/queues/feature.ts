@@ -10,7 +10,7 @@ import {
 } from '../../contract/queues.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
-import { objectOf, question } from '../../control/nodes.js';
+import { nodeRequest, objectOf } from '../../control/nodes.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
@@ -53,7 +53,7 @@ export class QueueControl implements Hooks, QueueSources {
   readonly clock;
   readonly timers = TIMERS;
   private readonly context: FeatureContext;
-  private readonly questions;
+  private readonly requests;
   private readonly election: Election;
   private readonly stored = new Map<string, Queue>();
   /** The queues by key. One of the file hides a stored one. */
@@ -71,10 +71,10 @@ export class QueueControl implements Hooks, QueueSources {
     this.clock = context.env.clock;
     this.records = use(recordsFeature).records;
     this.clients = use(clientsFeature).clients;
-    this.questions = nodes.serve('queues', {
-      list: question({
+    this.requests = nodes.serve('queues', {
+      list: nodeRequest({
         request: z.object({ tenant: z.string().optional() }),
-        answer: z.array(objectOf<NodeQueue>()),
+        response: z.array(objectOf<NodeQueue>()),
         handle: ({ tenant }) => this.own().filter(({ queue }) => (tenant ?? queue.tenant) === queue.tenant),
       }),
     });
@@ -95,8 +95,8 @@ export class QueueControl implements Hooks, QueueSources {
     return this.context.nodes.lost().length;
   }
 
-  askAll(tenant: string | undefined): ReturnType<QueueSources['askAll']> {
-    return this.questions.list.askAll({ tenant });
+  requestAll(tenant: string | undefined): ReturnType<QueueSources['requestAll']> {
+    return this.requests.list.requestAll({ tenant });
   }
 
   /** Returns the queues that this node knows, with the status of those that it runs. */
@@ -119,7 +119,7 @@ export class QueueControl implements Hooks, QueueSources {
   }
 
   private async haveAllStarted(): Promise<boolean> {
-    const all = (await this.askAll(undefined)).answers.flatMap(({ value }) => value);
+    const all = (await this.requestAll(undefined)).responses.flatMap(({ value }) => value);
     const started = all.filter(({ status }) => status !== undefined && status.state !== 'starting');
     const keys = new Set(started.map(({ queue }) => queueKey(queue)));
     return [...this.declared.keys()].every(key => keys.has(key));

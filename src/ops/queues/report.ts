@@ -12,7 +12,7 @@ import {
   queueKey,
 } from '../../contract/queues.js';
 import { clean, type Finding, note, wrong } from '../../control/finding.js';
-import type { Answers } from '../../control/nodes.js';
+import type { Responses } from '../../control/nodes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
 import type { ShownQueue } from './record.js';
@@ -46,7 +46,9 @@ export interface QueuesReport {
 
 export interface ReportSources {
   readonly clients: Clients;
-  askAll(tenant: string | undefined): Promise<Pick<Answers<readonly NodeQueue[]>, 'answers' | 'missing'>>;
+  requestAll(
+    tenant: string | undefined,
+  ): Promise<Pick<Responses<readonly NodeQueue[]>, 'responses' | 'missing'>>;
 }
 
 /** Returns each queue once. Without `seeksLeftovers`, a cluster that has no queues does not read its sessions. */
@@ -55,9 +57,9 @@ export async function reportQueues(
   tenant: string | undefined,
   seeksLeftovers = true,
 ): Promise<QueuesReport> {
-  const { answers, missing } = await sources.askAll(tenant);
+  const { responses, missing } = await sources.requestAll(tenant);
   const rank = ({ state }: QueueRow) => QUEUE_STATES.indexOf(state);
-  const all = answers.flatMap(({ name, value }) => value.map(one => rowOf(one, name)));
+  const all = responses.flatMap(({ name, value }) => value.map(one => rowOf(one, name)));
   // The best row of a queue comes last, and replaces the others.
   const rows = new Map(all.sort((one, other) => rank(other) - rank(one)).map(row => [queueKey(row), row]));
   const sessions =

@@ -3,7 +3,7 @@ import { model } from '../../base/data.js';
 import { WHEN_FULL } from '../../base/queue-limits.js';
 import { queueKeys } from '../../config/queues.js';
 import { QUEUE_COUNTS, QUEUE_STATES, WORKER_PROBLEMS } from '../../contract/queues.js';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { declareQueue, deleteQueue, getQueue, type QueueSources } from './commands.js';

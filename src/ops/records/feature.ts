@@ -24,7 +24,7 @@ export const recordsFeature = feature({
         return replicator?.reason;
       },
       get fault() {
-        return replicator?.fault;
+        return replicator?.error;
       },
       async close() {
         replicator?.close();

@@ -73,7 +73,7 @@ export class RecordReplicator implements ClusterPart, Authority, Closable {
   }
 
   /** Describes a stale copy. The node stays ready, because all nodes may have lost the majority at once. */
-  get fault(): string | undefined {
+  get error(): string | undefined {
     return this.joined !== undefined && this.state === 'stale' ? STALE : undefined;
   }
 

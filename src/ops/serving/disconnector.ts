@@ -83,7 +83,7 @@ export class Disconnector {
 
   private disconnect({ connection, inboxConsumer }: Session): void {
     const { shard, willPolicy } = this.context;
-    const [label, reasonCode, why] =
+    const [label, reasonCode, reason] =
       inboxConsumer === null
         ? [
             UNSERVED.GAP,
@@ -92,6 +92,6 @@ export class Disconnector {
           ]
         : [UNSERVED.UNREACHED, REASON.useAnotherServer, 'this node does not reach the store of this session'];
     shard.counters.values[UNSERVED_CLIENTS + label]! += 1;
-    connection.disconnect(reasonCode, why, willPolicy);
+    connection.disconnect(reasonCode, reason, willPolicy);
   }
 }

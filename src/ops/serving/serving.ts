@@ -7,7 +7,7 @@ import { HOST_PEER } from '../../contract/hosts.js';
 import type { ClusterState } from '../../control/cluster.js';
 import type { FeatureContext, Hooks } from '../../control/control.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
-import { NOTHING, question } from '../../control/nodes.js';
+import { NOTHING, nodeRequest } from '../../control/nodes.js';
 import type { WorkerThread } from '../../control/threads.js';
 import { SLOW } from '../../kv/balance/cluster-view.js';
 import type { HostId } from '../../underlay/message.js';
@@ -46,13 +46,13 @@ interface Store extends Omit<StoreReach, 'unreached'> {
 export class Serving implements Hooks {
   private readonly cluster: ClusterState;
   private readonly context: FeatureContext;
-  private readonly questions;
+  private readonly requests;
   private readonly stores = new Map<WorkerThread, Store>();
   private readonly outages = new Outages();
   private readonly gaps = new Gaps();
   /** The stores of the other nodes, while a store of this one asks for them. */
   private others: State['stores'] = [];
-  private isAsking = false;
+  private isRequesting = false;
   private published = '[]';
   private slowPeers = '';
   /** The count of refused clients in each of the last seconds, oldest first. */
@@ -63,9 +63,13 @@ export class Serving implements Hooks {
     const { nodes, threads } = context;
     this.cluster = cluster;
     this.context = context;
-    this.questions = nodes.serve('serving', {
-      state: question({ request: NOTHING, answer: stateSchema, handle: (): State => this.state() }),
-      outage: question({ request: outageSchema, answer: NOTHING, handle: outage => this.onOutage(outage) }),
+    this.requests = nodes.serve('serving', {
+      state: nodeRequest({ request: NOTHING, response: stateSchema, handle: (): State => this.state() }),
+      outage: nodeRequest({
+        request: outageSchema,
+        response: NOTHING,
+        handle: outage => this.onOutage(outage),
+      }),
     });
     nodes.follow({
       join: () => undefined,
@@ -116,19 +120,19 @@ export class Serving implements Hooks {
       const others = this.others.filter(one => one.group === group).map(({ unreached }) => unreached);
       unserved.second({ isInMinority, others });
     }
-    if (stores.some(({ unserved }) => unserved.isAsking)) void this.askOthers();
+    if (stores.some(({ unserved }) => unserved.isRequesting)) void this.requestFromOthers();
     else this.others = [];
   }
 
-  private async askOthers(): Promise<void> {
-    if (this.isAsking) return;
+  private async requestFromOthers(): Promise<void> {
+    if (this.isRequesting) return;
     const { self } = this.context.nodes;
     const unlinked = this.unlinked();
-    this.isAsking = true;
+    this.isRequesting = true;
     const among = ({ id }: { readonly id: HostId }) => id !== self.id && !unlinked.has(id);
-    const { answers } = await this.questions.state.askAll({}, { among });
-    this.others = answers.flatMap(({ value }) => value.stores);
-    this.isAsking = false;
+    const { responses } = await this.requests.state.requestAll({}, { among });
+    this.others = responses.flatMap(({ value }) => value.stores);
+    this.isRequesting = false;
   }
 
   /** Returns the members to which a link has broken. Those of store threads do not count, because a disk may stall them. */
@@ -220,7 +224,7 @@ export class Serving implements Hooks {
       const { startMs, endMs, wasGivenUp } = outage;
       const from = context.nodes.self.id;
       const request = { from, startedAgoMs: nowMs - startMs, endedAgoMs: nowMs - endMs, wasGivenUp };
-      void this.questions.outage.ask(host, request).then(({ kind }) => {
+      void this.requests.outage.request(host, request).then(({ kind }) => {
         if (kind === 'ok' && outages.ended.get(host) === outage) outages.ended.delete(host);
       });
     }
@@ -262,8 +266,8 @@ export class Serving implements Hooks {
   }
 
   async findings(): Promise<Finding[]> {
-    const { answers } = await this.questions.state.askAll({});
-    return answers.flatMap(({ name, value }) =>
+    const { responses } = await this.requests.state.requestAll({});
+    return responses.flatMap(({ name, value }) =>
       findingsOf(clean(name), value).map(one => ({ ...one, node: name })),
     );
   }

@@ -9,7 +9,7 @@ export interface Survey {
 }
 
 /** The other nodes are asked after this long, which is longer than an election takes. */
-const ASK_SECONDS = 4;
+const REQUEST_SECONDS = 4;
 /** Another node must do better for this long, because all nodes find a new leader at slightly different times. */
 const BETTER_SECONDS = 5;
 /** A store thread that has not reported for this long serves nothing. */
@@ -38,7 +38,7 @@ export class Unserved {
     this.silentSeconds = 0;
   }
 
-  /** The survey needs to be current only while `isAsking`. */
+  /** The survey needs to be current only while `isRequesting`. */
   second(survey: Survey): void {
     const earlier = new Map(this.ranges.map(one => [one.span.start, one]));
     this.silentSeconds++;
@@ -47,7 +47,7 @@ export class Unserved {
       const isKnown = before !== undefined && before.span.end >= span.end;
       const seconds = isKnown ? before.seconds + 1 : 1;
       const isBetter = survey.isInMinority || survey.others.some(other => !cover(other, span));
-      const betterSeconds = isKnown && isBetter && seconds > ASK_SECONDS ? before.betterSeconds + 1 : 0;
+      const betterSeconds = isKnown && isBetter && seconds > REQUEST_SECONDS ? before.betterSeconds + 1 : 0;
       return { span, seconds, betterSeconds };
     });
   }
@@ -61,8 +61,8 @@ export class Unserved {
     return this.isSilent ? [ALL_SESSIONS] : this.reported;
   }
 
-  get isAsking(): boolean {
-    return this.ranges.some(({ seconds }) => seconds >= ASK_SECONDS);
+  get isRequesting(): boolean {
+    return this.ranges.some(({ seconds }) => seconds >= REQUEST_SECONDS);
   }
 
   /** True from a few seconds before clients are disconnected, so that a load balancer sends them elsewhere. */
@@ -71,7 +71,7 @@ export class Unserved {
   }
 
   get reachesNothing(): boolean {
-    return this.isAsking && cover(this.unreached, ALL_SESSIONS);
+    return this.isRequesting && cover(this.unreached, ALL_SESSIONS);
   }
 
   /** The keys of the sessions whose subscribers are to be disconnected. */

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { type Data, model, time } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
-import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { CALL_KIND, type CallKind, type CallSink } from '../../kv/client/client.js';
 import {
   decodeMapResponse,
@@ -51,7 +51,7 @@ const PAGES_MAX = 1_000;
 /** The client that sends calls to the ranges of the map. */
 export interface MapAccess {
   /** Starts a call. Returns false if too many calls are in flight. */
-  call(ask: CallKind, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
+  call(request: CallKind, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
 }
 
 type WallClock = Pick<Clock, 'wallMs'>;
@@ -80,7 +80,7 @@ export async function put(
   access: MapAccess,
   { key, value, expected, timeoutMs }: ChangeRequest & { readonly value: string },
   clock: WallClock,
-): Promise<Answer<MapOutcome>> {
+): Promise<Response<MapOutcome>> {
   const bytes = new Uint8Array(Buffer.from(value, 'base64'));
   if (bytes.length > MAP_VALUE_BYTES_MAX)
     return refusal(413, `a value has ${MAP_VALUE_BYTES_MAX} bytes at most, not ${bytes.length}`);
@@ -108,18 +108,18 @@ export async function remove(
   access: MapAccess,
   { key, expected, timeoutMs }: ChangeRequest,
   clock: WallClock,
-): Promise<Answer<MapOutcome>> {
+): Promise<Response<MapOutcome>> {
   const change = { key, nowMs: clock.wallMs(), ...only(expected) };
   const end = await call(access, CALL_KIND.MUTATE, mapKey(change.key), encodeDelete(change), timeoutMs);
   return isResultLost(end) ? lostResult(expected === undefined) : changed(end);
 }
 
-export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Answer<MapFound>> {
+export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Promise<Response<MapFound>> {
   const end = await call(access, CALL_KIND.QUERY, mapKey(key), encodeGet(key), timeoutMs);
   if (end.kind !== 'answer') return ok<MapFound>({ outcome: 'not-done', why: end.why });
   const { answer } = end;
   if (answer?.kind === 'absent') return ok<MapFound>({ outcome: 'absent' });
-  if (answer?.kind !== 'found') return ok<MapFound>({ outcome: 'not-done', why: faultOf(answer) });
+  if (answer?.kind !== 'found') return ok<MapFound>({ outcome: 'not-done', why: errorOf(answer) });
   const { revision, modifiedAtMs, value } = answer;
   const found = { revision, modifiedAtMs, value: Buffer.from(value).toString('base64') };
   return ok<MapFound>({ outcome: 'found', ...found });
@@ -128,7 +128,7 @@ export async function get(access: MapAccess, { key, timeoutMs }: KeyRequest): Pr
 export async function list(
   access: MapAccess,
   { prefix, after, entriesMax, timeoutMs }: ListRequest,
-): Promise<Answer<MapListed>> {
+): Promise<Response<MapListed>> {
   const listing = new MapListing({ prefix, entriesMax, ...(after !== undefined && { after }) });
   const entries: MapListedEntry[] = [];
   for (let pages = 0; !listing.isDone; pages++) {
@@ -138,7 +138,7 @@ export async function list(
     if (step?.kind !== 'page' || pages >= PAGES_MAX)
       return ok<MapListed>({
         outcome: 'not-done',
-        why: faultOf(step?.kind === 'failed' ? step.response : undefined),
+        why: errorOf(step?.kind === 'failed' ? step.response : undefined),
       });
     for (const { key, revision, modifiedAtMs, bytes } of step.entries)
       entries.push({ key, revision, modifiedAtMs, bytes });
@@ -160,13 +160,13 @@ export type CallEnd =
 /** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
 export function call(
   access: MapAccess,
-  ask: CallKind,
+  request: CallKind,
   key: Uint8Array,
   body: Uint8Array,
   timeoutMs: number,
 ): Promise<CallEnd> {
   return new Promise(resolve => {
-    const isTaken = access.call(ask, key, body, timeoutMs, {
+    const isTaken = access.call(request, key, body, timeoutMs, {
       done: output => {
         // The output is copied, because the transport owns the buffer and listings keep views of it.
         const own = output === undefined ? undefined : new Uint8Array(output);
@@ -196,27 +196,27 @@ function isResultLost(end: CallEnd): boolean {
   return end.kind === 'answer' && end.answer === undefined;
 }
 
-function lostResult(isDone: boolean): Answer<MapOutcome> {
+function lostResult(isDone: boolean): Response<MapOutcome> {
   return ok<MapOutcome>(
     isDone ? { outcome: 'done', revision: null } : { outcome: 'unknown', why: RESULT_LOST },
   );
 }
 
-function changed(end: CallEnd): Answer<MapOutcome> {
+function changed(end: CallEnd): Response<MapOutcome> {
   if (end.kind !== 'answer') return ok<MapOutcome>({ outcome: end.kind, why: end.why });
   const { answer } = end;
   if (answer?.kind === 'put' || answer?.kind === 'deleted')
     return ok<MapOutcome>({ outcome: 'done', revision: answer.revision });
-  return ok<MapOutcome>({ outcome: 'not-done', why: faultOf(answer) });
+  return ok<MapOutcome>({ outcome: 'not-done', why: errorOf(answer) });
 }
 
-function faultOf(answer: MapResponse | undefined): string {
-  if (answer?.kind === 'conflict')
-    return answer.revision === 0
+function errorOf(response: MapResponse | undefined): string {
+  if (response?.kind === 'conflict')
+    return response.revision === 0
       ? 'the key is not there'
-      : `the key has revision ${answer.revision} now, which is not the expected one`;
-  if (answer?.kind === 'full') return 'the map is full: delete something first';
-  if (answer?.kind === 'unsupported')
+      : `the key has revision ${response.revision} now, which is not the expected one`;
+  if (response?.kind === 'full') return 'the map is full: delete something first';
+  if (response?.kind === 'unsupported')
     return 'the store that has the key runs another version, which does not support this request';
   return 'the store that has the key sent an invalid answer; compare the versions of the nodes';
 }

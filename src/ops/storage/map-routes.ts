@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
+import { refusal } from '../../control/response.js';
 import { mapKeyError, prefixError } from '../../kv/map/map-codec.js';
 import {
   foundSchema,

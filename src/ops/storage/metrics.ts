@@ -95,14 +95,16 @@ function balancerMetric(
   groups: readonly KvMetricsSource[],
   short: string,
   help: string,
-  figure: (report: BalancerReport) => number,
+  statistic: (report: BalancerReport) => number,
 ): CollectedMetric {
   const name = `shoalmq_kv_balancer_${short}_total`;
   const get = async () => {
-    const asked = groups.flatMap(kv => kv.ownStores.map(store => reportsOf(kv, store)));
-    const reports = (await Promise.all(asked)).flat();
+    const requested = groups.flatMap(kv => kv.ownStores.map(store => reportsOf(kv, store)));
+    const reports = (await Promise.all(requested)).flat();
     const values: Sample[] = BALANCERS.map(({ name: balancer }) => {
-      const value = reports.filter(row => row.name === balancer).reduce((sum, row) => sum + figure(row), 0);
+      const value = reports
+        .filter(row => row.name === balancer)
+        .reduce((sum, row) => sum + statistic(row), 0);
       return { labels: { balancer }, value };
     });
     return { name, help, type: 'counter' as const, values, aggregator: 'sum' as const };
@@ -112,8 +114,8 @@ function balancerMetric(
 
 async function reportsOf(kv: KvMetricsSource, store: number): Promise<readonly BalancerReport[]> {
   const result = await TIMERS.inTime(kv.steer(store, BALANCERS_ORDER), REPORT_TIMEOUT_MS);
-  const answer = result?.kind === 'ok' ? decodeResponse(result.value) : undefined;
-  return answer?.kind === 'balancers' ? answer.balancers : [];
+  const response = result?.kind === 'ok' ? decodeResponse(result.value) : undefined;
+  return response?.kind === 'balancers' ? response.balancers : [];
 }
 
 const BALANCERS_ORDER = encodeOrder({ kind: 'balancers' });

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { type Data, model, texts } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
-import { type Answer, type Refusal, refusal } from '../../control/answer.js';
 import { clean } from '../../control/finding.js';
+import { type Refusal, type Response, refusal } from '../../control/response.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type ClusterView, leadersOf, type StoreStatus, serviceOf } from '../../kv/balance/cluster-view.js';
 import {
@@ -30,7 +30,7 @@ export interface KvSource {
   readonly access: MapAccess | undefined;
   steer(store: number, order: Uint8Array): Promise<RpcResult<Uint8Array>>;
   /** Sends a store a request to read or import stored state (contract/state.ts). */
-  state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;
+  state(store: number, request: Uint8Array): Promise<RpcResult<Uint8Array>>;
   publish(changes: readonly Publication[]): void;
 }
 
@@ -99,16 +99,16 @@ export interface OrderRequest {
   readonly forced?: boolean;
 }
 
-export async function order(context: KvContext, request: OrderRequest): Promise<Answer<OrderReport>> {
+export async function order(context: KvContext, request: OrderRequest): Promise<Response<OrderReport>> {
   const { kv, timers } = context;
   const view = kv.statuses.view();
   const wanted = parseOrder(view, request);
   if (wanted.kind === 'refused') return wanted.answer;
   const isSeen = watch(view, wanted.order, wanted.store);
   await pauseBalancers(kv, view, timers);
-  const answer = await sendOrder(kv, wanted.order, wanted.store);
-  if (typeof answer === 'string') return refusal(504, answer);
-  if (answer.kind === 'refused') return refusal(409, answer.why);
+  const response = await sendOrder(kv, wanted.order, wanted.store);
+  if (typeof response === 'string') return refusal(504, response);
+  if (response.kind === 'refused') return refusal(409, response.why);
   return { status: 200, body: await awaitEffect(context, isSeen) };
 }
 
@@ -139,14 +139,14 @@ async function pauseBalancers(kv: KvSource, { stores }: ClusterView, timers: Tim
  */
 async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promise<OrderResponse | string> {
   const bytes = encodeOrder(wanted);
-  const first = await ask(kv, store, bytes);
+  const first = await request(kv, store, bytes);
   if (typeof first === 'string' || first.kind !== 'refused') return first;
   const isElsewhere = first.leader !== 0 && first.leader !== store && wanted.kind !== 'recover';
-  return isElsewhere ? ask(kv, first.leader, bytes) : first;
+  return isElsewhere ? request(kv, first.leader, bytes) : first;
 }
 
 /** Sends an encoded order to a store. Returns an error message if no usable answer came. */
-export async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderResponse | string> {
+export async function request(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderResponse | string> {
   const { name } = storeName(kv.statuses.view(), store);
   const result = await kv.steer(store, bytes);
   if (result.kind !== 'ok')
@@ -158,7 +158,7 @@ export async function ask(kv: KvSource, store: number, bytes: Uint8Array): Promi
 }
 
 function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder {
-  const refused = (answer: Refusal): ParsedOrder => ({ kind: 'refused', answer });
+  const refused = (response: Refusal): ParsedOrder => ({ kind: 'refused', answer: response });
   const { kind, range: rangeText, key, forced } = request;
   const found = namedRange(view, shown(rangeText));
   if (found.kind === 'unknown') return refused(refusal(404, found.why));
@@ -179,8 +179,8 @@ function parseOrder(view: ClusterView, request: OrderRequest): ParsedOrder {
   }
   const leader = leadersOf(view).of(range)?.status.store;
   if (leader === undefined) {
-    const why = `range ${rangeText} has no leader now, so it cannot be changed; "kv ranges" shows which of its stores are alive`;
-    return refused(refusal(409, why));
+    const reason = `range ${rangeText} has no leader now, so it cannot be changed; "kv ranges" shows which of its stores are alive`;
+    return refused(refusal(409, reason));
   }
   const toLeader = (wanted: RangeOrder): ParsedOrder => ({ kind: 'order', order: wanted, store: leader });
   if (kind === 'transfer') return toLeader({ kind, range, to: one! });
@@ -223,7 +223,7 @@ export function shown(words: string): string {
 
 // -- Stores that are gone for good ---------------------------------------------------------------------------
 
-export function forget(kv: KvSource, words: string): Answer<{ readonly forgotten: StoreName }> {
+export function forget(kv: KvSource, words: string): Response<{ readonly forgotten: StoreName }> {
   const view = kv.statuses.view();
   const named = namedStore(view, shown(words), 'lost');
   if (named.kind === 'unknown') return refusal(404, named.why);
@@ -240,17 +240,17 @@ export async function balancersReport({ kv, timers }: KvContext): Promise<Balanc
   const view = kv.statuses.view();
   const stores = view.stores.filter(({ alive, services }) => alive && services.length > 0);
   const bytes = encodeOrder({ kind: 'balancers' });
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     stores.map(async ({ store }) => {
-      const answer = await timers.inTime(ask(kv, store, bytes), BALANCERS_TIMEOUT_MS);
+      const response = await timers.inTime(request(kv, store, bytes), BALANCERS_TIMEOUT_MS);
       const { name } = storeName(view, store);
-      const hasReported = typeof answer === 'object' && answer.kind === 'balancers';
-      return { name, reported: hasReported ? answer.balancers : undefined };
+      const hasReported = typeof response === 'object' && response.kind === 'balancers';
+      return { name, reported: hasReported ? response.balancers : undefined };
     }),
   );
   const { stopped } = kv.statuses.overrides;
   const balancers = BALANCERS.map(({ name }): BalancerRow => {
-    const rows = answers.flatMap(({ name: store, reported }) =>
+    const rows = responses.flatMap(({ name: store, reported }) =>
       (reported ?? []).filter(row => row.name === name).map(row => ({ ...row, store })),
     );
     return {
@@ -267,11 +267,11 @@ export async function balancersReport({ kv, timers }: KvContext): Promise<Balanc
   });
   return {
     balancers,
-    silent: answers.filter(({ reported }) => reported === undefined).map(({ name }) => name),
+    silent: responses.filter(({ reported }) => reported === undefined).map(({ name }) => name),
   };
 }
 
-export function setBalancer(context: KvContext, name: string, running: boolean): Answer<OverridesReport> {
+export function setBalancer(context: KvContext, name: string, running: boolean): Response<OverridesReport> {
   const { kv } = context;
   const names = BALANCERS.map(balancer => balancer.name);
   if (!names.includes(name))
@@ -291,7 +291,7 @@ export function setRules(
   context: KvContext,
   set: Readonly<Record<string, number>>,
   unset: readonly string[],
-): Answer<OverridesReport> {
+): Response<OverridesReport> {
   const { kv } = context;
   const { changes, stopped } = kv.statuses.overrides;
   const wanted: Record<string, unknown> = { ...changes, ...set };
@@ -313,7 +313,7 @@ export function setRules(
 function publishOverrides(
   { kv, clock }: KvContext,
   changed: Omit<RuleOverrides, 'atMs'>,
-): Answer<OverridesReport> {
+): Response<OverridesReport> {
   const atMs = Math.max(Math.round(clock.wallMs()), kv.statuses.overrides.atMs + 1);
   const overrides = { ...changed, atMs };
   kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(overrides) }]);

@@ -79,7 +79,7 @@ async function probe(
         encodeDelete({ key, nowMs: clock.wallMs(), expected: Number.MAX_SAFE_INTEGER }),
         PROBE_MS_MAX,
       );
-  const isAnswered = end.kind === 'answer';
-  const why = isAnswered ? undefined : `a test write got no answer within ${PROBE_MS_MAX / 1_000} s`;
-  return { range: id, why, tookMs: clock.monotonicMs() - beganMs };
+  const hasResponded = end.kind === 'answer';
+  const reason = hasResponded ? undefined : `a test write got no answer within ${PROBE_MS_MAX / 1_000} s`;
+  return { range: id, why: reason, tookMs: clock.monotonicMs() - beganMs };
 }

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { type Data, model } from '../../base/data.js';
-import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { replicaAt } from '../../kv/balance/cluster-view.js';
 import { recoverableKeys } from '../../kv/balance/holes.js';
 import { encodeOrder } from '../../kv/balance/order-codec.js';
@@ -8,7 +8,14 @@ import { SERVICE } from '../../kv/keys.js';
 import { overlap } from '../../kv/kv.js';
 import { holeRow, holesOf } from './holes.js';
 import { holesSchema, keysRow, keysSchema, namedRange, namedStore, serviceWords } from './ranges.js';
-import { ask, awaitEffect, type KvContext, type KvSource, orderSchema, shown } from './ranges-commands.js';
+import {
+  awaitEffect,
+  type KvContext,
+  type KvSource,
+  orderSchema,
+  request,
+  shown,
+} from './ranges-commands.js';
 
 /** The commands that tell an operator what a recovery affects, and that replace lost ranges. */
 
@@ -25,15 +32,19 @@ export type AffectedReport = Data<typeof affectedSchema>;
 export const recreatedSchema = model('RecreatedRanges', { ...orderSchema.shape, holes: holesSchema });
 export type RecreateReport = Data<typeof recreatedSchema>;
 
-export async function affected(kv: KvSource, range: string, store: string): Promise<Answer<AffectedReport>> {
+export async function affected(
+  kv: KvSource,
+  range: string,
+  store: string,
+): Promise<Response<AffectedReport>> {
   const view = kv.statuses.view();
   const [found, named] = [namedRange(view, shown(range)), namedStore(view, shown(store), 'alive')];
   if (found.kind === 'unknown') return refusal(404, found.why);
   if (named.kind === 'unknown') return refusal(404, named.why);
   const replica = replicaAt(named.value, found.value.range) ?? found.value;
   const order = encodeOrder({ kind: 'tenants', range: replica.range });
-  const answer = named.value.alive ? await ask(kv, named.value.store, order) : undefined;
-  const { tenants, more } = typeof answer === 'object' && answer.kind === 'tenants' ? answer : UNKNOWN;
+  const response = named.value.alive ? await request(kv, named.value.store, order) : undefined;
+  const { tenants, more } = typeof response === 'object' && response.kind === 'tenants' ? response : UNKNOWN;
   return ok({ ...keysRow(recoverableKeys(view, replica) ?? replica.boundary), tenants, more });
 }
 
@@ -44,7 +55,7 @@ export async function recreate(
   context: KvContext,
   name: string,
   store: string,
-): Promise<Answer<RecreateReport>> {
+): Promise<Response<RecreateReport>> {
   const { kv } = context;
   const services = Object.values(SERVICE);
   const service = services.find(one => serviceWords(one) === name);
@@ -64,9 +75,9 @@ export async function recreate(
       `no keys of ${name} have lost all their replicas; "cluster doctor" says what is wrong`,
     );
   for (const hole of holes) {
-    const answer = await ask(kv, named.value.store, encodeOrder({ kind: 'recreate', ...hole }));
-    if (typeof answer === 'string') return refusal(504, answer);
-    if (answer.kind === 'refused') return refusal(409, answer.why);
+    const response = await request(kv, named.value.store, encodeOrder({ kind: 'recreate', ...hole }));
+    if (typeof response === 'string') return refusal(504, response);
+    if (response.kind === 'refused') return refusal(409, response.why);
   }
   const report = await awaitEffect(context, now =>
     holesOf(now, kv.bootstrappedServices, service).every(left => !holes.some(hole => overlap(hole, left))),

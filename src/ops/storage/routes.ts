@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { ok } from '../../control/answer.js';
+import { ok } from '../../control/response.js';
 import type { Route } from '../../control/route.js';
 import { holesReport } from './holes.js';
 import { MAP_ROUTES } from './map-routes.js';

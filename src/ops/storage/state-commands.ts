@@ -9,7 +9,7 @@ import {
   STATE_REQUEST,
   writeRecord,
 } from '../../contract/state.js';
-import { type Answer, ok, refusal } from '../../control/answer.js';
+import { ok, type Response, refusal } from '../../control/response.js';
 import { CALL_KIND } from '../../kv/client/client.js';
 import { SERVICE } from '../../kv/keys.js';
 import { contains, wholeService } from '../../kv/kv.js';
@@ -21,7 +21,7 @@ import { holeRow, holesOf } from './holes.js';
 import { call, type MapAccess } from './map-commands.js';
 import type { HoleRow } from './ranges.js';
 import { holesSchema } from './ranges.js';
-import { askStores, readExport, type Stores } from './store-requests.js';
+import { readExport, requestFromStores, type Stores } from './store-requests.js';
 
 /**
  * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of
@@ -92,10 +92,10 @@ export async function readState(
   kv: StateSource,
   records: Records['stored'],
   { service, store, reader, after, partial }: ReadRequest,
-): Promise<Answer<StateRead>> {
+): Promise<Response<StateRead>> {
   if (service === 'map') {
-    const fault = prefixError(after);
-    if (fault !== undefined) return refusal(400, `after: ${fault}`);
+    const error = prefixError(after);
+    if (error !== undefined) return refusal(400, `after: ${error}`);
     return kv.access === undefined ? readRecords(records, after) : readMap(kv, kv.access, after, partial);
   }
   const from = Buffer.from(after, 'base64url');
@@ -136,7 +136,7 @@ function holeAt(kv: StateSource, service: number, key: Uint8Array) {
 }
 
 /** Reads one page of a standalone node's records, as the entries that a cluster has for them in its map. */
-function readRecords(records: Records['stored'], after: string): Answer<StateRead> {
+function readRecords(records: Records['stored'], after: string): Response<StateRead> {
   const keys = [...records.keys()].filter(key => key > after).sort();
   const piece = new ByteWriter();
   let count = 0;
@@ -156,7 +156,7 @@ async function readMap(
   access: MapAccess,
   after: string,
   partial: boolean,
-): Promise<Answer<StateRead>> {
+): Promise<Response<StateRead>> {
   const end = { state: 'page' as const, store: 0, reader: 0, after: '', piece: '', last: true };
   const listing = new MapListing({ withValues: true, ...(after === '' ? {} : { after }) });
   const piece = new ByteWriter();
@@ -170,9 +170,9 @@ async function readMap(
       listing.skipTo(hole.next);
       continue;
     }
-    const answer = await call(access, CALL_KIND.QUERY, listing.key, listing.request(), MAP_MS);
-    if (answer.kind !== 'answer') return refusal(504, `the map cannot be read: ${answer.why}`);
-    const step = answer.output === undefined ? undefined : listing.take(answer.output);
+    const response = await call(access, CALL_KIND.QUERY, listing.key, listing.request(), MAP_MS);
+    if (response.kind !== 'answer') return refusal(504, `the map cannot be read: ${response.why}`);
+    const step = response.output === undefined ? undefined : listing.take(response.output);
     if (step?.kind !== 'page')
       return refusal(504, 'the map cannot be read: the store sent an invalid answer');
     for (const { key, value } of step.entries) writeEntry(piece, key, value!);
@@ -189,7 +189,7 @@ async function readMap(
 export async function importState(
   kv: StateSource,
   { service, store, source, at, piece }: ImportRequest,
-): Promise<Answer<StateImported>> {
+): Promise<Response<StateImported>> {
   const given = {
     kind: STATE_REQUEST.IMPORT,
     service: SERVICES[service],
@@ -197,14 +197,14 @@ export async function importState(
     at,
     piece: Buffer.from(piece, 'base64'),
   };
-  const asked = await askStores(kv, store, encodeStateRequest(given));
-  if (asked.kind === 'refused') return asked.answer;
-  const status = asked.kind === 'none' ? undefined : readImportStatus(asked.reader);
+  const requested = await requestFromStores(kv, store, encodeStateRequest(given));
+  if (requested.kind === 'refused') return requested.answer;
+  const status = requested.kind === 'none' ? undefined : readImportStatus(requested.reader);
   if (status?.state === STATE.LOST)
     return refusal(409, 'the store has restarted: run the command again, and it resumes where it stopped');
   if (status?.state === STATE.MALFORMED)
     return refusal(400, 'the data has a record that this release cannot read; that record was not imported');
   const { held = 0, steps = 0, taken = at } = status ?? {};
   const state = status?.state === STATE.OK ? 'taken' : 'later';
-  return ok<StateImported>({ state, store: asked.store, held, steps, taken });
+  return ok<StateImported>({ state, store: requested.store, held, steps, taken });
 }

@@ -6,7 +6,7 @@ import {
   STATE,
   STATE_REQUEST,
 } from '../../contract/state.js';
-import { type Refusal, refusal } from '../../control/answer.js';
+import { type Refusal, refusal } from '../../control/response.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import { contains } from '../../kv/kv.js';
 import type { RpcResult } from '../../rpc/failure.js';
@@ -18,12 +18,12 @@ import { storeName } from './ranges.js';
 export interface Stores {
   readonly statuses: Pick<StoreStatuses, 'view'>;
   readonly ownStores: readonly number[];
-  state(store: number, ask: Uint8Array): Promise<RpcResult<Uint8Array>>;
+  state(store: number, request: Uint8Array): Promise<RpcResult<Uint8Array>>;
 }
 
 type Refused = { readonly kind: 'refused'; readonly answer: Refusal };
 
-type Asked =
+type Requested =
   | { readonly kind: 'answer'; readonly store: number; readonly reader: ByteReader }
   /** The store is too busy. If `store` is 0, no store has the ranges. */
   | { readonly kind: 'none'; readonly store: number }
@@ -33,22 +33,22 @@ type Asked =
  * Sends a request to `store`. If that is undefined, it uses the first store that can serve the request. It tries the
  * `preferred` stores first, and then this node's own.
  */
-export async function askStores(
+export async function requestFromStores(
   kv: Stores,
   store: number | undefined,
   bytes: Uint8Array,
   preferred: readonly number[] = [],
-): Promise<Asked> {
+): Promise<Requested> {
   const view = kv.statuses.view();
   const others = view.stores.filter(({ alive }) => alive).map(status => status.store);
   const all = store === undefined ? new Set([...preferred, ...kv.ownStores, ...others]) : [store];
   for (const one of all) {
     const result = await kv.state(one, bytes);
     if (result.kind === 'throttled' && store !== undefined) return { kind: 'none', store };
-    const answer = result.kind === 'ok' ? result.value : undefined;
-    if (answer !== undefined && answer.length > 0) {
-      if (answer[0] !== STATE.ELSEWHERE)
-        return { kind: 'answer', store: one, reader: new ByteReader(answer) };
+    const response = result.kind === 'ok' ? result.value : undefined;
+    if (response !== undefined && response.length > 0) {
+      if (response[0] !== STATE.ELSEWHERE)
+        return { kind: 'answer', store: one, reader: new ByteReader(response) };
     } else if (store !== undefined) {
       const { name } = storeName(view, one);
       return { kind: 'refused', answer: refusal(504, `${name} does not answer any more (${result.kind})`) };
@@ -85,33 +85,37 @@ const LOST = 'the store has restarted, or the backup was idle for a minute: make
  */
 export async function readExport(kv: Stores, what: Exported, position: ExportPosition): Promise<ExportStep> {
   const { store, reader, from } = position;
-  const asked =
+  const requested =
     reader === 0
       ? await openExport(kv, what, from)
-      : await askStores(
+      : await requestFromStores(
           kv,
           store || undefined,
           encodeStateRequest({ kind: STATE_REQUEST.READ, ...what, reader }),
         );
-  if (asked.kind === 'refused') return asked;
+  if (requested.kind === 'refused') return requested;
   // A store may lose its replicas before the first page. The export then begins again at another one.
-  if (asked.kind === 'none')
-    return { kind: 'later', piece: NO_BYTES, next: asked.store === 0 ? { ...EXPORT_START, from } : position };
-  const page = readStatePage(asked.reader);
+  if (requested.kind === 'none')
+    return {
+      kind: 'later',
+      piece: NO_BYTES,
+      next: requested.store === 0 ? { ...EXPORT_START, from } : position,
+    };
+  const page = readStatePage(requested.reader);
   if (page.state === STATE.LOST) return { kind: 'refused', answer: refusal(409, LOST) };
   const kind = page.state === STATE.OK ? 'page' : 'later';
   const next = page.isLast
     ? page.next && { ...EXPORT_START, from: page.next }
-    : { store: asked.store, reader: page.reader, from };
+    : { store: requested.store, reader: page.reader, from };
   return { kind, piece: page.piece, next };
 }
 
-function openExport(kv: Stores, what: Exported, from: Uint8Array): Promise<Asked> {
+function openExport(kv: Stores, what: Exported, from: Uint8Array): Promise<Requested> {
   const { service, leaving } = what;
   const request = { kind: STATE_REQUEST.READ, ...what, reader: 0 };
   const isStart = from.length <= 1;
   const key = isStart ? Uint8Array.of(service, ...Buffer.from(leaving ? `${leaving.tenant}\0` : '')) : from;
-  return askStores(kv, undefined, encodeStateRequest({ ...request, from }), holdersOf(kv, key));
+  return requestFromStores(kv, undefined, encodeStateRequest({ ...request, from }), holdersOf(kv, key));
 }
 
 /** Returns the stores with a current replica of `key`: this node's own first, and then the leader. */

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Frozen } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
-import { refusal } from '../../control/answer.js';
+import { refusal } from '../../control/response.js';
 import type { BodyOf, Definition, Method, Signature, TypedRoute } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import type { KvContext, KvSource, Timers } from './ranges-commands.js';

@@ -1,6 +1,6 @@
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { queueKey } from '../../contract/queues.js';
-import { RULE_LIST, tenantFault, USER } from '../../records/access.js';
+import { RULE_LIST, tenantError, USER } from '../../records/access.js';
 import { BAN, banIdPrefix } from '../../records/bans.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
@@ -49,7 +49,7 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   for (const queue of [...records.list(QUEUE, `${tenant}/`)])
     if (queue.tenant === tenant) await records.update(QUEUE, queueKey(queue), () => undefined);
   const prefixes = [prefixOf(BAN) + banIdPrefix(tenant)];
-  if (tenantFault(tenant) === undefined)
+  if (tenantError(tenant) === undefined)
     prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));
   const found = [...records.stored.keys()].filter(key => prefixes.some(prefix => key.startsWith(prefix)));
   for (let at = 0; at < found.length; at += BATCH)

@@ -56,7 +56,7 @@ export function tenantMetrics(
   };
   const family = (type: 'gauge' | 'counter', [name, at, help]: readonly [string, number, string]) =>
     collected(type, `shoalmq_tenant_${name}`, `${help}, by tenant.`, ['tenant'], () =>
-      Array.from(read(), ([tenant, figures]) => [{ tenant }, figures[at] ?? 0]),
+      Array.from(read(), ([tenant, statistics]) => [{ tenant }, statistics[at] ?? 0]),
     );
   const quotas = collected(
     'gauge',
@@ -80,10 +80,10 @@ function chooseTenants(
   before: ReadonlySet<string>,
   countMax: number,
 ): Set<string> {
-  const ranked = Array.from(usage, ([tenant, figures]) => ({
+  const ranked = Array.from(usage, ([tenant, statistics]) => ({
     tenant,
     rank: (stored.has(prefixOf(TENANT) + tenant) ? 2 : 0) + (before.has(tenant) ? 1 : 0),
-    connections: figures[AMOUNT.CONNECTIONS] ?? 0,
+    connections: statistics[AMOUNT.CONNECTIONS] ?? 0,
   })).filter(({ tenant }) => tenant !== OTHER_TENANTS);
   ranked.sort((one, other) => other.rank - one.rank || other.connections - one.connections);
   return new Set(ranked.slice(0, countMax).map(({ tenant }) => tenant));
@@ -91,8 +91,8 @@ function chooseTenants(
 
 function rowsOf(usage: ReadonlyMap<string, Statistics>, shown: ReadonlySet<string>): Map<string, Statistics> {
   const rows = new Map<string, Statistics>();
-  for (const [tenant, figures] of usage)
-    if (shown.has(tenant)) rows.set(tenant, figures);
-    else rows.set(OTHER_TENANTS, addStatistics(rows.get(OTHER_TENANTS) ?? NO_STATISTICS, figures));
+  for (const [tenant, statistics] of usage)
+    if (shown.has(tenant)) rows.set(tenant, statistics);
+    else rows.set(OTHER_TENANTS, addStatistics(rows.get(OTHER_TENANTS) ?? NO_STATISTICS, statistics));
   return rows;
 }

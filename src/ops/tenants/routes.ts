@@ -2,9 +2,9 @@ import { z } from 'zod';
 import { model } from '../../base/data.js';
 import type { Env } from '../../base/env.js';
 import { ClientsError } from '../../clients/clients.js';
-import { ok, refusal } from '../../control/answer.js';
 import { tenantId } from '../../control/invoke.js';
 import { pageOf, paging, readPage } from '../../control/paging.js';
+import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
@@ -181,7 +181,7 @@ function isKnown(sources: TenantSources, name: string): boolean {
 }
 
 function rowOf({ records, usage }: TenantSources, name: string): TenantRow {
-  const figures = usage.ofCluster(name);
+  const statistics = usage.ofCluster(name);
   const record = records.get(TENANT, name) ?? { ...NO_SETTINGS, state: 'active' };
-  return { ...record, name, usage: usageOf(figures), refusals: figures[STATISTIC.REFUSALS] ?? 0 };
+  return { ...record, name, usage: usageOf(statistics), refusals: statistics[STATISTIC.REFUSALS] ?? 0 };
 }

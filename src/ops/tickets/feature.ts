@@ -107,7 +107,7 @@ export class TicketSharing implements Hooks {
     if (!this.isServing) this.serve(context);
     void context.rpc
       .client(ticketService)
-      .exchange.ask(this.set.known)
+      .exchange.request(this.set.known)
       .then(result => result.kind === 'ok' && this.update(result.value));
   }
 

@@ -2,12 +2,12 @@ import { z } from 'zod';
 import { parseRange } from '../../base/address.js';
 import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
 import { traceEventSchema } from '../../contract/trace-event.js';
-import { refusal } from '../../control/answer.js';
 import { checkedText } from '../../control/invoke.js';
+import { refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 
-function filterFault(text: string): string | undefined {
+function filterError(text: string): string | undefined {
   const filter = parseFilter(text, PROTOCOL_TOPIC_LIMITS);
   if (filter.kind === 'shared') return 'name the filter without $share and its group';
   return filter.kind === 'invalid' ? filter.why : undefined;
@@ -15,7 +15,7 @@ function filterFault(text: string): string | undefined {
 
 const query = z.object({
   clientId: z.string().min(1).optional(),
-  topic: checkedText(filterFault).optional().describe('A topic filter.'),
+  topic: checkedText(filterError).optional().describe('A topic filter.'),
   address: checkedText(text =>
     parseRange(text) ? undefined : 'expected an IP address, or a range such as 10.0.0.0/8',
   )

@@ -111,7 +111,7 @@ export class TraceHub implements Traces {
       isAnnounced: false,
     };
     this.opened.set(id, trace);
-    this.askHosts(id, trace);
+    this.requestFromHosts(id, trace);
     if (signal.aborted) this.close(id);
     else signal.addEventListener('abort', () => this.close(id));
     return stream;
@@ -127,7 +127,7 @@ export class TraceHub implements Traces {
   }
 
   /** Sends `start` to the nodes that lack it, and reports those that have left. */
-  private askHosts(id: string, trace: OpenTrace): void {
+  private requestFromHosts(id: string, trace: OpenTrace): void {
     const { filter, asked, started, stream } = trace;
     const hosts = this.options.hosts();
     for (const [host, name] of asked) {
@@ -174,7 +174,7 @@ export class TraceHub implements Traces {
     const { clock, hosts } = this.options;
     const nowMs = clock.monotonicMs();
     for (const [id, trace] of this.opened) {
-      this.askHosts(id, trace);
+      this.requestFromHosts(id, trace);
       this.announce(trace);
       if (nowMs >= trace.endMs) this.close(id);
     }

@@ -97,9 +97,9 @@ export class QueueRunner {
       isFull: () => this.heldBytes >= (this.jobs.memberCount === 0 ? IDLE_BYTES_MAX : options.bytesMax()),
       onMessage: delivery => this.onMessage(delivery),
       onReady: ([refusal]) => this.setState(refusal === undefined ? 'running' : 'unavailable', refusal),
-      onLost: why => {
+      onLost: reason => {
         this.forget();
-        this.setState('unavailable', `its session has no connection: ${why}`);
+        this.setState('unavailable', `its session has no connection: ${reason}`);
       },
     });
   }

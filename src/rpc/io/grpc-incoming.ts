@@ -56,7 +56,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
     return this.unsentBytes + (readMessageRemaining === 0 ? 0 : readMessageSize - readMessageRemaining);
   }
 
-  get peer(): string {
+  get endpoint(): string {
     return this.call.getPeer();
   }
 
@@ -135,7 +135,7 @@ export class IncomingUnary extends IncomingCall implements UnarySink {
   done(body: Uint8Array): void {
     if (this.isOver) return;
     const { messageBytesMax } = this.owner.limits;
-    if (body.length > messageBytesMax) return this.fail(answerTooLarge(body.length, messageBytesMax));
+    if (body.length > messageBytesMax) return this.fail(responseTooLarge(body.length, messageBytesMax));
     this.unsentBytes = body.length;
     this.call.sendMessage(asBuffer(body), () => this.taken(body.length));
     this.succeed();
@@ -162,7 +162,7 @@ export class IncomingUnary extends IncomingCall implements UnarySink {
 }
 
 /** Returns the failure for a call that was executed but whose answer is too large to send. */
-function answerTooLarge(bytes: number, bytesMax: number): RpcFailure {
+function responseTooLarge(bytes: number, bytesMax: number): RpcFailure {
   return rpcFailure('unknown-outcome', `the answer: ${tooLarge(bytes, bytesMax).detail}`);
 }
 
@@ -205,7 +205,7 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     if (this.isOver) return;
     const { messageBytesMax, streamBufferBytes } = this.owner.limits;
     if (body.length > messageBytesMax) {
-      this.fail(answerTooLarge(body.length, messageBytesMax));
+      this.fail(responseTooLarge(body.length, messageBytesMax));
       this.target?.cancel();
       return;
     }
@@ -217,7 +217,7 @@ export class IncomingStream extends IncomingCall implements StreamSink {
     this.target?.pause();
   }
 
-  room(): void {
+  writable(): void {
     this.isBlocked = false;
     this.pull();
   }

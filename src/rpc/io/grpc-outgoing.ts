@@ -91,14 +91,14 @@ export abstract class OutgoingCall implements Call {
 
   /** Returns whether no HTTP/2 stream was opened for the call. gRPC then reports the channel's address as the peer. */
   protected isUnsent(): boolean {
-    const peer = this.call.getPeer();
-    return peer === this.owner.target || peer === 'unknown';
+    const endpoint = this.call.getPeer();
+    return endpoint === this.owner.target || endpoint === 'unknown';
   }
 }
 
 export class OutgoingUnary extends OutgoingCall {
   private readonly sink: UnarySink;
-  private answer: Buffer | undefined;
+  private response: Buffer | undefined;
 
   constructor(call: GrpcCall, owner: CallOwner, sink: UnarySink) {
     super(call, owner);
@@ -115,13 +115,13 @@ export class OutgoingUnary extends OutgoingCall {
   }
 
   onReceiveMessage(body: Buffer): void {
-    if (!this.isOver) this.answer = body;
+    if (!this.isOver) this.response = body;
   }
 
   onReceiveStatus(end: StatusObject): void {
     if (!this.finish()) return;
     if (end.code !== status.OK) return this.sink.failed(this.failure(end, true));
-    if (this.answer !== undefined) return this.sink.done(this.answer);
+    if (this.response !== undefined) return this.sink.done(this.response);
     this.sink.failed({
       kind: 'unknown-outcome',
       detail: `${this.owner.address}: it ended without an answer`,
@@ -258,7 +258,7 @@ export class OutgoingStream extends OutgoingCall implements StreamCall {
     else if (this.isEnding) this.call.halfClose();
     if (!this.needsDrain || this.waitingBytes > this.owner.streamBufferBytes / 2) return;
     this.needsDrain = false;
-    this.sink.room();
+    this.sink.writable();
   }
 
   private abandon(failure: RpcFailure): void {

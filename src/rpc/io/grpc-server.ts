@@ -185,17 +185,17 @@ export class GrpcServer implements IncomingOwner {
       return false;
     }
     this.counters.accepted++;
-    const peer = `${remoteAddress}:${remotePort}`;
+    const endpoint = `${remoteAddress}:${remotePort}`;
     this.byAddress.set(remoteAddress, count + 1);
-    this.sockets.set(peer, socket);
+    this.sockets.set(endpoint, socket);
     socket.setNoDelay(true);
     socket.on('error', nothing);
-    socket.once('close', () => this.forget(peer, remoteAddress));
+    socket.once('close', () => this.forget(endpoint, remoteAddress));
     return true;
   }
 
-  private forget(peer: string, address: string): void {
-    this.sockets.delete(peer);
+  private forget(endpoint: string, address: string): void {
+    this.sockets.delete(endpoint);
     const left = this.byAddress.get(address)! - 1;
     if (left === 0) this.byAddress.delete(address);
     else this.byAddress.set(address, left);
@@ -244,10 +244,10 @@ export class GrpcServer implements IncomingOwner {
   }
 
   private checkHeldBytes(heldBytesMax: number | undefined): void {
-    const peer = heaviestConnection(this.running, heldBytesMax);
-    if (peer === undefined) return;
+    const endpoint = heaviestConnection(this.running, heldBytesMax);
+    if (endpoint === undefined) return;
     this.counters.crowdedOut++;
-    this.sockets.get(peer)?.destroy();
+    this.sockets.get(endpoint)?.destroy();
   }
 
   private abortAll(): void {

@@ -11,7 +11,7 @@ export const HELD_CHECK_MS = 250;
 export interface BufferingCall {
   readonly heldBytes: number;
   /** Address and port of its caller. */
-  readonly peer: string;
+  readonly endpoint: string;
 }
 
 /**
@@ -22,20 +22,20 @@ export function heaviestConnection(
   calls: Iterable<BufferingCall>,
   bytesMax = HELD_BYTES_MAX,
 ): string | undefined {
-  const byPeer = new Map<string, number>();
+  const byEndpoint = new Map<string, number>();
   let sum = 0;
-  for (const { heldBytes, peer } of calls) {
+  for (const { heldBytes, endpoint } of calls) {
     if (heldBytes === 0) continue;
     sum += heldBytes;
-    byPeer.set(peer, (byPeer.get(peer) ?? 0) + heldBytes);
+    byEndpoint.set(endpoint, (byEndpoint.get(endpoint) ?? 0) + heldBytes);
   }
   if (sum <= bytesMax) return undefined;
   let heaviest: string | undefined;
   let most = 0;
-  for (const [peer, bytes] of byPeer) {
+  for (const [endpoint, bytes] of byEndpoint) {
     if (bytes <= most) continue;
     most = bytes;
-    heaviest = peer;
+    heaviest = endpoint;
   }
   return heaviest;
 }

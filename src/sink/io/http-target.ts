@@ -88,13 +88,13 @@ export class HttpTarget implements Target {
     if (status >= 200 && status < 300) return STORED;
     const { location, 'retry-after': retryAfter } = response.headers;
     const detail = status < 400 && location ? `it redirects to ${shownUrl(location)}` : text.trim();
-    const why = `the server answered with ${status}${detail && `: ${detail}`}`;
-    if (DATA_ERRORS.includes(status)) return { kind: 'rejected', why, isTooLarge: status === TOO_LARGE };
+    const reason = `the server answered with ${status}${detail && `: ${detail}`}`;
+    if (DATA_ERRORS.includes(status)) return { kind: 'rejected', reason, isTooLarge: status === TOO_LARGE };
     const remedy = remedyOf(status, this.options.name);
     const retryAfterMs = waitMsOf(retryAfter);
     if (status < 400 || FAILURES.includes(status) || retryAfterMs !== undefined)
-      return { kind: 'failed', why, remedy, retryAfterMs, isTimeout: TIMEOUTS.includes(status) };
-    return { kind: 'rejected', why, remedy, isAmbiguous: true };
+      return { kind: 'failed', reason, remedy, retryAfterMs, isTimeout: TIMEOUTS.includes(status) };
+    return { kind: 'rejected', reason, remedy, isAmbiguous: true };
   }
 
   close(): void {

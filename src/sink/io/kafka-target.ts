@@ -105,16 +105,16 @@ export class KafkaTarget implements Target {
     } catch (error) {
       const causes = causesOf(error);
       const ids = causes.map(cause => (cause instanceof ProtocolError ? String(cause.apiId) : ''));
-      const why = [...new Set(causes.map(textOf))].join('; ');
+      const reason = [...new Set(causes.map(textOf))].join('; ');
       const stored = new Set<number>();
       for (const [at, record] of records.entries())
         if (unstored?.has(partitionOf(this.keyOf(record), this.partitions)) === false) stored.add(at);
       if (ids.every(id => REJECTIONS.includes(id)))
-        return { kind: 'rejected', why, stored, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
+        return { kind: 'rejected', reason, stored, isTooLarge: ids.some(id => TOO_LARGE.includes(id)) };
       if (ids.every(id => AMBIGUOUS.includes(id)))
-        return { kind: 'rejected', why, stored, isAmbiguous: true };
-      const remedy = certificateRemedy(causes[0], this.options.name) ?? this.remedyOf(ids.join(), why);
-      return { kind: 'failed', why, stored, remedy, isTimeout: ids.includes('REQUEST_TIMED_OUT') };
+        return { kind: 'rejected', reason, stored, isAmbiguous: true };
+      const remedy = certificateRemedy(causes[0], this.options.name) ?? this.remedyOf(ids.join(), reason);
+      return { kind: 'failed', reason, stored, remedy, isTimeout: ids.includes('REQUEST_TIMED_OUT') };
     }
   }
 
@@ -194,17 +194,17 @@ export class KafkaTarget implements Target {
     );
   }
 
-  private remedyOf(ids: string, why: string): string {
+  private remedyOf(ids: string, reason: string): string {
     const { name } = this.options;
     const kept = 'The messages are kept meanwhile.';
-    if (/UNSUPPORTED_VERSION/.test(ids) || /No usable implementation|Unsupported API/.test(why))
+    if (/UNSUPPORTED_VERSION/.test(ids) || /No usable implementation|Unsupported API/.test(reason))
       return `Use a server that offers the request versions ApiVersions 3, Metadata 9, Produce 7 and SaslAuthenticate 2, as Kafka does since 2.5. ${kept}`;
     if (/UNSUPPORTED_SASL|ILLEGAL_SASL/.test(ids))
       return `Set bridges.${name}.saslMechanism to one that this port offers. ${kept}`;
     if (/SASL/.test(ids)) return loginRemedy(name);
     if (/AUTHORIZATION/.test(ids))
       return `Allow the bridge's user to write to the topic ${this.topic}. ${kept}`;
-    if (/UNKNOWN_TOPIC/.test(ids) || /Unknown topic/.test(why))
+    if (/UNKNOWN_TOPIC/.test(ids) || /Unknown topic/.test(reason))
       return `Create the topic ${this.topic}. ${kept}`;
     return `Check Kafka, the addresses that it advertises, and whether its port needs TLS or a login. ${kept}`;
   }

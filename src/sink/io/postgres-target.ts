@@ -127,9 +127,9 @@ export class PostgresTarget implements Target {
       return STORED;
     } catch (error) {
       if (!mayBlameRow(error)) return this.failure(error);
-      const why = describe(error);
-      if (isDataError(error)) return { kind: 'rejected', why };
-      return { kind: 'rejected', why, remedy: this.remedyOf(error), isAmbiguous: true };
+      const reason = describe(error);
+      if (isDataError(error)) return { kind: 'rejected', reason };
+      return { kind: 'rejected', reason, remedy: this.remedyOf(error), isAmbiguous: true };
     }
   }
 
@@ -137,7 +137,7 @@ export class PostgresTarget implements Target {
     if (!(error instanceof pg.DatabaseError)) throw error;
     return {
       kind: 'failed',
-      why: describe(error),
+      reason: describe(error),
       remedy: this.remedyOf(error),
       isTimeout: error.code === QUERY_CANCELED,
     };

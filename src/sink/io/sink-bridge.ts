@@ -146,9 +146,9 @@ export class SinkBridge {
       isFull: () => sink.isFull,
       onMessage: delivery => this.isStoredToo(delivery) || sink.push(delivery),
       onReady: refusals => sink.onLocalReady(refusals),
-      onLost: why => {
+      onLost: reason => {
         this.deadLetters.forgetStored();
-        sink.onLocalLost(why);
+        sink.onLocalLost(reason);
       },
     });
   }

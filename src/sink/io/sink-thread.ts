@@ -43,7 +43,7 @@ export class SinkThread {
       pool
         .then(started => started.run(task, { transferList }))
         .catch(
-          (error: Error): Outcome => ({ kind: 'failed', why: `its thread has failed: ${error.message}` }),
+          (error: Error): Outcome => ({ kind: 'failed', reason: `its thread has failed: ${error.message}` }),
         );
     let last = Promise.resolve<Outcome>({ kind: 'stored' });
     this.openCount++;

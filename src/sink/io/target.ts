@@ -52,7 +52,7 @@ export class SetupError extends Error {
 
 export function failureOf(error: unknown, name: string): Outcome {
   const remedy = error instanceof SetupError ? error.remedy : certificateRemedy(error, name);
-  return { kind: 'failed', why: textOf(error), remedy };
+  return { kind: 'failed', reason: textOf(error), remedy };
 }
 
 export function certificateRemedy(error: unknown, name: string): string | undefined {

@@ -15,14 +15,14 @@ const CLASSES: Readonly<Record<SinkKind, () => Promise<new (options: TargetOptio
   http: async () => (await import('./http-target.js')).HttpTarget,
 };
 
-interface Connection {
+interface OpenTarget {
   readonly target: Promise<Target>;
   /** The outcome of the last batch. */
   last: Promise<Outcome>;
 }
 
-const SKIPPED: Outcome = { kind: 'failed', why: 'the batch before has failed' };
-const connections = new Map<number, Connection>();
+const SKIPPED: Outcome = { kind: 'failed', reason: 'the batch before has failed' };
+const connections = new Map<number, OpenTarget>();
 
 export function runSinkTask({ handle, write }: SinkTask): Promise<Outcome> | Outcome {
   if (write === undefined) {
@@ -64,8 +64,8 @@ async function writeInTurn(
   if ((await before).kind !== 'stored') return SKIPPED;
   let timer: NodeJS.Timeout | undefined;
   const overdue = new Promise<Outcome>(resolve => {
-    const why = `no answer came within ${settings.timeoutMs / 1_000} s`;
-    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', why, isTimeout: true });
+    const reason = `no answer came within ${settings.timeoutMs / 1_000} s`;
+    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', reason, isTimeout: true });
   });
   return Promise.race([send(), overdue]).finally(() => clearTimeout(timer));
 }

@@ -273,7 +273,7 @@ class RelayedCaller implements BidiHandler<Uint8Array> {
     this.thread.callEnded(this.number);
   }
 
-  room(): void {
+  writable(): void {
     this.isFull = false;
     this.updateFlow();
   }

@@ -311,7 +311,7 @@ export class KvRelay implements Closable {
     const own = this.byStore.get(store);
     if (own !== undefined) return new Promise(resolve => own.thread.steer(order, resolve));
     const { uplink } = this;
-    if (uplink !== undefined) return uplink.rpc.client(kvService).steer.ask({ store, order });
+    if (uplink !== undefined) return uplink.rpc.client(kvService).steer.request({ store, order });
     return NO_STORE;
   }
 
@@ -322,7 +322,7 @@ export class KvRelay implements Closable {
     const { uplink } = this;
     return uplink === undefined
       ? NO_STORE
-      : uplink.rpc.client(kvService).state.ask({ store, order: request });
+      : uplink.rpc.client(kvService).state.request({ store, order: request });
   }
 
   /** Transfers the leaderships of this node's stores and waits, except for those that no other store can take. */

@@ -64,10 +64,10 @@ export class Refusals {
    * Records a refusal. Returns true once a minute, when the sender may be answered too. `isTheirs` means that the other
    * side refused.
    */
-  note(address: Address, why: Refusal['why'], detail: string, isTheirs = false): boolean {
+  note(address: Address, reason: Refusal['why'], detail: string, isTheirs = false): boolean {
     const nowMs = this.env.clock.monotonicMs();
-    const key = `${why} ${address}`;
-    const row = this.rows.get(key) ?? this.rowOfHost(address, why) ?? this.newRow(key, address, why);
+    const key = `${reason} ${address}`;
+    const row = this.rows.get(key) ?? this.rowOfHost(address, reason) ?? this.newRow(key, address, reason);
     row.count += 1;
     row.lastMs = this.env.clock.wallMs();
     if (detail !== '') row.detail = detail.slice(0, DETAIL_UNITS_MAX);
@@ -75,7 +75,7 @@ export class Refusals {
     row.loggedMs = nowMs;
     this.env.log.warn(
       { address, detail: row.detail, count: row.count },
-      isTheirs ? REFUSED_MESSAGE : LOG_MESSAGES[why],
+      isTheirs ? REFUSED_MESSAGE : LOG_MESSAGES[reason],
     );
     return true;
   }
@@ -91,21 +91,28 @@ export class Refusals {
   }
 
   /** The latest row of the same host, when it has as many as it may have. */
-  private rowOfHost(address: Address, why: Refusal['why']): Row | undefined {
+  private rowOfHost(address: Address, reason: Refusal['why']): Row | undefined {
     const host = hostOf(address);
     let count = 0;
     let latest: Row | undefined;
     for (const row of this.rows.values()) {
-      if (row.why !== why || hostOf(row.address) !== host) continue;
+      if (row.why !== reason || hostOf(row.address) !== host) continue;
       count += 1;
       latest = row;
     }
     return count >= ROWS_PER_HOST_MAX ? latest : undefined;
   }
 
-  private newRow(key: string, address: Address, why: Refusal['why']): Row {
+  private newRow(key: string, address: Address, reason: Refusal['why']): Row {
     if (this.rows.size >= REFUSALS_MAX) this.dropQuietest();
-    const row: Row = { address, why, detail: '', count: 0, lastMs: 0, loggedMs: Number.NEGATIVE_INFINITY };
+    const row: Row = {
+      address,
+      why: reason,
+      detail: '',
+      count: 0,
+      lastMs: 0,
+      loggedMs: Number.NEGATIVE_INFINITY,
+    };
     this.rows.set(key, row);
     return row;
   }

@@ -12,7 +12,7 @@ import { ProbeList } from './probe-list.js';
 import { Relays } from './relays.js';
 
 /** Hosts that are asked to probe for us (SWIM's k). */
-const RELAYS_ASKED = 3;
+const RELAYS_REQUESTED = 3;
 
 /**
  * On slow links, a probe waits at least this many round trips for a direct answer, and INDIRECT_ROUND_TRIPS more for
@@ -37,7 +37,7 @@ const NACK_AFTER_MAX_MS = 10_000;
 const SEQUENCE_MAX = 0x3fff_ffff;
 
 /** The sequence number of pings whose ack is ignored. */
-const UNASKED = 0;
+const NOT_REQUESTED = 0;
 
 /** A target's round-trip time is forgotten after this many answered probes in a row without a datagram from it. */
 const UNMEASURED_PROBES = 3;
@@ -155,7 +155,12 @@ export class Detector {
   /** Pings a suspect outside the probe order, so that it can refute the suspicion. */
   remind({ record: { id, address }, suspicion }: Member): void {
     const suspected = suspicion?.incarnation ?? -1;
-    this.outbox.push(address, id, 'datagram', { kind: 'ping', sequence: UNASKED, target: id, suspected });
+    this.outbox.push(address, id, 'datagram', {
+      kind: 'ping',
+      sequence: NOT_REQUESTED,
+      target: id,
+      suspected,
+    });
   }
 
   private begin(nowMs: number): void {
@@ -211,8 +216,8 @@ export class Detector {
       this.counters.indirectProbes += 1;
       probe.hasRelays = true;
       probe.nacksMissing += 1;
-      const asked = { kind: 'ping-request', sequence, target: id, address, nackAfterMs } as const;
-      this.outbox.push(relay.record.address, relay.record.id, 'datagram', asked);
+      const requested = { kind: 'ping-request', sequence, target: id, address, nackAfterMs } as const;
+      this.outbox.push(relay.record.address, relay.record.id, 'datagram', requested);
     }
   }
 
@@ -221,9 +226,9 @@ export class Detector {
     const { list } = this.view.members;
     const relays: Member[] = [];
     const from = below(this.env.random, list.length);
-    for (let tries = 0; tries < 4 * RELAYS_ASKED && relays.length < RELAYS_ASKED; tries++) {
+    for (let tries = 0; tries < 4 * RELAYS_REQUESTED && relays.length < RELAYS_REQUESTED; tries++) {
       // A short list is walked, so that the only relay there is will be found.
-      const isShort = list.length <= 4 * RELAYS_ASKED;
+      const isShort = list.length <= 4 * RELAYS_REQUESTED;
       if (isShort && tries >= list.length) break;
       const at = isShort ? (from + tries) % list.length : below(this.env.random, list.length);
       const relay = list[at]!;
@@ -261,7 +266,7 @@ export class Detector {
   onAck(sequence: number, target: HostId, from: HostId, path: Path, nowMs: number): void {
     const probe = this.probeOf(sequence, target);
     if (probe === undefined) {
-      if (from === target) this.relays.onAnswer('ack', sequence, target);
+      if (from === target) this.relays.onResponse('ack', sequence, target);
       return;
     }
     if (from === target) {
@@ -296,21 +301,27 @@ export class Detector {
   /** Handles the answer that another host has the address of `target`, which proves a restart. */
   onMistaken(sequence: number, target: HostId): void {
     const isMine = this.probeOf(sequence, target) !== undefined;
-    if (!isMine && !this.relays.onAnswer('mistaken', sequence, target)) return;
+    if (!isMine && !this.relays.onResponse('mistaken', sequence, target)) return;
     const member = this.view.members.get(target);
     if (member !== undefined) this.view.gone(target, member.record.incarnation, 'replaced', this.own.id);
   }
 
   onPingRequest(
-    asked: { kind: 'ping-request'; sequence: number; target: HostId; address: Address; nackAfterMs: number },
+    requested: {
+      kind: 'ping-request';
+      sequence: number;
+      target: HostId;
+      address: Address;
+      nackAfterMs: number;
+    },
     requester: HostId,
     requesterAddress: Address,
     nowMs: number,
   ): void {
-    const nackAfterMs = Math.min(NACK_AFTER_MAX_MS, Math.max(0, asked.nackAfterMs));
-    const target = this.view.members.get(asked.target);
+    const nackAfterMs = Math.min(NACK_AFTER_MAX_MS, Math.max(0, requested.nackAfterMs));
+    const target = this.view.members.get(requested.target);
     const suspected = target === undefined ? -1 : accused(target);
-    const bounded = { ...asked, nackAfterMs };
+    const bounded = { ...requested, nackAfterMs };
     this.relays.begin(bounded, requester, requesterAddress, this.nextSequence(), suspected, nowMs);
   }
 

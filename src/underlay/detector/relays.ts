@@ -38,16 +38,16 @@ export class Relays {
 
   /** `sequence` is this host's own number for the ping that it sends now. */
   begin(
-    asked: Extract<Message, { kind: 'ping-request' }>,
+    requested: Extract<Message, { kind: 'ping-request' }>,
     requester: HostId,
     requesterAddress: Address,
     sequence: number,
     suspected: number,
     nowMs: number,
   ): void {
-    const { target, address } = asked;
+    const { target, address } = requested;
     if (this.bySequence.size >= RELAYED_MAX) {
-      this.answer('nack', asked.sequence, target, requester, requesterAddress);
+      this.response('nack', requested.sequence, target, requester, requesterAddress);
       return;
     }
     const relayed: Relayed = {
@@ -55,17 +55,17 @@ export class Relays {
       target,
       requester,
       requesterAddress,
-      requesterSequence: asked.sequence,
+      requesterSequence: requested.sequence,
       dueMs: 0,
       heapIndex: -1,
     };
     this.bySequence.set(sequence, relayed);
-    this.deadlines.set(relayed, nowMs + asked.nackAfterMs);
+    this.deadlines.set(relayed, nowMs + requested.nackAfterMs);
     this.outbox.push(address, target, 'datagram', { kind: 'ping', sequence, target, suspected });
   }
 
   /** Forwards an answer from the target's address. Returns false if no requester is waiting for it. */
-  onAnswer(kind: 'ack' | 'mistaken', sequence: number, target: HostId): boolean {
+  onResponse(kind: 'ack' | 'mistaken', sequence: number, target: HostId): boolean {
     const relayed = this.bySequence.get(sequence);
     if (relayed === undefined || relayed.target !== target) return false;
     this.end(relayed, kind);
@@ -80,10 +80,16 @@ export class Relays {
 
   private end(relayed: Relayed, kind: 'ack' | 'nack' | 'mistaken'): void {
     this.bySequence.delete(relayed.sequence);
-    this.answer(kind, relayed.requesterSequence, relayed.target, relayed.requester, relayed.requesterAddress);
+    this.response(
+      kind,
+      relayed.requesterSequence,
+      relayed.target,
+      relayed.requester,
+      relayed.requesterAddress,
+    );
   }
 
-  private answer(
+  private response(
     kind: 'ack' | 'nack' | 'mistaken',
     sequence: number,
     target: HostId,

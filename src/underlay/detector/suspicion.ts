@@ -56,7 +56,7 @@ export class Suspicion implements Timed {
   private reminders = 0;
   private lastReminders = 0;
   /** A reminder was sent, and its answer has not been checked yet. */
-  private isAsked = false;
+  private isRequested = false;
   private readonly remindEachMs: number;
   private readonly minMs: number;
   /** Confirmations that can be had: fewer than {@link CONFIRMATIONS} when there are not enough healthy hosts. */
@@ -107,7 +107,7 @@ export class Suspicion implements Timed {
   /** When the suspect is to be judged, reminded, or given up if {@link isOver} then. */
   nextMs(): number {
     const { probeTimeoutMs } = this.timing;
-    if (this.isAsked) return this.remindedMs + probeTimeoutMs;
+    if (this.isRequested) return this.remindedMs + probeTimeoutMs;
     const endMs = this.endMs();
     const last = LAST_REMINDERS[this.lastReminders];
     if (last === undefined) return Math.max(endMs, this.remindedMs + probeTimeoutMs);
@@ -117,13 +117,13 @@ export class Suspicion implements Timed {
 
   /** True when the suspect was reminded to the last and did not answer. */
   isOver(nowMs: number): boolean {
-    return !this.isAsked && this.lastReminders === LAST_REMINDERS.length && nowMs >= this.nextMs();
+    return !this.isRequested && this.lastReminders === LAST_REMINDERS.length && nowMs >= this.nextMs();
   }
 
   /** True, once, when it was reminded and has not been heard since; `heardMs`: when it was heard last. */
   isSilent(nowMs: number, heardMs: number): boolean {
-    if (!this.isAsked || nowMs < this.nextMs()) return false;
-    this.isAsked = false;
+    if (!this.isRequested || nowMs < this.nextMs()) return false;
+    this.isRequested = false;
     return heardMs < this.remindedMs;
   }
 
@@ -142,9 +142,9 @@ export class Suspicion implements Timed {
   }
 
   /** `isAsked`: this host was among those that did remind the suspect. */
-  onReminded(nowMs: number, isAsked: boolean): void {
+  onReminded(nowMs: number, isRequested: boolean): void {
     if (this.isEnding(nowMs)) this.lastReminders += 1;
-    this.isAsked = isAsked;
+    this.isRequested = isRequested;
     this.remindedMs = nowMs;
     this.reminders += 1;
   }

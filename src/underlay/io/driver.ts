@@ -224,13 +224,13 @@ export class UnderlayDriver {
     return true;
   }
 
-  private refuse(why: 'key' | 'replay' | 'stale' | 'malformed', from: Address): void {
+  private refuse(reason: 'key' | 'replay' | 'stale' | 'malformed', from: Address): void {
     const { counters, machine } = this;
-    if (why === 'key') counters.refusedKey++;
-    else if (why === 'replay') counters.refusedReplay++;
-    else if (why === 'stale') counters.refusedStale++;
+    if (reason === 'key') counters.refusedKey++;
+    else if (reason === 'replay') counters.refusedReplay++;
+    else if (reason === 'stale') counters.refusedStale++;
     else counters.refusedMalformed++;
-    this.act(() => machine.receiveSealed(from, why === 'stale' ? 'replay' : why));
+    this.act(() => machine.receiveSealed(from, reason === 'stale' ? 'replay' : reason));
   }
 
   private unreachable(to: Address, path: Path): void {

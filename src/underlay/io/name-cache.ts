@@ -47,7 +47,7 @@ export class NameCache {
     if (name === undefined) return done(undefined);
     const isKnown = name.ip !== undefined;
     if (nowMs < name.untilMs) return done(name.ip);
-    if (name.waiting === undefined) this.ask(host, name);
+    if (name.waiting === undefined) this.request(host, name);
     if (isKnown) return done(name.ip);
     if (name.waiting!.length >= WAITING_MAX) return done(undefined);
     name.waiting!.push(done);
@@ -69,7 +69,7 @@ export class NameCache {
     return false;
   }
 
-  private ask(host: string, name: Name): void {
+  private request(host: string, name: Name): void {
     name.waiting = [];
     this.queue.push(host);
     this.next();
@@ -82,13 +82,13 @@ export class NameCache {
       this.underWay++;
       lookup(host, { family: this.family }, (error, ip) => {
         this.underWay--;
-        this.answer(host, error === null ? ip : undefined);
+        this.response(host, error === null ? ip : undefined);
         this.next();
       });
     }
   }
 
-  private answer(host: string, ip: string | undefined): void {
+  private response(host: string, ip: string | undefined): void {
     const name = this.names.get(host)!;
     const nowMs = performance.now();
     if (ip === undefined) this.failures++;

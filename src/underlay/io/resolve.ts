@@ -130,11 +130,11 @@ export class SeedResolver {
 
   private async serviceAddresses(name: string): Promise<Address[]> {
     const records = (await this.resolver.resolveSrv(name)).slice(0, SRV_TARGETS_MAX);
-    const answers = await Promise.allSettled(
+    const responses = await Promise.allSettled(
       records.map(({ name: target, port }) => hostAddresses(formatAddress(target, port))),
     );
-    const addresses = answers.flatMap(answer => (answer.status === 'fulfilled' ? answer.value : []));
-    const failed = answers.find(answer => answer.status === 'rejected');
+    const addresses = responses.flatMap(response => (response.status === 'fulfilled' ? response.value : []));
+    const failed = responses.find(response => response.status === 'rejected');
     if (addresses.length === 0 && failed !== undefined) throw failed.reason;
     return addresses;
   }

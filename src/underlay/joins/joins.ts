@@ -22,8 +22,8 @@ const NOTICE_GAP_MS = 1_000;
 const NOTICES_PER_SECOND = 32;
 
 /** The rate limits of joins that ask an unknown sender for its record. */
-const ASK_GAP_MS = 1_000;
-const ASKS_PER_SECOND = 16;
+const REQUEST_GAP_MS = 1_000;
+const REQUESTS_PER_SECOND = 16;
 
 /** One in this many joins to lost hosts also goes by stream, for networks that drop datagrams. */
 const STREAM_SEARCHES = 2;
@@ -56,7 +56,7 @@ export class Joins {
   private readonly onContact: OnContact;
   private readonly notices = new Pace<HostId>(NOTICE_GAP_MS, NOTICES_PER_SECOND);
   private readonly corrections = new Pace<HostId>(CORRECTION_GAP_MS, CORRECTIONS_PER_SECOND);
-  private readonly asks = new Pace<HostId>(ASK_GAP_MS, ASKS_PER_SECOND);
+  private readonly requests = new Pace<HostId>(REQUEST_GAP_MS, REQUESTS_PER_SECOND);
   private searches = 0;
 
   constructor(context: Context, view: View, missingStores: MissingStores, onContact: OnContact) {
@@ -79,7 +79,7 @@ export class Joins {
 
   /** Hosts that were told or asked something lately. */
   get paced(): number {
-    return this.notices.size + this.asks.size + this.corrections.size;
+    return this.notices.size + this.requests.size + this.corrections.size;
   }
 
   tick(nowMs: number): void {
@@ -128,7 +128,7 @@ export class Joins {
     const { record, expected, reply } = join;
     if (!isHostRecord(record)) return;
     const wallMs = this.env.clock.wallMs();
-    if (path === 'datagram') this.seeds.onAnswer(from, record.address, record.id, wallMs);
+    if (path === 'datagram') this.seeds.onResponse(from, record.address, record.id, wallMs);
     if (record.id === this.own.id) return;
     const wasLost = this.healer.get(record.id) !== undefined;
     const outcome = this.view.alive(record, true);
@@ -150,10 +150,10 @@ export class Joins {
     }
     // A join from an address other than the advertised one (NAT, a service address) is answered at its source, so that
     // the sender knows that its seed has answered.
-    if (reply) this.answer(path === 'datagram' ? from : record.address, record.id, outcome === 'new', path);
+    if (reply) this.response(path === 'datagram' ? from : record.address, record.id, outcome === 'new', path);
   }
 
-  private answer(to: Address, id: HostId, isNew: boolean, path: Path): void {
+  private response(to: Address, id: HostId, isNew: boolean, path: Path): void {
     this.join(to, id, false, path);
     if (!isNew) return;
     let left = DATAGRAM_BUDGET_BYTES / 2;
@@ -230,7 +230,8 @@ export class Joins {
     const to = known ?? (path === 'datagram' ? from : undefined);
     if (to === undefined) return;
     if (tombstone !== undefined && incarnation <= tombstone.incarnation) this.notice(id, to, path);
-    else if (this.asks.allows(paceKey(id, path), this.env.clock.monotonicMs())) this.join(to, id, true, path);
+    else if (this.requests.allows(paceKey(id, path), this.env.clock.monotonicMs()))
+      this.join(to, id, true, path);
   }
 
   /** Handles a notice that `from` considers this host gone: refutes it and sends the new record at once. */
@@ -241,9 +242,9 @@ export class Joins {
       this.view.gone(this.own.id, incarnation, reason, from);
     if (isEvicted) return;
     const to = this.view.members.get(from)?.record.address ?? this.healer.get(from)?.record.address;
-    const answerTo = to ?? (path === 'datagram' ? fromAddress : undefined);
-    if (answerTo !== undefined && this.asks.allows(paceKey(from, path), this.env.clock.monotonicMs()))
-      this.join(answerTo, from, true, path);
+    const responseTo = to ?? (path === 'datagram' ? fromAddress : undefined);
+    if (responseTo !== undefined && this.requests.allows(paceKey(from, path), this.env.clock.monotonicMs()))
+      this.join(responseTo, from, true, path);
   }
 }
 

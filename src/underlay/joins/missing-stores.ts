@@ -12,7 +12,7 @@ const REMEMBERED_MAX = 32;
 
 /** About this many hosts of a cluster ask in each round, and each asks at most `ASKED_MAX` addresses of a kind. */
 const SENDERS = 3;
-const ASKED_MAX = 8;
+const REQUESTED_MAX = 8;
 
 /**
  * Schedules joins to the addresses at which a missing store may return, however its host went. A node that returns with
@@ -71,14 +71,14 @@ export class MissingStores {
     if (hosts > SENDERS && below(env.random, hosts) >= SENDERS) return [];
     const known = this.source!.missingHosts().map(host => this.addresses.get(host));
     const hasUnknown = known.includes(undefined);
-    const asked = this.someOf(hasUnknown ? [...known, ...silentSeeds()] : known);
-    if (!hasUnknown && this.source!.keySpaces().length > 0) return asked;
-    return [...new Set([...asked, ...this.someOf(this.remembered)])];
+    const requested = this.someOf(hasUnknown ? [...known, ...silentSeeds()] : known);
+    if (!hasUnknown && this.source!.keySpaces().length > 0) return requested;
+    return [...new Set([...requested, ...this.someOf(this.remembered)])];
   }
 
   private someOf(all: Iterable<Address | undefined>): Address[] {
     const addresses = [...new Set(all)].filter(address => address !== undefined);
-    while (addresses.length > ASKED_MAX)
+    while (addresses.length > REQUESTED_MAX)
       addresses.splice(below(this.context.env.random, addresses.length), 1);
     return addresses;
   }

@@ -61,7 +61,7 @@ export class Seeds {
   due(nowMs: number, hosts: number, isInView: (address: Address, host: HostId) => boolean): SeedTry[] {
     const { seedRetryMs, seedRetryMaxMs } = this.timing;
     const pauseMsMax = Math.min(seedRetryMaxMs, seedRetryMs * Math.max(hosts, this.byAddress.size, 2));
-    const ask: SeedTry[] = [];
+    const request: SeedTry[] = [];
     for (const seed of this.byAddress.values()) {
       if (seed.dueMs > nowMs) continue;
       if (isInView(seed.address, seed.host)) {
@@ -72,14 +72,14 @@ export class Seeds {
       seed.tries += 1;
       seed.dueMs = nowMs + jittered(this.random, seed.pauseMs);
       seed.pauseMs = Math.min(pauseMsMax, seed.pauseMs * 2);
-      ask.push({ address: seed.address, path: seed.tries % STREAM_EVERY === 0 ? 'stream' : 'datagram' });
+      request.push({ address: seed.address, path: seed.tries % STREAM_EVERY === 0 ? 'stream' : 'datagram' });
     }
     this.plan();
-    return ask;
+    return request;
   }
 
   /** A host answered a join from `from`, and advertises itself as `advertised`. */
-  onAnswer(from: Address, advertised: Address, host: HostId, wallMs: number): void {
+  onResponse(from: Address, advertised: Address, host: HostId, wallMs: number): void {
     for (const address of from === advertised ? [from] : [from, advertised]) {
       const seed = this.byAddress.get(address);
       if (seed === undefined) continue;

@@ -235,10 +235,10 @@ export class View {
         this.gone(member.record.id, due.incarnation, 'failed', this.own.id);
         onFailed(member.record);
       } else {
-        const isAsked = due.isEnding(nowMs) || this.isAmong(due.remindersWanted);
-        due.onReminded(nowMs, isAsked);
+        const isRequested = due.isEnding(nowMs) || this.isAmong(due.remindersWanted);
+        due.onReminded(nowMs, isRequested);
         suspicions.set(due, due.nextMs());
-        if (isAsked) remind(member);
+        if (isRequested) remind(member);
       }
     }
   }

@@ -214,7 +214,7 @@ const REASONS: readonly GoneReason[] = ['failed', 'left', 'replaced', 'evicted']
 const packetTable = new PacketTable();
 const pingTable = new Ping();
 const pingRequestTable = new PingRequest();
-const answerTable = new Answer();
+const responseTable = new Answer();
 const joinTable = new Join();
 const aliveTable = new Alive();
 const suspectTable = new Suspect();
@@ -266,11 +266,11 @@ function readMessage(packet: PacketTable, at: number): Message | undefined {
     case Kind.PingRequest:
       return readPingRequest(packet.messages(at, pingRequestTable));
     case Kind.Ack:
-      return readAnswer('ack', packet.messages(at, answerTable));
+      return readResponse('ack', packet.messages(at, responseTable));
     case Kind.Nack:
-      return readAnswer('nack', packet.messages(at, answerTable));
+      return readResponse('nack', packet.messages(at, responseTable));
     case Kind.Mistaken:
-      return readAnswer('mistaken', packet.messages(at, answerTable));
+      return readResponse('mistaken', packet.messages(at, responseTable));
     case Kind.Join:
       return readJoin(packet.messages(at, joinTable));
     case Kind.Alive:
@@ -330,7 +330,7 @@ function readPingRequest(table: PingRequest): Message {
   };
 }
 
-function readAnswer(kind: 'ack' | 'nack' | 'mistaken', table: Answer): Message {
+function readResponse(kind: 'ack' | 'nack' | 'mistaken', table: Answer): Message {
   return { kind, sequence: table.sequence(), target: checkedInteger(table.target()) };
 }
 

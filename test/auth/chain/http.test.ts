@@ -1,6 +1,6 @@
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, vi } from 'vitest';
-import { AnswerCache } from '../../../src/auth/chain/answer-cache.js';
+import { ResponseCache } from '../../../src/auth/chain/response-cache.js';
 import { PublishAcl } from '../../../src/mqtt/auth/publish-acl.js';
 import { $, fileWith, NOW_SECONDS, SOON_MS, serve, startRig } from './rig.js';
 
@@ -316,7 +316,7 @@ describe('a server for rights', () => {
 });
 
 it('keeps a bounded number of answers', async () => {
-  const cache = new AnswerCache<string>({ wallMs: () => 0, monotonicMs: () => 0 }, 60, 4);
+  const cache = new ResponseCache<string>({ wallMs: () => 0, monotonicMs: () => 0 }, 60, 4);
   const keys = [...'abcdefgh', 'long'.repeat(300)];
   for (const key of keys) await cache.get(key, async () => key);
   expect(keys.filter(key => cache.get(key, async () => '') === key)).toEqual([...'efgh']);

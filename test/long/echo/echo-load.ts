@@ -93,7 +93,7 @@ export class Load {
       const request = method === 'once' ? `${this.prefix}${this.issued++}` : `${at}.${turn}`;
       const open = { sinceMs: performance.now() };
       counter.open.add(open);
-      const result = await this.client[method].ask(request, { deadlineMs });
+      const result = await this.client[method].request(request, { deadlineMs });
       counter.open.delete(open);
       counter.record(result, performance.now() - open.sinceMs);
       if (method === 'once') this.recordOutcome(request, result);

@@ -125,7 +125,7 @@ class EchoNode {
     ask: ({ method, requests, deadlineMs }) =>
       Promise.all(
         requests.map(async request => {
-          const result = await this.client[method].ask(request, { deadlineMs });
+          const result = await this.client[method].request(request, { deadlineMs });
           return result.kind === 'ok' ? result.value : `${result.kind}: ${result.detail}`;
         }),
       ),

@@ -24,7 +24,7 @@ function row(queueDropped: number, drop?: BridgeDrop): BridgeRow {
 /** Returns the severities that an operator sees at `nowMs`, after the bridge's node has taken `readings` a second apart. */
 async function severities(readings: readonly BridgeRow[], now: BridgeRow, nowMs: number): Promise<string[]> {
   const losses = readings.reduce((before, one, at) => withLosses(before, one, at * 1_000), undefined);
-  const answers = [{ id: 1, name: 'a', isSelf: true, value: [{ ...now, losses }] }];
+  const responses = [{ id: 1, name: 'a', isSelf: true, value: [{ ...now, losses }] }];
   const session = {
     tenant: 't',
     clientId: '$bridge/up',
@@ -32,7 +32,7 @@ async function severities(readings: readonly BridgeRow[], now: BridgeRow, nowMs:
     queueDropped: now.backlog!.dropped,
   };
   const clients = { list: async () => ({ items: [session] }) } as never;
-  const report = await reportBridges({ answers, missing: [] }, clients, nowMs);
+  const report = await reportBridges({ responses, missing: [] }, clients, nowMs);
   return bridgeFindings(report, nowMs).map(({ severity }) => severity);
 }
 

@@ -8,15 +8,15 @@ function withLeavingClient() {
   const described = { ...CLIENT, live: { connection: { node: 'a' } }, stored: { isAttached: true } };
   return {
     silent: [],
-    askAll: async question => [question === 'describe' ? { items: [described] } : null],
-    askAny: vi.fn(async () => ({ kind: 'ok', value: [] })),
+    requestAll: async question => [question === 'describe' ? { items: [described] } : null],
+    requestAny: vi.fn(async () => ({ kind: 'ok', value: [] })),
   };
 }
 
 it('ends the stored session of a client that disconnects meanwhile, as the runner of a deleted queue does', async () => {
   const context = withLeavingClient();
   await changeSession(context, CLIENT, { kind: 'end' });
-  expect(context.askAny.mock.calls).toEqual([['changeStored', { ...CLIENT, change: { kind: 'end' } }]]);
+  expect(context.requestAny.mock.calls).toEqual([['changeStored', { ...CLIENT, change: { kind: 'end' } }]]);
 });
 
 it('refuses another change of that session, because its expiry and its will are not known yet', async () => {

@@ -41,7 +41,7 @@ describe('a drain', () => {
     expect(await drain(nodes, 2)).toBe('begun');
     expect(await drain(nodes, 2)).toBe('begun');
     expect(await drain(nodes, 3)).toMatch(/^c is needed: .* \(b is being drained\)/);
-    await nodes.at(1).ask(2, { kind: 'undrain' });
+    await nodes.at(1).request(2, { kind: 'undrain' });
     expect(await drain(nodes, 3)).toBe('begun');
     nodes.at(3).machine = new Maintenance();
     expect(await drain(nodes, 1)).toBe('begun');

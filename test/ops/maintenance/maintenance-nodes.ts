@@ -75,13 +75,13 @@ class Node implements MaintenanceSource {
     );
   }
 
-  async ask(host: number, wanted: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
+  async request(host: number, wanted: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {
     const { cluster } = this;
     if (cluster.mute.has(host)) return rpcFailure('deadline', 'no answer within 1.5 s');
     await cluster.delay();
     const { machine, decider } = cluster.at(host);
     machine.apply(ORDER.request.parse({ order: wanted }).order, 0);
-    const report = ORDER.answer.parse({
+    const report = ORDER.response.parse({
       phase: machine.phase,
       isForGood: machine.isForGood,
       isShedding: machine.isShedding,
@@ -98,6 +98,6 @@ class Node implements MaintenanceSource {
   async forward(host: number, wanted: Drain): Promise<RpcResult<DrainVerdict>> {
     const { order } = DRAIN.request.parse({ order: wanted });
     const answer = await this.cluster.at(host).decider.request(host, order);
-    return answer.kind === 'ok' ? { kind: 'ok', value: DRAIN.answer.parse(answer.value) } : answer;
+    return answer.kind === 'ok' ? { kind: 'ok', value: DRAIN.response.parse(answer.value) } : answer;
   }
 }

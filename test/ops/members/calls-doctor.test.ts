@@ -3,11 +3,11 @@ import {
   callFindings,
   elsewhere,
   isUnreachable,
-  type Peer,
-  type Peers,
+  type NodeContact,
+  type NodeContacts,
 } from '../../../src/ops/members/calls-doctor.js';
-import type { NodeReport } from '../../../src/ops/members/peers.js';
-import { peersOf } from '../../../src/ops/members/peers.js';
+import type { NodeReport } from '../../../src/ops/members/contacts.js';
+import { contactsOf } from '../../../src/ops/members/contacts.js';
 import type { Reached } from '../../../src/ops/members/reach.js';
 import type { RpcFailure } from '../../../src/rpc/failure.js';
 import type { ServerRow } from '../../../src/rpc/service-view.js';
@@ -17,11 +17,11 @@ const B = member('b');
 const PORT = '10.0.0.98:4801';
 const FAILURE: RpcFailure = { kind: 'unavailable', detail: 'no connection to server 98' };
 
-function peer(change: Partial<Peer> = {}): Peer {
+function peer(change: Partial<NodeContact> = {}): NodeContact {
   return { address: PORT, isDraining: false, isBroken: false, answer: undefined, ...change };
 }
 
-function answering(host: number, ...findings: string[]): Peer {
+function answering(host: number, ...findings: string[]): NodeContact {
   const told: NodeReport = {
     ...LOAD,
     host,
@@ -35,10 +35,10 @@ function answering(host: number, ...findings: string[]): Peer {
   return peer({ answer: { kind: 'ok', value: told } });
 }
 
-function findings(of: Peer, change: Parameters<typeof member>[1] = {}, tcp?: Reached) {
+function findings(of: NodeContact, change: Parameters<typeof member>[1] = {}, tcp?: Reached) {
   const reached = new Map(tcp === undefined ? [] : [[PORT, tcp]]);
   const host = member('b', change);
-  return callFindings({ report: report([host]), reached, peers: new Map([[host.id, of]]) });
+  return callFindings({ report: report([host]), reached, contacts: new Map([[host.id, of]]) });
 }
 
 describe('a host that calls do not reach', () => {
@@ -84,7 +84,7 @@ describe('a host that calls do not reach', () => {
 describe('a finding of other nodes', () => {
   const c = member('c');
   const lostWords = 'd (10.0.0.100:4800) is lost for 12 s.';
-  const asked = (peers: Peers) => ({ report: report([B, c]), reached: new Map(), peers });
+  const asked = (contacts: NodeContacts) => ({ report: report([B, c]), reached: new Map(), contacts });
 
   it('is reported once, with the names of the nodes that made it', () => {
     const peers = new Map([
@@ -140,7 +140,7 @@ describe('peersOf', () => {
       begun: 0,
       failed: 0,
     };
-    const peers = peersOf([97, 98], [row, { ...row, host: 99 }], new Map([[97, FAILURE]]));
+    const peers = contactsOf([97, 98], [row, { ...row, host: 99 }], new Map([[97, FAILURE]]));
     expect([...peers]).toEqual([
       [97, { address: undefined, isDraining: false, isBroken: false, answer: FAILURE }],
       [98, { address: PORT, isDraining: true, isBroken: true, answer: undefined }],

@@ -24,7 +24,7 @@ function findings(change: Partial<DoctorInput> = {}): Finding[] {
     links: [],
     laggards: [],
     reached: new Map(),
-    peers: new Map(),
+    contacts: new Map(),
     ...change,
   });
 }
@@ -81,7 +81,7 @@ describe('a host that is kept out for its data', () => {
 
 describe('the settings of the nodes', () => {
   const reporting = (...all: Record<string, string>[]) => ({
-    peers: new Map(
+    contacts: new Map(
       all.map((settings, at) => {
         const value = {
           findings: [],

@@ -1,10 +1,10 @@
 import { createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import type { Answer } from '../../../src/control/answer.js';
+import type { Response } from '../../../src/control/response.js';
 import type { Route } from '../../../src/control/route.js';
 import type { Cluster } from '../../../src/node/cluster/cluster.js';
+import { requestOverNewConnection } from '../../../src/ops/members/contacts.js';
 import type { Members } from '../../../src/ops/members/members.js';
-import { askOverNewConnection } from '../../../src/ops/members/peers.js';
 import { serviceRoutes } from '../../../src/ops/members/service-routes.js';
 import type { ServicesReport } from '../../../src/ops/members/services.js';
 import { GrpcTransport } from '../../../src/rpc/io/grpc-transport.js';
@@ -35,7 +35,7 @@ beforeAll(async () => {
 });
 afterAll(() => cluster.close());
 
-async function ask(route: string, body?: object): Promise<Answer> {
+async function ask(route: string, body?: object): Promise<Response> {
   return call(routes, route, { body });
 }
 
@@ -72,15 +72,15 @@ describe('a report over a connection of its own', () => {
     const [server] = services.find(({ name }) => name === 'members')!.servers;
     const { address, id } = server!;
     const transport = new GrpcTransport();
-    expect(await askOverNewConnection(members.report, transport, Number(id), address)).toMatchObject({
+    expect(await requestOverNewConnection(members.report, transport, Number(id), address)).toMatchObject({
       kind: 'ok',
       value: { connections: 7, utilization: 0.5, health: 0 },
     });
-    expect(await askOverNewConnection(members.report, transport, 1, address)).toMatchObject({
+    expect(await requestOverNewConnection(members.report, transport, 1, address)).toMatchObject({
       kind: expect.not.stringMatching(/^ok$/),
     });
     const closed = `127.0.0.1:${await freePort()}`;
-    expect(await askOverNewConnection(members.report, transport, Number(id), closed)).toMatchObject({
+    expect(await requestOverNewConnection(members.report, transport, Number(id), closed)).toMatchObject({
       kind: 'unavailable',
     });
   });
@@ -90,7 +90,12 @@ describe('a report over a connection of its own', () => {
     const mute = createServer(socket => sockets.push(socket.on('error', () => undefined)));
     await new Promise<void>(resolve => mute.listen(0, '127.0.0.1', resolve));
     const { port } = mute.address() as { port: number };
-    const result = await askOverNewConnection(members.report, new GrpcTransport(), 1, `127.0.0.1:${port}`);
+    const result = await requestOverNewConnection(
+      members.report,
+      new GrpcTransport(),
+      1,
+      `127.0.0.1:${port}`,
+    );
     expect(result.kind).toBe('deadline');
     for (const socket of sockets) socket.destroy();
     await new Promise(resolve => mute.close(resolve));

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest';
-import type { Answer } from '../../../src/control/answer.js';
+import type { Response } from '../../../src/control/response.js';
 import type { Route } from '../../../src/control/route.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
@@ -84,7 +84,7 @@ beforeEach(() => {
   });
 });
 
-async function ask(route: string, body?: object): Promise<Answer> {
+async function ask(route: string, body?: object): Promise<Response> {
   return call(routes, route, { body });
 }
 

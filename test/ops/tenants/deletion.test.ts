@@ -26,7 +26,7 @@ describe('a deletion beside a lost node', () => {
     const access = {
       clock: { monotonicMs: () => 0 },
       nodes: () => [{ id: 1, name: 'a' }],
-      askAll: async () => ({ answers: [], silent: [] }),
+      requestAll: async () => ({ responses: [], silent: [] }),
       lost: () => ['d'],
       ...cluster,
     };
@@ -48,7 +48,7 @@ describe('a deletion beside a lost node', () => {
     ));
 
   it('stops if a member does not answer', () => {
-    const askAll = async () => ({ answers: [], silent: [{ id: 2, name: 'b' } as never] });
-    return expect(deleteWith({ askAll })).rejects.toThrow('node b did not answer');
+    const requestAll = async () => ({ responses: [], silent: [{ id: 2, name: 'b' } as never] });
+    return expect(deleteWith({ requestAll })).rejects.toThrow('node b did not answer');
   });
 });

@@ -182,7 +182,7 @@ describe('calls over gRPC', () => {
     b.serve('b');
     const body = Buffer.from('hello');
     for (const node of [a, b]) {
-      const result = await node.rpc.client(shop).echo.ask(body);
+      const result = await node.rpc.client(shop).echo.request(body);
       expect(result).toMatchObject({ kind: 'ok' });
     }
     const heard: string[] = [];
@@ -190,7 +190,7 @@ describe('calls over gRPC', () => {
       { key: 'b' },
       {
         message: message => void heard.push(Buffer.from(message).toString()),
-        room: () => undefined,
+        writable: () => undefined,
         ended: () => void heard.push('ended'),
         failed: ({ kind }) => void heard.push(kind),
       },

@@ -1,6 +1,6 @@
 import { NONCE_BYTES, PROOF_BYTES } from '../../../src/links/frames.js';
 import type { ConnectionHandler, Opener, Prover } from '../../../src/links/greeting.js';
-import type { Connection } from '../../../src/links/link.js';
+import type { LinkStream } from '../../../src/links/link.js';
 import type { LinkSet } from '../../../src/links/links.js';
 import type { Network } from '../network.js';
 import type { Thread } from './thread.js';
@@ -49,7 +49,7 @@ export class Pipe {
 }
 
 /** One end of a link's connection. The load is too low for any link to be held. */
-class Socket implements Connection {
+class Socket implements LinkStream {
   handler: ConnectionHandler | undefined;
   other!: Socket;
   readonly out: Pipe;
@@ -84,7 +84,7 @@ export function dial(
   to: Thread,
   linkSet: LinkSet,
   opener: Opener,
-): Connection {
+): LinkStream {
   const [near, far] = [new Socket(new Pipe(network, from, to)), new Socket(new Pipe(network, to, from))];
   [near.other, far.other, near.handler] = [far, near, opener];
   near.out.send(() => {

@@ -78,7 +78,7 @@ function call(world: World, one: Relayed) {
     { key: serverIdOf(22) },
     {
       message: bytes => heard.push(Buffer.from(bytes).toString()),
-      room: () => heard.push('room'),
+      writable: () => heard.push('room'),
       ended: () => heard.push('ended'),
       failed: ({ kind }) => heard.push(kind),
     },

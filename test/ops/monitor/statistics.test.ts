@@ -1,18 +1,23 @@
 import { describe, expect, it } from 'vitest';
 import { History, isWindow, windowOf } from '../../../src/ops/monitor/history.js';
 import { compactionFindings, mergeHistory, mergeStats } from '../../../src/ops/monitor/merge.js';
-import { eachFigure, Meter } from '../../../src/ops/monitor/meter.js';
+import { eachStatistic, Meter } from '../../../src/ops/monitor/meter.js';
 
 const START_MS = 1_800_000_000_000;
-const figures = (value: number) => eachFigure(() => value);
+const figures = (value: number) => eachStatistic(() => value);
 
 it('a compaction is suggested for data files that are large and mostly unused', () => {
   const node = (name: string, mib: number, unusedMib: number) => ({
     name,
     value: { dataFiles: { bytes: mib * 2 ** 20, unusedBytes: unusedMib * 2 ** 20 } },
   });
-  const answers = [node('a', 577, 555), node('b', 100, 99), node('c', 2000, 555), { name: 'old', value: {} }];
-  expect(compactionFindings({ answers } as never)).toMatchObject([
+  const responses = [
+    node('a', 577, 555),
+    node('b', 100, 99),
+    node('c', 2000, 555),
+    { name: 'old', value: {} },
+  ];
+  expect(compactionFindings({ responses } as never)).toMatchObject([
     { node: 'a', remedy: expect.stringContaining('shoalmq storage compact') },
   ]);
 });
@@ -49,11 +54,11 @@ describe('the history', () => {
   });
 
   it('is summed over the nodes that have a sample, and names those that did not answer', () => {
-    const answers = [
+    const responses = [
       [null, 1, 2],
       [null, null, 5],
-    ].map(values => ({ value: eachFigure(() => values) }));
-    const nodes = { answers, missing: ['c'] } as never;
+    ].map(values => ({ value: eachStatistic(() => values) }));
+    const nodes = { responses, missing: ['c'] } as never;
     expect(mergeHistory(nodes, { stepMs: 5_000, firstStep: 2, steps: 3 })).toMatchObject({
       atMs: [10_000, 15_000, 20_000],
       series: { connections: [null, 1, 7] },
@@ -74,7 +79,7 @@ it('the totals add up what the nodes lead, and count a retained message once in 
       dropped: { expired: 4, limit: 0 },
     },
   });
-  const { total } = mergeStats({ answers: [node('a', 10), node('b', 5)], missing: [] } as never, 0);
+  const { total } = mergeStats({ responses: [node('a', 10), node('b', 5)], missing: [] } as never, 0);
   expect(total).toMatchObject({
     connections: 4,
     offlineSessions: 2,

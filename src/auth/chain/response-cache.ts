@@ -4,16 +4,16 @@ import type { Clock } from '../../base/env.js';
 const KEY_LENGTH_MAX = 1024;
 
 /** Keeps answers for a while, and lets equal questions that are under way share one request. Failures are not kept. */
-export class AnswerCache<Answer> {
+export class ResponseCache<Response> {
   /** The monotonic time at which the answer ends that `get` has last returned at once. */
   lastUntilMs = 0;
   private readonly clock: Clock;
   private readonly keptMs: number;
   private readonly entriesMax: number;
-  private readonly remainingMsOf: (answer: Answer) => number;
-  private readonly underWay = new Map<string, Promise<Answer>>();
+  private readonly remainingMsOf: (response: Response) => number;
+  private readonly underWay = new Map<string, Promise<Response>>();
   /** New entries go to `young`. When it holds half of the allowed entries, it replaces `old`. */
-  private young = new Map<string, { readonly answer: Answer; readonly untilMs: number }>();
+  private young = new Map<string, { readonly answer: Response; readonly untilMs: number }>();
   private old: typeof this.young = new Map();
 
   /** `remainingMsOf` returns the time for which a new answer is valid by its own terms. It is kept no longer. */
@@ -21,7 +21,7 @@ export class AnswerCache<Answer> {
     clock: Clock,
     seconds: number,
     entriesMax: number,
-    remainingMsOf: (answer: Answer) => number = () => Number.POSITIVE_INFINITY,
+    remainingMsOf: (response: Response) => number = () => Number.POSITIVE_INFINITY,
   ) {
     this.clock = clock;
     this.keptMs = seconds * 1_000;
@@ -30,7 +30,7 @@ export class AnswerCache<Answer> {
   }
 
   /** Returns a kept answer at once, or else the promise of a request. */
-  get(key: string, request: () => Promise<Answer>): Answer | Promise<Answer> {
+  get(key: string, request: () => Promise<Response>): Response | Promise<Response> {
     const entry = this.young.get(key) ?? this.old.get(key);
     const nowMs = this.clock.monotonicMs();
     if (entry !== undefined && nowMs < entry.untilMs) {
@@ -40,21 +40,21 @@ export class AnswerCache<Answer> {
     let pending = this.underWay.get(key);
     if (pending === undefined) {
       pending = request()
-        .then(answer => this.keep(key, answer, nowMs))
+        .then(response => this.keep(key, response, nowMs))
         .finally(() => this.underWay.delete(key));
       this.underWay.set(key, pending);
     }
     return pending;
   }
 
-  private keep(key: string, answer: Answer, askedMs: number): Answer {
-    const keptMs = Math.min(this.keptMs, this.remainingMsOf(answer));
-    if (!(keptMs > 0) || key.length > KEY_LENGTH_MAX) return answer;
+  private keep(key: string, response: Response, requestedMs: number): Response {
+    const keptMs = Math.min(this.keptMs, this.remainingMsOf(response));
+    if (!(keptMs > 0) || key.length > KEY_LENGTH_MAX) return response;
     if (2 * (this.young.size + 1) > this.entriesMax) {
       this.old = this.young;
       this.young = new Map();
     }
-    this.young.set(key, { answer, untilMs: askedMs + keptMs });
-    return answer;
+    this.young.set(key, { answer: response, untilMs: requestedMs + keptMs });
+    return response;
   }
 }

@@ -1,5 +1,5 @@
 /** The outcome of an operator's request, as an HTTP status and a body that is sent as JSON. */
-export type Answer<Body = object> = { readonly status: number; readonly body: Body } | Refusal;
+export type Response<Body = object> = { readonly status: number; readonly body: Body } | Refusal;
 
 export interface Refusal {
   readonly status: number;
@@ -7,7 +7,7 @@ export interface Refusal {
   readonly body: { readonly error: string; readonly code?: string };
 }
 
-export function ok<const Body>(body: Body): Answer<Body> {
+export function ok<const Body>(body: Body): Response<Body> {
   return { status: 200, body };
 }
 

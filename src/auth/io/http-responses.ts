@@ -12,9 +12,9 @@ import { FORM } from './http-template.js';
  * response reaches the log, because a server may echo the password.
  */
 
-export interface Answer {
+export interface Response {
   readonly verdict: Verdict;
-  readonly why: string;
+  readonly reason: string;
   /** The statements about the client, which only EMQX's format has. */
   readonly fields: Claims;
 }
@@ -25,12 +25,12 @@ const EMQX_VERDICTS: ReadonlyMap<unknown, Verdict> = new Map([
   ['ignore', 'pass'],
 ]);
 
-const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Answer>> = {
-  emqx: emqxAnswer,
-  'go-auth-status': response => goAuthAnswer(response, () => true),
-  'go-auth-text': response => goAuthAnswer(response, text => text.trim() === 'ok'),
-  'go-auth-json': response => goAuthAnswer(response, hasOkField),
-  rabbitmq: rabbitAnswer,
+const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Response>> = {
+  emqx: emqxResponse,
+  'go-auth-status': response => goAuthResponse(response, () => true),
+  'go-auth-text': response => goAuthResponse(response, text => text.trim() === 'ok'),
+  'go-auth-json': response => goAuthResponse(response, hasOkField),
+  rabbitmq: rabbitResponse,
 };
 
 /**
@@ -38,27 +38,27 @@ const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Answe
  *
  * @throws UnavailableError.
  */
-export function answerOf(response: HttpResponse, format: ResponseFormat): Answer {
+export function responseOf(response: HttpResponse, format: ResponseFormat): Response {
   return READERS[format](response);
 }
 
-function emqxAnswer({ status, contentType, text }: HttpResponse): Answer {
-  if (status === 204) return { verdict: 'allow', why: statusText(status), fields: {} };
+function emqxResponse({ status, contentType, text }: HttpResponse): Response {
+  if (status === 204) return { verdict: 'allow', reason: statusText(status), fields: {} };
   if (status !== 200) return rejection(status);
   const fields = contentType.startsWith(FORM)
     ? Object.fromEntries(new URLSearchParams(text))
     : objectOf(text);
   const verdict = EMQX_VERDICTS.get(fields.result);
   if (verdict === undefined) throw otherFormat('has no result allow, deny or ignore');
-  return { verdict, why: `the server answers ${fields.result}`, fields };
+  return { verdict, reason: `the server answers ${fields.result}`, fields };
 }
 
 /** mosquitto-go-auth asks its next backend unless the answer is yes, so this format has no `deny`. */
-function goAuthAnswer({ status, text }: HttpResponse, isOk: (text: string) => boolean): Answer {
+function goAuthResponse({ status, text }: HttpResponse, isOk: (text: string) => boolean): Response {
   if (status < 200 || status >= 300) return rejection(status);
   return isOk(text)
-    ? { verdict: 'allow', why: 'the server answers ok', fields: {} }
-    : { verdict: 'pass', why: 'the server does not answer ok', fields: {} };
+    ? { verdict: 'allow', reason: 'the server answers ok', fields: {} }
+    : { verdict: 'pass', reason: 'the server does not answer ok', fields: {} };
 }
 
 /** Go matches the names of fields in any letter case, and many servers write `Ok`. */
@@ -69,26 +69,26 @@ function hasOkField(text: string): boolean {
 }
 
 /** Tags such as `administrator` may follow `allow`. They concern RabbitMQ's management, and grant nothing here. */
-function rabbitAnswer({ status, text }: HttpResponse): Answer {
+function rabbitResponse({ status, text }: HttpResponse): Response {
   if (status !== 200 && status !== 201) throw new UnavailableError(statusText(status));
   const verdict = /^\s*(\S*)/.exec(text)![1]!.toLowerCase();
   if (verdict !== 'allow' && verdict !== 'deny') throw otherFormat('begins with neither allow nor deny');
-  return { verdict, why: `the server answers ${verdict}`, fields: {} };
+  return { verdict, reason: `the server answers ${verdict}`, fields: {} };
 }
 
 /** A status that blames the request leaves the client to the next link. Any other is a failure of the server. */
-function rejection(status: number): Answer {
+function rejection(status: number): Response {
   if (status < 400 || status >= 500 || status === 408 || status === 429)
     throw new UnavailableError(statusText(status));
-  return { verdict: 'pass', why: statusText(status), fields: {} };
+  return { verdict: 'pass', reason: statusText(status), fields: {} };
 }
 
 function statusText(status: number): string {
   return `the server answers with status ${status}`;
 }
 
-function otherFormat(fault: string): UnavailableError {
-  return new UnavailableError(`the answer ${fault}; check the link's responseFormat`);
+function otherFormat(error: string): UnavailableError {
+  return new UnavailableError(`the answer ${error}; check the link's responseFormat`);
 }
 
 function objectOf(text: string): Claims {

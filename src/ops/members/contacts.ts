@@ -1,11 +1,11 @@
 import { z } from 'zod';
-import type { Question } from '../../control/nodes.js';
+import type { NodeRequest } from '../../control/nodes.js';
 import { type RpcResult, rpcFailure } from '../../rpc/failure.js';
 import { methodPath } from '../../rpc/service.js';
 import type { ServerRow } from '../../rpc/service-view.js';
 import type { RpcTransport } from '../../rpc/transport.js';
 import type { Address, HostId } from '../../underlay/message.js';
-import type { Peer, Peers } from './calls-doctor.js';
+import type { NodeContact, NodeContacts } from './calls-doctor.js';
 
 const amount = z.number().min(0);
 
@@ -32,8 +32,8 @@ export type Setting = NodeReport['settings'][number];
 export type Reports = ReadonlyMap<HostId, RpcResult<NodeReport>>;
 
 /** Asks one host for its report over a new connection, because the known state of the shared one may be seconds old. */
-export function askOverNewConnection(
-  report: Question<object, NodeReport>,
+export function requestOverNewConnection(
+  report: NodeRequest<object, NodeReport>,
   transport: RpcTransport,
   host: HostId,
   address: Address,
@@ -63,11 +63,15 @@ export function askOverNewConnection(
   });
 }
 
-/** Returns the state of each host as an RPC target. `answers` is empty if no host was asked. */
-export function peersOf(hosts: readonly HostId[], servers: readonly ServerRow[], answers: Reports): Peers {
+/** Returns the state of each host as an RPC target. `responses` is empty if no host was asked. */
+export function contactsOf(
+  hosts: readonly HostId[],
+  servers: readonly ServerRow[],
+  responses: Reports,
+): NodeContacts {
   const byHost = new Map(servers.map(row => [row.host, row]));
   return new Map(
-    hosts.map((host): [HostId, Peer] => {
+    hosts.map((host): [HostId, NodeContact] => {
       const row = byHost.get(host);
       return [
         host,
@@ -75,7 +79,7 @@ export function peersOf(hosts: readonly HostId[], servers: readonly ServerRow[],
           address: row?.announcement.address,
           isDraining: row?.announcement.draining === true,
           isBroken: row !== undefined && row.brokenForMs >= 0,
-          answer: answers.get(host),
+          answer: responses.get(host),
         },
       ];
     }),

@@ -11,7 +11,7 @@ import { DEFAULT_TENANT } from '../plugin/plugin.js';
 
 /** Holds the options and helpers that are shared by all commands that query a running node. */
 
-export interface AskingOptions {
+export interface NodeRequestOptions {
   config?: string;
   set: string[];
   url?: string;
@@ -19,7 +19,7 @@ export interface AskingOptions {
   group?: string;
 }
 
-export type ConfigOptions = Pick<AskingOptions, 'config' | 'set'>;
+export type ConfigOptions = Pick<NodeRequestOptions, 'config' | 'set'>;
 
 export function withConfig(command: Command): Command {
   return command
@@ -37,7 +37,7 @@ export function configOf({ config, set }: ConfigOptions): Config {
 }
 
 /** Adds the options that select a node to a command. */
-export function asking(command: Command): Command {
+export function withNodeOptions(command: Command): Command {
   return withConfig(command)
     .option('--url <url>', 'administration port of the node; default: found in its data directory')
     .option(
@@ -47,7 +47,7 @@ export function asking(command: Command): Command {
 }
 
 /** Returns the administration port that the options select. */
-export function portOf(options: AskingOptions): AdminPort {
+export function portOf(options: NodeRequestOptions): AdminPort {
   const port = findAdmin(configOf(options), options);
   return options.group === undefined ? port : ofGroup(port, options.group);
 }
@@ -59,8 +59,8 @@ export function ofGroup(port: AdminPort, group: string): AdminPort {
 }
 
 /** Adds the options that select a node and a store group to a command. */
-export function askingStores(command: Command): Command {
-  return asking(command).option(
+export function withStoreOptions(command: Command): Command {
+  return withNodeOptions(command).option(
     '--group <name>',
     'about the stores of this group of tenants (storage.groups)',
   );
@@ -88,7 +88,9 @@ function warn(text: string): void {
  * Warns if `--tenant` names a tenant of which the cluster knows nothing, because the first data for a misspelt name
  * creates that tenant. A failure is left to the command, which meets it too.
  */
-export async function warnOfNewTenant(options: AskingOptions & { readonly tenant?: string }): Promise<void> {
+export async function warnOfNewTenant(
+  options: NodeRequestOptions & { readonly tenant?: string },
+): Promise<void> {
   const { tenant } = options;
   if (tenant === undefined || tenant === DEFAULT_TENANT) return;
   try {
@@ -107,12 +109,12 @@ export async function warnOfNewTenant(options: AskingOptions & { readonly tenant
 }
 
 /** Asks a yes/no question on the terminal. The end of input counts as no, and Ctrl-C ends the command. */
-export async function agrees(question: string): Promise<boolean> {
+export async function agrees(request: string): Promise<boolean> {
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   terminal.on('SIGINT', () => process.exit(130));
   const ended = once(terminal, 'close').then(() => '');
   try {
-    return /^y(es)?$/i.test((await Promise.race([terminal.question(question), ended])).trim());
+    return /^y(es)?$/i.test((await Promise.race([terminal.question(request), ended])).trim());
   } finally {
     terminal.close();
   }

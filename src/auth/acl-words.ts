@@ -1,7 +1,6 @@
 /**
- * Tells a misspelt access word of an ACL file from a topic whose first level has a blank in it. `topic rw home/#` and
- * `topic living room/#` look the same to a machine, but to take the first for a topic would give rights that nobody
- * meant to give, or take a `deny` away.
+ * Distinguishes a misspelt access word in an ACL file from a topic whose first level contains a blank. `topic rw home/#` and
+ * `topic living room/#` have the same form. Reading the first as a topic would grant unintended rights, or remove a `deny`.
  */
 
 const ACCESS_WORDS = ['read', 'write', 'readwrite', 'deny'];

@@ -32,7 +32,7 @@ export interface Credentials {
 
 export const SCRAM_METHOD = 'SCRAM-SHA-256';
 
-/** Longest login: a CONNECT user name is no longer. */
+/** The longest login, which is the longest user name of a CONNECT. */
 const LOGIN_BYTES_MAX = 65_535;
 
 const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FILE USER".';
@@ -41,7 +41,7 @@ const REMEDY = 'Delete the line, and set the password anew by "shoalmq passwd FI
 const SCRAM_ITERATIONS_MAX = 10_000_000;
 const SHA256_BYTES = 32;
 
-/** Why `login` cannot stand in a password file, or undefined when it can. */
+/** Returns the reason why `login` is not valid in a password file, or undefined if it is valid. */
 export function loginError(login: string): string | undefined {
   if (login.startsWith('#')) return 'a user name cannot begin with #';
   if (login.includes(':'))
@@ -49,7 +49,7 @@ export function loginError(login: string): string | undefined {
   return storedLoginError(login);
 }
 
-/** Why no user can have this login, or undefined when one can. */
+/** Returns the reason why a stored user cannot have this login, or undefined if it is valid. */
 export function storedLoginError(login: string): string | undefined {
   if (login === '') return 'the user name is empty';
   if (Buffer.byteLength(login) > LOGIN_BYTES_MAX)
@@ -70,7 +70,7 @@ export interface PasswordLine {
   readonly kind: 'hash' | 'scram';
 }
 
-/** Which credential a line holds; undefined for a comment, an empty line or something else. */
+/** Returns the credential of a line, or undefined if the line has none. */
 export function passwordLine(line: string): PasswordLine | undefined {
   if (line.startsWith('#')) return undefined;
   const at = line.indexOf(':');

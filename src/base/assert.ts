@@ -1,4 +1,4 @@
-/** Stops the thread on a broken invariant: a bug of ours, never an expected outcome. */
+/** Stops the thread if an invariant is violated. That is always a bug, and never an expected outcome. */
 export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new AssertionError(message);
 }

@@ -39,7 +39,7 @@ export class HybridClock {
     this.aheadMaxMs = aheadMaxMs;
   }
 
-  /** A stamp greater than all that this clock drew or accepted before. */
+  /** Returns a stamp that is greater than every stamp which this clock has issued or accepted. */
   next(wallMs: number): number {
     this.last = Math.max(this.last + 1, timeOf(wallMs) * COUNTS_PER_MS);
     return this.last;

@@ -65,7 +65,10 @@ export interface MemoryVerdict {
   readonly isExhausted: boolean;
 }
 
-/** Compares the process with the node's limit, and all that the node has in its container (memory-share.ts) with that. */
+/**
+ * Compares the process's memory with the node's limit, and the node's share of its container (memory-share.ts) with the
+ * container's limit.
+ */
 export function verdictOf(usage: MemoryUsage, limit: MemoryLimit, container?: ContainerUsage): MemoryVerdict {
   const own = verdictAgainst(usage, limit);
   if (container === undefined) return own;

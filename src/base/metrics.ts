@@ -86,7 +86,7 @@ const version: MetricLabel = { name: 'version', values: ['3.1', '3.1.1', '5'] };
 export const TRANSPORT_INDEX = { tcp: 0, tls: 1, ws: 2, wss: 3 } as const;
 const transport: MetricLabel = { name: 'transport', values: Object.keys(TRANSPORT_INDEX) };
 
-/** Why a message did not reach a session: the offsets within {@link DROPS}. */
+/** The reasons why a message does not reach a session, as offsets within {@link DROPS}. */
 export const DROP = {
   QUEUE_FULL: 0,
   SLOW_CONSUMER: 1,
@@ -118,7 +118,7 @@ export const LIMIT_DROP = {
   delayed_limit: 4,
 } as const;
 
-/** Why a connection was closed by us: the offsets within {@link VIOLATIONS}. */
+/** The reasons why the broker closes a connection, as offsets within {@link VIOLATIONS}. */
 export const VIOLATION = {
   MALFORMED: 0,
   PROTOCOL_ERROR: 1,
@@ -138,7 +138,7 @@ export const VIOLATION = {
 /** How an authentication ended: the offsets within {@link AUTH_RESULTS}. */
 export const AUTH_RESULT = { ACCEPTED: 0, REFUSED: 1, BUSY: 2, FAILED: 3 } as const;
 
-/** Why a client was turned away before it had a session: the offsets within {@link CONNECT_REFUSALS}. */
+/** The reasons why a client is refused before it has a session, as offsets within {@link CONNECT_REFUSALS}. */
 export const CONNECT_REFUSAL = { LIMIT: 0, RATE: 1, AUTHENTICATION: 2, PROTOCOL: 3, UNAVAILABLE: 4 } as const;
 
 const reasons = (table: Readonly<Record<string, number>>): MetricLabel => ({

@@ -8,7 +8,7 @@ import type { QueueLimits } from './queue-limits.js';
 export interface QueueSettings extends QueueLimits {
   /** Without it, connected sessions have no budget. */
   readonly connectedQueuesBytesMax?: number;
-  /** Without these two, only the broker's own queues grow into the room on the disk. */
+  /** Without these two settings, only the broker's own queues grow into free disk space. */
   readonly backlogAwaySecondsMax?: number;
   readonly backlogWhileConnected?: boolean;
 }
@@ -21,7 +21,7 @@ export interface QueuePolicy {
   readonly limits: QueueLimits;
   /** Beyond that, it shares this many bytes with the node's other connected sessions. */
   readonly budgetBytes: number;
-  /** It also grows into the room on the disk, until its client has been away this long. With 0, it never does. */
+  /** The queue also grows into free disk space, until its client has been away this long. With 0, it never does. */
   readonly growthSeconds: number;
   /** True if the full queue drops its oldest messages. Otherwise it refuses new ones, unless `limits.waitsWhenFull`. */
   readonly displaces: boolean;

@@ -1,6 +1,6 @@
 /**
- * Names in frames and keys: tenants, client ids, topics. They are short, nearly always ASCII, and the same ones come again and
- * again, while a call into the engine's UTF-8 codec costs as much as a loop over some fifty bytes.
+ * Tenants, client ids and topics are short, nearly always ASCII, and often repeated. Up to this length, a loop is faster
+ * than a call into the engine's UTF-8 codec.
  */
 const SHORT_MAX = 48;
 const RECENT = new Array<string>(512).fill('');

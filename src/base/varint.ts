@@ -88,7 +88,7 @@ export class VarintReader {
     return this.end - this.position;
   }
 
-  /** All was read, and nothing failed. */
+  /** True if all input was read without an error. */
   get isDone(): boolean {
     return !this.broken && this.position === this.end;
   }

@@ -8,7 +8,7 @@ const CACHED_MAX = 2 * 1024 * 1024;
 
 /**
  * Copies short extents between buffers, a word at a time. `TypedArray.set` needs a view of the extent first, which
- * costs more than the copy: three such views were 0.3 µs of the 2 µs that a message to another node takes.
+ * costs more than the copy.
  *
  * An instance caches a view of its last source, so give each call site its own instance.
  */

@@ -23,7 +23,7 @@ export function writtenText(bytes: Uint8Array): string {
     .replace(/\r\n?/g, '\n');
 }
 
-/** Half of the bytes of UTF-16 are zero where the text is Latin; no text that people write has a zero in UTF-8. */
+/** Detects UTF-16 by its zero bytes: half of the bytes of Latin text are zero, and text in UTF-8 has none. */
 function decode(bytes: Buffer): string {
   const [first, second] = bytes;
   const isPair = bytes.length >= 2;

@@ -14,7 +14,7 @@ export class Crossing {
   /** The monotonic time of the last value that did not pass through the outgoing queue, which may hold older ones. */
   bypassedAtMs = Number.NEGATIVE_INFINITY;
 
-  /** Forgets what the other broker has. */
+  /** Forgets which messages the other broker has. */
   forget(): void {
     this.confirmed = this.latest = this.received = undefined;
   }
@@ -42,7 +42,7 @@ export class Crossings {
     return crossing;
   }
 
-  /** Forgets what earlier connections than this one have carried. */
+  /** Forgets the messages that connections before this one have carried. */
   forgetBefore(connection: number): void {
     for (const crossing of this.byTopic.values()) if (crossing.connection < connection) crossing.forget();
   }

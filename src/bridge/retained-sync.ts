@@ -217,7 +217,7 @@ export class RetainedSync {
     this.continueScan();
   }
 
-  /** Applies what a connection says about the other broker's memory. */
+  /** Updates the state after a connect, which shows whether the other broker has kept its session. */
   private adopt({ address, sessionPresent }: SyncConnection): void {
     const { record } = this;
     const hasMoved = record.address !== address;

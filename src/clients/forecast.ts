@@ -38,7 +38,7 @@ export interface CopyForecast {
   readonly queue?: string | undefined;
 }
 
-/** A reason of Explain is the name of the drop with hyphens, apart from those that have other names for good. */
+/** A reason of Explain is the name of the drop with hyphens, except where another name has been released. */
 const REASONS = {
   queue_full: 'queue-full',
   queue_quota: 'queue-quota',

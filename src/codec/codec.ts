@@ -92,7 +92,7 @@ export function pointsElsewhere(reasonCode: number): boolean {
   return reasonCode === REASON.useAnotherServer || reasonCode === REASON.serverMoved;
 }
 
-/** Never expires (MQTT 5, 3.1.2.11.2); what CleanSession 0 meant before MQTT 5. Seconds. */
+/** The Session Expiry Interval of a session that never expires (MQTT 5, 3.1.2.11.2), like CleanSession 0 before MQTT 5. */
 export const SESSION_EXPIRY_NEVER = 0xffff_ffff;
 
 /**
@@ -206,7 +206,7 @@ export interface UnsupportedVersionPacket {
 }
 
 export interface SubscriptionRequest {
-  /** Not empty and valid UTF-8; whether it is a legal filter is for the session to say in the SUBACK. */
+  /** It is valid UTF-8 and not empty. The session checks whether it is a legal filter, and reports that in the SUBACK. */
   readonly filter: string;
   readonly qos: 0 | 1 | 2;
   readonly noLocal: boolean;
@@ -276,7 +276,7 @@ export function malformed(clause: string, reason: string): Violation {
   return { reasonCode: REASON.malformedPacket, clause, reason };
 }
 
-/** Protocol Error: it can be read, but says what is not allowed (MQTT 5, 1.2). */
+/** Returns a Protocol Error: the packet is well-formed, but its content is not allowed (MQTT 5, 1.2). */
 export function illegal(clause: string, reason: string): Violation {
   return { reasonCode: REASON.protocolError, clause, reason };
 }

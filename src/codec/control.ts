@@ -298,7 +298,7 @@ function parseAuth(reader: FieldReader): ControlPacket | null {
   return { kind: 'auth', reasonCode, authenticationMethod, authenticationData, reasonString, userProperties };
 }
 
-/** Checks the properties of an MQTT 5 acknowledgement, which the broker has no use for; null when all is well. */
+/** Validates the properties of an MQTT 5 acknowledgement, which the broker does not use. Returns null if they are valid. */
 export function checkAckProperties(buffer: Buffer, start: number, end: number): Violation | null {
   const reader = new FieldReader(buffer, start, end);
   readProperties(reader, ACK_PROPERTIES);

@@ -77,7 +77,7 @@ const SPARE = new SpareBuffers();
 export class Decoder {
   /** The connection's protocol version, or 0 until a CONNECT was decoded. */
   version: ProtocolVersion | 0 = 0;
-  /** Length of the packet that the sink is being told of, fixed header included; for counting. */
+  /** The length of the packet that is being passed to the sink, with its fixed header. It is used for statistics. */
   packetBytes = 0;
   /** The limits may be replaced between two packets. */
   limits: DecoderLimits;
@@ -166,7 +166,7 @@ export class Decoder {
     else this.decodeOther(buffer[start]!, buffer, end, sink);
   }
 
-  /** Decodes nothing more and lets go of what was kept: the connection is being closed. */
+  /** Stops decoding and releases the buffered input, because the connection is closing. */
   close(): void {
     this.ended = true;
     this.partial = null;
@@ -253,7 +253,10 @@ export class Decoder {
     return (this.partial = grown);
   }
 
-  /** Decodes whole packets of [start, end); returns where it ended: stopped, refused, or short of bytes. */
+  /**
+   * Decodes the whole packets in [start, end), until the sink stops or a packet is refused. Returns the offset that it
+   * reached.
+   */
   private decode(buffer: Buffer, start: number, end: number, sink: PacketSink): number {
     let at = start;
     while (at < end && !this.ended && !sink.stopped) {

@@ -4,9 +4,9 @@ import { isValidMqttUtf8 } from '../base/utf8.js';
 import { REASON, type Violation } from './codec.js';
 
 /**
- * Reads the fields of one control packet, which lies whole in `buffer` from `at` to `end`. The first thing wrong is
- * kept in `violation`; after that every read returns nothing (0, '' or no bytes) and moves to the end, so a parser
- * reads straight through and looks once. Loops must run while `more` is true.
+ * Reads the fields of one control packet, which is in `buffer` from `at` to `end`. The first error is kept in `violation`.
+ * After it, every read returns 0, '' or no bytes and moves to the end, so a parser needs to check only once, at the end.
+ * Loops must run while `more` is true.
  */
 export class FieldReader {
   readonly buffer: Buffer;
@@ -35,7 +35,7 @@ export class FieldReader {
     this.fail(REASON.malformedPacket, clause, reason);
   }
 
-  /** Protocol Error: it can be read, but says what is not allowed. */
+  /** Records a Protocol Error: the packet is well-formed, but its content is not allowed. */
   illegal(clause: string, reason: string): void {
     this.fail(REASON.protocolError, clause, reason);
   }
@@ -91,7 +91,7 @@ export class FieldReader {
     return readUtf8(this.buffer, at, at + length);
   }
 
-  /** Binary Data, as a copy: what control packets say outlives the received chunk. */
+  /** Returns a copy of a Binary Data field, because a control packet outlives the received chunk. */
   binary(): Buffer {
     const length = this.u16();
     const at = this.take(length);

@@ -60,7 +60,7 @@ export const WILL_PROPERTIES: PropertySet = propertySet(
 export const ACK_PROPERTIES: PropertySet = propertySet(PROPERTY.reasonString, PROPERTY.userProperty);
 export const SUBSCRIBE_PROPERTIES: PropertySet = propertySet(PROPERTY.subscriptionId, PROPERTY.userProperty);
 export const UNSUBSCRIBE_PROPERTIES: PropertySet = propertySet(PROPERTY.userProperty);
-/** Server Reference is listed for DISCONNECT (table 2-4) whoever sends it; from a client it says nothing. */
+/** Table 2-4 allows a Server Reference in every DISCONNECT. A client's has no meaning. */
 export const DISCONNECT_PROPERTIES: PropertySet = propertySet(
   PROPERTY.sessionExpiry,
   PROPERTY.reasonString,
@@ -99,7 +99,7 @@ export class Properties {
   forwarded: Buffer = NO_BYTES;
 }
 
-/** Reads a Property Length and the properties that it measures; what is wrong is left in `reader.violation`. */
+/** Reads a Property Length and the properties that follow. An error is left in `reader.violation`. */
 export function readProperties(reader: FieldReader, allowed: PropertySet): Properties {
   const into = new Properties();
   const length = reader.variableInteger();

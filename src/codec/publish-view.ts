@@ -36,7 +36,7 @@ export class PublishView {
   topicAlias = 0;
   /** The Message Expiry Interval in seconds, or -1 for none. */
   messageExpirySeconds = -1;
-  /** Where the expiry's four bytes lie (big-endian); -1 for none. */
+  /** The offset of the expiry's four big-endian bytes, or -1 if there is none. */
   messageExpiryAt = -1;
   /** The Payload Format Indicator: -1 if absent, 0 for bytes, 1 for UTF-8 [MQTT-3.3.2-4]. */
   payloadFormat = -1;
@@ -224,9 +224,9 @@ export class PublishView {
 }
 
 /**
- * Whether the received bytes of `view` may be sent on to a receiver of `outVersion` that gets the message at `outQos`
- * with this RETAIN flag and no subscription identifier: at QoS 0 as they are, at QoS 1 and 2 once their first byte and
- * their packet id are the receiver's.
+ * Returns true if the received bytes of `view` can be forwarded to a receiver of `outVersion` that gets the message at
+ * `outQos`, with this RETAIN flag and no subscription identifier. At QoS 1 and 2 the caller must replace the first byte and
+ * the packet id.
  */
 export function canPassThrough(
   view: PublishView,

@@ -5,7 +5,7 @@ import { unquoted } from '../base/written-text.js';
 import { configLeaves, factsOf, leafOf, withAnyName } from './keys.js';
 import { HIDDEN, shownValue, typeName } from './redaction.js';
 
-/** A value that somebody gave for a key, not yet checked. */
+/** A value that was given for a key, and has not been validated yet. */
 export interface Given {
   /** The dotted key as it was given, which may not be a valid key. */
   readonly key: string;

@@ -97,7 +97,7 @@ function withTenantInPlace(
   return { query: otherQuery, body: isObject(body) ? fields : body, tenant };
 }
 
-/** The header reaches the caller of every route, and the field also those who read only the body. */
+/** Adds the warning as a header, which every route can have, and as a field for callers that read only the body. */
 function withWarning(reply: Reply, { response }: Route, warning: string): Reply {
   const headers = { ...reply.headers, Warning: `299 - ${JSON.stringify(warning.replace(/[^ -~]/g, '?'))}` };
   if (!('body' in reply) || !isObject(reply.body) || reply.status >= 400) return { ...reply, headers };

@@ -18,7 +18,7 @@ export function threadMessage<Value, Response = void>(name: string): ThreadMessa
   return name as ThreadMessage<Value, Response>;
 }
 
-/** A message on a thread's control port, in either direction. One with an `id` wants an answer. */
+/** A message on a thread's control port, in either direction. One with an `id` requires a response. */
 export interface Envelope {
   readonly kind: 'message';
   readonly name: string;

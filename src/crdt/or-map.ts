@@ -51,7 +51,7 @@ export class OrMap {
   /** Maps each key to the head of its list of dots, which is sorted by descending replica id and counter. */
   private readonly keyDots = new Map<string, Dot>();
   private readonly origins = new Map<number, Origin>();
-  /** Origins without a live dot, longest dormant first; never our own. */
+  /** The other replicas that have no live dot, ordered by how long they have been dormant. */
   private readonly dormant = new Set<number>();
 
   /** `replica` is a random integer in [1, 2^53) that only this process run uses. */

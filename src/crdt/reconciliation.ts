@@ -209,7 +209,10 @@ export class Reconciliation {
     neighbour.rootDueMs = nowMs + this.options.repairMs + this.jitter(this.options.repairMs);
   }
 
-  /** Lists our dots in `ranges`, cut between key hashes into pages; what exceeds the pages is left to another round. */
+  /**
+   * Sends this replica's dots in `ranges`, in pages that end between key hashes. Dots beyond the pages wait for another
+   * round.
+   */
   private sendDots(to: number, ranges: readonly number[]): void {
     const dotsMax = Math.floor(this.options.bulkBytesMax / DOT_BYTES);
     const start = this.cutAt <= ranges[ranges.length - 1]! ? this.cutAt : 0;

@@ -41,7 +41,7 @@ export class ProgramHooks implements Embedder {
   private readonly options: BrokerOptions;
   private readonly infos = new WeakMap<object, ClientInfo>();
   private readonly senders = new StoredSenders();
-  /** The clients of whose end the program has been told, and which it may therefore have forgotten. */
+  /** The clients whose disconnection was reported to the program, which may therefore have forgotten them. */
   private readonly reportedGone = new WeakSet<ClientInfo>();
 
   constructor(options: BrokerOptions) {

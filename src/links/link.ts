@@ -64,7 +64,7 @@ export class Link implements FrameSink {
   readonly outgoing: Outgoing;
   readonly incoming = new Incoming();
   connection: LinkStream | null = null;
-  /** Ticks since something came by the present connection. */
+  /** The ticks since the present connection last received bytes. */
   silentTicks = 0;
   /** Ticks in which it was congested and nothing was acknowledged. */
   stuckTicks = 0;

@@ -1,28 +1,3 @@
-import type { Env } from '../base/env.js';
-import {
-  type CounterBlock,
-  LINK_BYTES,
-  LINK_CONNECTS,
-  LINK_FRAMES,
-  LINK_PENDING_BYTES,
-  LINK_REFUSALS,
-  LINK_RESETS,
-  LINKS,
-} from '../base/metrics.js';
-import {
-  callerPeer,
-  FRAME_VERSION,
-  HOST_PEER,
-  type HostList,
-  portOf,
-  type RemoteHost,
-} from '../contract/hosts.js';
-import { Callers, type CallersOwner } from './callers.js';
-import type { Welcome } from './frames.js';
-import { type ConnectionHandler, Opener, type OpenerOwner, type Prover } from './greeting.js';
-import { Link, type LinkOwner, type LinkStream } from './link.js';
-import { SlabPool } from './outgoing.js';
-
 /**
  * Component `links` carries frames directly between worker threads of different nodes, bypassing the main threads.
  *
@@ -80,6 +55,31 @@ import { SlabPool } from './outgoing.js';
  * are configured. On loopback and with `cluster.insecure` no proof is needed.
  */
 
+import type { Env } from '../base/env.js';
+import {
+  type CounterBlock,
+  LINK_BYTES,
+  LINK_CONNECTS,
+  LINK_FRAMES,
+  LINK_PENDING_BYTES,
+  LINK_REFUSALS,
+  LINK_RESETS,
+  LINKS,
+} from '../base/metrics.js';
+import {
+  callerPeer,
+  FRAME_VERSION,
+  HOST_PEER,
+  type HostList,
+  portOf,
+  type RemoteHost,
+} from '../contract/hosts.js';
+import { Callers, type CallersOwner } from './callers.js';
+import type { Welcome } from './frames.js';
+import { type ConnectionHandler, Opener, type OpenerOwner, type Prover } from './greeting.js';
+import { Link, type LinkOwner, type LinkStream } from './link.js';
+import { SlabPool } from './outgoing.js';
+
 /** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
 const LINK_BYTES_MAX = 4 * 1024 * 1024; // @tiny 4096 16384
 const LINK_BYTES_MIN = 64 * 1024; // @tiny 4096 8192
@@ -97,7 +97,7 @@ const REFUSAL_LOG_TICKS = 100;
 export interface LinkSetHandler {
   /** One frame; `bytes` from `start` to `end` are valid during the call only. */
   onFrame(peer: number, bytes: Buffer, start: number, end: number): void;
-  /** The peer's process has left the view for good, or was given up until its link makes progress again. */
+  /** Called when the peer's process has left the view permanently, or is given up until its link makes progress again. */
   onLost(peer: number): void;
   /** The peer's thread was replaced or has given up the link. Unanswered frames may be lost. */
   onReset(peer: number): void;

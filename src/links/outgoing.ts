@@ -30,8 +30,8 @@ export class SlabPool {
 }
 
 /**
- * One direction of a link at its sender: frames as they go over the wire, kept until the other end has taken them. So a
- * frame is copied once, into the memory that the kernel reads from, however often it must be sent.
+ * The sender's side of one direction of a link. It keeps the encoded frames until the other end acknowledges them. A frame
+ * is therefore copied only once, into the memory that the kernel reads, however often it is sent.
  *
  * Positions count the bytes of the stream since the link began.
  */

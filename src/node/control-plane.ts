@@ -122,7 +122,7 @@ export class ControlPlane implements Closable {
     const { config, env, scope, groups, remote, threads } = this;
     for (const [at, relay] of groups.all.entries()) this.attachFiles(relay, this.stores[at]!);
     const nodes = new Nodes(remote.list.self, env.log);
-    // The features close after the cluster, because they hear that the node leaves it.
+    // The features close after the cluster, because they must be notified when the node leaves it.
     const features = scope.own(this.features);
     if (isClustered(config)) this.cluster = scope.own(await this.makeCluster(time, nodes));
     const { cluster, options } = this;

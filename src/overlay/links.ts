@@ -193,7 +193,7 @@ export class Links {
     return false;
   }
 
-  /** At the end of a turn: one acknowledgement for each link that has heard something. */
+  /** Sends one acknowledgement on each link that has received a message. It is called at the end of a turn. */
   settle(): void {
     if (this.acksDue.size === 0) return;
     const nowMs = this.context.env.clock.monotonicMs();

@@ -14,7 +14,7 @@ const OVERHEAD_BYTES = 128;
 /** At most this many bytes are in flight. A larger message is sent alone. */
 const WINDOW_BYTES = 262_144;
 
-/** Acknowledged messages are cut off the list when they are at least so many and the greater half. */
+/** Acknowledged messages are removed from the list once there are this many, and they make up more than half of it. */
 const COMPACT_MIN = 64;
 
 export function outgoingBytes({ from, to, bytes }: Outgoing): number {

@@ -1,24 +1,3 @@
-import { assert } from '../base/assert.js';
-import type { Env } from '../base/env.js';
-import { HybridClock } from '../base/hlc.js';
-import type { Address, Claim, HostId, HostRecord, Message, Packet, Path } from '../underlay/message.js';
-import type {
-  HostEvent,
-  HostView,
-  Ready,
-  Refusal,
-  SeedState,
-  Send,
-  UnderlayCounters,
-  UnderlayMachine,
-} from '../underlay/underlay.js';
-import type { Agent, AgentOutput } from './agent.js';
-import { decodeLinkMessage } from './codec.js';
-import type { Context } from './context.js';
-import { CRDT_PREFIX, HostedAgent } from './hosted-agent.js';
-import { AGENTS_MAX, isName } from './limits.js';
-import { CHANNEL } from './links.js';
-
 /**
  * The `overlay` component provides named groups of hosts, called agents. A host that carries an agent sees the members
  * that other hosts have registered under it, shares maps with them, and sends them messages. There is no central
@@ -71,6 +50,27 @@ import { CHANNEL } from './links.js';
  * up.
  */
 
+import { assert } from '../base/assert.js';
+import type { Env } from '../base/env.js';
+import { HybridClock } from '../base/hlc.js';
+import type { Address, Claim, HostId, HostRecord, Message, Packet, Path } from '../underlay/message.js';
+import type {
+  HostEvent,
+  HostView,
+  Ready,
+  Refusal,
+  SeedState,
+  Send,
+  UnderlayCounters,
+  UnderlayMachine,
+} from '../underlay/underlay.js';
+import type { Agent, AgentOutput } from './agent.js';
+import { decodeLinkMessage } from './codec.js';
+import type { Context } from './context.js';
+import { CRDT_PREFIX, HostedAgent } from './hosted-agent.js';
+import { AGENTS_MAX, isName } from './limits.js';
+import { CHANNEL } from './links.js';
+
 /** The output of one turn of the overlay: the underlay's output, plus the agents' events. */
 export interface OverlayReady extends Ready {
   readonly agents: readonly AgentOutput[];
@@ -97,7 +97,7 @@ export interface OverlayOptions {
   /** The underlay to wrap. Nothing else may drive it from now on. */
   readonly underlay: UnderlayMachine;
   readonly env: Env;
-  /** Shared with the driver, so that stamps follow all that was heard. */
+  /** The clock is shared with the driver, so that new stamps exceed every received stamp. */
   readonly clock?: HybridClock;
   /**
    * Receives the agents' events within the turn that produces them, and may call agents. `ready().agents` is then

@@ -44,7 +44,7 @@ interface Registration {
   readonly encoded: Uint8Array;
 }
 
-/** One name: what is seen under it, and whose owned entries stand there. */
+/** The state of one name: its visible value, and the owners of its entries. */
 interface Slot {
   visible: Visible | undefined;
   /** The entry that was last visible. Older writes by its owner are stale and are ignored. */

@@ -1,4 +1,4 @@
-/** Tells a bad job from a bad worker, by what the members of a queue have answered. */
+/** Distinguishes a bad job from a bad worker, by the responses of a queue's members. */
 import type { Cursor } from './waiting-list.js';
 
 /** A member or a crew is failing after this many failures without an acknowledgement. */

@@ -91,7 +91,7 @@ interface Entry<J, Address> {
   failures: number;
   /** `Crew.passed` at the job's last failure, or -1. */
   passedAtFailure: number;
-  /** True once a worker has been sent the job in vain. */
+  /** True once a delivery of the job to a worker has failed. */
   isRetry: boolean;
   /** No member gets the job before this time. It is 0 if the job has no such pause. */
   retryDueMs: number;

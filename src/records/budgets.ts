@@ -13,8 +13,8 @@ export function bytesOf(key: string, text: string | undefined): number {
 }
 
 /**
- * Limits the records in three separate budgets. Users and rules therefore never use up the room for a ban, and no
- * tenant uses up the room for its own suspension.
+ * Limits the records in three separate budgets. Users and rules therefore never use up the capacity for a ban, and no tenant
+ * uses up the capacity for its own suspension.
  */
 export class Budgets {
   private readonly operator = { name: 'API keys, tenants and bans for all tenants', count: 0, bytes: 0 };

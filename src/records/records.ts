@@ -61,7 +61,7 @@ export interface Journal {
 /** Returns the new text of a record, given its present text. Undefined stands for an absent record. */
 export type TextUpdate = (text: string | undefined) => string | undefined;
 
-/** The place that decides what the records are. Its methods reject with a RecordsError. */
+/** The source of truth for the records. Its methods reject with a RecordsError. */
 export interface Authority {
   /** The state of the node's copy. */
   readonly state: CopyState;

@@ -12,9 +12,8 @@ interface Chunk {
 }
 
 /**
- * Frames that wait for room in a ring: first in, first out, copied. They lie in chunks of 64 KiB (a larger frame
- * has a chunk of its own), so a million small frames cost no object each, and one chunk is kept for reuse, so a
- * port that is congested now and then allocates nothing.
+ * A FIFO queue of copied frames that wait for space in a ring. They are stored in chunks of 64 KiB, so small frames need no
+ * object each. A larger frame has its own chunk. One chunk is kept for reuse, so occasional congestion allocates nothing.
  */
 export class Backlog {
   private readonly chunks = new Fifo<Chunk>();

@@ -50,15 +50,15 @@ function bitOf(peer: number): number {
 export class Mesh {
   readonly self: number;
   readonly shardCount: number;
-  /** After a poll: it stopped at its budget, and more is to be read. */
+  /** True if the last poll stopped at its budget, and left frames unread. */
   more = false;
-  /** Whether any port is congested: the thread should not read more from its sources. Asked for each message. */
+  /** True if any port is congested, so the thread should stop reading its sources. It is read for each message. */
   congested = false;
   /** Called from the event loop when a peer's ring ended a sleep; poll soon. */
   onWake: (() => void) | undefined;
   /** Called when the port to `peer` is congested no longer: from `flush`, or because the port was removed. */
   onDrained: ((peer: number) => void) | undefined;
-  /** Times that this thread was rung, and that it rang others. */
+  /** How often this thread was woken, and how often it woke others. */
   wakes = 0;
   rings = 0;
   private readonly bells: Int32Array;
@@ -102,7 +102,7 @@ export class Mesh {
     return this.byPeer[peer];
   }
 
-  /** Sends one frame, copied. False: no such peer now, nothing was taken. */
+  /** Sends a copy of a frame. Returns false, and sends nothing, if the peer does not exist now. */
   send(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const port = this.byPeer[peer];
     if (port === undefined) return false;
@@ -117,8 +117,8 @@ export class Mesh {
   }
 
   /**
-   * Handles what peers sent, up to the budget, in fair shares: each port gets an equal part, and what some
-   * leave is given to the others. The number of frames; `more` says whether the budget ended it.
+   * Handles received frames up to the budget, and returns their number. Each port gets an equal share, and unused shares go
+   * to the other ports. `more` tells whether the budget was exhausted.
    */
   poll(): number {
     this.beginCallbacks();
@@ -215,8 +215,8 @@ export class Mesh {
   }
 
   /**
-   * Says that the thread goes back to its event loop with nothing to do; flushes first. True: `onWake` will be
-   * called when a peer sends, or makes room for a backlog. False: there is something to do now, poll again.
+   * Flushes, and prepares the idle thread to return to its event loop. After true, `onWake` is called when a peer sends or
+   * frees space for a backlog. False means that there is work already, so the caller must poll again.
    */
   sleep(): boolean {
     if (this.closed) return true;
@@ -230,14 +230,14 @@ export class Mesh {
     return false;
   }
 
-  /** Spares peers the bell while the thread is busy with other things; `poll` does it too. */
+  /** Marks this thread as awake, so that peers need not wake it. `poll` does so too. */
   wake(): void {
     if (!this.asleep) return;
     this.asleep = false;
     Atomics.store(this.bells, this.self * BELL_STRIDE, AWAKE);
   }
 
-  /** Takes the link of a restarted peer; what the old port still held is discarded and counted. */
+  /** Installs the link of a restarted peer. The frames that the old port still holds are discarded and counted. */
   replace(peer: number, link: LinkMemory): Discarded {
     assert(peer !== this.self && peer >= 0 && peer < this.shardCount, 'no such peer in this mesh');
     const old = this.byPeer[peer];
@@ -256,7 +256,7 @@ export class Mesh {
     return old?.close() ?? NOTHING;
   }
 
-  /** Ends the mesh in this thread: nothing is handled or woken any more. Flush before, if it matters. */
+  /** Closes the mesh in this thread, so that no frame is handled and no peer is woken afterwards. It does not flush. */
   close(): void {
     if (this.closed) return;
     this.closed = true;
@@ -307,7 +307,7 @@ export class MeshMemory {
   private readonly ringBytes: (from: number, to: number) => number;
   private readonly frameBytesMax: number;
   private readonly bells: SharedArrayBuffer;
-  /** By writer, then reader. */
+  /** The rings, indexed by writer and then by reader. */
   private readonly rings: (RingMemory | null)[][];
 
   constructor(shardCount: number, ringBytes: (from: number, to: number) => number, frameBytesMax: number) {
@@ -344,7 +344,7 @@ export class MeshMemory {
       this.rings[thread]![peer] = this.ringFor(thread, peer);
       this.rings[peer]![thread] = this.ringFor(peer, thread);
     }
-    // A word left SLEEPING by the dead thread would be rung in vain.
+    // The dead thread may have left its word SLEEPING, which would cause useless wake-ups.
     Atomics.store(new Int32Array(this.bells), thread * BELL_STRIDE, AWAKE);
   }
 

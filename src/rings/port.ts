@@ -4,7 +4,7 @@ import { RingReader, RingWriter } from './ring.js';
 import { BEHIND_BYTES, type FrameHandler, type LinkMemory } from './rings.js';
 
 export interface PortOptions {
-  /** Leave the peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
+  /** If true, the peer's frames are not read while the port to it is congested, so that responses cannot pile up. */
   readonly holdCongested?: boolean;
   /** Leaves the peer's frames in its ring while it returns true. The code that ends the hold must wake the thread. */
   readonly isHeld?: ((peer: number) => boolean) | undefined;
@@ -16,7 +16,10 @@ export interface PortOptions {
 
 /** The frames that were discarded when a port was closed. */
 export interface Discarded {
-  /** Frames sent and not yet in the ring. Those in the ring and unread by the dead peer cannot be told apart. */
+  /**
+   * The frames that were sent but had not reached the ring. Frames that the dead peer left unread in the ring are not
+   * counted.
+   */
   readonly outgoing: number;
   /** Frames that the peer published, or had begun, and that were not handled here. */
   readonly incoming: number;
@@ -27,7 +30,10 @@ export class Port {
   readonly peer: number;
   /** Called when the backlog has become empty again; it may send. */
   onDrained: (() => void) | undefined;
-  /** True from a frame that the ring had no room for until `reportDrain`: stop reading what feeds this port. */
+  /**
+   * True from the first frame that does not fit into the ring until `reportDrain`. The port's sources must not be read
+   * meanwhile.
+   */
   congested = false;
   /** Counters since the port was made. Bytes are those of the frames, without record headers. */
   framesOut = 0;
@@ -59,9 +65,8 @@ export class Port {
   }
 
   /**
-   * Sends one frame; visible to the peer at the next flush at the latest. The bytes are copied. Never fails to
-   * the caller: what finds the ring full joins the backlog, and `congested` says so. A frame over the ring's
-   * `frameBytesMax` asserts.
+   * Sends a copy of a frame, which the peer sees after the next flush at the latest. If the ring is full, the frame joins
+   * the backlog and `congested` is set. A frame above the ring's `frameBytesMax` fails an assertion.
    */
   send(bytes: Uint8Array, start: number, end: number): void {
     assert(!this.closed, 'send on a closed port: send through the mesh, which refuses by value');
@@ -69,7 +74,7 @@ export class Port {
     this.bytesOut += end - start;
     if (!this.congested) {
       const isTaken = this.writer.push(bytes, start, end);
-      // The reader is to begin on a filling ring at once, not at the end of a turn that may be long.
+      // Wake the reader early when the ring is filling, because the turn may be long.
       if (!isTaken || this.writer.isAhead) this.commit();
       if (isTaken) return;
       // @full
@@ -85,13 +90,13 @@ export class Port {
     if (this.writer.commit()) this.ring(this.peer);
   }
 
-  /** Handles at most `framesMax` frames and about `bytesMax` ring bytes; the number of frames. */
+  /** Handles at most `framesMax` frames and about `bytesMax` bytes of the ring. Returns the number of frames. */
   drain(framesMax: number, bytesMax: number): number {
     if (this.held) return 0;
     return this.reader.drain(this.onFrame, framesMax, bytesMax);
   }
 
-  /** Something is to be read, or the backlog can go on: the thread must not sleep. */
+  /** True if there are frames to read or the backlog can continue. The thread must not sleep then. */
   get waits(): boolean {
     return (this.reader.waits && !this.held) || (this.congested && !this.writer.starving);
   }

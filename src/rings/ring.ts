@@ -33,10 +33,7 @@ const MORE = 1 << 30;
 const CONTINUED = 1 << 29;
 const LENGTH_MASK = CONTINUED - 1;
 const PAD = -1;
-/**
- * Up to here a loop that stores whole words beats `set`, which needs a `subarray`: 43 against 81 ns for 64 bytes,
- * equal between 128 and 256. A loop over bytes takes 95 ns. perf/micro/ring.bench.ts shows the whole of it.
- */
+/** Up to this length, a loop over words is faster than `set`, which needs a `subarray` (perf/micro/ring.bench.ts). */
 const LOOP_BYTES_MAX = 160;
 
 assert(new Uint8Array(new Int32Array([1]).buffer)[0] === 1, 'rings need a little-endian machine');
@@ -95,8 +92,8 @@ export class RingWriter {
   }
 
   /**
-   * Takes one frame. False: the ring is full, and nothing was taken. A frame over a quarter of the ring may have
-   * been taken in part (`partial`): the next push must then be the same frame, and goes on where it stopped.
+   * Appends a frame. Returns false if the ring is full. A frame above a quarter of the ring may then have been written in
+   * part (`partial`), and the next push must pass the same frame to continue it.
    */
   push(bytes: Uint8Array, start: number, end: number): boolean {
     const length = end - start;
@@ -113,7 +110,7 @@ export class RingWriter {
     return this.partTotal !== 0;
   }
 
-  /** Makes all that was pushed visible. True when anything became visible since the last call. */
+  /** Makes the pushed frames visible to the reader. Returns true if any became visible since the last call. */
   commit(): boolean {
     if (this.head === this.announced) return false;
     this.publish();
@@ -160,7 +157,7 @@ export class RingWriter {
     Atomics.store(this.header, HEAD, this.head);
   }
 
-  /** Reserves a record for `length` payload bytes and moves the head past it; its offset, or -1 for full. */
+  /** Reserves a record for `length` payload bytes and moves the head past it. Returns its offset, or -1 if the ring is full. */
   private claim(length: number): number {
     const need = (length + RECORD_HEADER_BYTES + 7) & ~7;
     const head = this.head;
@@ -180,7 +177,7 @@ export class RingWriter {
   private findSpace(need: number): boolean {
     this.tail = Atomics.load(this.header, TAIL);
     if (this.capacity - ((this.head - this.tail) | 0) >= need) return true;
-    // The reader can only make room out of what it sees.
+    // The reader can free space only by reading frames that are published.
     this.publish();
     Atomics.store(this.header, STARVING, 1);
     this.tail = Atomics.load(this.header, TAIL);
@@ -305,7 +302,7 @@ export class RingReader {
     return frames;
   }
 
-  /** Whether anything is to be read, by a fresh look at the writer's position. */
+  /** True if there are frames to read. It loads the writer's position again. */
   get waits(): boolean {
     return this.tail !== Atomics.load(this.header, HEAD);
   }
@@ -326,7 +323,7 @@ export class RingReader {
     return word === 0 ? 0 : (word - (frames << 1)) >> 1;
   }
 
-  /** Ends a drain that is under way and lets later ones do nothing; how many published frames go unread. */
+  /** Ends the current drain and disables later ones. Returns the number of published frames that stay unread. */
   close(): number {
     this.closed = true;
     let partial = this.assembly !== undefined;
@@ -359,7 +356,7 @@ export class RingReader {
     }
   }
 
-  /** Adds one fragment to the frame in assembly; 1 when that completed it. */
+  /** Adds a fragment to the frame that is being assembled. Returns 1 if the frame is now complete. */
   private takeFragment(handler: FrameHandler, at: number, word: number): number {
     let from = at + RECORD_HEADER_BYTES;
     const end = from + (word & LENGTH_MASK);

@@ -107,12 +107,12 @@ export const RUNG = 2;
 /** How a thread that waits in its event loop is woken. The mesh owns the bell words; a bell only wakes. */
 export interface Bell {
   /**
-   * Has `onRing` called once, from the event loop, after a peer's ring. Does nothing more while armed already.
-   * Returns false when this thread's word is no longer SLEEPING: it was rung meanwhile, and must not wait.
+   * Calls `onRing` once, from the event loop, after a peer has rung. A second call while armed has no effect. Returns false
+   * if this thread's word is no longer SLEEPING, so it was rung meanwhile and must not wait.
    */
   arm(onRing: () => void): boolean;
-  /** Wakes the thread `peer`; called only by the one who turned its word from SLEEPING to RUNG. */
+  /** Wakes the thread `peer`. Only the thread that changed its word from SLEEPING to RUNG may call this. */
   ring(peer: number): void;
-  /** Releases what is armed; `onRing` is not called any more. */
+  /** Cancels the pending wait. `onRing` is not called afterwards. */
   close(): void;
 }

@@ -49,7 +49,7 @@ export class HostStream {
   partsConfirmed = 0;
   /** Our last announcement that is in effect on the host, or -1 if there is none yet. */
   seen = -1;
-  /** The time in milliseconds since which the host has owed a confirmation, or -1 if it has confirmed everything. */
+  /** The time in milliseconds since which a confirmation of the host is outstanding, or -1 if it has confirmed everything. */
   behindSinceMs = -1;
 
   /**

@@ -302,7 +302,7 @@ export class Interest {
     }
   }
 
-  /** Returns the hosts that have owed a confirmation for longer than a round trip should take. */
+  /** Returns the hosts whose confirmation is outstanding for longer than a round trip should take. */
   laggards(): Laggard[] {
     const first = this.barrier.at(0);
     const out: Laggard[] = [];

@@ -12,7 +12,7 @@ const EVERYWHERE = [ALL_SESSIONS];
 /**
  * Holds the filters of the cluster's stored sessions, which the leader of each range announces as a range set
  * (range-sets.ts). Each store of this node names the key space that it serves. Until all have, every topic counts as
- * stored. From then on, only the keys of those spaces for which no set was ever complete want every topic.
+ * stored. From then on, only the ranges whose filters are still unknown get every message.
  *
  * The methods that return a boolean tell whether topics may have other receivers now although their classes are the same.
  */
@@ -31,7 +31,7 @@ export class StoredSubscriptions {
     this.areAllNamed = stores.length === 0;
   }
 
-  /** The keys whose sessions may want any topic. */
+  /** The keys whose filters are still unknown, and which therefore get every message. */
   private get unknown(): readonly Boundary[] {
     return this.areAllNamed ? this.ranges.unknown : EVERYWHERE;
   }

@@ -87,7 +87,7 @@ export class Agenda {
     this.alarms.delete(alarm);
   }
 
-  /** Infinity when nothing is due ever. */
+  /** The next deadline, or Infinity if there is none. */
   get nextDeadlineMs(): number {
     return this.alarms.firstMs;
   }

@@ -12,7 +12,7 @@ export interface BidiSink<Response> {
   writable?(): void;
   /** The server has ended the stream. Exactly one of `ended` and `failed` is called, unless the stream is cancelled. */
   ended(): void;
-  /** `unknown-outcome`: what was sent may have arrived or not. */
+  /** After `unknown-outcome`, the sent messages may or may not have arrived. */
   failed(failure: RpcFailure): void;
 }
 
@@ -85,7 +85,7 @@ export class BidiStream<Request, Response> implements Dependent, Task {
     this.stream?.resume();
   }
 
-  /** No more to send; messages from the server still come. */
+  /** Ends the sending side. Messages from the server still arrive. */
   end(): void {
     this.stream?.end();
   }

@@ -25,7 +25,7 @@ export interface CallOptions {
   readonly deadlineMs?: number;
 }
 
-/** Where a stream goes: `direct` needs the key, and round robin takes none. */
+/** The options that choose a stream's server. `direct` needs the key, and round robin takes none. */
 export type OpenOptions<B extends Balance> = { readonly tenant?: string } & (B extends 'direct'
   ? { readonly key: string }
   : { readonly key?: never });

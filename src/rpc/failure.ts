@@ -23,7 +23,7 @@ export type RpcFailureCode = (typeof RPC_FAILURE_CODES)[number];
 
 export interface RpcFailure {
   readonly kind: RpcFailureCode;
-  /** For people: which server, and what happened. */
+  /** A readable description of the server and of the failure. */
   readonly detail: string;
 }
 

@@ -11,7 +11,7 @@ export interface Caller {
 /** Takes a handler's answer, now or later. Only the first answer counts. */
 export interface Reply<Response> {
   readonly caller: Caller;
-  /** No answer is wanted any more: the call was answered, cancelled or is past its deadline. */
+  /** True once the call has a response, was cancelled or is past its deadline. */
   readonly isOver: boolean;
   done(value: Response): void;
   failed(failure: RpcFailure): void;
@@ -35,7 +35,7 @@ export interface BidiHandler<Request> {
   writable?(): void;
   /** The server is draining, and waits a limited time for this stream to end. */
   draining?(): void;
-  /** The stream is over, whoever ended it. */
+  /** Called when either side has ended the stream. */
   closed?(): void;
 }
 

@@ -137,7 +137,7 @@ class InProcessUnary<Body> implements Call, UnarySink<Body>, Task {
   }
 }
 
-/** Where one direction of a stream leads. */
+/** The receiver of one direction of a stream. */
 interface PipeReader<Body> {
   message(body: Body): void;
   ended(): void;
@@ -145,7 +145,7 @@ interface PipeReader<Body> {
   writable(): void;
 }
 
-/** One direction of a stream: what was written and not yet read. */
+/** One direction of a stream. It holds the messages that were written and not read yet. */
 class Pipe<Body> implements Task {
   private readonly reader: PipeReader<Body>;
   private readonly agenda: Agenda;

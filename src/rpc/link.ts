@@ -8,7 +8,7 @@ const RETRY_MS_MAX = 10_000;
 /** The shortest interval between connection attempts while calls are waiting. */
 const WANTED_MS = 1_000;
 
-/** Told when an address goes out of rotation, or comes back into it. */
+/** Is notified when an address leaves the rotation or returns to it. */
 export interface LinkWatcher {
   linkChanged(): void;
 }
@@ -24,7 +24,7 @@ export class Link implements Alarm {
   readonly watchers = new Map<LinkWatcher, number>();
   dueMs = 0;
   heapIndex = -1;
-  /** No connection: calls are not to go here. */
+  /** True while there is no connection, so that no call may use this link. */
   isBroken = false;
   /** When the link broke, by the monotonic clock. */
   brokenSinceMs = 0;

@@ -6,7 +6,7 @@ import { type AnyMethod, methodPath } from './service.js';
 export interface Route {
   readonly name: string;
   readonly method: AnyMethod;
-  /** By id; shared by all methods of the service. */
+  /** The servers by id. All methods of the service share this map. */
   readonly servers: ReadonlyMap<string, ServedService>;
 }
 

@@ -5,7 +5,7 @@ import type { Balance } from './service.js';
 import { type Directive, type Directives, UNTAGGED } from './traffic.js';
 import { WeightedRoundRobin } from './weighted-round-robin.js';
 
-/** Tenants whose pool is remembered; beyond, all are looked up anew. */
+/** The most tenants whose pool is cached. Beyond this number, the cache is cleared. */
 const TENANTS_CACHED_MAX = 16_384;
 
 /** The servers that one directive leaves to its tenants, weighted; made anew when anything changes. */
@@ -50,7 +50,7 @@ class Pool {
   }
 }
 
-/** Which server gets a call: the tenant's directive makes a pool, and round robin picks from it. */
+/** Chooses the server for a call. The tenant's directive defines a pool, and round robin picks from it. */
 export class Routing {
   private readonly service: string;
   private readonly directory: Directory;

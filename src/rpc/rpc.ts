@@ -1,23 +1,6 @@
-import type { Env } from '../base/env.js';
-import type { Agent, AgentOutput } from '../overlay/agent.js';
-import type { HostId } from '../underlay/message.js';
-import { Agenda } from './agenda.js';
-import type { Announcement } from './announcement.js';
-import { type Client, makeClient } from './client.js';
-import { Drain, type DrainOptions } from './drain.js';
-import type { Handlers } from './handler.js';
-import { InProcessChannel } from './in-process.js';
-import { Links } from './link.js';
-import { Registry } from './registry.js';
-import { SERVER_LIMITS, ServedService, type ServerLimits } from './served.js';
-import { Endpoint } from './server.js';
-import type { Methods, Service } from './service.js';
-import { ServiceView } from './service-view.js';
-import type { RpcEndpoint, RpcTransport } from './transport.js';
-import { BYTES, VALUES } from './wire.js';
-
 /**
- * Component `rpc`: typed calls between services that discover each other through the overlay.
+ * Component `rpc` lets a node call a service on any node, without knowing where it runs. A service is declared once with
+ * its types. Its servers are discovered through the overlay, and calls are balanced among them.
  *
  * | file | purpose |
  * | --- | --- |
@@ -71,10 +54,28 @@ import { BYTES, VALUES } from './wire.js';
  * agents' output.
  */
 
+import type { Env } from '../base/env.js';
+import type { Agent, AgentOutput } from '../overlay/agent.js';
+import type { HostId } from '../underlay/message.js';
+import { Agenda } from './agenda.js';
+import type { Announcement } from './announcement.js';
+import { type Client, makeClient } from './client.js';
+import { Drain, type DrainOptions } from './drain.js';
+import type { Handlers } from './handler.js';
+import { InProcessChannel } from './in-process.js';
+import { Links } from './link.js';
+import { Registry } from './registry.js';
+import { SERVER_LIMITS, ServedService, type ServerLimits } from './served.js';
+import { Endpoint } from './server.js';
+import type { Methods, Service } from './service.js';
+import { ServiceView } from './service-view.js';
+import type { RpcEndpoint, RpcTransport } from './transport.js';
+import { BYTES, VALUES } from './wire.js';
+
 /** The dependencies of {@link Rpc}, and the hooks by which it is driven. */
 export interface RpcOptions {
   readonly self: HostId;
-  /** Where this node's transport answers, `host:port`. */
+  /** The address of this node's transport, as `host:port`. */
   readonly address: string;
   readonly version: string;
   readonly env: Env;
@@ -112,12 +113,12 @@ export interface RunningServer {
    * `timeoutMs`. `done` is told whether all work was finished.
    */
   drain(options: DrainOptions, done: (isFinished: boolean) => void): void;
-  /** Deregisters at once; what is under way gets `unknown-outcome`. */
+  /** Deregisters at once. Calls in progress fail with `unknown-outcome`. */
   close(): void;
 }
 
 export class Rpc {
-  /** Where a server transport hands over what comes in. */
+  /** The receiver of the calls and streams that a server transport accepts. */
   readonly endpoint: RpcEndpoint;
   private readonly options: RpcOptions;
   private readonly agenda: Agenda;

@@ -6,7 +6,7 @@ import type { CallContext, StreamSink } from './transport.js';
 import type { Wire } from './wire.js';
 
 export interface ServerLimits {
-  /** Unary calls under way; beyond, `throttled` at once (default 10,000). */
+  /** The most unary calls in progress, 10,000 by default. Further ones fail at once with `throttled`. */
   readonly callsMax: number;
   /** Open streams (10,000). */
   readonly streamsMax: number;

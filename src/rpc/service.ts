@@ -50,12 +50,12 @@ interface CommonSpec<Request, Response> {
   readonly deadlineMs?: number;
 }
 
-/** Where the key comes from the request: `direct` needs it, and round robin has no use for it. */
+/** The placement of a method whose key comes from the request. `direct` needs a key, and round robin does not. */
 type RequestPlacement<Request> =
   | { readonly balance: 'direct'; key(request: Request): string }
   | { readonly balance: 'weighted-round-robin'; readonly key?: never };
 
-/** Where the caller names the key when it opens a stream. */
+/** The placement of a stream, whose key the caller gives when it opens the stream. */
 interface OpenPlacement<B extends Balance> {
   readonly balance: B;
 }
@@ -63,7 +63,7 @@ interface OpenPlacement<B extends Balance> {
 export type UnarySpec<Request, Response> = CommonSpec<Request, Response> & RequestPlacement<Request>;
 export type OpenSpec<Request, Response, B extends Balance> = CommonSpec<Request, Response> & OpenPlacement<B>;
 
-/** A method in full; what the two kinds have in common. */
+/** The fields that both kinds of method have. */
 export interface Method<Request, Response> {
   readonly kind: 'unary' | 'bidi-stream';
   readonly request: Codec<Request>;

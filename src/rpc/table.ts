@@ -16,7 +16,7 @@ export interface TableFormat<T> {
 const BUILDER_BYTES_KEPT = 65_536;
 const BUILDER_BYTES = 1_024;
 
-/** For the requests and responses of methods that have a schema. Encoded bytes are fresh. */
+/** Returns the codec for a request or response that has a schema. Each encoding returns a new buffer. */
 export function table<T>({ write, read }: TableFormat<T>): Codec<T> {
   const buffer = new CheckedBuffer();
   let builder = new MessageBuilder(BUILDER_BYTES);

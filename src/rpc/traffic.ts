@@ -20,7 +20,7 @@ export interface Directive {
 
 interface TrieNode {
   directive: Directive | undefined;
-  /** By UTF-16 code unit; undefined while it has none. */
+  /** The children by UTF-16 code unit, or undefined if there are none. */
   next: Map<number, TrieNode> | undefined;
 }
 

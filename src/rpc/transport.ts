@@ -20,11 +20,11 @@ import type { RpcFailure } from './failure.js';
  * - **Order.** The messages that one side writes to a stream arrive in that order, or not at all. Calls have no order among them.
  */
 export interface RpcTransport {
-  /** A channel to a server; made without waiting, connects when first used or told to, until closed. */
+  /** Returns a channel to a server at once. It connects on first use or on demand, and lasts until it is closed. */
   open(address: string): RpcChannel;
 }
 
-/** Where calls are answered. The methods are `service/method`. */
+/** The receiver of calls. Methods are named `service/method`. */
 export interface RpcEndpoint<Body = Uint8Array> {
   unary(method: string, body: Body, context: CallContext, sink: UnarySink<Body>): Call;
   /** Opens a stream of any direction. Each side calls `end` when it has no more to send. */

@@ -27,8 +27,8 @@ export interface UnaryScope<Request, Response> {
 }
 
 /**
- * One unary call from the caller's request to its answer: picks a server, tries elsewhere where that is allowed, and
- * answers once, by its deadline. It never answers from within the caller's own call.
+ * One unary call, from request to response. It picks a server, retries on another where that is allowed, and responds
+ * exactly once, by its deadline. It never responds synchronously.
  */
 export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, Alarm, Task, Dependent {
   dueMs = 0;
@@ -50,7 +50,7 @@ export class UnaryCall<Request, Response> implements Call, UnarySink<unknown>, A
   private attempts = 0;
   private unknownOutcomes = 0;
   private isEnded = false;
-  /** The last failure of an attempt, or the reason of a refusal that is yet to be told. */
+  /** The failure of the last attempt, or a refusal that has not been reported yet. */
   private failure: RpcFailure | undefined;
   /** Whether some attempt was sent and has an unknown outcome. */
   private isInDoubt = false;

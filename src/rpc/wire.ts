@@ -5,8 +5,8 @@ export const MALFORMED = Symbol('malformed');
 export const TOO_LARGE = Symbol('too large');
 
 /**
- * How values become bodies towards a server: bytes to another process, the values themselves within this one. All else
- * is the same for both, which is why a caller cannot tell where the callee is.
+ * Converts between values and the bodies of calls: bytes for another process, and the values themselves within this one.
+ * Nothing else differs, so a caller cannot tell where the server runs.
  */
 export interface Wire {
   encode<T>(codec: Codec<T>, value: T, bytesMax: number): unknown;

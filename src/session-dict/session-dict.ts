@@ -1,17 +1,3 @@
-import { ByteReader, ByteWriter } from '../base/bytes.js';
-import { renewedMap } from '../base/renewed-map.js';
-import { TIMINGS } from '../base/timings.js';
-import { OP, STATUS, type Status } from '../contract/contract.js';
-import { isNewer } from '../contract/fence.js';
-import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
-import type { DictHost, OutboundLink } from './links.js';
-import { type DictMessage, MESSAGE } from './messages.js';
-import { OwnWills } from './own-wills.js';
-import { PendingWills, WILL_PEER } from './pending-wills.js';
-import { type DictCluster, Registrars } from './registrars.js';
-import { WillChecks } from './will-checks.js';
-import { WillQuota } from './will-quota.js';
-
 /**
  * Component `session-dict` knows which connection owns each client id in the cluster.
  *
@@ -68,6 +54,20 @@ import { WillQuota } from './will-quota.js';
  * Difference from BifroMQ: its registry is a service over streams, and it sends the kick when the new connection
  * already has its session. Here the new connection waits, so two sessions never overlap.
  */
+
+import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { renewedMap } from '../base/renewed-map.js';
+import { TIMINGS } from '../base/timings.js';
+import { OP, STATUS, type Status } from '../contract/contract.js';
+import { isNewer } from '../contract/fence.js';
+import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
+import type { DictHost, OutboundLink } from './links.js';
+import { type DictMessage, MESSAGE } from './messages.js';
+import { OwnWills } from './own-wills.js';
+import { PendingWills, WILL_PEER } from './pending-wills.js';
+import { type DictCluster, Registrars } from './registrars.js';
+import { WillChecks } from './will-checks.js';
+import { WillQuota } from './will-quota.js';
 
 type Send = (peer: number, bytes: Uint8Array, start: number, end: number) => void;
 

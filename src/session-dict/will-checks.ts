@@ -27,7 +27,7 @@ interface Round {
   readonly beganMs: number;
   /** The checks for which no host has reported a newer connection, by id. */
   readonly open: Map<number, Pending>;
-  /** The number of missing answers of each host that owes any. */
+  /** The number of outstanding responses for each host that has any. */
   readonly outstanding: Map<number, number>;
   readonly responded: Set<number>;
 }

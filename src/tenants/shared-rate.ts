@@ -34,7 +34,7 @@ export class TokenBucket {
 export interface Demand {
   /** The number of threads that used the rate. */
   readonly active: number;
-  /** The number of those that wanted more than their share. */
+  /** The number of threads whose demand exceeded their share. */
   readonly throttled: number;
   /** The usage per second of the threads that were not throttled. */
   readonly unthrottledUsage: number;

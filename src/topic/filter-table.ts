@@ -69,7 +69,7 @@ export class FilterTable implements TableChanges {
     this.filterHashes = new LevelHashes(keys);
   }
 
-  /** Returns a table that is to be filled by the `copyTo` of another, and by its changes from then on. */
+  /** Returns an empty table for a copy. The `copyTo` of another table fills it, and that table's changes keep it current. */
   static toLoad(keys: HashKeys): FilterTable {
     const table = new FilterTable(keys);
     table.loadedParts = 0;

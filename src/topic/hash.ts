@@ -42,7 +42,7 @@ export function hashBytes(keys: HashKeys, bytes: Uint8Array, start: number, end:
   return (hash + hashBlock(keys, bytes, blockStart, end)) | 0;
 }
 
-/** Four bytes a round into two sums that do not wait for each other. */
+/** Hashes four bytes per round into two independent sums. */
 function hashBlock(keys: HashKeys, bytes: Uint8Array, start: number, end: number): number {
   let even = 0;
   let odd = 0;

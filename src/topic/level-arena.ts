@@ -9,8 +9,8 @@ const PAGE_UNITS = 1 << PAGE_UNITS_SHIFT;
 const FIRST_PAGE_UNITS = 32;
 
 /**
- * The bytes of levels too long for a node, in units of 8 bytes, addressed by the number of the first unit. What is
- * freed is reused for levels of as many units. Pages, so that growth copies no more than 128 KiB.
+ * Stores the levels that are too long for a node, in units of 8 bytes. A level's address is the number of its first unit.
+ * Freed space is reused for levels of the same number of units. The memory is paged, so growth copies at most 128 KiB.
  */
 export class LevelArena {
   private pages: Buffer[] = [];

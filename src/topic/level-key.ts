@@ -54,8 +54,8 @@ export class LevelKey {
 }
 
 /**
- * UTF-8 of a string in memory that is reused. `bytes[0, length)` is valid until the next `encode`; callers finish
- * with it before they give control to anybody else.
+ * Encodes a string as UTF-8 into reused memory. `bytes[0, length)` is valid until the next `encode`, so a caller must finish
+ * with it before it calls other code.
  */
 export class TextScratch {
   bytes: Buffer = Buffer.allocUnsafeSlow(1024);

@@ -16,7 +16,7 @@ export const VALUE_BELOW = 6;
 const CHILDREN = 7;
 export const STRIDE_SHIFT = 3;
 
-/** In LENGTH, beside the length of the level: this node has a child `+`. */
+/** This flag in LENGTH says that the node has a child `+`. */
 const HAS_PLUS = 1 << 30;
 const LENGTH_MASK = 0xff_ffff;
 

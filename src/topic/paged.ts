@@ -55,8 +55,8 @@ const HELD_SHIFT = 12;
 const HELD_MASK = (1 << HELD_SHIFT) - 1;
 
 /**
- * Values under numbers, which a node can hold in a word; numbers are reused. Paged as above. A value that is a small
- * positive integer itself takes no place: its number is the negative of it.
+ * Stores values under reusable numbers, so that a node can refer to one with a word. The storage is paged as above. A value
+ * that is a small positive integer needs no storage, because its number is its negative.
  */
 export class HeldValues<T> {
   private pages: (T | undefined)[][] = [[undefined]];

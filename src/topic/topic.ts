@@ -32,9 +32,7 @@ import { DOLLAR, PLUS, POUND, SEPARATOR, TextScratch } from './level-key.js';
  * ## Why typed arrays
  *
  * The garbage collector visits every object of a trie in every full collection of every shard. Here a node is 32
- * bytes that it never looks at: 50 to 90 bytes for a short filter, all told (test/topic/memory.test.ts holds the bound).
- * Measured with a million filters of four levels, a quarter with `+`, on one core of a shared 2-core machine, Node
- * 20.20: 2.5 µs a match that yields 10 values, slowest single `add` 2.8 ms (perf/micro/trie.bench.ts).
+ * bytes that it never visits, and a short filter takes 50 to 90 bytes in total (test/topic/memory.test.ts holds the bound).
  *
  * ## Hash flooding
  *
@@ -104,8 +102,8 @@ export const TOPIC_ERROR_TEXT: readonly string[] = [
 ];
 
 /**
- * Faults above the protocol's own rules: the name or filter is well-formed, but this broker's settings refuse it
- * (0x90 or 0x8F without closing the connection).
+ * Returns true if the name or filter is well-formed, but exceeds a limit of this broker. It is then refused with 0x90 or
+ * 0x8F, and the connection stays open.
  */
 export function isLimitError(error: TopicError): boolean {
   return error >= TOPIC_ERROR.tooLong && error <= TOPIC_ERROR.levelTooLong;
@@ -244,9 +242,8 @@ export function groupKey(group: string, ordered: boolean, filter: string): strin
 }
 
 /**
- * Whether a valid plain filter matches a valid topic name, by the letter of section 4.7; slow and obvious, the
- * oracle for the trie. A filter that starts with a wildcard does not match a topic that starts with `$`
- * [MQTT-4.7.2-1].
+ * Returns whether a valid plain filter matches a valid topic name (section 4.7). It is slow but simple, and is the oracle
+ * for the trie. A filter that starts with a wildcard does not match a topic that starts with `$` [MQTT-4.7.2-1].
  */
 export function matches(filter: string, topic: string): boolean {
   const wanted = filter.split('/');

@@ -24,7 +24,7 @@ export class TopicTrie<V> {
     this.tree = new LevelTree(keys);
   }
 
-  /** Nodes of the tree, its root counted: what the memory of the trie grows with. */
+  /** The number of nodes, including the root. The trie's memory is proportional to it. */
   get nodeCount(): number {
     return this.tree.nodeCount;
   }

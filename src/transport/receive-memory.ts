@@ -22,14 +22,11 @@ export interface Loans {
  * A message is nearly always decoded, routed and written within the turn in which it arrived, so its bytes need not
  * outlive the turn. Code that holds on to them calls `keep`: for a publication that waits, for bytes that are not
  * decoded yet, or for a write that the kernel has not taken whole. (The fields of control packets are copied.) That
- * turn's input is then left to the garbage collector, and the slab continues after it. Doing so in every turn costs
- * eight full collections a second at 300 MB a second, so code that can report when it is done calls `lend` instead.
+ * turn's input is then left to the garbage collector, and the slab continues after it. Doing so in every turn causes
+ * frequent full collections, so code that can report when it is done calls `lend` instead.
  *
  * All connections share the slab, so the messages of many publishers to one subscriber are contiguous and need no
  * joining.
- *
- * CPU per message without and with this class, in medians of alternating runs (2-core AMD EPYC, Node.js 20.20): 0.28
- * and 0.20 µs for 200 publishers to one subscriber, and 0.32 and 0.26 µs for 200 pairs at QoS 0.
  */
 export class ReceiveMemory {
   /** The slab into which the last `take` copied its bytes. */

@@ -117,7 +117,7 @@ export interface ClientSocket {
   queuesIn?(sockets: SocketTable): SocketQueues | undefined;
 }
 
-/** Why a socket is gone, for logs and counters; `undefined` in `onClose` means an orderly close by either side. */
+/** The reason why a socket has closed, for logs and counters. In `onClose`, undefined means an orderly close by either side. */
 export type CloseCause =
   /** The socket failed: ECONNRESET, EPIPE, ETIMEDOUT … in `code`. */
   | { readonly kind: 'error'; readonly code: string }

@@ -15,7 +15,7 @@ export interface PendingPacket extends Send {
   /** The id of the host that is expected at the address, or 0 if it is unknown. */
   readonly toId: HostId;
   bytes: number;
-  /** No rumours are to be added: they are in it already, or it is one of a burst that the layers above send. */
+  /** True if no rumours may be added, because the packet has them already or is part of a burst from the layers above. */
   readonly isFull: boolean;
 }
 

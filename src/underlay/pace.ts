@@ -1,4 +1,4 @@
-/** Keys that are remembered; the longest known is forgotten first, and may then be allowed too early. */
+/** The most keys that are remembered. The oldest is forgotten first, and may then be allowed too early. */
 const KEYS_MAX = 1_024;
 
 /** Allows something once in `gapMs` for each key, and for all keys together at most `ratePerSecond`. */

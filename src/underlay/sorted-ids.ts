@@ -1,7 +1,7 @@
 import { lowerBound } from '../base/search.js';
 import type { HostId } from './message.js';
 
-/** Ids in ascending order, kept so change by change: the mesh needs that order, and sorting at each change would not do. */
+/** Keeps ids in ascending order incrementally. The mesh needs that order, and sorting after each change would be too slow. */
 export class SortedIds {
   readonly ids: HostId[] = [];
 

@@ -1,27 +1,6 @@
-import type { Env } from '../base/env.js';
-import type { CrdtMessage } from '../crdt/message.js';
-import { Conflicts } from './admission/conflicts.js';
-import { DataIdentity, type DataSource } from './admission/data-identity.js';
-import { Refusals } from './admission/refusals.js';
-import { StoreClaims } from './admission/store-claims.js';
-import { below } from './chance.js';
-import { type Context, newCounters } from './context.js';
-import { Detector } from './detector/detector.js';
-import { LocalHealth } from './detector/health.js';
-import { Joins } from './joins/joins.js';
-import { Departure } from './joins/leave.js';
-import { MissingStores } from './joins/missing-stores.js';
-import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
-import { Outbox, type PendingPacket } from './outbox.js';
-import { Reception } from './reception.js';
-import { Gossip } from './view/gossip.js';
-import { HostMap } from './view/host-map.js';
-import { hostView, type Member } from './view/members.js';
-import { OwnRecord } from './view/own-record.js';
-import { View } from './view/view.js';
-
 /**
- * Component `underlay`: cluster membership and the transport between hosts, without registry, leader or quorum.
+ * Component `underlay` knows which hosts of the cluster are alive, and carries packets between them. It needs no registry,
+ * leader or quorum. The overlay, and through it every service, is built on this membership.
  *
  * | file or folder | abstraction |
  * | --- | --- |
@@ -75,12 +54,34 @@ import { View } from './view/view.js';
  *   nacks count once a probe: in half of a cluster half of the relays are cut off, and nobody is slow for that.
  * - The ping is sent again by both paths beside indirect probes: lost datagrams alone make nobody suspect.
  * - Lost hosts are also looked for by stream, and a host that only streams reach gets its rumours and maps that way.
- * - Suspects are reminded by a few hosts, and silence confirms, instead of taking turns in the round of probes: halves of
- *   1,000 hosts see themselves alone after 40 s, where the round alone took seven minutes (test/sim, halves).
+ * - Suspects are reminded by a few hosts, and silence confirms, instead of taking turns in the round of probes, which
+ *   would take minutes when half of a large cluster is cut off (test/sim, halves).
  * - Where round trips are long, a probe ends after the next one has begun (test/sim, wan: no suspicions at 150 ms).
  * - An operator can evict a host, and it stays out until its process starts again.
  * - The interval is 1 s, and a confirmation is enough with three hosts: a dead one of three is gone in 5 to 9 s.
  */
+
+import type { Env } from '../base/env.js';
+import type { CrdtMessage } from '../crdt/message.js';
+import { Conflicts } from './admission/conflicts.js';
+import { DataIdentity, type DataSource } from './admission/data-identity.js';
+import { Refusals } from './admission/refusals.js';
+import { StoreClaims } from './admission/store-claims.js';
+import { below } from './chance.js';
+import { type Context, newCounters } from './context.js';
+import { Detector } from './detector/detector.js';
+import { LocalHealth } from './detector/health.js';
+import { Joins } from './joins/joins.js';
+import { Departure } from './joins/leave.js';
+import { MissingStores } from './joins/missing-stores.js';
+import type { Address, Claim, GoneReason, HostId, HostRecord, Message, Packet, Path } from './message.js';
+import { Outbox, type PendingPacket } from './outbox.js';
+import { Reception } from './reception.js';
+import { Gossip } from './view/gossip.js';
+import { HostMap } from './view/host-map.js';
+import { hostView, type Member } from './view/members.js';
+import { OwnRecord } from './view/own-record.js';
+import { View } from './view/view.js';
 
 /** Settings of one host; times in milliseconds. */
 export interface UnderlayOptions {
@@ -116,7 +117,7 @@ export interface HostView {
   readonly sinceMs: number;
   /** Smoothed round-trip time of probes by datagram, milliseconds; -1 while none comes back. */
   readonly roundTripMs: number;
-  /** Its clock minus ours in milliseconds, network delay included; 0 when never heard from. */
+  /** The host's clock minus this host's in milliseconds, including the network delay. It is 0 before the first packet. */
   readonly clockSkewMs: number;
   /** True when probes reach it only through others while its own packets arrive here, or the other way round. */
   readonly oneWay: boolean;
@@ -164,7 +165,7 @@ export interface UnderlayMachine {
   claim(messages: readonly Message[]): Claim | undefined;
   /** Returns whether a packet comes from a host with other data, whose clocks must not be followed. */
   isForeign(packet: Packet): boolean;
-  /** A packet could not be opened: other key, forged or replayed. Counted, and told in words once a minute. */
+  /** Reports a packet that has another key, or is forged or replayed. It is counted, and logged once a minute. */
   receiveSealed(from: Address, reason: 'key' | 'replay' | 'malformed'): void;
   unreachable(to: Address, path: Path): void;
   /** To be called at or after `nextDeadlineMs()` of the monotonic clock; calls at other times do no harm. */

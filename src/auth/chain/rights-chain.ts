@@ -149,7 +149,7 @@ export class RightsChain implements Authorizer {
     for (const [key, { filter }] of responses) if (!kept.has(filter)) responses.delete(key);
   }
 
-  /** Returns the first link that does not pass, without asking anybody. */
+  /** Returns the first link that does not pass. It sends no request. */
   private check(request: RightsRequest): { link: RightsLink; verdict: Verdict | 'ask' } | undefined {
     for (const link of this.links) {
       let verdict = link.source.check(request);
@@ -159,7 +159,7 @@ export class RightsChain implements Authorizer {
     return undefined;
   }
 
-  /** Returns what a link has said about a filter. Without such an answer, an allowed filter that covers it will do. */
+  /** Returns a link's cached verdict on a filter. Without one, an allowed filter that covers this filter counts. */
   private recall(link: RightsLink, request: RightsRequest): Verdict {
     const responses = this.responses.get(keyOf(request.identity))?.filters;
     const response = responses?.get(verdictKey(link, request));

@@ -99,7 +99,7 @@ async function verify(
   }
 }
 
-/** No reason quotes the token, because the log must not. */
+/** The reason never quotes the token, because it is logged. */
 function failure(error: unknown, token: string, { algorithms }: JwtKeys): AuthDecision {
   if (error instanceof UnavailableError) return unavailable(error.message);
   if (error instanceof errors.JWTExpired) return wrongLogin('the token has expired');

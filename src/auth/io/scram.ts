@@ -73,7 +73,7 @@ export class ScramExchange {
   private readonly nonce: string;
   private finished = false;
 
-  /** `keys` of an unknown login are made up by the caller, so that it cannot be told from a known one. */
+  /** For an unknown login the caller passes fake `keys`, so that a client cannot find out which logins exist. */
   constructor(first: ClientFirst, keys: ScramKeys, serverNonce = randomBytes(18).toString('base64')) {
     this.first = first;
     this.login = first.login;

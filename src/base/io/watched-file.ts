@@ -11,9 +11,9 @@ const FILE_BYTES_MAX = 256 * 1024 * 1024;
 export type Watch = (path: string, apply: (text: string) => void) => Promise<void>;
 
 /**
- * A file that may be changed while it is in use. It is looked at every `pollMs`; its new content replaces the
- * old only when it parses, so a half-edited file never locks anybody out. Polling works on every file system
- * and with every way of replacing a file, which change notifications do not.
+ * A file that may change while it is in use. It is polled every `pollMs`. New content replaces the old only if it parses, so
+ * a half-edited file locks no user out. Unlike change notifications, polling works on every file system and with every way
+ * of replacing a file.
  */
 export class WatchedFile implements Closable {
   /** If this is set, a deleted file does not stay in force, and this is called instead. */

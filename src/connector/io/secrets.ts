@@ -11,7 +11,7 @@ export interface Secrets {
   readonly tls: SecureContextOptions;
 }
 
-/** MQTT has no longer password. */
+/** The longest password that MQTT allows. */
 const PASSWORD_BYTES_MAX = 65_535;
 
 type FileKey = Extract<keyof BridgeSettings, `${string}File` | 'caDir'>;

@@ -45,7 +45,7 @@ export class StoredData implements DataSource {
     }));
   }
 
-  /** Records the store of the apply thread `index`. The threads after those of the groups are of the default group. */
+  /** Records the store of the apply thread `index`. Threads beyond those of the configured groups belong to the default group. */
   opened(index: number, store: OpenedStore): void {
     const group = this.groups[index];
     if (group === undefined) this.groups[0]!.extra.set(index, store);

@@ -41,7 +41,7 @@ export interface QueuedMessage {
   readonly retain: boolean;
   /** The subscription identifier, or 0 if there is none. */
   readonly subscriptionId: number;
-  /** A `received` message has had its PUBREC, so the client is owed only a PUBREL. */
+  /** A `received` message has had its PUBREC, so only its PUBREL is pending. */
   readonly state: 'waiting' | 'sent' | 'received';
 }
 

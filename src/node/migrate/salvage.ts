@@ -1,4 +1,4 @@
-/** Reads all that is intact in the damaged data directory of a stopped node, and says what is not. */
+/** Reads the intact data from the damaged data directory of a stopped node, and reports the losses. */
 
 import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';

@@ -71,7 +71,7 @@ const THREAD_WORDS = 4;
 
 /** The state that the threads of a node share. It survives structured cloning. */
 export interface MemoryWatchInput {
-  /** The limit beside those of the groups. */
+  /** The limit that applies in addition to the limits of the control groups. */
   readonly limit: MemoryLimit;
   readonly cgroups: readonly Cgroup[];
   readonly words: Int32Array;

@@ -29,7 +29,7 @@ export interface ThreadPlan {
   readonly hash: number;
   /** The descriptors that the mqtt threads need besides connections, with their hash and sink threads. */
   readonly mqttFiles: number;
-  /** The limit that has no room for the threads of all CPUs, if there is one. */
+  /** The limit that is too low for a thread on every CPU, if there is one. */
   readonly shortOf: keyof Cost | undefined;
   /** True if the settings ask for more threads than fit into that limit. */
   readonly isExcessive: boolean;

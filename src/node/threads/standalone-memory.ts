@@ -18,7 +18,7 @@ import type { HashKeys } from '../../topic/hash.js';
 /** The tables through which a CONNECT or a SUBSCRIBE on a node without a cluster finds that it needs no other thread. */
 export interface StandaloneMemory {
   readonly presence: SharedArrayBuffer;
-  /** A single mqtt thread has nobody to show its filters to. */
+  /** It is undefined with one mqtt thread, because no other thread would read it. */
   readonly threadFilters: ThreadFiltersMemory | undefined;
   /** The filters of stored data do not follow a tenant's move, so a node with several store groups has none. */
   readonly filters: { readonly clients: SharedArrayBuffer; readonly retained: SharedArrayBuffer } | undefined;

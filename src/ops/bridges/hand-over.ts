@@ -69,7 +69,7 @@ export async function handOver(
   return { count, isDone: true, isOrdered: isFirst && sink.out.forwarded === 0 };
 }
 
-/** A queue without room for a second copy of a message keeps its order, which must not keep the hand-over from ending. */
+/** Ignores a full queue. Such a queue cannot be reordered, but the hand-over must still end. */
 function unlessFull(error: unknown): undefined {
   if (!(error instanceof ClientsError) || error.kind !== 'conflict') throw error;
   return undefined;

@@ -30,7 +30,7 @@ export const clientsFeature = feature({
   ],
 });
 
-/** The answer holds those of the asked threads. */
+/** The response lists the responses of the threads. */
 const REQUEST_SCHEMAS = {
   request: z.object({
     kind: z.string(),

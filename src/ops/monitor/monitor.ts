@@ -33,7 +33,7 @@ export interface NodeState {
   /** Says why a full disk would kill the node, if it would. */
   readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   readonly alarms: readonly Alarm[];
-  /** These are apart, because nodes up to release 0.6.0 would take an unknown alarm for a fault of the cluster. */
+  /** These alarms have their own field, because nodes up to release 0.6.0 would treat an unknown alarm as a cluster failure. */
   readonly limitAlarms?: readonly Alarm[];
 }
 

@@ -11,7 +11,10 @@ import { type Lifetime, latestOfEach, lifetimesIn } from '../../transport/io/tls
 import type { DiskReading, MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 
-/** A bridge's file with so many authorities is a system's bundle, in which some unused ones are always about to expire. */
+/**
+ * A bridge's file with at least this many authorities is a system bundle, in which some unused ones are always about to
+ * expire.
+ */
 const BUNDLE_AUTHORITIES_MIN = 10;
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {

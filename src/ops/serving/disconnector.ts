@@ -31,7 +31,7 @@ export class Disconnector {
     this.context = context;
   }
 
-  /** Sets the stored sessions whose subscribers are to go. Those that are no longer among them stay. */
+  /** Sets the stored sessions whose clients must be disconnected. Clients that are no longer in this set stay connected. */
   abandon(spansByStore: ReadonlyMap<number, readonly KeySpan[]>): void {
     this.abandoned = spansByStore;
     if (spansByStore.size > 0) this.begin();

@@ -13,7 +13,7 @@ const KEPT_MS = 30_000;
 /** The reports of one heal arrive within about this time of each other. */
 const SETTLE_MS = 2_000;
 
-/** Tracks the outages of the other nodes, so that each can be told of its own when it is back. The class is pure. */
+/** Tracks the outages of the other nodes, so that each node can be notified of its outage when it returns. The class is pure. */
 export class Outages {
   private readonly open = new Map<HostId, Omit<Outage, 'endMs'>>();
   /** The outages that have ended. The caller deletes those that it has reported. */

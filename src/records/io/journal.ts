@@ -15,7 +15,7 @@ const SPARE_LINES = 1_000;
 
 type Change = readonly [key: string, record: StoredRecord | undefined];
 
-/** Receives what a salvage finds. */
+/** Receives the damage that a salvage finds. */
 export interface JournalDamage {
   /** A line is skipped. If its key is readable, that record is left out, because the line may have deleted it. */
   damaged(line: number, key: string | undefined): void;

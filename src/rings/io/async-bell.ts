@@ -1,21 +1,11 @@
 import { BELL_STRIDE, type Bell, type MeshPart, SLEEPING } from '../rings.js';
 
 /**
- * The bell between real threads: `Atomics.waitAsync` on the sleeper's own word, `Atomics.notify` by the ringer.
+ * The bell between real threads. A thread sleeps in `Atomics.waitAsync` on its own word, and is woken by `Atomics.notify`.
  *
- * Measured against an unref'd MessagePort per pair, two event loops in ping-pong, both asleep between frames, on 2
- * shared cores of an x86-64 virtual machine, Node 20.20, five runs each, alternating:
- *
- *                          round trip p50     p99          CPU per round trip
- *   waitAsync, tight       55 µs (54..72)     84 µs        56 µs (52..68)
- *   MessagePort, tight     53 µs (52..66)     88 µs        50 µs (46..58)
- *   waitAsync, 1 kHz       36 µs              181..254 µs  119..125 µs
- *   MessagePort, 1 kHz     37 µs              174..223 µs  118 µs
- *
- * Nearly equal: the kernel's wake-up is the cost. Kept is waitAsync, since it needs nothing but the shared word: no
- * port to transfer for each pair, none to renew when a thread restarts. An armed wait costs no CPU (341 µs a second
- * for a whole idle process), does not keep the process or a worker alive (a thread that should stay needs another
- * reference, such as a socket or its parentPort), and survives 150 threads terminated while armed and being rung.
+ * A MessagePort for each pair of threads is no faster, because the kernel's wake-up dominates, and it would have to be
+ * renewed when a thread restarts. A pending wait costs no CPU, and a thread may be terminated during it. It does not keep
+ * the process or a worker alive, so a thread needs another reference, such as a socket or its parentPort.
  */
 export class AsyncBell implements Bell {
   private readonly words: Int32Array;

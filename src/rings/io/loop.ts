@@ -3,7 +3,7 @@ import type { Mesh } from '../mesh.js';
 
 /** A read that begins this long after the last turn has woken the thread. The reads of one wake-up follow sooner. */
 const SLEPT_MS_MIN = 0.015;
-/** After this many reads in a row without a sleep, the thread is busy enough to gain from turns that reads share. */
+/** After this many consecutive reads without a sleep, the thread is busy, and several reads share a turn. */
 const EAGER_READS_MAX = 8; // @tiny 1 2
 
 /**

@@ -166,7 +166,7 @@ function responseTooLarge(bytes: number, bytesMax: number): RpcFailure {
   return rpcFailure('unknown-outcome', `the answer: ${tooLarge(bytes, bytesMax).detail}`);
 }
 
-/** A stream's end at the server: what the caller writes goes to `theirs`, what the service says comes to the sink. */
+/** The server's end of a stream. It passes the caller's messages to the service, and is the sink for the service's messages. */
 export class IncomingStream extends IncomingCall implements StreamSink {
   private target: StreamCall | undefined;
   /** Lengths of the messages that HTTP/2 has not taken yet. */

@@ -22,8 +22,8 @@ const NO_CONTEXT = {};
 const CANCELLED = 'cancelled by the caller';
 
 /**
- * One call under way, below grpc-js' client and its Node streams: they would cost more than the call, and hide when a
- * message has left. gRPC's own retries are off (grpc-transport.ts), so each call is tried once.
+ * One call in progress. It bypasses the client of grpc-js and its Node streams, which cost more than the call and hide when
+ * a message has left. gRPC's own retries are off (grpc-transport.ts), so each call is tried once.
  */
 export abstract class OutgoingCall implements Call {
   protected readonly call: GrpcCall;
@@ -144,8 +144,8 @@ export class OutgoingUnary extends OutgoingCall {
 }
 
 /**
- * A stream's end at the caller. gRPC takes one message at a time: the next one is handed over when HTTP/2 has taken the
- * one before, which waits for the peer's window, so what is queued here is what the peer has no room for.
+ * The caller's end of a stream. gRPC takes the next message only when HTTP/2 has taken the previous one, which waits for the
+ * server's flow-control window. The queue here therefore holds the messages that exceed that window.
  */
 export class OutgoingStream extends OutgoingCall implements StreamCall {
   private readonly sink: StreamSink;

@@ -127,8 +127,8 @@ export class GrpcServer implements IncomingOwner {
   }
 
   /**
-   * Takes no new connections and calls (callers are told that they were not carried out), finishes what runs, and breaks
-   * off what is left after `graceMs`.
+   * Refuses new connections and calls, whose callers learn that they were not executed. Running calls may finish, and are
+   * aborted after `graceMs`.
    */
   drain(graceMs: number): Promise<void> {
     this.ending ??= this.end(graceMs);

@@ -43,7 +43,7 @@ const CONNECT_TIMEOUT_MS = 3_000;
 const RESETS_BURST = 500;
 const RESETS_PER_MS = 0.016;
 
-/** Window of one stream and of one connection towards the client, bytes: what may be under way unread. */
+/** The flow-control window in bytes, for one stream and for one connection towards the client. */
 const WINDOW_BYTES = 1_048_576;
 
 /** Calls over gRPC. Addresses are `host:port`; a host that is a name is looked up at each attempt to connect. */

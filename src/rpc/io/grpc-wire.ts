@@ -4,7 +4,7 @@ import type { CallContext } from '../transport.js';
 
 /** The limits that client and server apply on top of gRPC. */
 export interface GrpcLimits {
-  /** Bytes of one body, both ways. Both ends of a cluster want the same value. */
+  /** The largest body in either direction. All nodes of a cluster should have the same value. */
   readonly messageBytesMax: number;
   /** Bytes that wait at the sender of a stream before `write` returns false. */
   readonly streamBufferBytes: number;
@@ -34,15 +34,15 @@ export const GRPC_LIMITS: GrpcLimits = {
 export const DEADLINE_MS_MAX = 1_000_000_000;
 
 /**
- * The two gRPC methods. Which method of which service is meant stands in a header: gRPC serves only paths that it was
- * told of one by one, and the services of a node come and go.
+ * The two gRPC methods. A header names the actual service and method, because gRPC serves only registered paths, and the
+ * services of a node change at run time.
  */
 export const UNARY_PATH = '/shoalmq.Rpc/Unary';
 export const STREAM_PATH = '/shoalmq.Rpc/Stream';
 
 /**
- * `<method>/<server>/<tenant>/<deadline>`, the first three URI-encoded. The deadline in ms is that of streams, which gRPC
- * does not end by it; empty for none. One header rather than four: copied, compressed and read as one.
+ * The value is `<method>/<server>/<tenant>/<deadline>`, with the first three URI-encoded. The deadline in milliseconds is
+ * for streams, which gRPC does not end itself, and is empty if there is none. One header is cheaper than four.
  */
 const DESTINATION_KEY = 'shoal-to';
 /** The trailer that carries a handler's failure code. Without it, the status comes from gRPC itself. */
@@ -75,7 +75,7 @@ export function failureStatus(failure: RpcFailure): { code: status; details: str
 /** The facts about a call that ended with a status other than OK. */
 export interface CallEnd {
   readonly status: StatusObject;
-  /** No stream was opened for it: it was never written to a connection. */
+  /** True if no stream was opened for the call, so it was never written to a connection. */
   readonly isUnsent: boolean;
   /** One message, one answer. */
   readonly isUnary: boolean;
@@ -233,7 +233,7 @@ export function unmarked(message: Buffer): Buffer | undefined {
   return message.length === END_MARK.length ? undefined : message.subarray(END_MARK.length);
 }
 
-/** gRPC wants a Buffer; a view of the same bytes. */
+/** Returns a view of the same bytes as a Buffer, which gRPC requires. */
 export function asBuffer(body: Uint8Array): Buffer {
   return Buffer.isBuffer(body) ? body : Buffer.from(body.buffer, body.byteOffset, body.byteLength);
 }

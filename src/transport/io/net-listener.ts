@@ -108,7 +108,7 @@ export class NetListener implements Listener, NetSocketOwner {
   }
 
   close(): Promise<void> {
-    // The callback of net's close waits for all connections, so it is not what is awaited here.
+    // The callback of net's `close` is not awaited, because it waits for all connections.
     this.#closed ??= new Promise(resolve => {
       this.#pacer?.close();
       this.#server.close();

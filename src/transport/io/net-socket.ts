@@ -1,6 +1,6 @@
 /**
- * A client socket on a `net.Socket` or, for TLS, a `tls.TLSSocket`: Node's public interface, hence the fallback for plain
- * TCP and for TLS. All of them share the same listener functions, which find their owner by a symbol.
+ * A client socket on a `net.Socket` or a `tls.TLSSocket`. It uses only Node's public interface, so it is the fallback for
+ * TCP and TLS. All sockets share the same listener functions, which find their owner by a symbol.
  */
 
 import type { Socket } from 'node:net';

@@ -89,7 +89,7 @@ export class SharedPort {
     return next;
   }
 
-  /** Closes this thread's own descriptor; listeners live on with theirs. Idempotent. */
+  /** Closes this thread's own descriptor. The listeners keep theirs. It is idempotent. */
   async close(): Promise<void> {
     if (this.#closed) return;
     this.#closed = true;

@@ -31,7 +31,7 @@ const CONFIRMERS = 6;
 /** A relay's nack comes this share of the remaining time after it was asked, so that it is in time. */
 const NACK_SHARE = 0.8;
 
-/** Longest that this host keeps a probe for another, milliseconds. */
+/** The longest time for which this host relays a probe for another, in milliseconds. */
 const NACK_AFTER_MAX_MS = 10_000;
 
 const SEQUENCE_MAX = 0x3fff_ffff;
@@ -52,7 +52,7 @@ interface Probe {
   readonly sentMs: number;
   /** The expected round-trip time to the target, or 0 if it is unknown. */
   readonly roundTripMs: number;
-  /** When indirect probes go out; Infinity when they have. */
+  /** The time at which the indirect probes are due, or Infinity once they are sent. */
   indirectMs: number;
   /** The time at which the probe succeeds or fails. */
   readonly endMs: number;
@@ -129,7 +129,7 @@ export class Detector {
     if (hosts <= CONFIRMERS || below(this.env.random, hosts) < CONFIRMERS) this.list.hasten(member);
   }
 
-  /** No more probes and answers for others. */
+  /** Stops probing, and stops relaying for other hosts. */
   stop(): void {
     this.probes = [];
     this.beginMs = NEVER;

@@ -2,9 +2,9 @@
 const SCORE_MAX = 8;
 
 /**
- * Local health multiplier: how much a host distrusts itself (Lifeguard, Dadgar et al. 2018, section 4.1). A probe
- * that fails, relays that do not even say nack, and being suspected by others are signs that this host is slow or
- * cut off, so it takes longer before it accuses anybody.
+ * The local health multiplier (Lifeguard, Dadgar et al. 2018, section 4.1). Failed probes, missing nacks of relays and
+ * suspicions by other hosts indicate that this host is slow or cut off. It then waits longer before it suspects another
+ * host.
  */
 export class LocalHealth {
   private value = 0;

@@ -2,7 +2,7 @@ import type { Random } from '../../base/env.js';
 import { below } from '../chance.js';
 import type { Member } from '../view/members.js';
 
-/** Hosts that are to be probed out of turn. */
+/** The most hosts that wait for a probe out of turn. */
 const URGENT_MAX = 64;
 
 /**
@@ -36,7 +36,7 @@ export class ProbeList {
     list[at] = member;
   }
 
-  /** Puts a member to the front; those of the round still get every other turn. */
+  /** Moves a member to the front. The regular round still gets every second probe. */
   hasten(member: Member): void {
     if (this.urgent.size < URGENT_MAX) this.urgent.add(member);
   }

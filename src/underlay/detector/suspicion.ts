@@ -6,7 +6,7 @@ import type { Member } from '../view/members.js';
 /** Suspicion time-out of a small cluster in probe intervals; grows with the logarithm of the size. */
 const SUSPICION_MULTIPLIER = 4;
 
-/** How much longer a suspicion lasts that nobody else confirms. */
+/** The factor by which an unconfirmed suspicion lasts longer. */
 const MAX_FACTOR = 6;
 
 /** Independent confirmations that bring the time-out down to its minimum (Lifeguard's k). */
@@ -24,7 +24,7 @@ const HOSTS_PER_INTERVAL = 4;
 const REMINDERS = 16;
 const REMINDERS_GROWTH = 4;
 
-/** The last reminders come so many probe time-outs before the end. */
+/** The times of the last reminders, in probe time-outs before the end of the suspicion. */
 const LAST_REMINDERS: readonly number[] = [3, 1.5];
 
 /** Accusers that are remembered for one suspicion, the first one included. */
@@ -59,7 +59,7 @@ export class Suspicion implements Timed {
   private isRequested = false;
   private readonly remindEachMs: number;
   private readonly minMs: number;
-  /** Confirmations that can be had: fewer than {@link CONFIRMATIONS} when there are not enough healthy hosts. */
+  /** The number of confirmations to wait for. It is below {@link CONFIRMATIONS} if there are too few healthy hosts. */
   private wanted: number;
   private readonly accusers: HostId[];
 
@@ -84,7 +84,7 @@ export class Suspicion implements Timed {
     this.remindEachMs = timing.probeIntervalMs * Math.min(REMIND_INTERVALS_MAX, intervals);
   }
 
-  /** False when the accuser is known or there are enough. */
+  /** Records a confirmation. Returns false if this host has confirmed before, or there are enough. */
   confirm(by: HostId): boolean {
     if (this.accusers.length >= ACCUSERS_MAX || this.accusers.includes(by)) return false;
     this.accusers.push(by);
@@ -104,7 +104,7 @@ export class Suspicion implements Timed {
     this.remindedMs += byMs;
   }
 
-  /** When the suspect is to be judged, reminded, or given up if {@link isOver} then. */
+  /** Returns the time of the next check or reminder. If {@link isOver} is true at that time, the suspect has failed. */
   nextMs(): number {
     const { probeTimeoutMs } = this.timing;
     if (this.isRequested) return this.remindedMs + probeTimeoutMs;
@@ -115,12 +115,12 @@ export class Suspicion implements Timed {
     return Math.min(lastMs, this.remindedMs + this.remindEachMs);
   }
 
-  /** True when the suspect was reminded to the last and did not answer. */
+  /** Returns true if the suspect has not responded to its last reminder. */
   isOver(nowMs: number): boolean {
     return !this.isRequested && this.lastReminders === LAST_REMINDERS.length && nowMs >= this.nextMs();
   }
 
-  /** True, once, when it was reminded and has not been heard since; `heardMs`: when it was heard last. */
+  /** Returns true, only once, if the suspect has sent nothing since it was reminded. `heardMs` is the time of its last packet. */
   isSilent(nowMs: number, heardMs: number): boolean {
     if (!this.isRequested || nowMs < this.nextMs()) return false;
     this.isRequested = false;
@@ -141,7 +141,7 @@ export class Suspicion implements Timed {
     return REMINDERS * REMINDERS_GROWTH ** this.reminders;
   }
 
-  /** `isAsked`: this host was among those that did remind the suspect. */
+  /** Records a reminder. `isRequested` is true if this host was one of its senders. */
   onReminded(nowMs: number, isRequested: boolean): void {
     if (this.isEnding(nowMs)) this.lastReminders += 1;
     this.isRequested = isRequested;
@@ -149,7 +149,7 @@ export class Suspicion implements Timed {
     this.reminders += 1;
   }
 
-  /** When it becomes a failure, on the monotonic clock. */
+  /** Returns the monotonic time at which the suspicion becomes a failure. */
   private endMs(): number {
     const { minMs, wanted } = this;
     const confirmed = this.accusers.length - 1;

@@ -6,12 +6,12 @@ const KEY_BYTES = 32;
 /** Shortest pass phrase, characters. */
 const PASS_PHRASE_MIN = 16;
 
-/** 32 MiB and about 0.1 s for each guess, and once for us at start. */
+/** Each guess of an attacker costs 32 MiB and about 0.1 s. A host pays that once, when it starts. */
 const SCRYPT = { N: 32_768, r: 8, p: 1, maxmem: 67_108_864 } as const;
 
 /**
- * All hosts derive the same key with nothing but the phrase in common, so the salt is fixed. The environment's name is
- * not part of it: a host of another environment with the same key shall be told which environment it met.
+ * The salt is fixed, because all hosts must derive the same key from the passphrase alone. It omits the environment's name,
+ * so that a host of another environment with the same key can read why it is refused.
  */
 const SALT = createHash('sha256').update('shoalmq cluster.key 1').digest();
 

@@ -31,7 +31,7 @@ export interface DriverOptions {
   readonly keys: readonly string[];
   /** The seeds as the operator wrote them (`resolve.ts`). */
   readonly seeds: readonly string[];
-  /** Shared with the layers above, so that their stamps follow what was heard. */
+  /** The clock is shared with the layers above, so that their stamps exceed every received stamp. */
   readonly clock?: HybridClock;
   /** Cluster time. It travels with every packet, so a host that knows another has also received its time. */
   readonly time?: { tell(): TimeSample; hear(told: TimeSample): void };

@@ -5,8 +5,8 @@ export const FRAME_HEADER_BYTES = 4;
 const KEPT_BYTES_MIN = 512;
 
 /**
- * Cuts a stream of bytes into frames. Memory follows what has arrived (at most twice that, however small the pieces),
- * never what is announced; a frame longer than the limit makes the rest unreadable.
+ * Splits a byte stream into frames. Its memory is at most twice the bytes that have arrived, whatever length a header
+ * announces. A frame above the limit makes the rest of the stream unreadable.
  */
 export class FrameReader {
   private readonly frameBytesMax: number;
@@ -18,7 +18,10 @@ export class FrameReader {
     this.frameBytesMax = frameBytesMax;
   }
 
-  /** Calls `take` with each complete frame, whose memory is the receiver's. False: the stream is to be closed. */
+  /**
+   * Calls `take` with each complete frame, whose memory then belongs to the callee. Returns false if the stream must be
+   * closed.
+   */
   push(chunk: Buffer, take: (frame: Buffer) => boolean): boolean {
     const bytes = this.pendingBytes === 0 ? chunk : this.append(chunk);
     let at = 0;
@@ -53,7 +56,7 @@ export class FrameReader {
       this.kept = NO_BYTES;
       return;
     }
-    // Always a copy: frames given away still use the memory before.
+    // Always copy, because frames that were handed out still use the old memory.
     this.kept = Buffer.allocUnsafeSlow(Math.max(KEPT_BYTES_MIN, this.pendingBytes));
     bytes.copy(this.kept, 0, from);
   }

@@ -3,7 +3,7 @@ import { lookup } from 'node:dns';
 /** How long an answer is fresh. After that it is still used while a new lookup runs. */
 export const NAME_FRESH_MS = 30_000;
 
-/** How long a name that does not resolve is not asked for again. */
+/** How long a failed lookup is cached. */
 export const NAME_FAILED_MS = 3_000;
 
 /** Names remembered; the one that was asked for earliest is forgotten first. */

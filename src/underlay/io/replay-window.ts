@@ -4,7 +4,7 @@ export const REPLAY_WINDOW_PACKETS = 2_048;
 /** Senders remembered; the one unheard for longest is forgotten first. */
 export const REPLAY_SENDERS_MAX = 8_192;
 
-/** How often a sender's place in the order of forgetting is renewed. */
+/** The interval at which a sender's position in the eviction order is updated. */
 const TOUCH_MS = 1_000;
 
 /** One more than the window, which begins and ends within a word (RFC 6479). */

@@ -29,7 +29,7 @@ const DEFAULT_PORT = 4_800;
 export const RESOLVE_INTERVAL_MS = 30_000;
 export const RESOLVE_RETRY_MS = 2_000;
 
-/** Addresses that one seed gives at most; a DNS answer is not ours to trust. */
+/** The most addresses of one seed. A DNS response is untrusted input. */
 const ADDRESSES_PER_SEED_MAX = 256;
 
 const LOG_INTERVAL_MS = 60_000;
@@ -52,7 +52,7 @@ interface Seed {
 
 export interface SeedResolverOptions {
   readonly seeds: readonly string[];
-  /** Where this host listens; its own addresses are left out, since a name often stands for all hosts. */
+  /** The address at which this host listens. Its own addresses are omitted, because a name often resolves to all hosts. */
   readonly bind: { readonly host: string; readonly port: number };
   readonly log: Log;
   /** Called with all addresses whenever they have changed. */

@@ -70,7 +70,10 @@ export class Seal {
   private readonly window = new ReplayWindow();
   private readonly counters: Record<Path, Counter>;
 
-  /** `keys` in the form of {@link clusterKey}: none, one, or two. Throws SHOAL_CLUSTER_KEY. Takes 0.1 s a phrase. */
+  /**
+   * Takes up to two keys in the form of {@link clusterKey}. Deriving a key from a passphrase takes 0.1 s. Throws
+   * SHOAL_CLUSTER_KEY.
+   */
   constructor(keys: readonly string[]) {
     assert(keys.length <= CLUSTER_KEYS_MAX, 'at most two cluster keys');
     this.keys = keys.map(clusterKey);

@@ -152,7 +152,7 @@ export class SocketTransport implements Transport {
     else this.pool.send(to, bytes);
   }
 
-  /** For connections from now on; only where there was TLS from the start. Throws SHOAL_TLS_CERTIFICATE. */
+  /** Renews the certificate for new connections, if TLS was on from the start. Throws SHOAL_TLS_CERTIFICATE. */
   renewTls(tls: StreamTls): void {
     assert(this.pool.security !== undefined, 'TLS is renewed where there is some');
     const security = streamSecurity(tls);

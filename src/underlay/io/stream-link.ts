@@ -11,16 +11,16 @@ export const LINK_BYTES_MAX = 4_194_304;
 /** The time-out for the name lookup, the connection and the TLS handshake together. */
 export const CONNECT_TIMEOUT_MS = 5_000;
 
-/** No progress for so long with packets under way: the path is cut, or the peer is stopped. */
+/** If sent packets stay unacknowledged this long, the path is cut or the other host has stopped. */
 export const ACK_TIMEOUT_MS = 10_000;
 
-/** Closed after so long without a packet. */
+/** A link is closed after this long without a packet. */
 export const LINK_IDLE_MS = 15_000;
 
 /** The size of an acknowledgement: the number of frames received, modulo 2^32, big-endian. */
 export const ACK_BYTES = 4;
 
-/** Told of what happens to a link. */
+/** Receives the events of a link. */
 export interface LinkOwner {
   readonly security: StreamSecurity | undefined;
   /** The link is closed; `lost` packets were not acknowledged. */
@@ -29,8 +29,8 @@ export interface LinkOwner {
 }
 
 /**
- * One outgoing connection: frames one way, acknowledgements the other. TCP alone tells a sender neither what arrived
- * nor, for a quarter of an hour, that the path is cut, so the receiver says how many frames it has taken.
+ * One outgoing connection, which sends frames and receives acknowledgements. The receiver reports how many frames it has
+ * taken, because TCP does not tell a sender what arrived, and needs a quarter of an hour to notice a cut path.
  */
 export class StreamLink {
   readonly to: Address;

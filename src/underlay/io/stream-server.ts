@@ -13,16 +13,16 @@ export const INBOUND_MAX = 2_048;
 /** The time-out for the TLS handshake and the first packet, and for each later packet from its first byte. */
 export const FRAME_TIMEOUT_MS = 10_000;
 
-/** Closed after so long without a packet; longer than senders keep an idle connection. */
+/** A connection is closed after this long without a packet. Senders close an idle connection earlier. */
 export const INBOUND_IDLE_MS = 60_000;
 
 /** Incomplete packets of all connections; above that, the connection with the largest one is closed. */
 export const PARTIAL_BYTES_MAX = 67_108_864;
 
-/** Acknowledgements that a peer does not read. */
+/** The bound on acknowledgements that the other host does not read. */
 const UNREAD_ACKS_BYTES_MAX = 65_536;
 
-/** Listens with so long a queue of the kernel: a whole cluster may connect at once. */
+/** The length of the kernel's accept queue. A whole cluster may connect at once. */
 const BACKLOG = 1_024;
 
 export interface StreamServerSink {
@@ -45,17 +45,17 @@ interface Inbound {
   readonly reader: FrameReader;
   readonly from: string;
   frames: number;
-  /** When it came, when its last packet was complete, or when the incomplete one began. */
+  /** The time at which the connection was accepted, its last packet was complete, or its incomplete packet began. */
   sinceMs: number;
   hasPartial: boolean;
 }
 
-/** Takes frames from other hosts. Everything that a stranger can make it hold is bounded. */
+/** Receives frames from other hosts. The memory that an unauthenticated sender can occupy is bounded. */
 export class StreamServer {
   readonly counters: StreamServerCounters = { accepted: 0, crowdedOut: 0, dropped: 0, tlsFailed: 0 };
   private readonly server: Server;
   private readonly sink: StreamServerSink;
-  /** By remote address and port, oldest first: TLS shows a connection twice, raw and agreed. */
+  /** The connections by remote address and port, oldest first. With TLS, each is reported before and after its handshake. */
   private readonly inbound = new Map<string, Inbound>();
   private partialBytes = 0;
 
@@ -100,7 +100,7 @@ export class StreamServer {
     });
   }
 
-  /** For connections from now on. */
+  /** Renews the certificate for new connections. */
   renew({ files }: StreamSecurity): void {
     (this.server as TlsServer).setSecureContext(files);
   }

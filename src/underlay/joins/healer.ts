@@ -32,7 +32,7 @@ export class Healer {
   private readonly lost = new Map<HostId, Lost>();
   /** The gone host that started last, for each name. */
   private readonly lastGone = new Map<string, HostRecord>();
-  /** Still to be looked for in this round, the next one last. */
+  /** The hosts that this round has yet to look for. The next one is last. */
   private round: HostId[] = [];
   nextMs = Number.POSITIVE_INFINITY;
 

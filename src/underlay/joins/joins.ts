@@ -39,9 +39,9 @@ const CORRECTIONS_PER_SECOND = 64;
 export type OnContact = (id: HostId) => void;
 
 /**
- * How hosts come into each other's views, and back into them: joins to seeds, directed joins to lost hosts, and notices
- * to hosts that act alive while they are held as gone. A host that was gone is believed only at a higher incarnation,
- * and it learns that from a notice; so one that can be heard but not reached never comes and goes.
+ * Brings hosts into each other's views, by joins to seeds, directed joins to lost hosts, and notices to hosts that send
+ * packets although they count as gone. A gone host is readmitted only at a higher incarnation, which it learns from a
+ * notice. A host that can send but not receive therefore does not flap.
  */
 export class Joins {
   readonly seeds: Seeds;
@@ -77,7 +77,7 @@ export class Joins {
     return Math.min(this.seeds.nextMs, this.healer.nextMs, this.missingStores.nextMs);
   }
 
-  /** Hosts that were told or asked something lately. */
+  /** The number of hosts that were recently sent a notice or a request. */
   get paced(): number {
     return this.notices.size + this.requests.size + this.corrections.size;
   }
@@ -222,7 +222,10 @@ export class Joins {
     this.outbox.push(address, id, 'datagram', { kind: 'suspect', id, incarnation, by: this.own.id });
   }
 
-  /** A packet came from a host that is not in the view: it hears that it is held as gone, or is asked who it is. */
+  /**
+   * Handles a packet from a host that is not in the view. The host is notified that it counts as gone, or its record is
+   * requested.
+   */
   onStranger(id: HostId, incarnation: number, from: Address, path: Path): void {
     const tombstone = this.view.members.tombstone(id);
     const known = this.healer.get(id)?.record.address;

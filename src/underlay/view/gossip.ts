@@ -13,7 +13,7 @@ const FAN_OUT = 4;
 /** The byte budget of one stream packet, for rumours that are too large for a datagram. */
 const STREAM_BUDGET_BYTES = 262_144;
 
-/** Rumours are worth a packet's remaining space if it has this much. */
+/** Rumours are added to a packet only if it has this much space left. */
 const SPACE_BYTES_MIN = 64;
 
 /**

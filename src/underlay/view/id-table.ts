@@ -6,9 +6,8 @@ const SLOTS_MIN = 16;
 const FREE = 0;
 
 /**
- * Hosts by id: open addressing over a Float64Array, at most half full. Ids are random numbers of 53 bits, which a Map
- * keeps as objects and hashes by a call; this takes a third of the time (measured with 400 tables of 1,000 hosts), and
- * finding a host by its id is what every packet and every rumour begins with.
+ * A hash table of hosts by id, with open addressing over a Float64Array that is at most half full. Every packet and every
+ * rumour needs a lookup. A Map is slower, because it boxes ids of 53 bits and hashes them by a call.
  */
 export class IdTable<V> {
   private ids = new Float64Array(SLOTS_MIN);
@@ -57,7 +56,7 @@ export class IdTable<V> {
     this.count = 0;
   }
 
-  /** Where the id is, or belongs. */
+  /** Returns the slot that has the id, or the free slot in which it belongs. */
   private slotOf(id: HostId): number {
     const { ids } = this;
     const mask = ids.length - 1;

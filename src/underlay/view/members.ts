@@ -39,7 +39,7 @@ export interface Member {
   needsStream: boolean;
   /** The id of the store that its packets claim, or 0. */
   store: number;
-  /** Place in the list of members; -1 once it is gone, which is how others that hold it notice. */
+  /** The index in the list of members. It is -1 once the member is gone, so that holders of a reference can notice. */
   index: number;
 }
 
@@ -60,7 +60,7 @@ export function outranks(incarnation: number, reason: GoneReason, tombstone: Tom
   return incarnation === tombstone.incarnation && REASON_RANK[reason] > REASON_RANK[tombstone.reason];
 }
 
-/** Whether a host that says it is alive at `incarnation` is to be believed in spite of its tombstone. */
+/** Returns true if a host that reports itself alive at `incarnation` overrides its tombstone. */
 export function resurrects(incarnation: number, tombstone: Tombstone): boolean {
   return tombstone.reason !== 'evicted' && incarnation > tombstone.incarnation;
 }
@@ -72,7 +72,7 @@ export function resurrects(incarnation: number, tombstone: Tombstone): boolean {
  * Invariants: a host is a member or has a tombstone, never both, and no two members share an address.
  */
 export class Members {
-  /** In no particular order; for picking at random and for walking. */
+  /** The members in no particular order, for random picks and for iteration. */
   readonly list: Member[] = [];
   private readonly byId = new IdTable<Member>();
   private readonly byAddress = new Map<Address, Member>();

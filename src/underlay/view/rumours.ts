@@ -8,7 +8,7 @@ export const RUMOURS_MAX = 16_384;
 /** A rumour is sent this many times the logarithm of the cluster size (SWIM, section 4.1). */
 const RETRANSMIT_MULTIPLIER = 4;
 
-/** Rumours that are looked at to fill one datagram: small ones behind a large one get a chance, but not all. */
+/** The most rumours that are examined to fill one datagram, so that some small ones behind a large one can still fit. */
 const SCAN_MAX = 64;
 
 /** A rumour above this does not fit into a datagram and goes by stream. */

@@ -131,13 +131,13 @@ export class View {
   }
 
   private heardOwn(record: HostRecord): AliveOutcome {
-    // Only a host that lost its memory of itself could meet this; the id is random, so it is a forgery or a fault.
+    // The id is random, so only a forgery or a bug can cause this.
     const { incarnation } = record;
     if (incarnation > this.own.incarnation && isIncarnation(incarnation)) this.refute(incarnation);
     return 'own';
   }
 
-  /** A new record of this host: told to all. */
+  /** Creates a new record of this host, and announces it to all. */
   renew(claimed: number): void {
     this.own.renew(claimed);
     this.tellOwn();
@@ -201,7 +201,10 @@ export class View {
     this.limitConfirmations();
   }
 
-  /** Suspects cannot confirm: when nearly everybody is one, the others' time-outs must not wait for them. */
+  /**
+   * Suspects cannot confirm a suspicion. If nearly all hosts are suspects, the time-outs must not wait for their
+   * confirmations.
+   */
   private limitConfirmations(): void {
     const healthy = this.members.size - this.suspicions.size;
     if (healthy >= CONFIRMATIONS) return;

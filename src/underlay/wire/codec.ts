@@ -59,12 +59,7 @@ const buffer = new CheckedBuffer();
 const kinds: number[] = [];
 const offsets: number[] = [];
 
-/**
- * Encodes a packet into a new buffer. Receivers reject more than {@link PACKET_MESSAGES_MAX} messages.
- *
- * `perf:micro packet` on one shared core with Node.js 20: a ping is written 1 million times a second and read 4 million
- * times. With 12 rumours of 139 bytes each the figures are 0.1 and 0.2 million.
- */
+/** Encodes a packet into a new buffer. Receivers reject more than {@link PACKET_MESSAGES_MAX} messages. */
 export function encodePacket(packet: Packet): Uint8Array {
   builder.clear();
   const { messages, claim } = packet;

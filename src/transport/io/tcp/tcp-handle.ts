@@ -1,4 +1,4 @@
-/** Plain TCP on Node's own handle, without `net.Socket`; see `tcp.ts` for why and what it costs. */
+/** Plain TCP on Node's own handle, without `net.Socket`. `tcp.ts` gives the reason. */
 
 import { getSystemErrorName } from 'node:util';
 import { assert } from '../../../base/assert.js';

@@ -2,21 +2,9 @@
  * Plain TCP, with two implementations that one contract suite tests. `tcp-handle.ts` uses Node's own handle, and is
  * chosen if `probeTcpHandle` finds that it works. Otherwise `tcp-net.ts` uses `node:net`.
  *
- * The handle is preferred because `net.Socket` adds an event emitter and two stream state machines on top of it. These
- * figures were measured on two shared cores of an unnamed x86-64 virtual machine (Node 20.20, loopback; CPU of the
- * server process, medians of three alternating runs; WS and WSS are `ws.ts`, TLS is `tls.ts`):
- *
- * |                                             | handle | net  | tls    | ws   | wss   |
- * | ------------------------------------------- | ------ | ---- | ------ | ---- | ----- |
- * | accept one connection, µs                   | 13     | 43   | 544    | 33   | 234   |
- * | one idle connection, bytes of memory        | 1933   | 3595 | 26,231 | 2279 | 6554  |
- * | write 66 bytes to each of 500 a turn, µs    | 5.4    | 5.5  | 8.2    | 5.1  | 5.6   |
- * | read 70 bytes and write them back, µs       | 7.4    | 10.4 | 13.5   | 9.1  | 11.6  |
- *
- * A write's cost is nearly all in the system call. The same method also showed:
- * - With one read buffer per thread and copies into the receiver's memory, the echo takes 7.3 to 7.5 µs. With Node's
- *   default (64 KiB allocated and shrunk per read) it takes 7.5 to 7.7. For reads of 64 KiB they are equal.
- * - Reusing the write request while the kernel takes whole writes saves the 60 ns of creating one.
+ * The handle is preferred because `net.Socket` adds an event emitter and two stream state machines on top of it.
+ * They more than double the CPU time of an accept, and nearly double the memory of an idle connection. On the handle, a
+ * thread has one read buffer, and reuses its write request while the kernel takes whole writes.
  *
  * When file descriptors run out, libuv uses a reserved one to accept and close all waiting connections. They are not
  * counted, and libuv does not spin unless another thread takes that descriptor. TLS and the fallback behave alike. The

@@ -1,6 +1,6 @@
 /**
- * TLS by `node:tls` for connections that a `NetListener` has accepted: each gives its PROXY header, if it has one, before
- * the handshake, then passes into a `tls.Server` that never listens itself.
+ * TLS by `node:tls`, for connections that a `NetListener` has accepted. After its PROXY header, if it has one, each
+ * connection is passed to a `tls.Server` that does not listen itself.
  */
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';

@@ -54,7 +54,10 @@ interface UserData {
 const BUFFERING_MAX = 64;
 const WIDE_SLICE_BYTES = 256 * 1024;
 const NARROW_SLICE_BYTES = 16_000;
-/** With its frame's header, a small slice fits the 1,024 bytes that a device with 2 kB asks for in vain (RFC 6066, 4). */
+/**
+ * With its frame's header, a small slice fits into 1,024 bytes. A device with 2 kB requests that fragment length, but cannot
+ * negotiate it with uWS (RFC 6066, 4).
+ */
 const SMALL_SLICE_BYTES = 1020;
 const buffering = new Set<WsSocket>();
 

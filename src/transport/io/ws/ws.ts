@@ -13,11 +13,8 @@
  *   connection and gains nothing on small binary packets.
  * - Gathering: clients send each packet in its own frame, and many frames are read at a time. Consecutive frames of one
  *   client are delivered in one piece, at the latest when the turn ends and before its output is written. A separate
- *   setImmediate would run after that write and delay input by a turn: fan-out then wrote 34 messages at a time,
- *   against 48 now and 51 over TCP, and a delivery took 0.20 µs of CPU instead of 0.14 (`load fan-out -S 1000 --ws`,
- *   2-core AMD EPYC, Node.js 20.20). With a frame per packet, 200 pairs still take 0.8 µs per message where TCP takes
- *   0.25: 53 % in Node, libc and uWS for an ArrayBuffer and a call into JavaScript per frame, 24 % in the kernel, and
- *   19 % in JavaScript.
+ *   setImmediate would run after that write and delay input by a turn, which makes the writes smaller. A frame per
+ *   packet still costs more than TCP, because the library makes an ArrayBuffer and a call into JavaScript for each.
  * - If the client closes while the socket is paused, `onClose` waits for `resume` as it would on TCP, but at most for
  *   `endTimeoutMs`. The client's last packets, such as the DISCONNECT that discards the will, may still be unhandled.
  *

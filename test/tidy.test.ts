@@ -117,7 +117,7 @@ const RETIRED_WORD = new RegExp(
   `^(${[
     'lodging|guest|household|territory|attendant|caretaker|errand|book|desk|deputy|deputies|life|lives',
     'division|divided?|residence|dues|lane|keeper|executor|outlet|standstill|mailroom|witness',
-    'wording|asker|leaver|wanderer|mortal|farewell|doomed|patience|surroundings',
+    'wording|asker|leaver|wanderer|mortal|farewell|doomed|patience|surroundings|addressee',
   ].join('|')})s?$`,
 );
 
@@ -309,6 +309,13 @@ describe('words', () => {
         if (wordsOf(name).some(word => RETIRED_WORD.test(word))) yield name;
     });
     expect(faults).toEqual([]);
+  });
+
+  it('has a Session, a Connection and a Subscription only in mqtt', () => {
+    const declaration =
+      /^(?:export )?(?:abstract )?(?:class|interface|type) (?:Session|Connection|Subscription)\b/gm;
+    const others = product.filter(({ path }) => component(path) !== 'mqtt');
+    expect(offenders(others, ({ text }) => text.match(declaration) ?? [])).toEqual([]);
   });
 
   it('names only files that exist in comments', () => {

@@ -8,7 +8,7 @@ export interface PortOptions {
   readonly holdCongested?: boolean;
   /** Leaves the peer's frames in its ring while it returns true. The code that ends the hold must wake the thread. */
   readonly isHeld?: ((peer: number) => boolean) | undefined;
-  /** Wakes the peer if it sleeps. Called when there is something to read, or room to write, for it. */
+  /** Wakes the peer if it sleeps. It is called when the peer has frames to read, or space to write. */
   readonly ring: (peer: number) => void;
   /** Takes the frames that the peer sent. */
   readonly onFrame: FrameHandler;

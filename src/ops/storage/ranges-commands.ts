@@ -146,7 +146,11 @@ async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promi
 }
 
 /** Sends an encoded order to a store. Returns an error message if no usable answer came. */
-export async function request(kv: KvSource, store: number, bytes: Uint8Array): Promise<OrderResponse | string> {
+export async function request(
+  kv: KvSource,
+  store: number,
+  bytes: Uint8Array,
+): Promise<OrderResponse | string> {
   const { name } = storeName(kv.statuses.view(), store);
   const result = await kv.steer(store, bytes);
   if (result.kind !== 'ok')

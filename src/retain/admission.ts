@@ -3,7 +3,8 @@
  *
  * A replica that refuses a SET keeps the topic's value, and replicas of all releases must apply a log alike. The proposing
  * store therefore never lets them refuse a replacement: it either lifts the limit of bytes, or clears the topic first.
- * That limit can be exceeded by the messages that other nodes are proposing at the same time.
+ * That limit can be exceeded by the messages that are being proposed at the same time: those of other nodes, and a
+ * replacement that is no larger than its topic's applied value, although an earlier proposal shrinks that value.
  */
 import { ByteWriter } from '../base/bytes.js';
 import type { Message } from '../contract/message.js';

@@ -178,6 +178,20 @@ describe('layers', () => {
     expect(faults).toEqual([]);
   });
 
+  it('lets the folders of the inbox import only earlier ones', () => {
+    const order =
+      'format state inbox.ts push announce backlog background operator attach insert service'.split(' ');
+    const placeOf = (path: string) => order.indexOf(path.split('/')[2]!);
+    const inbox = product.filter(({ path }) => component(path) === 'inbox');
+    const faults = offenders(inbox, function* ({ path, imports }) {
+      if (placeOf(path) < 0) yield 'lies in an unknown folder';
+      for (const { from, file } of imports)
+        if (file !== undefined && component(file) === 'inbox' && placeOf(file) > placeOf(path))
+          yield `imports ${from}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
   it('has no circles of imports', () => {
     const done = new Set<string>();
     const circles: string[] = [];

@@ -77,7 +77,7 @@ export const OP = {
   INBOX_READ: 36,
   /** One of a node's several stores tells an mqtt thread which keys it serves. The body is Spans (contract/spans.ts). */
   INBOX_SERVED: 37,
-  /** An mqtt thread asks whether a queue for which publishers wait has room again. */
+  /** An mqtt thread asks whether a queue that makes publishers wait can take messages again. */
   INBOX_HAS_CAPACITY: 39,
 
   RETAIN_SET: 40,

@@ -9,14 +9,14 @@ import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 
 /**
  * Encodes the requests of inbox.ts that carry messages and their acknowledgements: INBOX_INSERT, INBOX_ACKED,
- * INBOX_RECEIVED and INBOX_RELEASED. Each message takes several of them, so they avoid allocation: only addressees
+ * INBOX_RECEIVED and INBOX_RELEASED. Each message takes several of them, so they avoid allocation: only targets
  * become objects, readers are reused, and names are decoded on demand.
  */
 
 // -- INBOX_INSERT ----------------------------------------------------------------------------------------------
 
 /**
- * Writes an INBOX_INSERT up to its addressees. `source` is the publisher's attachment, or 0 if no packet id is to be
+ * Writes an INBOX_INSERT up to its targets. `source` is the publisher's attachment, or 0 if no packet id is to be
  * marked as received. `publisher` is the client id to which No Local applies, or ''. `isForAll` delivers the message to
  * all sessions whose ordinary subscriptions match. `noCapacity` has the flags of NO_CAPACITY.
  */
@@ -52,7 +52,7 @@ export function copyInsert(
 /**
  * A burst stands for several QoS 1 messages that differ only in their payloads. It is one Message with this QoS, whose
  * payload has the layout u8 n, n × blob payload. Gateways treat it as one message, so it is stored, refused or repeated
- * as a whole. A range matches it once, and then queues each message by itself. It has no addressees, packet id or
+ * as a whole. A range matches it once, and then queues each message by itself. It has no targets, packet id or
  * deduplication id.
  */
 export const BURST_QOS = 3;
@@ -61,7 +61,7 @@ export const BURST_MESSAGES_MAX = 32; // @tiny 2 4
 /** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take bursts. */
 export const TAKES_BURSTS = 1;
 
-/** A receiver of a message in addition to the ordinary subscribers. */
+/** A named receiver of a message, in addition to the ordinary subscribers. */
 export interface InsertTarget extends Target {
   /** The receiver's client id, or '' for a stored member of `group` that is chosen with the seed `draw`. */
   readonly clientId: string;
@@ -77,7 +77,7 @@ export function insertTarget(some: Partial<InsertTarget>): InsertTarget {
   return { ...ANY, ...some };
 }
 
-/** Returns true if the group member has yet to be chosen. Until then the addressee has no client id and no QoS. */
+/** Returns true if the group member has yet to be chosen. Until then the target has no client id and no QoS. */
 export function isToBeDrawn({ clientId, qos }: InsertTarget): boolean {
   return clientId === '' && qos === 0;
 }
@@ -200,7 +200,7 @@ export class InsertReader {
   }
 
   /**
-   * Reads only `addressees` and `deduplicationId`, for a command in a range's log, which may continue with fields of its
+   * Reads only `targets` and `deduplicationId`, for a command in a range's log, which may continue with fields of its
    * own. Commands from older releases end earlier; if `isNew` is false, the newer fields are ignored.
    */
   readTargets(isNew = true): this {

@@ -2,7 +2,7 @@
  * Defines the requests for persistent sessions, which belong to the whole cluster. An mqtt thread asks the store of its
  * own node, which forwards the request if the node stores no sessions (store-proxy.ts). The connection that owns a
  * session is identified by an `attachment` (u53, never reused). A request from any other connection is answered GONE,
- * or is ignored if it wants no reply.
+ * or is ignored if it wants no reply. The attachment is thus a fencing token.
  *
  * A session's queue holds QoS 1 and 2 messages in the order of their sequence numbers (u53, from 1). The packet id of a
  * queued message is `(seq - 1) % 65535 + 1`, so it survives reconnects and crashes without being stored. The owner
@@ -15,7 +15,7 @@
  *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
- *            u32 p, p × u53 seq (PUBREC received and PUBREL owed, ascending), [u53 lastQueuedSeq]
+ *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq]
  * - lastQueuedSeq names the last message that the PULL will bring, or is 0. Release 0.5.0 neither writes nor reads it.
  * - Messages up to sentSeq are sent with DUP. DETACH stores sentSeq; after a crash while attached it is nextSeq - 1.
  * - An expirySeconds of 0 never creates a session. With cleanStart it ends the old session. Without cleanStart it
@@ -85,7 +85,7 @@
  * INBOX_READ
  *   request: u53 attachment, u32 n, n × u53 seq
  *   reply:   u8 STATUS, n × blob Message, which is empty if the queue has dropped it
- * - It reads messages of an INBOX_BATCH: those with a Reference, and those that the thread had no room for.
+ * - It reads messages of an INBOX_BATCH: those with a Reference, and those that the thread could not keep.
  *
  * INBOX_MESSAGES
  *   push: u53 attachment, u32 n, n × (u53 seq, Entry with its Message and without its group's key), in order

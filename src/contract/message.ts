@@ -33,7 +33,7 @@ const FLAG_EXPIRY = 8;
 const FLAG_ORIGIN = 16;
 
 /**
- * The flags with which an INBOX_INSERT says that its tenant's quota has no room for some queues to grow
+ * The flags with which an INBOX_INSERT says that its tenant's quota has no capacity for some queues to grow
  * (tenants/queue-quota.ts). They mean nothing in any other Message, and ranges below version 10 ignore them.
  */
 export const NO_CAPACITY = {

@@ -12,7 +12,7 @@ import { OP } from './contract.js';
  * | INTEREST_REQUEST | match → match of another node | u8 version |
  *
  * RangePart   RangeSetId, u8 PLACE, Changes (contract/interest.ts)
- * RangeSetId  u53 genesis, u53 epoch, u53 term, blob start, blob end
+ * RangeSetId  u53 key-space id, u53 epoch, u53 term, blob start, blob end
  */
 export const RANGE_EVENT = {
   /** The store has begun to lead a range. A RangeSetId follows. */

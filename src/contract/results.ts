@@ -1,8 +1,8 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 
 /**
- * Starts a reply with one result per requested item, in order: u8 STATUS, u32 n, n × u8. The results are ROUTE_RESULT
- * (routes.ts) for ROUTES_ADD and ROUTES_REMOVE, and INSERT_RESULT (inbox.ts) for INBOX_INSERT.
+ * Starts a reply with one result per requested item, in order: u8 STATUS, u32 n, n × u8. ROUTES_ADD and ROUTES_REMOVE
+ * use it, with the results of ROUTE_RESULT (routes.ts).
  */
 export function writeResultCount(writer: ByteWriter, status: number, count: number): void {
   writer.u8(status).u32(count);

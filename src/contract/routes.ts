@@ -79,7 +79,7 @@ export const STORE_HOST = 0;
 /** The first byte of ROUTES_STORED. A store of 0.3.0 sends other values until its ranges are converted. */
 const KEY_SPACE = 4;
 
-/** Writes the body of ROUTES_STORED: the genesis of the ranges of sessions that a store serves. */
+/** Writes the body of ROUTES_STORED: the key-space id of the ranges of sessions that a store serves. */
 export function writeKeySpace(writer: ByteWriter, keySpaceId: number): ByteWriter {
   return writer.u8(KEY_SPACE).u53(keySpaceId);
 }

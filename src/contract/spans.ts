@@ -63,7 +63,7 @@ export interface InsertSpans {
 const NONE: readonly never[] = [];
 export const NO_SPANS: InsertSpans = { subscribers: NONE, groups: new Map() };
 
-/** An addressee of an INBOX_INSERT. It has `spans` if it stands for a stored member of `group` that is to be drawn. */
+/** A target of an INBOX_INSERT. It has `spans` if the store must draw a member of `group` for it. */
 interface GroupSpans {
   readonly group: string;
   readonly spans?: EncodedSpans;
@@ -78,7 +78,7 @@ function hasSpans({ spans = WHOLE_TENANT }: GroupSpans): boolean {
   return spans !== WHOLE_TENANT;
 }
 
-/** Writes the spans of an INBOX_INSERT behind its addressees. */
+/** Writes the spans of an INBOX_INSERT behind its targets. */
 export function writeInsertSpans(
   writer: ByteWriter,
   subscribers: EncodedSpans,
@@ -89,7 +89,7 @@ export function writeInsertSpans(
 }
 
 /**
- * Reads the spans of an INBOX_INSERT, which follow its addressees. The keys are views of the
+ * Reads the spans of an INBOX_INSERT, which follow its targets. The keys are views of the
  * reader's bytes. A request without spans costs no allocation. Ranges ignore the spans of an INSERT command.
  */
 export function readInsertSpans(reader: ByteReader): InsertSpans {

@@ -40,72 +40,32 @@ import { RangeTally } from './state/tallies.js';
 /**
  * Component `inbox` stores persistent sessions, their subscriptions and their queued messages. contract/inbox.ts
  * defines the requests. Sessions belong to the whole cluster: they live in replicated ranges (kv/replicated), and a
- * range can be split between any two clients. This coprocessor and `state/` are the state machine that all replicas run
- * alike. `service/` is the work of one store, as the gateway of its connections and as the server of its replicas.
+ * range can be split between any two clients. Each folder imports only those above it, and this coprocessor stands behind
+ * `state/`. The two are the state machine that all replicas run alike. The later folders are the work of one store, as
+ * the gateway of its connections and as the server of its replicas.
  *
- * | file | purpose |
- * | --- | --- |
- * | inbox/format/keys.ts, inbox/format/commands.ts | the layouts of stored entries and of commands |
- * | state/range-meta.ts | a range's boundary, version and counter |
- * | inbox/state/session-record.ts | the record of one session |
- * | state/lifecycle.ts | attaching, detaching and ending sessions; wills |
- * | state/garbage.ts | deleting the entries of ended sessions |
- * | state/group-messages.ts, inbox/background/group-returns.ts | giving a member's messages to the rest of its shared group |
- * | state/delayed-messages.ts, inbox/background/due-messages.ts | storing delayed messages, and publishing them when they are due |
- * | inbox/background/step-loop.ts | scheduling the publication of returned and delayed messages |
- * | state/sessions.ts, state/tenant-state.ts | the in-memory state of all sessions, and of one tenant |
- * | state/tallies.ts | the totals of each range and tenant |
- * | state/session-loader.ts | reading and forgetting the sessions of ranges that arrive and leave |
- * | state/range-hints.ts, state/client-sample.ts | a range's size, and the key at which to split it |
- * | state/client-walk.ts | scans that skip queued messages |
- * | state/queue.ts | queued messages and QoS 2 state |
- * | state/entry-builder.ts | the queue entries of one message |
- * | state/bodies.ts, state/body-pins.ts | messages that are stored once for many queues, and their import |
- * | state/queue-lengths.ts | the index of the queues that are not empty |
- * | state/journal.ts, state/journal-record.ts, state/tail.ts | recent changes to queues, which have no keys yet |
- * | state/subscribers.ts, state/recent-matches.ts | the index of subscriptions |
- * | state/deadlines.ts | the index of expiries, will delays and pending deletions |
- * | state/insertion.ts | putting a message into the queues of its receivers |
- * | inbox/format/delivered-set.ts | the clients that already have a message |
- * | inbox/format/progress.ts | the number, members and receivers of a message that takes several entries |
- * | state/publisher-dedup.ts | QoS 2 and message order across several ranges |
- * | state/import.ts, state/rekey.ts | importing sessions, and converting the keys of older releases |
- * | service/service.ts | joins the parts below, and orders their work in each turn |
- * | service/requests.ts | the requests of mqtt threads |
- * | inbox/attach/claims.ts, inbox/attach/attachment-numbers.ts | ATTACH, and the numbers that identify connections |
- * | inbox/push/attachments.ts | the gateway's connections, and the replicas from which their messages come |
- * | inbox/attach/restart.ts | detaching the connections of the thread's earlier incarnations |
- * | inbox/format/read-kinds.ts | the READ requests that ranges answer |
- * | inbox/insert/range-router.ts | routing commands to ranges |
- * | inbox/insert/delivery.ts, inbox/insert/insert-total.ts | the steps of a message whose tenant spans several ranges |
- * | inbox/insert/waiting-inserts.ts | the messages that must not time out |
- * | inbox/insert/publisher-lines.ts | the order of a publisher's commands during those steps |
- * | inbox/insert/group-members.ts | drawing a stored member of a shared group from several ranges |
- * | inbox/insert/note-sweep.ts | deleting the QoS 2 notes that no release has removed |
- * | inbox/push/dispatcher.ts, inbox/push/pull-server.ts | pushing queued messages to local connections and to other gateways |
- * | inbox/push/push-batches.ts, inbox/push/message-reads.ts | the frames of those pushes, and the content that threads ask for |
- * | inbox/insert/chunked-fanout.ts, state/subscriber-chunks.ts | messages for very many sessions |
- * | inbox/announce/range-announcer.ts, inbox/announce/range-filters.ts | announcing a range's filters, and the wait before a SUBACK |
- * | inbox/announce/key-space-reports.ts | telling match threads whose range sets they need |
- * | inbox/announce/served-reports.ts | telling mqtt threads which keys they should bring straight to this store |
- * | inbox/operator/session-reader.ts, inbox/operator/delayed-reader.ts | an operator's questions about sessions and delayed messages |
- * | inbox/backlog/proposal-limits.ts, state/growth.ts | the settings of queues in each proposal, and growth beyond their limits |
- * | inbox/state/backlog-capacity.ts, inbox/backlog/capacity-grants.ts | the share of the disk into which backlogs may grow |
- * | inbox/backlog/backlog-usage.ts | what the queues of all stores of a node take |
- * | inbox/backlog/backlogs.ts, inbox/backlog/fill-forecast.ts | how far a queue is from its bound, and when it will get there |
- * | inbox/operator/gauges.ts | the metrics of stored sessions |
- * | inbox/background/sweeper.ts | background work: expiry, wills and deletion |
- * | inbox/background/thread-calls.ts | the store's requests to mqtt threads |
+ * | folder | purpose | start at |
+ * | --- | --- | --- |
+ * | format/ | the layouts of keys, values, commands and reads, each writer beside its reader | format/keys.ts, format/commands.ts |
+ * | state/ | sessions, queues and their journal, subscriptions, and the effect of each command | state/lifecycle.ts, state/insertion.ts, state/journal.ts |
+ * | push/ | bringing queued messages to the connections of this gateway and of others | push/dispatcher.ts, push/attachments.ts |
+ * | announce/ | telling other threads the filters and the keys of this store's ranges | announce/range-filters.ts |
+ * | backlog/ | the limits of queues, and the disk space and budget into which they may grow | backlog/capacity-grants.ts |
+ * | background/ | a leader's work: expiry, wills, and returned and delayed messages | background/sweeper.ts |
+ * | operator/ | what operators see of sessions and delayed messages | operator/session-reader.ts |
+ * | attach/ | giving a session to a connection, and detaching those of an earlier incarnation | attach/claims.ts |
+ * | insert/ | routing commands to ranges; messages for several ranges or very many sessions | insert/range-router.ts |
+ * | service/ | the requests of mqtt threads, and the order of all parts in a turn | service/service.ts |
  *
  * Invariants
  * - A message is one command per range for up to a thousand matching sessions; each replica finds the sessions when it
  *   applies the command. A subscription or a session's end counts if it precedes the message in the log, and not
  *   otherwise.
  * - A session's sequence numbers rise by one per queued message and are never reused, even after the queue has emptied.
- * - `Session.attachment` names the connection that owns a session. Commands from any other connection have no effect.
+ * - `SessionRecord.attachment` names the connection that owns a session. Commands from any other connection have no effect.
  * - A delayed ATTACH whose client has connected elsewhere in the meantime neither takes over nor ends a session.
- * - A detached session that can expire has exactly one `x` entry, at `Session.dueMs`. A delayed will has exactly one
- *   `v` entry, at `Session.willDueMs`. A will that fires is separated from its session, and the client cannot attach
+ * - A detached session that can expire has exactly one `x` entry, at `SessionRecord.dueMs`. A delayed will has exactly one
+ *   `v` entry, at `SessionRecord.willDueMs`. A will that fires is separated from its session, and the client cannot attach
  *   until the will has been published. A client that returns and publishes "online" is thus never contradicted by its
  *   old will.
  * - The effect of a command depends only on its bytes and on the stored entries. Limits and the time travel in the

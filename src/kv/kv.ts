@@ -4,7 +4,9 @@ import type { KvReader, KvWriter } from './engine/engine.js';
 import { compareKeys, copyOf } from './keys.js';
 
 /**
- * The `kv` component is the replicated key-value store that holds all durable state.
+ * Component `kv` keeps the cluster's durable state: sessions, retained messages and the operator's records. It divides an
+ * ordered key space into ranges, replicates each range with Raft, and splits, merges and moves ranges as the data grows. It
+ * does not interpret the data. Each service supplies a `Coprocessor`, which applies the commands of its ranges.
  *
  *   kv.ts          key intervals, and the `Coprocessor` interface through which a service interprets a range
  *   keys.ts        the key layout: service, tenant, kind, rest

@@ -43,7 +43,8 @@ import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
 /**
- * Component `retain` stores one retained message per tenant and topic.
+ * Component `retain` keeps the last retained message of each topic of a tenant, and finds those that match a new
+ * subscription.
  *
  * All nodes of a cluster see the same messages. They live in ranges of which every store has a replica, and a range can
  * be split between any two topics. This file is the replicated state machine, and service.ts serves the requests of
@@ -63,8 +64,8 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * Limits: a scan visits at most `SCAN_VISITS_MAX` entries, where a seek counts as `SEEK_VISITS` and a match as one
  * more. It runs for at most `SCAN_MS_MAX` plus `CLOCK_CHECK_VISITS` visits, and returns no more than was requested. It
- * then returns a cursor with which the caller continues. 1,000 visits take 0.4 ms in memory (perf/micro/store.bench.ts)
- * and about 2 ms on LMDB with a million retained topics, whatever the filter. Each SET carries retainedMessagesMax and
+ * then returns a cursor with which the caller continues. These limits keep a lookup from delaying the store's turn.
+ * Each SET carries retainedMessagesMax and
  * retainedBytesMax, minus what the other ranges hold as far as the proposing node knows. A replacement that does not
  * grow is always accepted, and admission.ts clears the topic of one that is refused. The size of a message includes its key.
  *
@@ -129,7 +130,7 @@ export class RetainCoprocessor implements Coprocessor {
     else for (const { tenant, key } of readExpire(input)) this.expire(tenant, key, writer);
   }
 
-  /** Nobody is owed an acknowledgement for a message at QoS 0. An operator waits for a deletion, and a store for its will. */
+  /** A message at QoS 0 gets no acknowledgement. An operator waits for a deletion, and a store for its will. */
   needsFlush(command: ByteReader): boolean {
     if (command.u8() !== RETAIN_COMMAND.SET) return true;
     command.skip(SET_HEAD_BYTES - 1);

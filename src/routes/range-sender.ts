@@ -96,7 +96,7 @@ export class RangeSender {
     }
   }
 
-  /** Handles INTEREST_ASK. */
+  /** Handles INTEREST_REQUEST. */
   requested(stream: HostStream): void {
     const listed = [...this.sets].filter(({ isListed }) => isListed);
     this.transfers.set(

@@ -42,7 +42,10 @@ import type { HashKeys } from '../topic/hash.js';
 import { Survey } from './transfer/survey.js';
 
 /**
- * Component `store` is the core of a node's store thread. A store has two roles. It holds replicas of some of the
+ * Component `store` gives a node's mqtt threads their persistent sessions and retained messages. It joins `kv`, `inbox` and
+ * `retain` into the core of a store thread.
+ *
+ * A store has two roles. It holds replicas of some of the
  * cluster's ranges, and it is the gateway through which its mqtt threads use all ranges. `StoreRanges` has no threads or
  * timers. Its owner passes frames in, ends turns and calls the ticks, so the simulator runs the same code as a real node.
  *
@@ -271,7 +274,7 @@ export class StoreRanges {
     },
   };
 
-  /** Answers an operator's questions about sessions. */
+  /** Answers an operator's requests about sessions. */
   get sessionReader(): SessionReader {
     const { raft, journal, readBarrier, inbox } = this;
     const { engine, env, nowMs, isDiskFull } = this.options;

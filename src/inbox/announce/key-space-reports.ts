@@ -9,7 +9,7 @@ import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
  */
 export class KeySpaceReports {
   private readonly send: FrameSender;
-  /** The genesis that each match thread has been told, or 0. */
+  /** The key-space id that each match thread has been told, or 0. */
   private readonly told = new Map<number, number>();
 
   constructor(send: FrameSender) {
@@ -29,7 +29,7 @@ export class KeySpaceReports {
     this.told.delete(peer);
   }
 
-  /** Call it after each turn. `genesis` is 0 while the store knows no ranges. */
+  /** Call it after each turn. `keySpaceId` is 0 while the store knows no ranges. */
   flush(keySpaceId: number): void {
     for (const [peer, told] of this.told) {
       if (told === keySpaceId || keySpaceId === 0) continue;

@@ -63,7 +63,7 @@ const RECOUNTED_MAX = 64; // @tiny 0 1
 /**
  * Announces the filters of the ranges that this store leads to its node's match thread, as range sets
  * (routes/range-sets.ts). A new set is listed in steps, and every change is sent in the turn that applies it. Each
- * statement gives a filter's present weight, so their order needs no care.
+ * announcement gives a filter's present weight, so their order does not matter.
  *
  * The subscriptions of all ranges of a store share one index, from which a filter's subscribers in one range are
  * counted when needed. Filters are named as clients subscribe to them, with any `$share` prefix.

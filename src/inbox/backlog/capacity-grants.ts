@@ -15,7 +15,7 @@ export interface CapacityGrantsContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly memory: Sessions;
   readonly limits: ProposalLimits;
-  /** Returns the free space of the store's disk. Without a disk, backlogs have no room. */
+  /** Returns the free space of the store's disk. Without a disk, backlogs have no capacity. */
   readonly freeDiskBytes?: (() => number) | undefined;
   /** It is omitted unless the node has further stores for the same sessions. */
   readonly sharedUsage?: SharedUsageSlot | undefined;
@@ -36,11 +36,11 @@ export function capacityOf({ state }: Replica): BacklogCapacity {
 }
 
 /**
- * Measures the room that this node has for backlogs, and grants room to the ranges that this store leads. Queues may
+ * Measures the capacity that this node has for backlogs, and grants capacity to the ranges that this store leads. Queues may
  * take half of the space that would be free without them. The other half remains for snapshots, logs and all other data.
  */
 export class CapacityGrants {
-  /** The room that the store tells the others. It is undefined until it has been measured. */
+  /** The capacity that the store reports to the others. It is undefined until it has been measured. */
   publishedBytes: number | undefined;
   private readonly context: CapacityGrantsContext;
   private readonly meter = new BudgetMeter();
@@ -48,7 +48,7 @@ export class CapacityGrants {
   private ownBytes = 0;
   /** The bytes of queues on this store's disk, when its ranges were last counted. */
   private diskBytes: number | undefined;
-  /** The number of the node's replicas, which share its room. */
+  /** The number of the node's replicas, which share its capacity. */
   private ranges = 1;
   private shares = WHOLE_BUDGET;
   private seenChargedBytes = 0;
@@ -59,7 +59,7 @@ export class CapacityGrants {
     this.context = context;
   }
 
-  /** Returns the room on the fullest disk among a range's replicas. A lost store does not count. */
+  /** Returns the capacity on the fullest disk among a range's replicas. A lost store does not count. */
   capacityFor({ descriptor }: Replica): number {
     const view = this.context.clusterView?.();
     let capacityBytes = this.ownBytes;

@@ -9,7 +9,7 @@ export interface FillSample {
   readonly leftBytes: number;
   readonly leftBudgetBytes: number;
   readonly leftDiskBytes: number;
-  /** The time for which the queue may still grow into the room on the disk. */
+  /** The time for which the queue may still grow into the capacity on the disk. */
   readonly leftGrowthMs: number;
 }
 

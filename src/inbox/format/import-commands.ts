@@ -31,11 +31,9 @@ export interface SessionExport {
   readonly sentSeq: number;
   readonly will: WillExport | undefined;
   readonly subscriptions: readonly StoredSubscription[];
-  /**
-   * `received` holds the packet ids of the client's unreleased QoS 2 messages, and `owed` the sequence numbers that
-   * need a PUBREL.
-   */
+  /** The packet ids of the client's unreleased QoS 2 messages. */
   readonly received: readonly number[];
+  /** The sequence numbers of the messages whose PUBREL must be sent again. */
   readonly pendingPubrels: readonly number[];
   /** The first queued messages, in order. ADD_QUEUED commands may bring more. */
   readonly queue: readonly QueuedEntry[];

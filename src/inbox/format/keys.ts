@@ -19,10 +19,10 @@ import type { Boundary } from '../../kv/kv.js';
  *
  * | rest of the key | value | meaning |
  * | --- | --- | --- |
- * | s | Session (session.ts) | the session's record |
+ * | s | SessionRecord (session.ts) | the session's record |
  * | d instance f filter | subscription options | a subscription |
  * | d instance q seq | Entry (contract/queue-entry.ts) | a queued or in-flight message |
- * | d instance o seq | empty | PUBREC has arrived, and PUBREL is owed |
+ * | d instance o seq | empty | PUBREC has arrived, and PUBREL is pending |
  * | d instance r packet id | empty | a QoS 2 publish was received, and its PUBREL was not |
  * | d instance r packet id | Progress (progress.ts) | a partial mark: not all receivers have the QoS 2 message yet |
  * | w instance | StoredWill | the will |
@@ -199,7 +199,7 @@ export class InboxKeys {
     return { start: key.raw(due, due.length - NUMBER_BYTES).copy(), end: key.u8(0xff).copy() };
   }
 
-  /** Returns the key of a session's OWED or QUEUED entry. */
+  /** Returns the key of a session's PENDING_PUBREL or QUEUED entry. */
   seq(address: SessionAddress, kind: DataKind, seq: number): Uint8Array {
     const { last } = this;
     if (address !== last.address) {

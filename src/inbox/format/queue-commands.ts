@@ -66,9 +66,9 @@ export interface CapacityGrant {
   readonly baseBytes: number;
   /** The unused part of the backlogs' share, on the fullest disk among the range's replicas. */
   readonly capacityBytes: number;
-  /** The part of that room which this range may use before its next grant, because other ranges use it too. */
+  /** The part of that capacity which this range may use before its next grant, because other ranges use it too. */
   readonly creditBytes: number;
-  /** It is WHOLE_BUDGET below range version 10. That value is not written. */
+  /** Ranges below version 10 get WHOLE_BUDGET, which takes no bytes. */
   readonly shares: BudgetShares;
 }
 
@@ -93,7 +93,7 @@ export function readGrant(reader: ByteReader): CapacityGrant {
   };
 }
 
-/** ROOM grants disk space to a range's backlogs (inbox/state/backlog-capacity.ts): u53 range, CapacityGrant. */
+/** CAPACITY grants disk space to a range's backlogs (inbox/state/backlog-capacity.ts): u53 range, CapacityGrant. */
 export function grantCommand(range: number, grant: CapacityGrant): Uint8Array {
   return writeGrant(new ByteWriter(64).u8(INBOX_COMMAND.CAPACITY).u53(range), grant).view();
 }

@@ -18,7 +18,7 @@ export const READ = {
   BOUNDS: 21,
   /** Checks a QoS 2 note. Layout: tenant, client id, u53 instance, u16 packet id, u53 number [optional u53]. */
   NOTE: 22,
-  /** Asks whether a full queue has room again (backlogs.ts). Layout: that of INBOX_HAS_CAPACITY [its reply]. */
+  /** Asks whether a full queue has capacity again (backlogs.ts). Layout: that of INBOX_HAS_CAPACITY [its reply]. */
   HAS_CAPACITY: 30,
   /** Reports on an import or a move (store/transfer/survey.ts). Layout: u53 source, tenant [RangeStatus]. */
   STATUS: 40,

@@ -27,7 +27,7 @@ interface FanoutJob {
   readonly chunkSessions: number;
   /** True if the chunk with the open end marks a QoS 2 message as received, so that it must come last. */
   readonly isMarked: boolean;
-  /** It is equal for the messages that may take their steps together, and '' for one that must go alone. */
+  /** Messages with the same key may take their steps together. A message that must go alone has ''. */
   readonly burst: string;
   /** The number of messages in the request. */
   readonly count: number;
@@ -95,8 +95,8 @@ export interface ChunkedFanoutOptions {
 }
 
 /**
- * Queuing a message for this many sessions takes under 10 ms (perf/micro/store.bench.ts). Each chunk costs a commit, so
- * smaller ones slow a wide message down.
+ * Queuing a message for this many sessions takes under 10 ms. Each chunk costs a commit, so smaller ones
+ * slow a wide message down.
  */
 const CHUNK_SESSIONS = 1000; // @tiny 1 2
 /** Each chunk carries the message through the log, so a large message gets a session for so many bytes, up to a limit. */

@@ -56,10 +56,10 @@ const NONE: readonly never[] = [];
 const ADVANCE_COUNTER = numbersCommand(2 ** 20);
 
 /**
- * Brings one message to the ranges that overlap its spans or hold its addressees. It uses only commands and READs,
+ * Brings one message to the ranges that overlap its spans or hold its targets. It uses only commands and READs,
  * so the store needs no replica of any range.
  *
- * 1. A member is drawn for each shared group that has no addressee yet (group-members.ts).
+ * 1. A member is drawn for each shared group that has no target yet (group-members.ts).
  * 2. BEGIN writes a partial mark with a new number and the members into the session of a QoS 2 publisher. A repeat gets
  *    the same number and members back. A will with members stores them in its tenant's first range likewise.
  * 3. When all earlier commands of the publisher have been sent (publisher-lines.ts), INSERT_PART goes to the ranges.
@@ -84,7 +84,7 @@ export class Delivery extends LineCommand {
   private readonly messageEnd: number;
   /** The spans of the ordinary subscribers, in all chunks. */
   private readonly spans: readonly Boundary[];
-  /** The addressees. A group keeps its empty client id if it has no stored member. */
+  /** The targets. A group keeps its empty client id if it has no stored member. */
   private targets: InsertTarget[];
   private progress: Progress = NO_PROGRESS;
   private readonly total = new InsertTotal();
@@ -187,7 +187,7 @@ export class Delivery extends LineCommand {
 
   // -- Steps 3 and 4 -------------------------------------------------------------------------------------------
 
-  /** Returns the spans of the subscribers in `chunk`, followed by the keys of the addressees outside them. */
+  /** Returns the spans of the subscribers in `chunk`, followed by the keys of the targets outside them. */
   private scopes(chunk: Chunk, targets: readonly InsertTarget[]): readonly Boundary[] {
     const spans = this.spansIn(chunk);
     if (targets.length === 0) return spans;
@@ -261,7 +261,7 @@ export class Delivery extends LineCommand {
     });
   }
 
-  /** Removes the message's notes. The commands travel with whatever goes to their ranges next. */
+  /** Removes the message's notes. The commands wait for the next proposal to their ranges. */
   private release(): void {
     const { number, members } = this.progress;
     const command = releaseCommand(this.insert.stamp!, this.packetId, number);

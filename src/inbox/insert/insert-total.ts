@@ -26,7 +26,7 @@ export class InsertTotal {
     }
   }
 
-  /** Counts an addressee that does not get the request's only message. */
+  /** Counts a target that does not get the request's only message. */
   addDropped(clientId: string, result: InsertResult): void {
     const sum = this.sums[0]!;
     sum.dropped++;

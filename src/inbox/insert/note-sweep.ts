@@ -10,7 +10,7 @@ import { READ } from '../format/read-kinds.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Sessions } from '../state/sessions.js';
 
-/** A question that is not answered within one sweep is asked again when the sweeps return to its note. */
+/** A READ that times out is repeated when a later sweep reaches the same note. */
 const RESPONSE_MS = 1000;
 const KEYS = new InboxKeys();
 
@@ -24,7 +24,7 @@ export interface SweepContext {
 /**
  * Checks the next few publisher entries of a range, and proposes to delete the obsolete ones. A note is left over if
  * its gateway died before the release, or if a later attempt did not reach its range. It is obsolete once a READ has
- * shown that no partial mark has its number, because a number never returns to a mark.
+ * shown that no partial mark has its number, because message numbers are never reused.
  *
  * An earlier connection may still have a part of the message under way, which only the note would stop. So the note is
  * released under the stamp of the publisher's latest connection.

@@ -62,7 +62,7 @@ const CATCH_UP_MS = 500;
 const ENTRIES_FIRST = 4;
 const ENTRIES_MAX = 256;
 
-/** Answers an operator's questions from the session ranges of which this store has replicas. It changes nothing. */
+/** Answers an operator's requests from the session ranges of which this store has replicas. It changes nothing. */
 export class SessionReader implements Responder<StoreKind> {
   private readonly options: SessionReaderOptions;
   private readonly keys = new InboxKeys();

@@ -51,7 +51,7 @@ export class MessageReads {
     this.response.reset();
   }
 
-  /** Writes the reply from the local replicas to `answer`, and returns true if it has all messages. */
+  /** Writes the reply from the local replicas to `response`, and returns true if it has all messages. */
   private read(request: Uint8Array): boolean {
     const { engine } = this.context;
     const { attached, journal } = this.context.sessions();

@@ -17,7 +17,7 @@ export const RELEASE = 0xffff_ffff;
 export const TAKES_BATCHES = 0x8000_0000;
 /** At most about this many bytes are pushed beyond those that the gateway has passed on. */
 export const WINDOW_BYTES = 1024 * 1024; // @tiny 256 4096
-/** Both ends of a pull speak at least this often, so that a lost last message shows as a gap. */
+/** Both ends of a pull send a message at least this often, so that a lost last message shows as a gap. */
 export const HEARTBEAT_MS = 2 * TIMINGS.raftHeartbeatMs;
 /** The offset of the body in a frame of the dispatcher. */
 export const BODY_AT = 5;
@@ -238,7 +238,7 @@ export class PullServer {
       .u53(newest);
   }
 
-  /** Sends one PUSH for each stream that has something to say. Call it at the end of each turn. */
+  /** Sends one PUSH for each stream that has frames or a heartbeat to send. Call it at the end of each turn. */
   flush(): void {
     if (this.written.length === 0) return;
     const { store, wire } = this.context;

@@ -268,8 +268,8 @@ export class InboxRequests implements RangeProposerOwner {
   }
 
   /**
-   * Refuses a request of which nothing has been queued. If there is no room for a message that would wait, UNAVAILABLE
-   * closes its publisher's connection.
+   * Refuses a request of which nothing has been queued. If the queue is full and the message must not time out,
+   * UNAVAILABLE closes its publisher's connection.
    */
   private refuse(peer: number, callId: number, kind: CommandKind, body: ByteReader, isFull: boolean): void {
     const closes = isFull && this.waits(peer, callId, kind, body);

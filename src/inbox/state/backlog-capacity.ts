@@ -12,7 +12,7 @@ const KIND_CAPACITY = 0x72;
 
 /** A queued message takes about this much of the disk besides its entry: its key, and the unused part of its page. */
 const OVERHEAD_BYTES = 160;
-/** A backlog may grow until it is this many times as large as the room that is left. */
+/** A backlog may grow until it is this many times as large as the capacity that is left. */
 export const SIZE_PER_CAPACITY = 8;
 /** A session's record counts its messages in 32 bits. */
 const MESSAGES_MAX = 2 ** 31;
@@ -42,8 +42,8 @@ function keyOf(rangeId: number): Uint8Array {
  * The disk space into which a range's queues may grow beyond their limits. The leader grants it (inbox/backlog/capacity-grants.ts),
  * and each such message is charged to it. Its key is `L s range 0x72`.
  *
- * A backlog's bound is a multiple of the room that is left, as with the dynamic thresholds of a switch's shared buffer. So
- * the largest backlogs stop first and leave room for smaller ones, and no replica needs to rank them.
+ * A backlog's bound is a multiple of the capacity that is left, as with the dynamic thresholds of a switch's shared buffer. So
+ * the largest backlogs stop first and leave capacity for smaller ones, and no replica needs to rank them.
  */
 export class BacklogCapacity {
   grant = NO_GRANT;
@@ -76,7 +76,7 @@ export class BacklogCapacity {
     return true;
   }
 
-  /** Applies ROOM. After a split or a merge, the command may reach a range whose charges it does not know. */
+  /** Applies CAPACITY. After a split or a merge, the command may reach a range whose charges it does not know. */
   applyGrant(input: ByteReader): void {
     const { range, grant } = readGrantCommand(input);
     if (range !== this.rangeId) return;

@@ -26,7 +26,7 @@ export function awayMsOf(session: SessionRecord, nowMs: number): number {
   return session.isAttached ? 0 : Math.max(0, nowMs - session.detachedAtMs);
 }
 
-/** Returns the size that a connected session's queue may reach within the budget, whatever room the disk has. */
+/** Returns the size that a connected session's queue may reach within the budget, regardless of the disk. */
 export function budgetPartOf(
   { isStalled }: SessionRecord,
   budgetBytes: number,
@@ -48,7 +48,7 @@ export class Growth {
   };
   /** The message that is being queued, or undefined during an import. */
   private message: MessageHead | undefined;
-  /** True once the room has been charged for that message, so that its body counts only once. */
+  /** True once the capacity has been charged for that message, so that its body counts only once. */
   private isCharged = false;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
@@ -63,7 +63,7 @@ export class Growth {
     this.isCharged = false;
   }
 
-  /** While their tenant has no room for more dead letters, a source keeps the space that it has, or one letter. */
+  /** If the tenant's quota allows no more dead letters, a queue of them keeps its size, or has space for one letter. */
   limitsOf(session: SessionRecord, bytes: number): QueueLimits {
     const limits = session.queueLimits ?? this.settings;
     if (!session.holdsLetters || this.hasQuota(session)) return limits;
@@ -103,7 +103,7 @@ export class Growth {
     this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
   }
 
-  /** Returns false if the tenant's quota has no room for the session's queue to grow. */
+  /** Returns false if the tenant's quota does not let the session's queue grow. */
   private hasQuota(session: SessionRecord): boolean {
     const noCapacity = this.message?.noCapacity ?? 0;
     if (noCapacity === 0 || this.meta.version < POLICY_VERSION) return true;

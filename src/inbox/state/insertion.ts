@@ -64,9 +64,9 @@ export class Insertion {
   }
 
   /**
-   * Applies an INSERT for the subscribers within `chunk`. The first chunk of a message also serves its addressees, and
+   * Applies an INSERT for the subscribers within `chunk`. The first chunk of a message also serves its targets, and
    * the last one marks its QoS 2 packet id as received. If the range holds only a part of the tenant, the message has
-   * neither addressees nor chunks.
+   * neither targets nor chunks.
    */
   insert(input: ByteReader, writer: KvWriter, output: ByteWriter, chunk = EVERYBODY): void {
     const { source, tenant, packetId, deduplicationId } = this.request
@@ -133,7 +133,7 @@ export class Insertion {
     output.raw(value);
   }
 
-  /** Queues the message for its subscribers and addressees, and returns the addressees that were served. */
+  /** Queues the message for its subscribers and targets, and returns the targets that were served. */
   private deliver(
     tenant: string,
     chunk: Chunk,
@@ -282,7 +282,7 @@ export class Insertion {
 }
 
 /**
- * Chooses a member for each shared group among the addressees. If a group has no member, the client id stays empty and
+ * Chooses a member for each shared group among the targets. If a group has no member, the client id stays empty and
  * the range reports GONE for it.
  */
 function withMembers(

@@ -138,8 +138,8 @@ export class PublisherDedup {
   // -- Garbage collection --------------------------------------------------------------------------------------
 
   /**
-   * Reads the next few publisher entries. Returns the stamps that have expired, and the notes, of which only their
-   * publisher's range knows whether they are still needed.
+   * Reads the next few publisher entries. Returns the stamps that have expired, and the notes, which only their
+   * publisher's range can declare obsolete.
    */
   sweep(reader: KvReader, nowMs: number): { expired: PublisherEntry[]; notes: SweptNote[] } {
     const { start, end } = this.span;
@@ -174,8 +174,8 @@ export class PublisherDedup {
   }
 
   /**
-   * Moves the notes without a number into their publishers' marks when a tenant is first split. From version 7 on a
-   * PUBREL reaches only the publisher's range, so such a note in another range would swallow the next message.
+   * Moves unnumbered notes into their publishers' marks when a tenant is first split. From version 7 on a
+   * PUBREL reaches only the publisher's range, so such a note in another range would suppress the next message.
    */
   private fold(tenant: string, copies: Boundary, writer: KvWriter): void {
     const { keys, journal } = this.sessions;

@@ -29,7 +29,7 @@ export class QueueLengths {
     if (this.resized.push(session) === RESIZED_MAX) this.catchUp();
   }
 
-  /** Enters the noted changes, and lets go of their sessions. */
+  /** Enters the noted changes, and drops the references to their sessions. */
   catchUp(): void {
     if (this.resized.length === 0) return;
     for (const session of this.resized) {

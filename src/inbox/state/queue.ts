@@ -253,7 +253,7 @@ export class Queue {
       count = 0;
     }
     this.finishRun(session, first, count, writer);
-    // The connection lists only messages that may move, and knows better than the record which ones it has sent.
+    // The connection lists only messages that may move, so the record's `sentSeq` does not apply.
     if (hasReturnedSeqs(input) && this.meta.version >= RETURNS_VERSION)
       this.returnListed(session, 0, readSeqList(input), writer);
   }

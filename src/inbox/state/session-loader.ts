@@ -21,7 +21,7 @@ import type { FiredWill, Sessions } from './sessions.js';
 const SLICE_ENTRIES = 1_000; // @tiny 2 16
 const ALL = wholeService(SERVICE.SESSIONS);
 
-/** Receives the stored entries of which `Sessions` keeps something in memory. */
+/** Receives the stored entries from which `Sessions` builds its state in memory. */
 export interface EntryVisitor {
   session(session: SessionRecord, subscriptions: readonly StoredSubscription[]): void;
   deadline(key: Uint8Array): void;

@@ -4,7 +4,7 @@ import { entriesIn, wholeService } from '../../kv/kv.js';
 import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { walkClients } from './client-walk.js';
 
-/** The growth of a node that has loaded 21,700 sessions with one filter, or 3,900 with fifty (Node.js 24). */
+/** The approximate memory that a loaded session and each of its subscriptions take. */
 export const SESSION_BYTES = 1700;
 export const SUBSCRIPTION_BYTES = 200;
 

@@ -18,7 +18,8 @@ export class SessionRecord {
    */
   isByClient = true;
   /**
-   * Identifies the connection that owns the session, or is 0 if there is none. Other connections' commands are ignored.
+   * The fencing token of the connection that owns the session, or 0 if there is none. Each command of a connection carries
+   * its token, and has no effect once another connection has attached.
    */
   attachment = 0;
   /** Rises each time a connection attaches to a session of this client. */

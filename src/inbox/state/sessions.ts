@@ -206,7 +206,7 @@ export class Sessions {
     if (!session.isResized) this.tenantStateOf(session.tenant).queueLengths.noteResized(session);
   }
 
-  /** Sets `Session.grownFromBytes`. */
+  /** Sets `SessionRecord.grownFromBytes`. */
   markGrowth(session: SessionRecord, fromBytes: number): void {
     const tally = this.tallies.of(session);
     tally.addUncounted(session, -1);

@@ -30,7 +30,7 @@ export class MatchedSession {
   qos = 0;
   retain = false;
   ids: readonly number[] = NONE;
-  /** Spares the next message the look-up of the session, as long as that is cached. */
+  /** The session, if it has been looked up. Later messages use it while it stays in the cache. */
   session: SessionRecord | undefined;
 
   constructor(clientId: string) {

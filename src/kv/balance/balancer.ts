@@ -41,8 +41,8 @@ import type { Rules } from './rules.js';
  *   reused, or the log of another range records that it absorbed this one.
  * - The replica is a restored copy from the time when it was the only voter, and the range has a leader elsewhere.
  * - Another range was recovered or recreated over its keys, by an operator's command or after the restore of a majority.
- * - The range is empty. It is pristine, and a range of another genesis overlaps it. If both are pristine, the one with
- *   the lower genesis stays.
+ * - The range is empty. It is pristine, and a range of another key-space id overlaps it. If both are pristine, the one with
+ *   the lower key-space id stays.
  *
  * Two overlapping key spaces that both hold data are both kept. The doctor and the metrics report this, and only an
  * operator can resolve it.

@@ -73,7 +73,7 @@ export interface ReplicaStatus {
   readonly membersAt: number;
   /** The range's version, which all its replicas support. */
   readonly version: number;
-  /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same genesis. */
+  /** Identifies the bootstrap that the range descends from. All ranges of a key space should have the same key-space id. */
   readonly keySpaceId: number;
   /** True if the range was never written to. */
   readonly pristine: boolean;

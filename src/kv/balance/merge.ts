@@ -31,7 +31,7 @@ export const merge: Balancer = {
   decide: input => mergeStep(input, (lower, upper) => coldFrom(input, lower, upper)),
 };
 
-/** Returns the earliest time at which two neighbours may merge, or undefined if they are to stay apart. */
+/** Returns the earliest time at which two neighbours may merge, or undefined if they should not merge. */
 type MergeTime = (lower: ReplicaStatus, upper: ReplicaStatus) => number | undefined;
 
 /** Returns this store's next step towards the merges that `timeOf` asks for. */
@@ -54,7 +54,7 @@ export function mergeStep(input: BalancerInput, timeOf: MergeTime): Decision {
   return decision;
 }
 
-/** Returns whether a range is to merge with a neighbour now. Its replicas must then stay, or the neighbour would chase them. */
+/** Returns whether a range's merge is due. Its replicas must then not move, because the neighbour's replicas follow them. */
 export function isDueToMerge(input: BalancerInput, replica: ReplicaStatus): boolean {
   const upper = neighbour(input, replica, 'upper');
   const lower = neighbour(input, replica, 'lower');
@@ -64,7 +64,7 @@ export function isDueToMerge(input: BalancerInput, replica: ReplicaStatus): bool
   ].some(atMs => atMs !== undefined && atMs <= input.nowMs);
 }
 
-/** Returns the leader of the adjacent range, if that range has the same service and genesis and is not changing. */
+/** Returns the leader of the adjacent range, if that range has the same service and key-space id and is not changing. */
 function neighbour(
   { view }: BalancerInput,
   { boundary, keySpaceId }: ReplicaStatus,

@@ -130,7 +130,7 @@ export class KvClient {
     if (this.calls.size >= this.limits.callsMax) return false;
     const sequence = ++this.lastSequence;
     const dueMs = this.clock.monotonicMs();
-    // Keep this a single object literal: building it with spreads costs 10 µs per call.
+    // Keep this a single object literal: spreads would slow down every call.
     const call: Call = {
       sequence,
       key,

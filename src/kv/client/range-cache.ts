@@ -31,7 +31,7 @@ export interface Cover {
  *
  * After a split or merge, statuses contradict each other for a while. Of two overlapping ranges the higher epoch wins,
  * because every change of a boundary raises the epoch above those of the earlier ranges. Of two overlapping key spaces
- * the one that holds data wins, and otherwise the one with the lower genesis, so that all clients choose alike.
+ * the one that holds data wins, and otherwise the one with the lower key-space id, so that all clients choose alike.
  */
 export class RangeCache {
   private published = new Map<number, RangeLocation>();

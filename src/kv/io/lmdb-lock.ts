@@ -18,7 +18,7 @@ const LOCK_FILE = 'lock.mdb';
 /** LMDB needs 8,272 bytes for its default of 126 readers, and uses a larger file as it is. */
 const LOCK_BYTES = 12_288;
 
-/** Calls `open` with the folder through which LMDB is to open `dataFile`. LMDB must have opened its files on return. */
+/** Calls `open` with the folder through which LMDB must open `dataFile`. LMDB must have opened its files on return. */
 export function withLockFile<T>(dataFile: string, open: (folder: string, isPrivate: boolean) => T): T {
   const home = dirname(dataFile);
   const folder = copiesOnWrite(home) ? makePrivateFolder() : undefined;

@@ -126,7 +126,7 @@ export class Core {
   private lastForwarded: number;
   forwards: Proposal[] = [];
   forwardBytes = 0;
-  /** The highest match index that is to be acknowledged to `respondTo`. */
+  /** The highest match index that must still be acknowledged to `respondTo`. */
   responseMatch = 0;
   respondTo: ReplicaId = NOBODY;
   /** The log is known to match that of this term's leader up to this index. */

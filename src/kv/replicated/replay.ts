@@ -12,7 +12,7 @@ export interface Replay {
   readonly keysByInstance: boolean;
   /** Below version 5, a proposer's recency is the index of its last entry, even if that lies in another range's log. */
   readonly ranksByIndex: boolean;
-  /** Below version 6, a deduplication id is ignored, and so are the groups of a message's addressees. */
+  /** Below version 6, a deduplication id is ignored, and so are the groups of a message's targets. */
   readonly ignoresDeduplicationIds: boolean;
   /** The number of proposers that the range remembers. */
   readonly proposersMax: number;

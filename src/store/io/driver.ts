@@ -215,7 +215,7 @@ export class StoreDriver implements Closable, StoreHandler {
     this.scheduleManager(MANAGER_SOON_MS);
   }
 
-  /** Tells the other stores whether this one's disk is full, and how much room it has for backlogs. */
+  /** Tells the other stores whether this one's disk is full, and how much capacity it has for backlogs. */
   setDisk(isFull: boolean, capacityBytes: number | undefined): void {
     if (this.manager.setDisk(isFull, capacityBytes)) this.scheduleManager(0);
   }

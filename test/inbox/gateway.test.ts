@@ -334,7 +334,7 @@ describe('a gateway without a replica', () => {
     expect(cluster.stores[0].ranges.inbox.localSessions.attached.size).toBe(0);
   });
 
-  it.each(['READ_ANSWER', 'OUTCOME'])(
+  it.each(['READ_RESPONSE', 'OUTCOME'])(
     'may not retire after a restart while it lacks the %s of a range',
     kind => {
       const cluster = new GatewayCluster();

@@ -1,5 +1,3 @@
-import { type CounterBlock, DROP, DROPS, LIMIT_DROP, LIMIT_DROPS } from '../base/metrics.js';
-
 /** The reasons why a message is dropped: their names in metrics, events, traces and Explain, with their sentences. */
 export const DROP_TEXTS = {
   queue_full:
@@ -31,8 +29,3 @@ export const DROP_TEXTS = {
 } as const;
 
 export type DropReason = keyof typeof DROP_TEXTS;
-
-export function countLimitDrop({ values }: CounterBlock, reason: keyof typeof LIMIT_DROP): void {
-  values[DROPS + DROP.LIMIT]! += 1;
-  values[LIMIT_DROPS + LIMIT_DROP[reason]]! += 1;
-}

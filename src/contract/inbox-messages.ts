@@ -56,6 +56,27 @@ export function copyInsert(
  * deduplication id.
  */
 export const BURST_QOS = 3;
+
+/** Packs the payloads of a burst into one Message. One instance is reused for burst after burst. */
+export class BurstWriter {
+  private readonly payloads = new ByteWriter(1024);
+
+  begin(count: number): void {
+    this.payloads.reset().u8(count);
+  }
+
+  add(bytes: Uint8Array, start: number, end: number): void {
+    this.payloads.blob(bytes, start, end);
+  }
+
+  /** Turns the first message into the burst. Its payload is valid until the next `begin`. */
+  finish(first: Message): Message {
+    first.qos = BURST_QOS;
+    first.payload = this.payloads.view();
+    return first;
+  }
+}
+
 /** The most messages in a burst. Together with the size of a chunk, this bounds the work of one command. */
 export const BURST_MESSAGES_MAX = 32; // @tiny 2 4
 /** The last byte of a reply to INBOX_INSERT, if all ranges of the store's group take bursts. */

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS, type Status } from './contract.js';
+import { Message } from './message.js';
 import { originEnd } from './origin.js';
 
 /**
@@ -36,6 +37,15 @@ import { originEnd } from './origin.js';
  * message.
  */
 export const REQUESTS_NAME = 8;
+
+/** Returns the `take` of a {@link GroupOffer}. */
+export function encodeTake(take: number, requestsName: boolean): number {
+  return requestsName ? take + REQUESTS_NAME : take;
+}
+
+export function decodeTake(encoded: number): { readonly take: number; readonly requestsName: boolean } {
+  return { take: encoded % REQUESTS_NAME, requestsName: encoded >= REQUESTS_NAME };
+}
 
 /** Collects the statuses of all packets of a frame except the last, in order. */
 export class FrameStatuses {
@@ -84,6 +94,20 @@ export const TAKE = {
   /** The same, but a member with a short or a stored queue suffices. */
   PROBE_CAPACITY: 5,
 } as const;
+
+export type ProbeTake = typeof TAKE.PROBE_IDLE | typeof TAKE.PROBE_CAPACITY;
+
+export function isProbeTake(take: number): boolean {
+  return take === TAKE.PROBE_IDLE || take === TAKE.PROBE_CAPACITY;
+}
+
+/**
+ * Returns the message as which a probe is offered, with REQUESTS_NAME. Nodes of 0.4.0 and older read a probe as
+ * WITH_CAPACITY. Their clients do not get it either, because it has expired and a persistent member is only named.
+ */
+export function probeMessage(topic: Uint8Array): Message {
+  return Object.assign(new Message(), { topic, qos: 1, expirySeconds: 0 });
+}
 
 /** Names a shared group on another node to which messages are offered. */
 export interface GroupOffer {

@@ -1,16 +1,27 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import type { Message } from './message.js';
 
 /**
  * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
  * times: by the thread of its connection, and by successive leaders. Receivers still get it once, because it has a
  * random *deduplication id* that is chosen at CONNECT. The mqtt threads, the session ranges and the retained ranges each
  * drop a message whose id they have seen. Delayed and returned messages have such ids too.
- *
- * A stored will keeps its id in the `publishedAtMs` of its Message, so the id follows it into backups and to
- * other store groups. Ids lie above all timestamps, because older releases stored the time of the CONNECT in that
- * field.
  */
 export const WILL_ID_MIN = 2 ** 52;
+
+/**
+ * Puts a will's id, or 0 for none, into the Message that is stored. The id takes the place of the time, so it follows the
+ * will into backups and to other store groups.
+ */
+export function setWillId(will: Message, id: number): Message {
+  will.publishedAtMs = id;
+  return will;
+}
+
+/** Returns the id of a stored will, or 0. Ids lie above all timestamps, because older releases stored the time of the CONNECT. */
+export function willIdOf({ publishedAtMs }: Message): number {
+  return publishedAtMs >= WILL_ID_MIN ? publishedAtMs : 0;
+}
 
 /** The ids of messages that members have returned to their shared groups lie between this and {@link WILL_ID_MIN}. */
 export const RETURNED_ID_MIN = WILL_ID_MIN / 2;

@@ -13,8 +13,8 @@ import { Publication } from './message/publication.js';
 import type { Caller } from './peers/caller.js';
 import { STORE_LOSS } from './peers/store-loss.js';
 import { Forwarded } from './publish/forwarded.js';
-import type { Ingress } from './publish/ingress.js';
-import { publishReturned, respondHasMember } from './publish/returned-messages.js';
+import { respondHasMember } from './publish/group-probes.js';
+import { publishReturned } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
 import type { Shard } from './shard.js';
 
@@ -24,17 +24,14 @@ export class FrameDispatcher {
   private readonly caller: Caller;
   private readonly router: Router;
   private readonly forwarded: Forwarded;
-  /** Null on a node that is not in a cluster. */
-  private readonly ingress: Ingress | null;
   private readonly reader = new ByteReader();
   private readonly message = new Message();
 
-  constructor(shard: Shard, ingress: Ingress | null) {
+  constructor(shard: Shard) {
     this.shard = shard;
     this.caller = shard.caller;
     this.router = shard.router;
-    this.forwarded = new Forwarded(shard.router, shard.outbox.received);
-    this.ingress = ingress;
+    this.forwarded = new Forwarded(shard.dispatcher, shard.outbox.received);
   }
 
   /** Handles one frame. The bytes are valid during the call only. */
@@ -52,7 +49,8 @@ export class FrameDispatcher {
       case OP.SHARD_PACKETS:
         return this.forwarded.onPackets(peer, callId, reader);
       case OP.HOST_PUBLISH:
-        if (this.ingress?.onPublish(peer, callId, bytes, start, end) === true) return this.shard.endTurn();
+        if (this.shard.cluster?.ingress.onPublish(peer, callId, bytes, start, end) === true)
+          return this.shard.endTurn();
         break;
       case OP.SHARD_FLUSH:
         if (reader.remaining === 0) break;
@@ -67,7 +65,7 @@ export class FrameDispatcher {
       case OP.ROUTES_CHANGED:
         return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:
-        return this.router.shared.onOffer(peer, callId, reader);
+        return this.shard.dispatcher.shared.onOffer(peer, callId, reader);
       case OP.SHARD_EVICT:
         return this.shard.standaloneIds!.onEvict(peer, callId, reader);
       case OP.DICT_KICK:
@@ -77,7 +75,7 @@ export class FrameDispatcher {
       case OP.INBOX_WILL:
         return publishStoredWill(this.shard, peer, callId, reader);
       case OP.INBOX_RETURNED:
-        return publishReturned(this.router, peer, callId, reader);
+        return publishReturned(this.shard.dispatcher, peer, callId, reader);
       case OP.INBOX_HAS_MEMBER:
         return respondHasMember(this.router, peer, callId, reader);
       case OP.INBOX_DELAYED_DUE:

@@ -28,11 +28,11 @@ import type { InboxConsumer } from './delivery/inbox-queue.js';
 import { InboxConsumers } from './delivery/inbox-queues.js';
 import { QueueBudget } from './delivery/queue-budget.js';
 import { SlowMembers } from './delivery/slow-members.js';
+import { Dispatcher } from './dispatch/dispatcher.js';
 import { DropLog } from './dispatch/drop-log.js';
-import { Egress } from './dispatch/egress.js';
-import { Fence } from './dispatch/fence.js';
 import { FrameDispatcher } from './frame-dispatcher.js';
 import { DeduplicationIds } from './message/deduplication-ids.js';
+import { Drops } from './message/drops.js';
 import { Publication } from './message/publication.js';
 import type { ShardMonitor } from './monitor/shard-monitor.js';
 import type { Features, Limits, ReadScope, ShardOptions } from './mqtt.js';
@@ -42,8 +42,8 @@ import { JoinedWire } from './peers/remote.js';
 import { STORE_LOSS } from './peers/store-loss.js';
 import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
+import { Cluster } from './publish/cluster.js';
 import { Flusher } from './publish/flusher.js';
-import { Ingress } from './publish/ingress.js';
 import { Router } from './routing/router.js';
 import type { WillPolicy } from './server/disconnect.js';
 import { type ClientIds, ClusterIds } from './session/client-ids.js';
@@ -104,7 +104,11 @@ export class Shard {
   readonly input = new ShardInput(() => this.endTurn());
   readonly outbox: Outbox;
   readonly sender: Sender;
+  readonly drops: Drops;
   readonly router: Router;
+  readonly dispatcher: Dispatcher;
+  /** Null on a standalone node. */
+  readonly cluster: Cluster | null = null;
   readonly flusher: Flusher;
   readonly broker: BrokerPublisher;
   readonly tenants: ShardTenants;
@@ -127,9 +131,6 @@ export class Shard {
   private readonly listeners = new Set<ListenerAccess>();
   private readonly frames: FrameDispatcher;
   private readonly paused = new PausedConnections();
-  /** `egress` and `ingress` carry messages to and from other nodes. Both are null outside a cluster. */
-  private readonly egress: Egress | null = null;
-  private readonly ingress: Ingress | null = null;
   private readonly idWriter = new ByteWriter(256);
   private finished: InboxConsumer[] = [];
   private gatherers: Gatherer[] = [];
@@ -168,39 +169,33 @@ export class Shard {
     this.standaloneIds = options.presence && this.openStandaloneIds(options.presence);
     this.clientIds = this.standaloneIds ?? new ClusterIds(this.caller, links.main);
     this.outbox = new Outbox(this.schedule);
-    this.sender = new Sender(this.outbox, counters);
+    this.drops = new Drops(counters);
+    this.sender = new Sender(this.outbox, counters, this.drops);
     this.sender.nowMs = env.clock.wallMs();
-    const wallMs = () => this.wallMs();
-    this.router = new Router(
-      links,
-      this.caller,
-      counters,
-      this.keys,
-      new DeduplicationIds(env.random),
-      wallMs,
-      limits,
-      options.threadFilters,
-    );
-    this.router.retainedPrefixes = options.retainedPrefixes;
-    if (remote !== undefined) {
-      this.egress = new Egress(remote, this.caller, counters, wallMs, () => this.monotonicMs());
-      this.ingress = new Ingress(
+    const { caller, drops, keys } = this;
+    const { threadFilters, retainedPrefixes } = options;
+    const monotonicMs = () => this.monotonicMs();
+    this.router = new Router({ links, caller, counters, keys, limits, threadFilters, retainedPrefixes });
+    this.dispatcher = new Dispatcher({
+      router: this.router,
+      drops,
+      dropLog: new DropLog(this.log, tenant => this.tenants.accountOf(tenant), monotonicMs),
+      deduplicationIds: new DeduplicationIds(env.random),
+      wallMs: () => this.wallMs(),
+    });
+    if (remote !== undefined)
+      this.cluster = new Cluster(this.dispatcher, {
         remote,
-        this.router,
-        this.outbox.received,
-        wallMs,
-        () => this.wire.congested,
-      );
-      this.router.egress = this.egress;
-      this.router.fence = new Fence(this);
-      this.router.cacheLease.watch(() => this.monotonicMs());
-    }
-    const accountOf = (tenant: string) => this.tenants.accountOf(tenant);
-    this.router.dropLog = new DropLog(this.log, accountOf, () => this.monotonicMs());
+        memory: this.outbox.received,
+        monotonicMs,
+        atNextTick: run => this.atNextTick(run),
+        isDraining: () => this.draining,
+        isCongested: () => this.wire.congested,
+      });
     this.queueBudget = new QueueBudget(limits, counters, options.sharedUsage);
-    this.frames = new FrameDispatcher(this, this.ingress);
-    this.flusher = new Flusher(this.router, remote, this.ingress, () => this.monotonicMs());
-    this.broker = new BrokerPublisher(this.router);
+    this.frames = new FrameDispatcher(this);
+    this.flusher = new Flusher(this.dispatcher, this.cluster, monotonicMs);
+    this.broker = new BrokerPublisher(this.dispatcher);
     this.slowMembers = new SlowMembers(this.router);
     this.tenants = new ShardTenants(this, options.keys, options.tenants);
   }
@@ -311,7 +306,7 @@ export class Shard {
   /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
   beginTurn(): number {
     this.readWallClock();
-    if (this.egress !== null) this.egress.hitFullLink = false;
+    if (this.cluster !== null) this.cluster.egress.hitFullLink = false;
     return this.router.cacheLease.check(this.env.clock.monotonicMs());
   }
 
@@ -323,13 +318,12 @@ export class Shard {
     this.tenants.tick(nowMs, part === TICKS_PER_ROUND - 1);
     if (part === 0) {
       this.readGauges();
-      this.ingress?.compactPending();
+      this.cluster?.ingress.compactPending();
       this.caller.releaseFrames();
       this.slowMembers.search();
     }
-    this.egress?.tick();
+    this.cluster?.tick(nowMs);
     this.flusher.tick();
-    this.router.fence?.tick(nowMs);
     this.paused.tick();
     this.outbox.tick();
     this.socketGuard?.tick();
@@ -339,7 +333,7 @@ export class Shard {
     this.groupMoves.tick();
     this.queueBudget.tick();
     this.inboxConsumers.tick();
-    this.router.gates.tick();
+    this.dispatcher.gates.tick();
     this.endTurn();
   }
 
@@ -412,26 +406,25 @@ export class Shard {
 
   /** True if a ring to another thread is full, or if the current input went to a full link to another node. */
   get congested(): boolean {
-    return this.wire.congested || this.egress?.hitFullLink === true;
+    return this.wire.congested || this.cluster?.egress.hitFullLink === true;
   }
 
   /** Stops reading from a client until the full ring or link has drained. */
   pauseForBackpressure(connection: Connection): void {
     const isHeld = this.paused.pause(connection, this.wire.congested);
-    if (isHeld && this.egress !== null) this.egress.hitFullLink = false;
+    if (isHeld && this.cluster !== null) this.cluster.egress.hitFullLink = false;
   }
 
   /** Resumes paused input after a full ring has drained. */
   onDrained(): void {
     if (this.wire.congested) return;
     this.paused.resumeAfterRings();
-    this.ingress?.onDrained();
+    this.cluster?.ingress.onDrained();
   }
 
   /** Resumes paused input after a full link to another node has drained. */
   onLinkDrained(peer: number): void {
-    this.egress?.onDrained(peer);
-    this.router.shared.onLinkDrained(peer);
+    this.cluster?.onLinkDrained(peer);
     this.paused.resumeAfterLinks();
     this.endTurn();
   }
@@ -462,7 +455,7 @@ export class Shard {
 
   /** Applies a new assignment of tenants to store threads, and disconnects the persistent sessions that moved. */
   onTenantsMoved(places: StorePeers): void {
-    this.router.onTenantsMoved(places);
+    this.dispatcher.onTenantsMoved(places);
     this.inboxConsumers.disconnectWhere(
       ({ store, session }) => !this.router.stores.isOfTenant(store, session.tenant),
       STORE_LOSS.MOVED,
@@ -473,15 +466,14 @@ export class Shard {
   /** Handles the replacement of the thread at the other end of a link. Unanswered frames may have been lost. */
   linkReset(peer: number): void {
     this.caller.peerLost(peer);
-    this.ingress?.lose(peer);
+    this.cluster?.ingress.lose(peer);
     this.onLinkDrained(peer);
   }
 
   /** Handles the loss of another node, or of one of its threads that had called this one. */
   hostLost(peer: number): void {
     this.caller.peerLost(peer);
-    this.egress?.lose(peer);
-    this.ingress?.lose(peer);
+    this.cluster?.lose(peer);
     this.onLinkDrained(peer);
   }
 

@@ -118,7 +118,7 @@ export class Members implements QueueMembers {
     if (queues.length === 0) return;
     const clientIds = [...(this.joining.get(session) ?? []), ...queues.map(name => QUEUE_ID_PREFIX + name)];
     this.joining.set(session, clientIds);
-    session.router.gates.onJoined(session);
+    session.dispatcher.gates.onJoined(session);
     session.whenDispatched(() => this.joining.get(session) === clientIds && this.joining.delete(session));
   }
 
@@ -138,7 +138,7 @@ export class Members implements QueueMembers {
       this.byId.set(id, member);
     }
     this.reportStatus(member);
-    session.router.gates.onJoined(session);
+    session.dispatcher.gates.onJoined(session);
   }
 
   isMember(session: Session, clientId: string): boolean {

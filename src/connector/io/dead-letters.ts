@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { crc32 } from 'node:zlib';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX, expirySecondsFor, wrapLetter } from '../../contract/dead-letters.js';
@@ -49,7 +48,7 @@ export class DeadLetters {
       append: ({ message, id }) => append(shard, session, message, id),
       onDropped(result) {
         if (result === 'full') countFull(shard, session);
-        else shard.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
+        else shard.drops.count('store_unavailable');
       },
       pause: () => sleep(RETRY_MS, undefined, { ref: false }),
     });

@@ -1,5 +1,4 @@
 import { Fifo } from '../../base/fifo.js';
-import { REASON } from '../../codec/codec.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { REASON_PROPERTY } from '../../contract/dead-letters.js';
 import { Message } from '../../contract/message.js';
@@ -16,11 +15,7 @@ const RETRY_MS = 1_000;
  * properties in front of those name the reason, the original topic and the publisher. It has QoS 1, and does not expire.
  */
 export class LetterPublisher extends BrokerPublisher {
-  override readonly clientId: string;
-  readonly identity: Origin;
-  /** A store without a majority is asked again until it has the message. */
-  override readonly supportsReasonCodes = false;
-  readonly isExemptFromQuota = true;
+  private readonly owner: Origin;
   private readonly shard: Shard;
   private readonly tenant: string;
   private readonly topic: Buffer;
@@ -29,12 +24,20 @@ export class LetterPublisher extends BrokerPublisher {
 
   /** `clientId` is the owner's, which therefore does not get its own dead letters. */
   constructor(shard: Shard, tenant: string, clientId: string, topic: string) {
-    super(shard.router);
+    // Without reason codes, a store that has no majority is asked again until it has the message.
+    super(shard.dispatcher, clientId, false);
     this.shard = shard;
     this.tenant = tenant;
-    this.clientId = clientId;
-    this.identity = { clientId, user: '' };
+    this.owner = { clientId, user: '' };
     this.topic = Buffer.from(topic);
+  }
+
+  override get origin(): Origin {
+    return this.owner;
+  }
+
+  override get isExemptFromQuota(): boolean {
+    return true;
   }
 
   /**
@@ -75,9 +78,9 @@ export class LetterPublisher extends BrokerPublisher {
     this.publish(this.router.tenant(this.tenant), Publication.of(message));
   }
 
-  protected override acknowledge({ failure }: Publication): void {
+  protected override acknowledge({ mustBeRepeated }: Publication): void {
     const { message, done } = this.waiting.shift()!;
-    if (failure === 0 || failure === REASON.quotaExceeded) done();
+    if (!mustBeRepeated) done();
     else setTimeout(() => this.attempt(message, done), RETRY_MS).unref();
   }
 }

@@ -5,10 +5,10 @@ import { DELAYED_PUBLISHED } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { type DelayedMessage, readDelayed } from '../../contract/delayed.js';
 import { encodeOrigin } from '../../contract/origin.js';
-import { mustBeRepeated } from '../dispatch/store-calls.js';
+import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
-import { RetainWillStep } from '../publish/retain-step.js';
+import { RetainStep } from '../publish/retain-step.js';
 import type { Shard } from '../shard.js';
 import type { Decision } from './async-acl.js';
 
@@ -38,7 +38,7 @@ export function publishDue(shard: Shard, peer: number, callId: number, reader: B
 }
 
 function publishJudged(
-  { router, tenants, willRights, monitor }: Shard,
+  { router, dispatcher, tenants, willRights, monitor }: Shard,
   tenant: string,
   all: readonly DelayedMessage[],
   decisions: readonly Decision[],
@@ -49,8 +49,8 @@ function publishJudged(
   const settle = () => {
     if (--open === 0) reply(status);
   };
-  const publisher = new ReportingPublisher(router, publication => {
-    if (mustBeRepeated(publication)) status = STATUS.UNAVAILABLE;
+  const publisher = new ReportingPublisher(dispatcher, publication => {
+    if (publication.mustBeRepeated) status = STATUS.UNAVAILABLE;
     else router.counters.values[DELAYED_PUBLISHED]! += 1;
     settle();
   });
@@ -62,15 +62,15 @@ function publishJudged(
       willRights.countDropped(tenant, origin?.clientId, publication.topicBytes, 'delayed message');
       continue;
     }
+    publication.kind = KIND.DUE;
     publication.deduplicationId = deduplicationId;
-    publication.publishedAtMs = router.wallMs();
-    if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
+    publication.publishedAtMs = dispatcher.wallMs();
+    if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
     monitor?.published(tenant, origin?.clientId, publication, 'delayed');
-    const { topicBytes } = publication;
-    publication.topic = router.topicOf(router.tenant(tenant), topicBytes, 0, topicBytes.length);
+    router.setTopic(publication, router.tenant(tenant));
     allowed.push(publication);
   }
   open += allowed.length;
-  new RetainWillStep(allowed, publisher).submit();
+  new RetainStep(allowed, publisher).submit();
   settle();
 }

@@ -5,8 +5,8 @@ import { readConnectionStamp } from '../../contract/fence.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
-import { readWillOrigin } from '../../contract/will.js';
-import { statusOf } from '../dispatch/store-calls.js';
+import { readWillOrigin, willIdOf } from '../../contract/will.js';
+import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
 import type { Shard } from '../shard.js';
@@ -17,29 +17,31 @@ import { wrapIfDelayed } from '../tenants/delayed-publish.js';
  * publisher, so that wills do not wait for each other.
  */
 export function publishStoredWill(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
-  const { router, flusher, tenants, willRights } = shard;
+  const { router, dispatcher, cluster, flusher, tenants, willRights } = shard;
   const name = readPublishTenant(reader);
-  const publication = Publication.of(readMessage(reader, new Message()));
+  const message = readMessage(reader, new Message());
+  const publication = Publication.of(message);
   const origin = readWillOrigin(reader);
   const incarnation = router.caller.incarnationOf(peer);
-  const stamp = router.fence && readConnectionStamp(reader);
+  const stamp = cluster && readConnectionStamp(reader);
   const reply = (status: Status) => router.caller.reply(peer, incarnation, callId, status);
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
-    if (peer !== router.links.main)
-      publication.deduplicationId = router.deduplicationIds.ofStored(publication);
-    publication.publishedAtMs = router.wallMs();
-    if (router.taps !== null && origin !== undefined) publication.origin = encodeOrigin(origin);
+    publication.kind = peer === router.links.main ? KIND.WILL : KIND.STORED_WILL;
+    // An older release has stored its wills without an id.
+    if (publication.kind.isRepeatedBySource)
+      publication.deduplicationId = willIdOf(message) || dispatcher.deduplicationIds.next();
+    publication.publishedAtMs = dispatcher.wallMs();
+    if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.counters.values[WILLS]! += 1;
     shard.monitor?.published(name, origin?.clientId, publication, 'will');
     wrapIfDelayed(shard, name, publication, () => origin);
-    publication.isWill = true;
     if (publication.retain) publication.stamp = stamp;
     // The reply lets the will's client connect again, and its messages must not overtake the will.
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));
-    const isRepeatedHere = publication.stamp !== null && publication.deduplicationId === 0;
-    const publisher = new ReportingPublisher(router, finished => {
-      if (finished === publication && !isRepeatedHere) flushAndReply(statusOf(publication));
+    const isRepeatedHere = publication.stamp !== null && !publication.kind.isRepeatedBySource;
+    const publisher = new ReportingPublisher(dispatcher, finished => {
+      if (finished === publication && !isRepeatedHere) flushAndReply(publication.status);
     });
     publisher.publish(router.tenant(name), publication);
     if (isRepeatedHere) publisher.whenDispatched(() => flushAndReply(STATUS.OK));
@@ -49,7 +51,7 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
     if (decision === false) willRights.countDropped(name, origin?.clientId, topicBytes);
     if (!decision) return reply(decision === null ? STATUS.UNAVAILABLE : STATUS.OK);
     if (stamp === null) return publish();
-    router.fence!.checkWill(name, origin!.clientId, stamp, isSuperseded =>
+    cluster!.fence.checkWill(name, origin!.clientId, stamp, isSuperseded =>
       isSuperseded ? reply(STATUS.OK) : publish(),
     );
   });

@@ -1,7 +1,6 @@
 import type { Access } from '../../auth/auth.js';
 import type { PermitIssuer } from '../../auth/permits.js';
 import { type DueWill, restoreLogin, saveLogin } from '../../auth/saved-login.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Identity } from '../../plugin/plugin.js';
@@ -93,7 +92,7 @@ export class WillRights {
   }
 
   countDropped(tenant: string, clientId: string | undefined, topic: Buffer, what = 'will'): void {
-    this.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
+    this.shard.drops.count('not_authorized');
     this.shard.monitor?.willDenied({ tenant, clientId }, topic, what);
   }
 

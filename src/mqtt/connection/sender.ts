@@ -4,8 +4,6 @@ import {
   type CounterBlock,
   DELIVERIES,
   DELIVERY_BYTES,
-  DROP,
-  DROPS,
   PACKETS_SENT,
   REDELIVERIES,
 } from '../../base/metrics.js';
@@ -19,6 +17,7 @@ import {
   writePublish,
   writePublishHead,
 } from '../../codec/publish-encoder.js';
+import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
 import type { Publication } from '../message/publication.js';
 import { Slab } from '../message/slab.js';
@@ -53,6 +52,7 @@ export interface Receiver extends Writer, ConnectionStats {
 export class Sender {
   private readonly outbox: Outbox;
   private readonly counters: CounterBlock;
+  private readonly drops: Drops;
   private readonly outgoing = new OutgoingPublish();
   /**
    * Acknowledgements have their own slab, so that one receiver's messages stay adjacent and can be written without a
@@ -63,7 +63,8 @@ export class Sender {
   nowMs = 0;
   monitor: ShardMonitor | null = null;
 
-  constructor(outbox: Outbox, counters: CounterBlock) {
+  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops) {
+    this.drops = drops;
     this.outbox = outbox;
     this.counters = counters;
   }
@@ -113,8 +114,7 @@ export class Sender {
     }
     const { start, end, packetBytes } = encoding;
     if (packetBytes > receiver.packetBytesMax) {
-      this.counters.values[DROPS + DROP.TOO_LARGE]! += 1;
-      this.monitor?.droppedFor(receiver, publication, 'too_large');
+      this.drops.drop('too_large', publication, receiver);
       receiver.sentDropped++;
       return false;
     }
@@ -157,8 +157,7 @@ export class Sender {
 
   private dropIfExpired(publication: Publication, receiver: Receiver): boolean {
     if (publication.remainingSeconds(this.nowMs) !== 0) return false;
-    this.counters.values[DROPS + DROP.EXPIRED]! += 1;
-    this.monitor?.droppedFor(receiver, publication, 'expired');
+    this.drops.drop('expired', publication, receiver);
     receiver.sentDropped++;
     return true;
   }

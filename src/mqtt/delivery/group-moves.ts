@@ -6,13 +6,13 @@
  * The rest stays in the queue budget, which may drop it like any queue that lags. Each message has the id of a returned
  * one, so a stored queue takes it beyond its limits, and only once if it is repeated.
  */
-import { DROP, DROPS, MOVING_MESSAGES } from '../../base/metrics.js';
+import { MOVING_MESSAGES } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { TAKE } from '../../contract/remote.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { mustBeRepeated } from '../dispatch/store-calls.js';
 import type { Publication } from '../message/publication.js';
-import { MovePublisher, markReturned } from '../publish/returned-messages.js';
+import { MovePublisher } from '../publish/broker-publisher.js';
+import { markReturned } from '../publish/returned-messages.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { resumeSending } from './memory-queue.js';
@@ -58,10 +58,10 @@ export class GroupMoves {
     const refused: QueuedMessage[] = [];
     const failed: QueuedMessage[] = [];
     let responded = 0;
-    const publisher = new MovePublisher(session.router, publication => {
+    const publisher = new MovePublisher(session.dispatcher, publication => {
       const message = messages[responded++]!;
-      if (publication.failure === STATUS.LIMIT) refused.push(message);
-      else if (mustBeRepeated(publication)) failed.push(toRepeat(message, publication));
+      if (publication.status === STATUS.LIMIT) refused.push(message);
+      else if (publication.mustBeRepeated) failed.push(toRepeat(message, publication));
       if (responded < messages.length) return;
       this.offeredCount -= messages.length;
       this.move(session, failed);
@@ -71,11 +71,7 @@ export class GroupMoves {
       done();
     });
     this.offeredCount += messages.length;
-    for (const message of messages) {
-      const publication = returnedCopy(message);
-      publication.take = TAKE.IDLE;
-      publisher.publish(session.tenant, publication);
-    }
+    for (const message of messages) publisher.publish(session.tenant, returnedCopy(message, true, TAKE.IDLE));
   }
 
   tick(): void {
@@ -106,7 +102,7 @@ class Move {
   private isAdvancing = false;
 
   constructor(session: Session, messages: readonly QueuedMessage[]) {
-    this.publisher = new MovePublisher(session.router, publication => this.onResponse(publication));
+    this.publisher = new MovePublisher(session.dispatcher, publication => this.onResponse(publication));
     this.unsent = new SendQueue(session);
     if (session.connection.policy.limits.connectedQueuesBytesMax > 0)
       this.unsent.useBudget(session.shard.queueBudget);
@@ -125,10 +121,11 @@ class Move {
     while (unsent.count > 0 && failed.length === 0) {
       if (pending.length >= WINDOW_MESSAGES || publisher.pendingBytes > WINDOW_BYTES) break;
       const message = unsent.shift();
-      const publication = returnedCopy(message);
-      // The id would exempt the message from a quota that has not counted it yet.
-      if (tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
-        publication.deduplicationId = message.publication.deduplicationId;
+      // As a returned message, it would be exempt from a quota that has not counted it yet.
+      const publication = returnedCopy(
+        message,
+        tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) !== false,
+      );
       pending.push(message);
       publisher.publish(tenant, publication);
     }
@@ -137,7 +134,7 @@ class Move {
 
   private onResponse(publication: Publication): void {
     const message = this.pending.shift()!;
-    if (mustBeRepeated(publication)) this.failed.push(toRepeat(message, publication));
+    if (publication.mustBeRepeated) this.failed.push(toRepeat(message, publication));
     else this.ticksSinceSuccess = 0;
     this.advance();
   }
@@ -148,7 +145,7 @@ class Move {
     unsent.putBack(failed.splice(0));
     if (this.ticksSinceSuccess < FAILING_TICKS_MAX) return this.advance();
     const { shard, tenant, clientId } = unsent.session;
-    shard.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += unsent.count;
+    shard.drops.count('store_unavailable', unsent.count);
     shard.log.warn(
       { tenant: tenant.name, clientId, messages: unsent.count },
       'the messages that a member has left to its shared group are dropped, because their node or store has been unreachable for a minute',
@@ -157,10 +154,15 @@ class Move {
   }
 }
 
-function returnedCopy({ publication, subscription }: QueuedMessage): Publication {
-  const { router } = sessionOf(subscription);
-  const id = publication.deduplicationId || router.deduplicationIds.nextReturned();
-  return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, router.wallMs());
+/** Returns the message to publish. It keeps the id of an earlier attempt, and otherwise gets one if `getsId` is true. */
+function returnedCopy(
+  { publication, subscription }: QueuedMessage,
+  getsId: boolean,
+  take: number | null = null,
+): Publication {
+  const { deduplicationIds, wallMs } = sessionOf(subscription).dispatcher;
+  const id = publication.deduplicationId || (getsId ? deduplicationIds.nextReturned() : 0);
+  return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, wallMs(), take);
 }
 
 /** Returns a message that keeps the deduplication id of a failed attempt. */

@@ -3,10 +3,8 @@
  * For a persistent session, inbox-queue.ts sends the messages of QoS 1 and 2 instead.
  */
 
-import { DROP, DROPS } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import { PUBACK, PUBCOMP, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
-import { countLimitDrop } from '../../contract/drops.js';
 import { BURST_BYTES_MAX } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
@@ -47,13 +45,11 @@ export function sendHeldQos0(session: Session, publication: Publication, subscri
   session.write(publication, 0, 0, 0, retain, subscription.ids);
 }
 
-function dropQos0({ shard, connection }: Session, publication: Publication): void {
+function dropQos0({ drops, connection }: Session, publication: Publication): void {
   const isOverRate = connection.throttle?.holdsOutput === true;
   if (isOverRate) connection.account!.countRefusal();
-  if (isOverRate) countLimitDrop(shard.counters, 'rate_quota');
-  else shard.counters.values[DROPS + DROP.SLOW_CONSUMER]! += 1;
   connection.sentDropped++;
-  shard.monitor?.droppedFor(connection, publication, isOverRate ? 'rate_quota' : 'slow_consumer');
+  drops.drop(isOverRate ? 'rate_quota' : 'slow_consumer', publication, connection);
 }
 
 /**

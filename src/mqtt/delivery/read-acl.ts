@@ -1,4 +1,3 @@
-import { DROP, DROPS } from '../../base/metrics.js';
 import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
 import { confirm, type Decision, failUndecided, whenDecided } from '../auth/async-acl.js';
@@ -167,7 +166,6 @@ function causesOf({ ids, isShared }: QueuedCopy, matching: readonly Subscription
 }
 
 /** Counts a queued or retained message that a client does not get, because it may not read the topic. */
-export function countDenied({ shard, connection }: Session, publication: Publication): void {
-  shard.counters.values[DROPS + DROP.READ_DENIED]! += 1;
-  shard.monitor?.droppedFor(connection, publication, 'read_denied');
+export function countDenied({ drops, connection }: Session, publication: Publication): void {
+  drops.drop('read_denied', publication, connection);
 }

@@ -8,7 +8,7 @@
 import { TAKE } from '../../contract/remote.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Subscription } from '../message/subscription.js';
-import { probeGroup } from '../publish/returned-messages.js';
+import { probeGroup } from '../publish/group-probes.js';
 import type { Router } from '../routing/router.js';
 import type { Session } from '../session/session.js';
 import { WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
@@ -60,7 +60,7 @@ function isSlow(member: Subscription): boolean {
 }
 
 function runRound(session: Session, key: string, done: () => void): void {
-  probeGroup(session.router, session.tenant, key, TAKE.PROBE_IDLE, has => {
+  probeGroup(session.dispatcher, session.tenant, key, TAKE.PROBE_IDLE, has => {
     if (!has || session.ended) return done();
     if (session.inboxConsumer === null) {
       const oldest = session.sendQueue!.takeOfGroup(key, WINDOW_MESSAGES, WINDOW_BYTES);

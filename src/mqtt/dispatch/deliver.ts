@@ -1,5 +1,5 @@
-import { REASON } from '../../codec/codec.js';
 import type { BurstParts } from '../message/burst.js';
+import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
 import type { Subscription } from '../message/subscription.js';
@@ -26,8 +26,7 @@ function isSame(subscriber: object, publisher: Source | null): boolean {
 
 /** Refuses a message with "quota exceeded" because a session's queue was full, if the publisher can be told. */
 export function reportQueueFull(publication: Publication, publisher: Source | null): void {
-  if (publisher?.supportsReasonCodes !== false && publication.failure === 0)
-    publication.refuse(REASON.quotaExceeded);
+  if (publisher?.supportsReasonCodes !== false) publication.refuse(FAILURE.FULL);
 }
 
 /** Delivers a burst in one piece to the sessions that can take it, and message by message to the others. */
@@ -69,6 +68,6 @@ function deliverQos1Burst(
   if (isSole && subscriber.deliverBurst(burst, subscription, isSame(subscriber, publisher))) return;
   for (let part = parts.first(burst), index = 0; part !== null; part = parts.next(), index++) {
     deliver(part, localSubscribers, publisher);
-    if (part.failure !== 0) burst.refuseForFullQueue(index);
+    if (part.failure !== null) burst.refuseForFullQueue(index);
   }
 }

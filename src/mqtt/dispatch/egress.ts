@@ -1,15 +1,16 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { type CounterBlock, DROP, DROPS, HOST_HOPS, LINK_DROPS } from '../../base/metrics.js';
+import { type CounterBlock, HOST_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { WANTS } from '../../contract/interest.js';
 import {
   countWithoutReply,
+  encodeTake,
   isPacket,
-  REQUESTS_NAME,
   readStatuses,
   writeHostPublish,
 } from '../../contract/remote.js';
-import type { DropMonitor } from '../message/drops.js';
+import type { Drops } from '../message/drops.js';
+import { failureOf } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { HostTarget } from '../message/receivers.js';
 import type { Source } from '../message/source.js';
@@ -17,7 +18,7 @@ import type { Topic } from '../message/topic.js';
 import type { Offer } from '../message/topic-group.js';
 import type { Call, Caller } from '../peers/caller.js';
 import type { Remote } from '../peers/remote.js';
-import { failureOf } from './store-calls.js';
+import type { Router } from '../routing/router.js';
 
 /** The WANTS bits that decide whether a node gets a message and must reply (contract/interest.ts). */
 const { LIVE, QUEUED } = WANTS;
@@ -80,12 +81,12 @@ interface Waiting {
 export class Egress {
   /** True if the current input went to a full link, so that its source must be paused. */
   hitFullLink = false;
-  monitor: DropMonitor | null = null;
   /** The nodes whose process keeps standing still (ops/serving). No publisher waits for their replies. */
   slowPeers: readonly number[] = [];
   private readonly remote: Remote;
   private readonly caller: Caller;
   private readonly counters: CounterBlock;
+  private readonly drops: Drops;
   private readonly wallMs: () => number;
   private readonly monotonicMs: () => number;
   /** The last frame to each peer since the last flush. */
@@ -98,14 +99,15 @@ export class Egress {
 
   constructor(
     remote: Remote,
-    caller: Caller,
-    counters: CounterBlock,
+    { caller, counters }: Pick<Router, 'caller' | 'counters'>,
+    drops: Drops,
     wallMs: () => number,
     monotonicMs: () => number,
   ) {
     this.remote = remote;
     this.caller = caller;
     this.counters = counters;
+    this.drops = drops;
     this.wallMs = wallMs;
     this.monotonicMs = monotonicMs;
   }
@@ -120,7 +122,7 @@ export class Egress {
       // Stored sessions on that node get the message from their inbox instead.
       if (publication.qos > 0 && (target.wants & LIVE) === 0) continue;
       if (!this.remote.has(peer)) {
-        this.drop(publication, source);
+        this.drops.drop('link_lost', publication, source);
         continue;
       }
       const isQueued = publication.qos > 0 && (target.wants & QUEUED) !== 0;
@@ -130,8 +132,8 @@ export class Egress {
         this.wait(publication, source, target);
         continue;
       }
-      if (isFull && !this.admitsQos0(peer, publication.count)) {
-        this.monitor?.droppedFrom(source, publication, 'link_congested');
+      if (isFull && !this.admitsQos0(peer)) {
+        this.drops.drop('link_congested', publication, source);
         continue;
       }
       // The wait for a node that is already late would only end in its time-out.
@@ -140,7 +142,7 @@ export class Egress {
       if (this.appendToFrame(publication, source, peer, null, needsReply)) continue;
       const call = needsReply ? this.callFor(publication, source, target) : null;
       if (isWritten) this.caller.repeat(call);
-      else this.write(publication, source, peer, null, call);
+      else this.write(publication, source, null, call);
       // A deduplication id and a timestamp depend on the peer's frame version.
       isWritten = publication.deduplicationId === 0 && stampOf(publication, null) === 0;
       this.send(publication, source, peer, null, call);
@@ -175,7 +177,6 @@ export class Egress {
   private write(
     publication: Publication,
     source: Source,
-    _peer: number,
     offer: Offer | null,
     call: Call | null,
     requestsName = false,
@@ -183,7 +184,7 @@ export class Egress {
     const writer = this.caller.begin(OP.HOST_PUBLISH, call);
     const { nameBytes } = publication.topic!.tenant;
     const key = offer === null ? source.sourceKey : offer.group.sourceOf(source);
-    const group = requestsName ? { keyBytes: offer!.keyBytes, take: offer!.take + REQUESTS_NAME } : offer;
+    const group = requestsName ? { keyBytes: offer!.keyBytes, take: encodeTake(offer!.take, true) } : offer;
     const deduplicationId = offer === null ? publication.deduplicationId : 0;
     const isStamped = stampOf(publication, offer) !== 0;
     writeHostPublish(writer, nameBytes, key, this.wallMs(), publication, group, deduplicationId, isStamped);
@@ -235,7 +236,7 @@ export class Egress {
     call: FrameCall | null,
     requestsName: boolean,
   ): void {
-    this.write(publication, source, peer, offer, call, requestsName);
+    this.write(publication, source, offer, call, requestsName);
     if (call !== null) this.awaitResponse(call);
     this.send(publication, source, peer, offer, call);
     if (requestsName) this.frames.get(peer)!.topic = null;
@@ -247,14 +248,11 @@ export class Egress {
     this.timedCalls.push(call);
   }
 
-  /** Returns whether a QoS 0 message may be added to a full link. If not, the drop is counted. */
-  private admitsQos0(peer: number, count: number): boolean {
-    if (this.remote.stuckTicks(peer) < STUCK_TICKS && !this.remote.overfull(peer)) {
-      this.hitFullLink = true;
-      return true;
-    }
-    this.counters.values[LINK_DROPS]! += count;
-    return false;
+  /** Returns whether a QoS 0 message may be added to a full link. */
+  private admitsQos0(peer: number): boolean {
+    if (this.remote.stuckTicks(peer) >= STUCK_TICKS || this.remote.overfull(peer)) return false;
+    this.hitFullLink = true;
+    return true;
   }
 
   private wait(publication: Publication, source: Source, target: HostTarget): void {
@@ -284,7 +282,7 @@ export class Egress {
     const { peer } = target;
     if (this.appendToFrame(publication, source, peer, null, true)) return;
     const call = this.callFor(publication, source, target);
-    this.write(publication, source, peer, null, call);
+    this.write(publication, source, null, call);
     this.send(publication, source, peer, null, call);
   }
 
@@ -295,18 +293,12 @@ export class Egress {
   onLost(publication: Publication, source: Source, target: HostTarget): void {
     if (publication.qos === 1 && this.remote.has(target.peer))
       return this.sendWaiting({ publication, source, target });
-    this.drop(publication, source);
+    this.drops.drop('link_lost', publication, source);
     source.settle(publication);
   }
 
-  /** Counts a message that was lost with its link, and reports it to traces and events. */
-  private drop(publication: Publication, source: Source): void {
-    this.countLost(publication.count);
-    this.monitor?.droppedFrom(source, publication, 'link_lost');
-  }
-
   countLost(messages: number): void {
-    this.counters.values[DROPS + DROP.LINK_LOST]! += messages;
+    this.drops.count('link_lost', messages);
   }
 
   /** Handles a frame of a discarded link. Messages that await a reply are left to their calls. */

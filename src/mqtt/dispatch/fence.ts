@@ -1,15 +1,18 @@
-import { DROP, DROPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import { recipientOf } from '../../contract/inbox-push.js';
 import { SET_BY } from '../../contract/retain.js';
 import { writeOwnership } from '../../contract/session-dict.js';
 import type { Identity } from '../../plugin/plugin.js';
+import type { DeduplicationIds } from '../message/deduplication-ids.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
 import { callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
-import { countRefusal } from './store-calls.js';
+import { countRefusal } from './ack-call.js';
+import type { Retains } from './retains.js';
 
 /** A longer gap between two ticks is a stall. */
 const STALL_MS = 500;
@@ -20,25 +23,28 @@ const LATE_WILLS_BYTES_MAX = 64 * 1024 * 1024;
 /** The approximate memory of the ended session that such a will keeps alive. */
 const SESSION_BYTES = 2048;
 
-/** The thread as the fence sees it. */
-interface FenceThread {
-  readonly router: Router;
-  readonly draining: boolean;
-  monotonicMs(): number;
-  atNextTick(run: () => void): void;
+export interface FenceOptions {
+  readonly router: Pick<Router, 'caller' | 'links'>;
+  readonly drops: Drops;
+  readonly retains: Retains;
+  readonly deduplicationIds: DeduplicationIds;
+  readonly monotonicMs: () => number;
+  readonly atNextTick: (run: () => void) => void;
+  /** Returns true once the thread shuts down. */
+  readonly isDraining: () => boolean;
 }
 
 /** An mqtt thread's part in the rule of contract/fence.ts. A node outside a cluster has none. */
 export class Fence {
-  private readonly shard: FenceThread;
+  private readonly options: FenceOptions;
   /** The monotonic times of the last tick, and of the last one before a stall. */
   private tickedMs = Number.POSITIVE_INFINITY;
   private stalledMs = 0;
   private backlogTicks = 0;
   private lateWillsBytes = 0;
 
-  constructor(shard: FenceThread) {
-    this.shard = shard;
+  constructor(options: FenceOptions) {
+    this.options = options;
   }
 
   tick(nowMs: number): void {
@@ -57,13 +63,13 @@ export class Fence {
 
   /** Returns for how long a CONNECT that is read now may have waited for this thread, or 0 if there was no stall. */
   unreadMs(): number {
-    const nowMs = this.shard.monotonicMs();
+    const nowMs = this.options.monotonicMs();
     this.noteStall(nowMs);
     return this.backlogTicks > 0 ? Math.ceil(nowMs - this.stalledMs) : 0;
   }
 
   stampOf({ tenant, clientId }: Identity, connectedMs: number): ConnectionStamp {
-    const nonce = this.shard.router.deduplicationIds.next() & 0x3fff_ffff;
+    const nonce = this.options.deduplicationIds.next() & 0x3fff_ffff;
     return { connectedMs, client: recipientOf(tenant, clientId), nonce };
   }
 
@@ -76,9 +82,9 @@ export class Fence {
     { connectedMs }: ConnectionStamp,
     proceed: (isSuperseded: boolean) => void,
   ): void {
-    const { caller, counters, links } = this.shard.router;
+    const { caller, links } = this.options.router;
     const onReply = (status: Status) => {
-      if (status === STATUS.GONE) counters.values[DROPS + DROP.SUPERSEDED]! += 1;
+      if (status === STATUS.GONE) this.options.drops.count('superseded');
       proceed(status === STATUS.GONE);
     };
     const call = callback(onReply, () => proceed(false));
@@ -88,21 +94,21 @@ export class Fence {
 
   /** Retains the will of a clean session. Nobody else keeps it, so this thread repeats it until a majority answers. */
   retainWill(will: Publication, publisher: Source): void {
-    const { shard } = this;
+    const { drops, retains, atNextTick, isDraining } = this.options;
     let heldBytes = 0;
     const onReply = (status: Status): void => {
       this.lateWillsBytes -= heldBytes;
-      if (status === STATUS.NO_QUORUM && !shard.draining && this.lateWillsBytes < LATE_WILLS_BYTES_MAX) {
+      if (status === STATUS.NO_QUORUM && !isDraining() && this.lateWillsBytes < LATE_WILLS_BYTES_MAX) {
         heldBytes = will.costBytes + SESSION_BYTES;
         this.lateWillsBytes += heldBytes;
-        return shard.atNextTick(() => shard.router.sendRetained(will, call, SET_BY.LATE_WILL));
+        return atNextTick(() => retains.send(will, call, SET_BY.LATE_WILL));
       }
-      if (status !== STATUS.OK) countRefusal(shard.router.counters, status);
-      if (status === STATUS.GONE) will.refuse(status);
+      if (status !== STATUS.OK) countRefusal(drops, status);
+      if (status === STATUS.GONE) will.refuse(FAILURE.SUPERSEDED);
       publisher.settle(will);
     };
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));
     will.waits++;
-    shard.router.sendRetained(will, call, SET_BY.WILL);
+    retains.send(will, call, SET_BY.WILL);
   }
 }

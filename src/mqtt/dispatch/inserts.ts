@@ -1,29 +1,114 @@
-import { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
-import { WAITS } from '../../contract/inbox.js';
-import { BURST_MESSAGES_MAX, BURST_QOS, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
+import { INSERT_RESULT, type InsertResult, WAITS } from '../../contract/inbox.js';
+import {
+  BURST_MESSAGES_MAX,
+  BurstWriter,
+  type InsertTarget,
+  insertTarget,
+  writeInsert,
+  writeTargets,
+} from '../../contract/inbox-messages.js';
 import { Message } from '../../contract/message.js';
-import { hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
+import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import { BurstParts } from '../message/burst.js';
-import type { Publication } from '../message/publication.js';
+import type { Drops } from '../message/drops.js';
+import type { DeferredInsert, Publication } from '../message/publication.js';
+import { NO_SOURCE, type Source, type StoreRoute } from '../message/source.js';
+import type { InboxTarget } from '../message/subscriber.js';
 import type { Topic } from '../message/topic.js';
 import type { Caller } from '../peers/caller.js';
-import type { ServingStores, StoreRoute } from '../routing/serving-stores.js';
-import type { InsertCall } from './store-calls.js';
+import type { Router } from '../routing/router.js';
+import type { ServingStores } from '../routing/serving-stores.js';
+import type { DropLog } from './drop-log.js';
+import { DelayedCall, InsertCall, type InsertSender } from './insert-call.js';
+import type { QueueGates } from './queue-gates.js';
 
 /** Sends the INBOX_INSERT requests of a thread. A burst is one request, if its store takes bursts. */
-export class Inserts {
+export class Inserts implements InsertSender {
+  /** The number of requests that were sent. */
+  sentCount = 0;
+  /** The marked message for which shared groups are choosing members. Those join its main insert. */
+  gathering: Publication | null = null;
+  /** The sessions of removed bridges, as tenant, U+0000 and client id. Their full queues refuse no publisher. */
+  leftovers: ReadonlySet<string> | null = null;
+  readonly drops: Drops;
+  readonly gates: QueueGates;
+  private readonly dropLog: DropLog;
   private readonly caller: Caller;
   private readonly stores: ServingStores;
+  /** The persistent members that were chosen for `gathering`. */
+  private readonly chosen: InboxTarget[] = [];
   /** For each store thread, whether its last reply has ended with TAKES_BURSTS. */
   private readonly takesBursts: (boolean | undefined)[] = [];
   private readonly message = new Message();
   private readonly parts = new BurstParts();
-  private readonly payloads = new ByteWriter(1024);
+  private readonly burst = new BurstWriter();
 
-  constructor(caller: Caller, stores: ServingStores) {
+  constructor(
+    { caller, stores }: Pick<Router, 'caller' | 'stores'>,
+    drops: Drops,
+    dropLog: DropLog,
+    gates: QueueGates,
+  ) {
     this.caller = caller;
     this.stores = stores;
+    this.drops = drops;
+    this.dropLog = dropLog;
+    this.gates = gates;
+  }
+
+  /** Inserts a message for the stored sessions that subscribe to its topic or were chosen by shared groups. */
+  insertAll(publication: Publication, source: Source, spans: EncodedSpans | null, isDeferred: boolean): void {
+    const { chosen } = this;
+    const mark = publication.markAttachment;
+    if (spans === null && mark === 0 && chosen.length === 0) return;
+    const call = new InsertCall(this, publication, source, mark, spans);
+    while (chosen.length > 0) call.add(chosen.shift()!);
+    if (isDeferred) publication.deferredInsert = call;
+    else begin(publication, call);
+  }
+
+  insertDelayed(publication: Publication, source: Source, isDeferred: boolean): void {
+    const call = new DelayedCall(this, publication, source);
+    if (isDeferred) publication.deferredInsert = call;
+    else begin(publication, call);
+  }
+
+  /** Inserts a message for the persistent member that a shared group has chosen, within its main insert if possible. */
+  insertShared(publication: Publication, source: Source, member: InboxTarget): void {
+    if (publication === this.gathering) this.chosen.push(member);
+    else if (publication.deferredInsert !== null) publication.deferredInsert.add(member);
+    else begin(publication, new InsertCall(this, publication, source, 0, null).add(member));
+  }
+
+  /** Inserts a QoS 0 message for the owner of a tap. If its source does not wait, a failure only counts as a drop. */
+  insertTapped(publication: Publication, source: Source, clientId: string): void {
+    const owner = [insertTarget({ clientId, qos: 1, retain: publication.retain })];
+    if (source.awaitsStoresAtQos0) return this.insertFor(publication, source, owner, source.storeRoute);
+    const copy = publication.compactCopy().cloneForRepublish();
+    copy.topic = publication.topic;
+    this.insertFor(copy, NO_SOURCE, owner, source.storeRoute);
+  }
+
+  /** Inserts a message for the named sessions only. */
+  insertFor(
+    publication: Publication,
+    source: Source,
+    targets: readonly InsertTarget[],
+    route: StoreRoute | undefined,
+  ): void {
+    const call = new InsertCall(this, publication, source, 0, null);
+    call.targets = targets;
+    call.route = route;
+    begin(publication, call);
+  }
+
+  /** Sends a message's deferred insert, now that the replies that had to precede it have arrived. */
+  sendDeferred(publication: Publication): void {
+    const call = publication.deferredInsert!;
+    publication.deferredInsert = null;
+    if (publication.mustBeResent) call.drop();
+    else begin(publication, call);
   }
 
   /** Returns the most messages that a source's next request for the topic may carry. */
@@ -41,8 +126,30 @@ export class Inserts {
     this.takesBursts[store] = takesBursts;
   }
 
+  onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean {
+    const isLeftover = this.leftovers?.has(`${tenant}\0${clientId}`) === true;
+    const refuses = result !== INSERT_RESULT.DROPPED_OLDEST && !isLeftover;
+    this.dropLog.queueFull(
+      tenant,
+      clientId,
+      result === INSERT_RESULT.OVER_BUDGET ? 'budget' : 'limits',
+      refuses,
+    );
+    return refuses;
+  }
+
   send(publication: Publication, call: InsertCall): void {
-    const { mark, source: attachment, spans, targets, sourceName, noCapacity, waits, route, tenant } = call;
+    const {
+      mark,
+      requiredAttachment: attachment,
+      spans,
+      targets,
+      sourceName,
+      noCapacity,
+      waits,
+      route,
+      tenant,
+    } = call;
     const store = (call.store = this.stores.forInsert(tenant, route, spans));
     if (route !== undefined) {
       route.store = store;
@@ -58,17 +165,22 @@ export class Inserts {
     if (hasSpans) writeInsertSpans(writer, spans ?? WHOLE_TENANT, targets);
     if (waits) writer.u8(WAITS);
     this.caller.send(store);
+    this.sentCount++;
   }
 
   private messageOf(publication: Publication): Message {
-    const { parts, payloads } = this;
+    const { parts, burst } = this;
     const message = publication.toMessage(this.message);
     if (publication.count === 1) return message;
-    payloads.reset().u8(publication.count);
+    burst.begin(publication.count);
     for (let part = parts.first(publication); part !== null; part = parts.next())
-      payloads.blob(part.buffer, part.payloadStart, part.payloadEnd);
-    message.qos = BURST_QOS;
-    message.payload = payloads.view();
-    return message;
+      burst.add(part.buffer, part.payloadStart, part.payloadEnd);
+    return burst.finish(message);
   }
+}
+
+/** Sends a call for the first time, so that the message awaits its reply. */
+function begin(publication: Publication, call: DeferredInsert): void {
+  publication.waits++;
+  call.send();
 }

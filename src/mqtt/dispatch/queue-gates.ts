@@ -1,17 +1,20 @@
 import { OP, STATUS } from '../../contract/contract.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
-import type { Topic } from '../message/topic.js';
+import type { Topic, Waiter } from '../message/topic.js';
 import { callback } from '../peers/caller.js';
-import type { Publisher } from '../publish/publisher.js';
 import type { Router } from '../routing/router.js';
+import type { Taps } from './taps.js';
+
+/** A source that a gate can hold, and later let go on. */
+type GatedSource = Source & Waiter;
 
 /** The closed gate of one full sink or queue. */
 export class Gate {
   readonly tenant: string;
   readonly clientId: string;
   /** The publishers whose next message waits to be dispatched. */
-  readonly held = new Set<Publisher>();
+  readonly held = new Set<GatedSource>();
   /** The messages that the queue has stored beyond its bound, and that are not acknowledged yet. */
   readonly withheld = new Map<Source, Publication[]>();
   isRequesting = false;
@@ -22,7 +25,7 @@ export class Gate {
   }
 
   withhold(publication: Publication, publisher: Source): void {
-    if (publisher.drains?.(this.clientId)) return;
+    if (publisher.drains(this.clientId)) return;
     publication.waits++;
     if (this.withheld.get(publisher)?.push(publication) === undefined)
       this.withheld.set(publisher, [publication]);
@@ -34,7 +37,7 @@ export class Gate {
     for (const publication of publications) publisher.settle(publication);
   }
 
-  release(publisher: Publisher): void {
+  release(publisher: GatedSource): void {
     this.settle(publisher);
     if (this.held.delete(publisher)) publisher.advance();
   }
@@ -50,11 +53,13 @@ export class Gate {
  * because they may finish a job only when its follow-up job is acknowledged.
  */
 export class QueueGates {
-  private readonly router: Router;
+  private readonly router: Pick<Router, 'caller' | 'storeOf'>;
+  private readonly taps: Taps;
   private closed: readonly Gate[] = [];
 
-  constructor(router: Router) {
+  constructor(router: QueueGates['router'], taps: Taps) {
     this.router = router;
+    this.taps = taps;
   }
 
   get isAnyClosed(): boolean {
@@ -63,7 +68,7 @@ export class QueueGates {
 
   /** Returns true if this node declares a sink or a queue with that session, whose publishers wait. */
   has(tenant: string, clientId: string): boolean {
-    return this.router.taps?.ofOwner(tenant, clientId).some(({ waitsWhenFull }) => waitsWhenFull) === true;
+    return this.taps.ofOwner(tenant, clientId).some(({ waitsWhenFull }) => waitsWhenFull);
   }
 
   close(tenant: string, clientId: string): Gate {
@@ -74,11 +79,9 @@ export class QueueGates {
 
   /** Returns a closed gate in the way of a publisher's messages to a topic, if there is one. */
   closedFor(topic: Topic, publisher: Source): Gate | undefined {
-    const { taps } = this.router;
-    if (taps === null) return undefined;
-    for (const { tenant, clientId, waitsWhenFull } of taps.of(topic)) {
+    for (const { tenant, clientId, waitsWhenFull } of this.taps.of(topic)) {
       const gate = waitsWhenFull ? this.find(tenant, clientId) : undefined;
-      if (gate !== undefined && publisher.drains?.(clientId) !== true) return gate;
+      if (gate !== undefined && !publisher.drains(clientId)) return gate;
     }
     return undefined;
   }
@@ -89,22 +92,22 @@ export class QueueGates {
   }
 
   /** Returns true if a publisher waits at any gate. */
-  holds(publisher: Publisher): boolean {
+  holds(publisher: GatedSource): boolean {
     return this.closed.some(({ held, withheld }) => held.has(publisher) || withheld.has(publisher));
   }
 
   /** Acknowledges the messages of a publisher that full queues have stored. */
-  settle(publisher: Publisher): void {
+  settle(publisher: GatedSource): void {
     for (const gate of this.closed) gate.settle(publisher);
   }
 
   /** Lets a publisher pass the gates of the queues that it has begun to drain. */
-  onJoined(publisher: Publisher): void {
+  onJoined(publisher: GatedSource): void {
     for (const gate of this.closed) if (publisher.drains(gate.clientId)) gate.release(publisher);
   }
 
   /** Ends the waiting of a client whose connection has ended, so that its will and its next connection can follow. */
-  onEnded(publisher: Publisher): void {
+  onEnded(publisher: GatedSource): void {
     for (const gate of this.closed) gate.release(publisher);
   }
 

@@ -1,25 +1,28 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { DROP, DROPS, SHARD_HOPS } from '../../base/metrics.js';
+import { SHARD_HOPS } from '../../base/metrics.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import { insertTarget, readTarget, writeTarget } from '../../contract/inbox-messages.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { REQUESTS_NAME, readStatuses, TAKE } from '../../contract/remote.js';
+import { encodeTake, readStatuses, TAKE } from '../../contract/remote.js';
 import { OfferReader, writeOffer } from '../../contract/shard.js';
-import { isReturnedId } from '../../contract/will.js';
 import { BurstParts } from '../message/burst.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE, failureOf } from '../message/failure.js';
+import { GroupRequest } from '../message/group-request.js';
+import { TARGET } from '../message/kind.js';
 import type { LocalGroup } from '../message/local-group.js';
 import { Publication } from '../message/publication.js';
-import type { Source } from '../message/source.js';
+import { NO_SOURCE, Source } from '../message/source.js';
 import type { InboxTarget } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
 import { assertSameTenant } from '../message/tenant.js';
 import type { Offer, TopicGroup } from '../message/topic-group.js';
-import type { Call } from '../peers/caller.js';
+import type { Call, Caller } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { reportQueueFull } from './deliver.js';
-import type { FrameCall } from './egress.js';
-import { failureOf, statusOf } from './store-calls.js';
+import type { Egress, FrameCall } from './egress.js';
+import type { Inserts } from './inserts.js';
 
 /**
  * Chooses one member of a shared group for each message.
@@ -43,7 +46,12 @@ import { failureOf, statusOf } from './store-calls.js';
  * then the member, so that all nodes make the same choice.
  */
 export class SharedRouter {
-  readonly router: Router;
+  private readonly router: Router;
+  private readonly drops: Drops;
+  private readonly inserts: Inserts;
+  private readonly wallMs: () => number;
+  /** Returns the way to other nodes. Only a cluster has destinations that need it. */
+  readonly egress: () => Egress;
   private readonly message = new Message();
   private readonly parts = new BurstParts();
   private readonly offered = new OfferReader();
@@ -54,8 +62,12 @@ export class SharedRouter {
   /** Counts the messages for which the range picks the member, which varies its pick. */
   private draws = 0;
 
-  constructor(router: Router) {
+  constructor(router: Router, drops: Drops, inserts: Inserts, wallMs: () => number, egress: () => Egress) {
     this.router = router;
+    this.drops = drops;
+    this.inserts = inserts;
+    this.wallMs = wallMs;
+    this.egress = egress;
   }
 
   deliver(publication: Publication, group: TopicGroup, publisher: Source): void {
@@ -68,7 +80,7 @@ export class SharedRouter {
 
   private choose(publication: Publication, group: TopicGroup, publisher: Source): void {
     const { isRemote } = publication;
-    if (group.ordered && !isProbe(publication)) {
+    if (group.ordered && publication.target !== TARGET.PROBE) {
       const source = sourceOf(publication, group, publisher);
       const peer = group.pickForSource(source, this.router.links.node, isRemote);
       if (peer === undefined) this.deliverOffline(publication, group, publisher);
@@ -89,7 +101,7 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      const requested = requestsName(publication, group) ? take + REQUESTS_NAME : take;
+      const requested = encodeTake(take, requestsName(publication, group));
       this.sendOffer(publication, group.key, source, peer, requested, call);
       publication.waits++;
       return;
@@ -101,7 +113,7 @@ export class SharedRouter {
   }
 
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
-    const egress = this.router.egress!;
+    const egress = this.egress();
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
     if (!egress.admits(peer, mayExceed)) return this.refused(publication, offer.without(peer), publisher);
     const needsResponse = publication.qos > 0;
@@ -142,7 +154,7 @@ export class SharedRouter {
    * message.
    */
   private onNoQuorum(publication: Publication, group: TopicGroup, publisher: Source): void {
-    if (publication.isRemote) publication.refuse(STATUS.NO_QUORUM);
+    if (publication.isRemote) publication.refuse(FAILURE.NO_QUORUM);
     else if (publisher.supportsReasonCodes) publication.refuse(failureOf(STATUS.NO_QUORUM));
     else this.deliverOffline(publication, group, publisher);
   }
@@ -154,10 +166,11 @@ export class SharedRouter {
   }
 
   private store(publication: Publication, publisher: Source, member: InboxTarget): void {
-    if (publication.take < REQUESTS_NAME) return this.router.insertShared(publication, publisher, member);
+    const { group } = publication;
+    if (!group?.requestsName) return this.inserts.insertShared(publication, publisher, member);
     member.storedQueue?.expectNamed();
-    publication.member = member;
-    publication.refuse(STATUS.NAMED);
+    group.member = member;
+    publication.refuse(FAILURE.NAMED);
   }
 
   /**
@@ -170,16 +183,15 @@ export class SharedRouter {
     const next = group.pick(offer.refused, isRemote);
     if (next !== undefined) this.offer(publication, offer, publisher, next);
     else if (isLast) this.waitOrStore(publication, offer, publisher);
-    else if (mayBeRefused(publication) && publication.qos > 0) publication.refuse(STATUS.LIMIT);
+    else if (publication.isOffered && publication.qos > 0) publication.refuse(FAILURE.NO_MEMBER);
     else this.offer(publication, group.offer(TAKE.ANY), publisher, group.pick(null, isRemote)!);
   }
 
   /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
   private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
-    const { egress } = this.router;
     const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
     const hosts = mayWait ? [...refused!].filter(isRemote) : [];
-    const full = hosts.find(peer => egress!.isFull(peer));
+    const full = hosts.find(peer => this.egress().isFull(peer));
     if (full !== undefined) {
       publication.waits++;
       const entry = { publication, group, publisher };
@@ -187,8 +199,8 @@ export class SharedRouter {
       return;
     }
     // The source of a returned message repeats it until the link is back, or the node has left the group.
-    const isCutOff = !group.isStored && hosts.some(peer => !egress!.admits(peer, false));
-    if (isCutOff && isReturnedId(publication.deduplicationId)) publication.refuse(STATUS.UNAVAILABLE);
+    const isCutOff = !group.isStored && hosts.some(peer => !this.egress().admits(peer, false));
+    if (isCutOff && publication.kind.isBacklog) publication.refuse(FAILURE.UNAVAILABLE);
     else this.deliverOffline(publication, group, publisher);
   }
 
@@ -206,16 +218,13 @@ export class SharedRouter {
   }
 
   private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
-    if (mayBeRefused(publication)) publication.refuse(STATUS.LIMIT);
+    if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
     else if (group.spans !== null && publication.qos > 0) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
       const member = { ...insertTarget({ group: group.key, draw }), spans: group.spans };
-      this.router.insertShared(publication, publisher, member);
-    } else {
-      this.router.counters.values[DROPS + DROP.NO_RECEIVER]! += 1;
-      this.router.monitor?.droppedFrom(publisher, publication, 'no_receiver');
-    }
+      this.inserts.insertShared(publication, publisher, member);
+    } else this.drops.drop('no_receiver', publication, publisher);
   }
 
   /**
@@ -224,7 +233,7 @@ export class SharedRouter {
   offerAgain(publication: Publication, offer: Offer): void {
     const again = publication.cloneForRepublish();
     again.topic = publication.topic;
-    this.refused(again, offer, ACKNOWLEDGED_SOURCE);
+    this.refused(again, offer, NO_SOURCE);
   }
 
   private pick(
@@ -233,17 +242,16 @@ export class SharedRouter {
     sourceKey: number,
     take: number,
   ): Subscription | undefined {
-    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.router.wallMs());
+    if (take === TAKE.WITH_CAPACITY) return group.pickWithCapacity(publication.qos, this.wallMs());
     if (take === TAKE.FOR_SOURCE) return group.pickForSource(sourceKey);
-    if (take === TAKE.IDLE)
-      return group.pickIdle(publication.qos, publication.costBytes, this.router.wallMs());
+    if (take === TAKE.IDLE) return group.pickIdle(publication.qos, publication.costBytes, this.wallMs());
     if (take === TAKE.PROBE_CAPACITY) return group.findWithCapacity();
     return take === TAKE.PROBE_IDLE ? group.findIdle() : group.pickRoundRobin();
   }
 
   /** Delivers a message to a member on this shard. */
   private deliverToMember(publication: Publication, publisher: Source, member: Subscription): void {
-    if (isProbe(publication)) return;
+    if (publication.target === TARGET.PROBE) return;
     assertSameTenant(publication.topic!.tenant, member.subscriber.tenant);
     const delivery = member.subscriber.deliverShared(publication, member);
     if (delivery === 'store') this.store(publication, publisher, inboxOf(member, publication));
@@ -252,30 +260,22 @@ export class SharedRouter {
 
   /** Handles SHARD_SHARED, in which another shard offers a message to this shard's members. */
   onOffer(peer: number, callId: number, reader: ByteReader): void {
-    const incarnation = this.router.caller.incarnationOf(peer);
-    const { tenant: name, key, take, source: sourceKey } = this.offered.over(reader);
-    const tenant = this.router.tenant(name);
+    const { router } = this;
+    const { caller } = router;
+    const { tenant: name, key, take, source } = this.offered.over(reader);
+    const request = GroupRequest.ofOffer(key, take, source);
+    const tenant = router.tenant(name);
     const publication = Publication.of(readMessage(reader, this.message));
     const group = tenant.groups.get(key);
-    const member =
-      group === undefined ? undefined : this.pick(group, publication, sourceKey, take % REQUESTS_NAME);
-    if (member === undefined) {
-      this.reply(peer, incarnation, callId, STATUS.LIMIT);
-      return;
-    }
-    const bytes = publication.topicBytes;
-    publication.take = take;
-    publication.topic = this.router.topicOf(tenant, bytes, 0, bytes.length);
-    const response = new OfferResponse(this, publication, peer, incarnation, callId, sourceKey);
-    this.deliverToMember(publication, response, member);
+    const member = group === undefined ? undefined : this.pick(group, publication, source, request.take!);
+    if (member === undefined) return caller.reply(peer, caller.incarnationOf(peer), callId, STATUS.LIMIT);
+    publication.addressTo(request);
+    router.setTopic(publication, tenant);
+    this.deliverToMember(publication, new OfferResponse(caller, peer, callId, source), member);
     if (publication.waits > 0) return;
-    const writer = this.router.caller.beginReply(callId, statusOf(publication));
-    if (publication.member !== null) writeTarget(writer, publication.member);
-    this.router.caller.send(peer);
-  }
-
-  reply(peer: number, incarnation: number, callId: number, status: Status): void {
-    this.router.caller.reply(peer, incarnation, callId, status);
+    const writer = caller.beginReply(callId, publication.status);
+    if (request.member !== null) writeTarget(writer, request.member);
+    caller.send(peer);
   }
 }
 
@@ -286,43 +286,19 @@ interface Waiting {
 }
 
 /** Returns the kind of member to which a message for an unordered group is offered first. */
-function firstTakeOf({ take, deduplicationId }: Publication): number {
-  if (take >= 0) return take % REQUESTS_NAME;
-  return isReturnedId(deduplicationId) ? TAKE.IDLE : TAKE.WITH_CAPACITY;
-}
-
-function isProbe({ take }: Publication): boolean {
-  return take === TAKE.PROBE_IDLE + REQUESTS_NAME || take === TAKE.PROBE_CAPACITY + REQUESTS_NAME;
-}
-
-/** Returns true if the message's source has asked for one kind of member, and keeps the message if there is none. */
-function mayBeRefused({ take }: Publication): boolean {
-  return take >= 0;
+function firstTakeOf({ group, kind }: Publication): number {
+  return group?.take ?? (kind.isBacklog ? TAKE.IDLE : TAKE.WITH_CAPACITY);
 }
 
 /** Returns the key that identifies a message's publisher to the group. */
-function sourceOf({ isRemote, source }: Publication, group: TopicGroup, publisher: Source): number {
-  return isRemote ? source : group.sourceOf(publisher);
+function sourceOf(publication: Publication, group: TopicGroup, publisher: Source): number {
+  return publication.isRemote ? publication.group!.sourceKey : group.sourceOf(publisher);
 }
 
-/** Stands in for the source of a message that has already been acknowledged. */
-const ACKNOWLEDGED_SOURCE: Source = {
-  sourceKey: 0,
-  clientId: '',
-  attachment: 0,
-  supportsReasonCodes: true,
-  settle: publication => {
-    publication.waits--;
-  },
-  onStoreLost: () => undefined,
-};
-
-function requestsName(
-  { isRemote, take, qos, deduplicationId }: Publication,
-  { isStored }: TopicGroup,
-): boolean {
-  if (take >= REQUESTS_NAME) return true;
-  return !isRemote && isStored && (qos === 2 || (qos === 1 && deduplicationId !== 0));
+/** Returns true if a destination must only name a persistent member, because the message must be stored once. */
+function requestsName({ group, isRemote, qos, kind }: Publication, { isStored }: TopicGroup): boolean {
+  if (group?.requestsName) return true;
+  return !isRemote && isStored && (qos === 2 || (qos === 1 && kind.isRepeatedBySource));
 }
 
 function inboxOf(
@@ -408,7 +384,7 @@ class HostOffer implements FrameCall {
   /** Ends the offer because the other node, or its thread, has died. */
   onLost(): void {
     const statuses = this.publications.map(publication => this.presumedStatus(publication));
-    this.shared.router.egress!.countLost(statuses.filter(status => status === STATUS.OK).length);
+    this.shared.egress().countLost(statuses.filter(status => status === STATUS.OK).length);
     this.end(statuses);
   }
 
@@ -444,7 +420,7 @@ class HostOffer implements FrameCall {
 
   private extendWait(): void {
     const { shared, offer, source } = this;
-    if (++this.rounds < STORED_ROUNDS) return shared.router.egress!.awaitResponse(this);
+    if (++this.rounds < STORED_ROUNDS) return shared.egress().awaitResponse(this);
     this.isDone = true;
     const others = (offer.isLast ? offer : offer.group.offer(TAKE.ANY)).without(this.peer);
     for (const publication of this.publications.splice(0))
@@ -453,38 +429,23 @@ class HostOffer implements FrameCall {
 }
 
 /** Stands in for the source while an offered message is inserted into an inbox, and then answers the offering shard. */
-class OfferResponse implements Source {
-  readonly clientId = '';
-  readonly attachment = 0;
-  readonly supportsReasonCodes = true;
-  readonly sourceKey: number;
-  private readonly shared: SharedRouter;
-  private readonly publication: Publication;
+class OfferResponse extends Source {
+  private readonly caller: Caller;
   private readonly peer: number;
   private readonly incarnation: number;
   private readonly callId: number;
 
-  constructor(
-    shared: SharedRouter,
-    publication: Publication,
-    peer: number,
-    incarnation: number,
-    callId: number,
-    sourceKey: number,
-  ) {
-    this.shared = shared;
-    this.publication = publication;
+  constructor(caller: Caller, peer: number, callId: number, sourceKey: number) {
+    super('', true, sourceKey);
+    this.caller = caller;
     this.peer = peer;
-    this.incarnation = incarnation;
+    this.incarnation = caller.incarnationOf(peer);
     this.callId = callId;
-    this.sourceKey = sourceKey;
   }
 
-  settle(publication: Publication): void {
-    publication.waits--;
-    if (publication.waits > 0) return;
-    this.shared.reply(this.peer, this.incarnation, this.callId, statusOf(this.publication));
+  override settle(publication: Publication): void {
+    super.settle(publication);
+    if (publication.waits === 0)
+      this.caller.reply(this.peer, this.incarnation, this.callId, publication.status);
   }
-
-  onStoreLost(): void {}
 }

@@ -1,5 +1,4 @@
 import type { Forecast } from '../../clients/clients.js';
-import { insertTarget } from '../../contract/inbox-messages.js';
 import { encodeOrigin, type Origin } from '../../contract/origin.js';
 import { groupKey, matchesBytes } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
@@ -7,7 +6,6 @@ import { NONE } from '../message/receivers.js';
 import type { Source } from '../message/source.js';
 import type { Topic } from '../message/topic.js';
 import type { TopicGroup } from '../message/topic-group.js';
-import type { Router } from '../routing/router.js';
 
 /**
  * The filters of a bridge or a queue, as every publishing thread knows them from the configuration. A message that matches
@@ -33,40 +31,29 @@ export interface Tap {
   readonly offer?: (publication: Publication, id: readonly number[]) => boolean;
 }
 
-/** Stores QoS 0 messages. It never repeats an insert, and the call counts a failure as a drop. */
-const QOS0_SOURCE: Source = {
-  sourceKey: 0,
-  clientId: '',
-  attachment: 0,
-  supportsReasonCodes: true,
-  settle: () => undefined,
-  onStoreLost: () => undefined,
-};
-
-const NO_CLIENT: Origin = { clientId: '', user: '' };
-
-/** Replaces the taps of one feature in a thread. */
-export function setTaps(router: Router, feature: string, taps: readonly Tap[]): void {
-  const byFeature = new Map(router.taps?.byFeature).set(feature, taps);
-  router.taps = [...byFeature.values()].flat().length === 0 ? null : new Taps(router, byFeature);
-}
-
+/** The taps of one thread. */
 export class Taps {
-  readonly byFeature: ReadonlyMap<string, readonly Tap[]>;
-  private readonly router: Router;
+  /** True unless a bridge or a queue has a tap. */
+  isEmpty = true;
+  private readonly byFeature = new Map<string, readonly Tap[]>();
   private readonly byTenant = new Map<string, Tap[]>();
   private readonly origins = new WeakMap<Origin, Buffer>();
   private lastTopic: Topic | null = null;
   private lastMatched: readonly Tap[] = NONE;
 
-  constructor(router: Router, byFeature: ReadonlyMap<string, readonly Tap[]>) {
-    this.router = router;
-    this.byFeature = byFeature;
+  /** Replaces the taps of one feature. */
+  set(feature: string, taps: readonly Tap[]): void {
+    const { byFeature, byTenant } = this;
+    byFeature.set(feature, taps);
+    byTenant.clear();
     for (const tap of [...byFeature.values()].flat()) {
-      const ofTenant = this.byTenant.get(tap.tenant) ?? [];
+      const ofTenant = byTenant.get(tap.tenant) ?? [];
       ofTenant.push(tap);
-      this.byTenant.set(tap.tenant, ofTenant);
+      byTenant.set(tap.tenant, ofTenant);
     }
+    this.isEmpty = byTenant.size === 0;
+    this.lastTopic = null;
+    this.lastMatched = NONE;
   }
 
   matches(topic: Topic): boolean {
@@ -75,20 +62,6 @@ export class Taps {
 
   offerOf(tenant: string, clientId: string): Tap['offer'] {
     return this.byTenant.get(tenant)?.find(tap => tap.clientId === clientId)?.offer;
-  }
-
-  /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */
-  apply(publication: Publication, publisher: Source): void {
-    const topic = publication.topic!;
-    for (const { clientId, storesQos0, receive } of this.of(topic)) {
-      publication.origin ??= this.encode(publisher.identity ?? NO_CLIENT);
-      if (clientId === publisher.clientId) continue;
-      if (receive !== undefined) receive(publication.compactCopy());
-      else if (storesQos0 && publication.qos === 0 && !topic.isReserved)
-        this.store(publication, publisher, clientId);
-      else continue;
-      publication.receivers++;
-    }
   }
 
   /** Returns those of a topic's shared groups that the publisher serves itself. */
@@ -106,6 +79,7 @@ export class Taps {
   }
 
   of(topic: Topic): readonly Tap[] {
+    if (this.isEmpty) return NONE;
     if (topic === this.lastTopic) return this.lastMatched;
     const isMatching = (filter: string) => matchesBytes(filter, topic.topicBytes);
     this.lastTopic = topic;
@@ -114,17 +88,10 @@ export class Taps {
     return this.lastMatched;
   }
 
-  private encode(origin: Origin): Buffer {
+  /** Returns the encoding of a publisher, which is made once for all its messages. */
+  encode(origin: Origin): Buffer {
     let bytes = this.origins.get(origin);
     if (bytes === undefined) this.origins.set(origin, (bytes = encodeOrigin(origin)));
     return bytes;
-  }
-
-  private store(publication: Publication, publisher: Source, clientId: string): void {
-    const owner = insertTarget({ clientId, qos: 1, retain: publication.retain });
-    if (publisher.awaitsTaps) return this.router.insertOne(publication, publisher, owner);
-    const copy = publication.compactCopy().cloneForRepublish();
-    copy.topic = publication.topic;
-    this.router.insertOne(copy, QOS0_SOURCE, owner, publisher.storeRoute);
   }
 }

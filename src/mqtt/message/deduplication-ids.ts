@@ -1,6 +1,5 @@
 import type { Random } from '../../base/env.js';
 import { RETURNED_ID_MIN, WILL_ID_MIN } from '../../contract/will.js';
-import type { MessageContent } from './message-content.js';
 
 /** A thread remembers at least this many delivered deduplication ids, and at most twice as many. */
 const KNOWN_MIN = 65_536;
@@ -23,12 +22,9 @@ export class DeduplicationIds {
     return RETURNED_ID_MIN + (this.next() % RETURNED_ID_MIN);
   }
 
-  /** Returns the id of a stored will, or a new id if an older release stored the will without one. */
-  ofStored({ publishedAtMs }: MessageContent): number {
-    return publishedAtMs >= WILL_ID_MIN ? publishedAtMs : this.next();
-  }
-
+  /** Returns whether this thread has delivered the message with this id, and remembers the id. An id of 0 never repeats. */
   isRepeated(id: number): boolean {
+    if (id === 0) return false;
     if (this.known.has(id) || this.older.has(id)) return true;
     if (this.known.size === KNOWN_MIN) [this.older, this.known] = [this.known, new Set()];
     this.known.add(id);

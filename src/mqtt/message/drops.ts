@@ -1,9 +1,72 @@
+import { type CounterBlock, DROP, DROPS, LIMIT_DROP, LIMIT_DROPS, LINK_DROPS } from '../../base/metrics.js';
 import type { DropReason } from '../../contract/drops.js';
 import type { Publication } from './publication.js';
 import type { Source } from './source.js';
 
+/** Traces and events do not know `superseded`. */
+type CountedReason = DropReason | 'superseded';
+
+const dropsOf = (drop: number): readonly number[] => [DROPS + drop];
+const limitDropsOf = (limit: number): readonly number[] => [DROPS + DROP.LIMIT, LIMIT_DROPS + limit];
+
+/** The counters that a drop raises. */
+const COUNTERS: Readonly<Record<CountedReason, readonly number[]>> = {
+  queue_full: dropsOf(DROP.QUEUE_FULL),
+  displaced: dropsOf(DROP.QUEUE_FULL),
+  slow_consumer: dropsOf(DROP.SLOW_CONSUMER),
+  expired: dropsOf(DROP.EXPIRED),
+  too_large: dropsOf(DROP.TOO_LARGE),
+  session_gone: dropsOf(DROP.SESSION_GONE),
+  not_authorized: dropsOf(DROP.NOT_AUTHORIZED),
+  read_denied: dropsOf(DROP.READ_DENIED),
+  no_receiver: dropsOf(DROP.NO_RECEIVER),
+  payload_format: dropsOf(DROP.PAYLOAD_FORMAT),
+  delay_invalid: dropsOf(DROP.DELAY_INVALID),
+  delay_unsupported: dropsOf(DROP.DELAY_UNSUPPORTED),
+  store_unavailable: dropsOf(DROP.STORE_UNAVAILABLE),
+  publisher_waiting: dropsOf(DROP.PUBLISHER_WAITING),
+  plugin_refused: dropsOf(DROP.PLUGIN_REFUSED),
+  plugin_failed: dropsOf(DROP.PLUGIN_FAILED),
+  superseded: dropsOf(DROP.SUPERSEDED),
+  link_lost: dropsOf(DROP.LINK_LOST),
+  link_congested: [LINK_DROPS],
+  topic_limit: limitDropsOf(LIMIT_DROP.topic_limit),
+  retain_limit: limitDropsOf(LIMIT_DROP.retain_limit),
+  queue_quota: limitDropsOf(LIMIT_DROP.queue_quota),
+  rate_quota: limitDropsOf(LIMIT_DROP.rate_quota),
+  delayed_limit: limitDropsOf(LIMIT_DROP.delayed_limit),
+};
+
+/**
+ * The client under whose name a drop is reported: the connection that misses the message, the client id of the stored
+ * session that misses it, or its source if no single receiver is concerned.
+ */
+export type DropParty = { readonly sentDropped: number } | string | Source;
+
 /** Passes drops on to traces, events and the observer. */
 export interface DropMonitor {
-  droppedFrom(publisher: Source, message: Publication, reason: DropReason): void;
-  droppedForStored(clientId: string | undefined, message: Publication, reason: DropReason): void;
+  onDropped(reason: DropReason, message: Publication, party: DropParty): void;
+}
+
+/** Accounts for every message that an mqtt thread drops. */
+export class Drops {
+  /** Null while nobody watches. */
+  monitor: DropMonitor | null = null;
+  private readonly counters: CounterBlock;
+
+  constructor(counters: CounterBlock) {
+    this.counters = counters;
+  }
+
+  /** Counts a message, or all messages of a burst, and tells the monitor. */
+  drop(reason: DropReason, message: Publication, party: DropParty, countedAs: CountedReason = reason): void {
+    this.count(countedAs, message.count);
+    this.monitor?.onDropped(reason, message, party);
+  }
+
+  /** Counts messages without telling the monitor, for example because only their number is known. */
+  count(reason: CountedReason, messages = 1): void {
+    const counters = COUNTERS[reason];
+    for (let i = 0; i < counters.length; i++) this.counters.values[counters[i]!]! += messages;
+  }
 }

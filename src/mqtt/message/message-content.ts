@@ -5,7 +5,7 @@ import type { Encoding } from './encoding.js';
 import { Slab } from './slab.js';
 
 const HEAD = new MessageHead();
-/** Small copies share slabs, because a buffer of their own took 1 µs each (2-core AMD EPYC, Node.js 20.20). */
+/** Small copies share slabs, because allocating a buffer for each is slow. */
 const COPY_SLAB = new Slab(2048);
 
 /** The approximate memory of the objects around a queued message. */

@@ -1,13 +1,28 @@
 import type { ByteReader } from '../../base/bytes.js';
-import { REASON } from '../../codec/codec.js';
+import { STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
-import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Message, MessageHead } from '../../contract/message.js';
+import { isProbeTake } from '../../contract/remote.js';
 import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
-import type { InsertCall } from '../dispatch/store-calls.js';
-import type { FrameReply } from '../publish/frame-reply.js';
+import { FAILURE, type Failure } from './failure.js';
+import type { GroupRequest } from './group-request.js';
+import { KIND, type Kind, TARGET, type Target } from './kind.js';
 import { MessageContent } from './message-content.js';
+import type { InboxTarget } from './subscriber.js';
 import type { Topic } from './topic.js';
+
+/** An INBOX_INSERT that is prepared, and must not be sent yet. */
+export interface DeferredInsert {
+  add(target: InboxTarget): void;
+  send(): void;
+  /** Discards the request without sending it. */
+  drop(): void;
+}
+
+/** The reply that another node awaits for the messages of one frame. */
+export interface RemoteReply {
+  onFinished(publication: Publication): void;
+}
 
 /**
  * One message inside the shard, from any source: a client's PUBLISH, a will, another shard, the retained store or an
@@ -17,112 +32,109 @@ import type { Topic } from './topic.js';
  * durability, or in a queue) keeps the object, and the shard then allocates another.
  */
 export class Publication extends MessageContent {
+  // -- What the message is, and where it goes ------------------------------------------------------------------
+
+  kind: Kind = KIND.CLIENT;
+  target: Target = TARGET.SUBSCRIBERS;
+  /** Null if the message was refused, so that it is finished without being dispatched. */
   topic: Topic | null = null;
+  /** The shared group, if the target is GROUP or PROBE. */
+  group: GroupRequest | null = null;
+  /** The id by which receivers recognize a repeat (contract/will.ts), or 0. */
+  deduplicationId = 0;
+  /** In a cluster, the connection of a retained will, or of a retained message on the topic of that will. */
+  stamp: ConnectionStamp | null = null;
+  /** True if the message came from another node, and so goes only to this node's sessions. */
+  isRemote = false;
+
+  // -- Its acknowledgement -------------------------------------------------------------------------------------
 
   /** The packet id to acknowledge for a QoS 1 or 2 PUBLISH, or 0 if there is none. */
   packetId = 0;
   /** In a QoS 1 burst, the ids of the packets after the first. A subscriber's ids may replace them in `buffer`. */
   laterPacketIds: number[] | null = null;
-  /** The number of replies that must arrive before the message is acknowledged. */
-  waits = 0;
-  /** The number of receivers found so far. */
-  receivers = 0;
-  dispatched = false;
-  /**
-   * The STATUS, or the reason code if it is 0x80 or above, that prevents a successful acknowledgement. It is 0 if
-   * nothing failed.
-   */
-  failure = 0;
-  /** Names the quota or limit that refused the message. Such a message waits for a store, so it is never refilled. */
-  quotaReason: string | null = null;
-  /** In a burst, the indexes of the messages that a full queue has dropped. */
-  queueFullIndexes: Set<number> | null = null;
-  /** The loan on the receive memory, which ends when the message is finished. */
-  loan: Loans | null = null;
   /** The attachment of the persistent session in which the QoS 2 packet id must be marked as received, or 0. */
   markAttachment = 0;
-  /** True if an earlier message of the same source has not been sent to the inbox yet. */
-  isBehind = false;
-  /**
-   * The INBOX_INSERT, with the QoS 2 mark, that is sent once this message's other replies have arrived and no earlier
-   * insert is deferred.
-   */
-  deferredInsert: InsertCall | null = null;
-  /** Set if nobody gets the message now: it is delayed, or it was resent and must only be retained again. */
-  onlyStored: 'delayed' | 'retained' | null = null;
-  /**
-   * The key of the only shared group that receives the message, for example after a member has left it unacknowledged.
-   */
-  onlyGroup: string | null = null;
-  /**
-   * The kind of group member that another node or thread requests, as in `GroupOffer.take`. It is -1 for all other
-   * messages.
-   */
-  take = -1;
-  /** The persistent member that was chosen for such a request, if `failure` is NAMED. */
-  member: InsertTarget | null = null;
-  /**
-   * True for a will. No client resends it, so the store accepts it even if another connection has the session by then.
-   */
-  isWill = false;
-  /** In a cluster, the connection of a retained will, or of a retained message on the topic of that will. */
-  stamp: ConnectionStamp | null = null;
-  /** The id of a stored will, a delayed or a returned message (contract/will.ts); 0 for all other messages. */
-  deduplicationId = 0;
-  /** For a message from another node, the publisher's `Source.sourceKey`. */
-  source = 0;
-  /** True if the message came from another node, and so goes only to this node's sessions. */
-  isRemote = false;
-  /** The reply that the other node awaits for the message's frame, if it awaits one. */
-  reply: FrameReply | null = null;
+  /** Null unless the message came from another node that awaits a reply. */
+  reply: RemoteReply | null = null;
+  /** The number of replies that must arrive before the message is acknowledged. */
+  waits = 0;
+  /** The insert that is sent once the message's other replies have arrived and no earlier insert is deferred. */
+  deferredInsert: DeferredInsert | null = null;
+  /** The number of receivers found so far. */
+  receivers = 0;
+  failure: Failure | null = null;
+  /** In a burst, the indexes of the messages that a full queue has dropped. */
+  queueFullIndexes: Set<number> | null = null;
 
+  // -- Its memory ----------------------------------------------------------------------------------------------
+
+  /** The loan on the receive memory, which ends when the message is finished. */
+  loan: Loans | null = null;
   /** The number of queue entries in the `QueueBudget` that hold this object. */
   queueCount = 0;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 
+  /** The answer to a thread or a node that has sent the message. */
+  get status(): Status {
+    return this.failure === null ? STATUS.OK : this.failure.status;
+  }
+
+  /** True if the message has failed in a way that makes its client send it again. */
+  get mustBeResent(): boolean {
+    return this.failure !== null && this.failure.reasonCode === null;
+  }
+
+  /** True if a store must ask again for the finished message. A full queue has counted its drop, and would repeat it. */
+  get mustBeRepeated(): boolean {
+    return this.failure !== null && this.failure.status !== STATUS.FULL;
+  }
+
+  /** True if the source has asked for one kind of group member, and keeps the message if there is none. */
+  get isOffered(): boolean {
+    return this.group !== null && this.group.take !== null;
+  }
+
+  /** Makes one shared group the only receiver. */
+  addressTo(group: GroupRequest): void {
+    this.group = group;
+    this.target = group.take !== null && isProbeTake(group.take) ? TARGET.PROBE : TARGET.GROUP;
+  }
+
   /**
-   * Protects the message's bytes beyond this turn. A loan suffices once the message is dispatched and no shared group
-   * can take it later, because then nothing refers to the bytes after it is finished.
+   * Protects the message's bytes beyond this turn. A loan suffices for a dispatched message that no shared group can take
+   * later, because then nothing refers to the bytes after it is finished.
    */
   holdIn(memory: ReceiveMemory): void {
-    if (this.dispatched && this.waits > 0 && this.topic?.receivers.groups.length === 0)
-      this.loan = memory.lend(this.buffer);
+    if (this.waits > 0 && this.topic?.receivers.groups.length === 0) this.loan = memory.lend(this.buffer);
     else memory.keep();
   }
 
-  /** Records a failure. A reason code such as "quota exceeded" never replaces an earlier failure, but a STATUS does. */
-  refuse(status: number): void {
-    if (this.failure === 0 || status < 0x80) this.failure = status;
+  /** Records a failure. A refusal for good replaces no earlier failure, except that a quota may explain a full queue. */
+  refuse(failure: Failure): void {
+    const explains = failure.reasonString !== null && this.status === STATUS.FULL;
+    if (this.failure === null || failure.reasonCode === null || explains) this.failure = failure;
   }
 
   /** Records that a full queue has dropped the message at `index` of a burst, or the only message. */
   refuseForFullQueue(index: number): void {
-    if (this.count === 1) this.refuse(REASON.quotaExceeded);
+    if (this.count === 1) this.refuse(FAILURE.FULL);
     else (this.queueFullIndexes ??= new Set()).add(index);
   }
 
-  /** Records that a quota or a limit has refused the message. */
-  refuseForQuota(reason: string): void {
-    this.refuse(REASON.quotaExceeded);
-    this.quotaReason = reason;
-  }
-
-  /** Clears the derived fields before the object is refilled. */
+  /** Clears the derived fields before the object is refilled with another message of the same kind. */
   reset(): void {
     this.count = 1;
     this.innerHeadBytes = 0;
-    this.waits = 0;
-    this.receivers = 0;
-    this.dispatched = false;
-    this.failure = 0;
-    this.queueFullIndexes = null;
-    this.markAttachment = 0;
-    this.isBehind = false;
-    this.deferredInsert = this.onlyStored = null;
-    this.onlyGroup = this.origin = null;
-    this.take = -1;
+    this.target = TARGET.SUBSCRIBERS;
+    this.group = this.origin = null;
     this.isRemote = false;
+    this.markAttachment = 0;
+    this.waits = 0;
+    this.deferredInsert = null;
+    this.receivers = 0;
+    this.failure = this.queueFullIndexes = null;
     this.encoding?.clear();
     this.cachedCopy = null;
   }

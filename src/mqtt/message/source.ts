@@ -1,45 +1,110 @@
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
 import type { StoreLoss } from '../peers/store-loss.js';
-import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Publication } from './publication.js';
 
-/** The origin of a message, as far as routing needs to know it. */
-export interface Source {
-  /** An unsigned 32-bit number that identifies the source to ordered shared groups. */
-  readonly sourceKey: number;
+/**
+ * Keeps the inserts of one source in order. Two stores may pass requests on at different speeds, so a source changes its
+ * store only when all its inserts have succeeded. One that has failed may still take effect, and stays open for ever.
+ */
+export class StoreRoute {
+  store = 0;
+  openInserts = 0;
+
+  /** Returns a route that never changes, because only `store` knows the source's attachment. */
+  static fixedAt(store: number): StoreRoute {
+    const route = new StoreRoute();
+    route.store = store;
+    route.openInserts = 1;
+    return route;
+  }
+}
+
+const NO_CLIENT: Origin = { clientId: '', user: '' };
+
+/**
+ * The origin of a message, as far as dispatching needs to know it. The defaults describe the broker itself, which has no
+ * connection. They are getters, so that they take no memory in a session.
+ */
+export class Source {
   /** The client id, which No Local needs. It is empty for the broker itself. */
   readonly clientId: string;
-  /** The client, for taps. */
-  readonly identity?: Origin;
-  /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
-  readonly attachment: number;
-  /** Lets the source's inserts go straight to the store that serves their receivers. */
-  readonly storeRoute?: StoreRoute;
   /** True if the source can be told that a message was refused. Otherwise the message is retried until it is stored. */
   readonly supportsReasonCodes: boolean;
+  /** An unsigned 32-bit number that identifies the source to ordered shared groups. */
+  readonly sourceKey: number;
+
+  constructor(clientId = '', supportsReasonCodes = true, sourceKey = 0) {
+    this.clientId = clientId;
+    this.supportsReasonCodes = supportsReasonCodes;
+    this.sourceKey = sourceKey;
+  }
+
   /** Called when a reply that `publication` awaited has arrived. Its `failure` is set if the reply was not OK. */
-  settle(publication: Publication): void;
-  /** Called when a store died with a message of this source, so that it is unknown whether the message was stored. */
-  onStoreLost(reason: StoreLoss): void;
-  /**
-   * True if a store's refusal must close the connection and fail all messages that the store has not been given yet.
-   */
-  readonly closesOnRefusal?: boolean;
-  /** True if a message that is not retained counts as refused, at every QoS and whichever limit is the reason. */
-  readonly insistsOnRetain?: boolean;
-  /** Returns the source's stamp if it has a retained will on this topic (contract/fence.ts). */
-  stampFor?(topic: Buffer): ConnectionStamp | null;
-  /** Called when the retained store knows a newer connection of the client, or has the will of this one. */
-  onSuperseded?(): void;
-  /** True if the source waits until the taps have stored a QoS 0 message, so that it learns of a full queue. */
-  readonly awaitsTaps?: boolean;
-  /** True if the messages move between members of a shared group. They wait for full links and late replies. */
-  readonly isMove?: boolean;
-  /** True for a connected client, which can wait for a full sink or queue (queue-gates.ts). */
-  readonly canWait?: boolean;
+  settle(publication: Publication): void {
+    publication.waits--;
+  }
+
+  // -- A client's connection -----------------------------------------------------------------------------------
+
+  /** The publisher as taps record it. */
+  get origin(): Origin {
+    return NO_CLIENT;
+  }
+
+  /** The inbox attachment of a connection that has or had a stored session, otherwise 0. */
+  get attachment(): number {
+    return 0;
+  }
+
+  /** Lets the source's inserts go straight to the store that serves their receivers. */
+  get storeRoute(): StoreRoute | undefined {
+    return undefined;
+  }
+
+  /** True if a store's refusal must close the connection and fail all messages that the store has not been given yet. */
+  get closesOnRefusal(): boolean {
+    return false;
+  }
+
+  /** True if the source can wait for a full sink or queue (dispatch/queue-gates.ts). */
+  get canWait(): boolean {
+    return false;
+  }
+
   /** Returns true if the source takes the jobs of the queue with that client id, and so never waits for it. */
-  drains?(clientId: string): boolean;
-  /** True if its messages leave another queue, and so count against `quotas.queuedBytesMax` already. */
-  readonly isExemptFromQuota?: boolean;
+  drains(_clientId: string): boolean {
+    return false;
+  }
+
+  /** Returns the source's stamp if it has a retained will on this topic (contract/fence.ts). */
+  stampFor(_topic: Buffer): ConnectionStamp | null {
+    return null;
+  }
+
+  /** Called when the retained store knows a newer connection of the client, or has the will of this one. */
+  onSuperseded(): void {}
+
+  /** Called when a store died with a message of this source. The message fails, although it may have been stored. */
+  onStoreLost(_reason: StoreLoss): void {}
+
+  // -- Parts of the broker -------------------------------------------------------------------------------------
+
+  /** True if the source learns even at QoS 0 that a message was not retained, or that the queue of a tap was full. */
+  get awaitsStoresAtQos0(): boolean {
+    return false;
+  }
+
+  /** True if the messages move between members of a shared group. They wait for full links and late replies. */
+  get isMove(): boolean {
+    return false;
+  }
+
+  /** True if the messages leave another queue, and so count against `quotas.queuedBytesMax` already. */
+  get isExemptFromQuota(): boolean {
+    return false;
+  }
 }
+
+/** The source of messages whose outcome nobody awaits. */
+export const NO_SOURCE = new Source();

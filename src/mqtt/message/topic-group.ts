@@ -110,7 +110,7 @@ export class TopicGroup {
     return this.destinations.some(destination => destination.peer !== peer);
   }
 
-  /** Returns the key that identifies a publisher. For an ordered group it is the same on all nodes. */
+  /** Returns the key that identifies a message's source. For an ordered group it is the same on all nodes. */
   sourceOf({ clientId, sourceKey }: { readonly clientId: string; readonly sourceKey: number }): number {
     return this.ordered ? hashText(clientId, 0) >>> 0 : sourceKey;
   }

@@ -9,9 +9,9 @@ import { explainRefusals } from '../connection/reason-string.js';
 import type { Receiver } from '../connection/sender.js';
 import { denialOf } from '../delivery/read-acl.js';
 import { sessionOf } from '../delivery/subscription-set.js';
-import type { DropMonitor } from '../message/drops.js';
+import type { DropMonitor, DropParty } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
-import type { Source } from '../message/source.js';
+import { Source } from '../message/source.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Topic } from '../message/topic.js';
 import { Session } from '../session/session.js';
@@ -57,8 +57,7 @@ export class ShardMonitor implements DropMonitor {
   attach(): void {
     const { shard } = this;
     const isWanted = this.hasTraces || this.events !== null || shard.observer?.dropped !== undefined;
-    for (const part of [shard, shard.router, shard.router.egress, shard.sender])
-      if (part !== null) part.monitor = isWanted ? this : null;
+    for (const part of [shard, shard.drops, shard.sender]) part.monitor = isWanted ? this : null;
   }
 
   tick(): void {
@@ -220,22 +219,12 @@ export class ShardMonitor implements DropMonitor {
     this.reportDrop(identity, name, 1, reason);
   }
 
-  /** Reports a drop that concerns no single receiver, under the name of the publisher. */
-  droppedFrom(publisher: Source, message: Publication, reason: DropReason): void {
-    if (publisher instanceof Session)
-      this.dropped(publisher.identity, publisher.connection.socket, message, reason);
-    else this.droppedForStored(publisher.clientId || undefined, message, reason);
-  }
-
-  /** Reports that a connected client does not get a message. */
-  droppedFor(receiver: Receiver, message: Publication, reason: DropReason): void {
-    const connection = receiver as Connection;
-    this.dropped(clientOf(connection), connection.socket, message, reason);
-  }
-
-  /** Reports a drop that concerns a stored session, whose client may be connected anywhere. */
-  droppedForStored(clientId: string | undefined, message: Publication, reason: DropReason): void {
-    this.dropped({ tenant: message.topic!.tenant.name, clientId }, undefined, message, reason);
+  onDropped(reason: DropReason, message: Publication, party: DropParty): void {
+    if (party instanceof Session) this.dropped(party.identity, party.connection.socket, message, reason);
+    else if (typeof party === 'string' || party instanceof Source) {
+      const clientId = typeof party === 'string' ? party : party.clientId || undefined;
+      this.dropped({ tenant: message.topic!.tenant.name, clientId }, undefined, message, reason);
+    } else this.dropped(clientOf(party as Connection), (party as Connection).socket, message, reason);
   }
 
   private dropped(

@@ -77,7 +77,9 @@ export class Forecaster {
   /** Returns undefined unless the client gets its messages from a tap. */
   tapped(clientId: string): Forecast | undefined {
     const { topic, qos, payloadBytes } = this.probe;
-    const tap = this.shard.router.taps?.ofOwner(this.account.name, clientId).find(({ forecast }) => forecast);
+    const tap = this.shard.dispatcher.taps
+      .ofOwner(this.account.name, clientId)
+      .find(({ forecast }) => forecast);
     if (tap === undefined) return undefined;
     return tap.filters.some(filter => matches(filter, topic))
       ? tap.forecast!(qos, payloadBytes)

@@ -1,16 +1,18 @@
 import { Fifo } from '../../base/fifo.js';
-import { DROP, DROPS, PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
+import { PUBLISH_BYTES, PUBLISHES } from '../../base/metrics.js';
 import type { PublishResult } from '../../clients/clients.js';
 import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
-import { REASON } from '../../codec/codec.js';
+import { STATUS } from '../../contract/contract.js';
 import type { Message } from '../../contract/message.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Gate } from '../dispatch/queue-gates.js';
+import { FAILURE } from '../message/failure.js';
+import { TARGET } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import type { Policy } from '../policy/policy.js';
 import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { topicViolation } from '../publish/publish-checks.js';
-import type { Router } from '../routing/router.js';
 import type { Shard } from '../shard.js';
 import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
 
@@ -22,7 +24,7 @@ export async function publish(
   shard: Shard,
   request: RequestOf<'publish'>,
 ): Promise<Outcome<PublishResult[]>> {
-  const { router, counters } = shard;
+  const { router, dispatcher, counters } = shard;
   const account = shard.tenants.accountOf(request.tenant);
   const { policy } = account;
   if (policy.refusal !== undefined) return { kind: 'conflict', message: policy.refusal };
@@ -31,7 +33,7 @@ export async function publish(
     if (delay?.kind === 'invalid') return { kind: 'invalid', message: delay.why };
   }
   const waiting = new Fifo<(result: PublishResult) => void>();
-  const publisher = new OperatorPublisher(router, result => waiting.shift()!(result));
+  const publisher = new OperatorPublisher(dispatcher, result => waiting.shift()!(result));
   const results = request.messages.map(input => {
     const message = messageOf(input, shard.wallMs());
     const bytes = message.topic.length + message.properties.length + message.payload.length;
@@ -58,26 +60,28 @@ function allows(
 }
 
 class OperatorPublisher extends BrokerPublisher {
-  readonly insistsOnRetain = true;
-  readonly awaitsTaps = true;
   private readonly report: (result: PublishResult) => void;
 
-  constructor(router: Router, report: (result: PublishResult) => void) {
-    super(router);
+  constructor(dispatcher: Dispatcher, report: (result: PublishResult) => void) {
+    super(dispatcher);
     this.report = report;
+  }
+
+  override get awaitsStoresAtQos0(): boolean {
+    return true;
   }
 
   /** A request cannot wait for long, so its message is refused before any receiver has it. */
   protected override waitsAt(_gate: Gate, publication: Publication): boolean {
-    this.router.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += 1;
-    publication.refuse(REASON.quotaExceeded);
+    this.drops.count('store_unavailable');
+    publication.refuse(FAILURE.FULL);
     publication.topic = null;
     return false;
   }
 
-  protected override acknowledge({ failure, receivers, onlyStored }: Publication): void {
-    if (failure !== 0) this.report(failure === REASON.quotaExceeded ? 'refused' : 'failed');
-    else if (onlyStored === 'delayed') this.report('delayed');
+  protected override acknowledge({ status, receivers, target }: Publication): void {
+    if (status !== STATUS.OK) this.report(status === STATUS.FULL ? 'refused' : 'failed');
+    else if (target === TARGET.DELAYED) this.report('delayed');
     else this.report(receivers === 0 ? 'no-subscribers' : 'published');
   }
 }

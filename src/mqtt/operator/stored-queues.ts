@@ -1,6 +1,5 @@
 /** Adds entries to the queues of the broker's own sessions, and removes entries from those that have no connection. */
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { type Appended, messageIn } from '../../clients/raw-entries.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
 import type { ClientKey } from '../../clients/scan.js';
@@ -30,7 +29,7 @@ import { withClientId } from './session-changes.js';
 
 /** Gives messages to one session, or to the sink of that client id if it runs without one. */
 export async function appendEntries(shard: Shard, request: RequestOf<'appendEntries'>): Promise<Appended[]> {
-  const offer = shard.router.taps?.offerOf(request.tenant, request.clientId);
+  const offer = shard.dispatcher.taps.offerOf(request.tenant, request.clientId);
   if (offer !== undefined)
     return request.entries.map(one => (offer(Publication.of(messageIn(one)), one.ids) ? 'queued' : 'full'));
   return Promise.all(request.entries.map(one => append(shard, request, messageIn(one), one.ids)));
@@ -62,9 +61,9 @@ function readAppended(body: ByteReader): Appended {
 }
 
 /** Counts a message that a full queue has lost, which raises the alarm. */
-export function countFull({ counters, router }: Shard, { tenant, clientId }: ClientKey): void {
-  counters.values[DROPS + DROP.QUEUE_FULL]! += 1;
-  router.dropLog?.queueFull(tenant, clientId, 'limits');
+export function countFull({ drops, dispatcher }: Shard, { tenant, clientId }: ClientKey): void {
+  drops.count('queue_full');
+  dispatcher.dropLog.queueFull(tenant, clientId, 'limits');
 }
 
 /** Attaches a session, which creates it if necessary, changes its queue, and detaches again. */

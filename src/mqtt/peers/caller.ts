@@ -22,7 +22,7 @@ export interface Call {
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: Status, body: ByteReader): void;
   /**
-   * Called if the peer died, so that it is unknown whether it carried out the request. `why` applies if the
+   * Called if the peer died, so that it is unknown whether it carried out the request. `reason` applies if the
    * peer is a store.
    */
   onLost(reason: StoreLoss): void;

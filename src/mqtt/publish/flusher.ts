@@ -2,11 +2,13 @@ import { SHARD_HOPS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { FLUSH } from '../../contract/shard.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
+import type { Inserts } from '../dispatch/inserts.js';
+import type { Retains } from '../dispatch/retains.js';
 import { callback } from '../peers/caller.js';
-import type { Remote } from '../peers/remote.js';
 import type { Router } from '../routing/router.js';
-import type { Ingress } from './ingress.js';
+import type { Cluster } from './cluster.js';
 
 type Done = () => void;
 
@@ -22,8 +24,9 @@ const STORING: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
  */
 export class Flusher {
   private readonly router: Router;
-  private readonly remote: Remote | undefined;
-  private readonly ingress: Ingress | null;
+  private readonly inserts: Inserts;
+  private readonly retains: Retains;
+  private readonly otherNodes: Cluster | null;
   private readonly ringRounds: Rounds;
   private readonly threadRounds: Rounds;
   private readonly clusterRounds: Rounds;
@@ -32,10 +35,11 @@ export class Flusher {
   private flushedStoreCalls = 0;
   private pending = 0;
 
-  constructor(router: Router, remote: Remote | undefined, ingress: Ingress | null, nowMs: () => number) {
+  constructor({ router, inserts, retains }: Dispatcher, cluster: Cluster | null, nowMs: () => number) {
     this.router = router;
-    this.remote = remote;
-    this.ingress = ingress;
+    this.inserts = inserts;
+    this.retains = retains;
+    this.otherNodes = cluster;
     this.ringRounds = new Rounds(done => this.flushRings(done), nowMs);
     this.threadRounds = new Rounds(done => this.flushThread(done), nowMs);
     this.clusterRounds = new Rounds(done => this.flushCluster(done), nowMs);
@@ -79,7 +83,7 @@ export class Flusher {
 
   private flushIncoming(peer: number, done: Done): void {
     const all = new WaitGroup(() => this.ringRounds.after(done));
-    for (const source of this.ingress?.sourcesOf(peer) ?? []) source.whenDispatched(all.add());
+    for (const source of this.otherNodes?.ingress.sourcesOf(peer) ?? []) source.whenDispatched(all.add());
     all.close();
   }
 
@@ -93,27 +97,27 @@ export class Flusher {
 
   private flushThread(done: Done): void {
     // A retained will is stored first and dispatched later. Each delays only one round, because its store may not answer.
-    const { undispatchedWills } = this.router;
+    const { undispatched } = this.retains;
     const all = new WaitGroup(() => this.flushDispatched(done));
-    for (const will of undispatchedWills) will.onDispatched = all.add();
-    undispatchedWills.clear();
+    for (const step of undispatched) step.onDispatched = all.add();
+    undispatched.clear();
     all.close();
   }
 
   private flushDispatched(done: Done): void {
     // The stores are flushed a second time for the inserts that had to wait for a reply (`Publication.deferredInsert`).
     const all = new WaitGroup(() => this.flushStores(done));
-    this.requestFromNodes(this.router.egress?.takeUsedLinks() ?? [], FLUSH.LINK, all);
+    this.requestFromNodes(this.otherNodes?.egress.takeUsedLinks() ?? [], FLUSH.LINK, all);
     this.ringRounds.after(all.add());
     this.flushStores(all.add());
     all.close();
   }
 
   private flushStores(done: Done): void {
-    const { caller, storeCalls } = this.router;
+    const storeCalls = this.inserts.sentCount + this.retains.sentCount;
     if (storeCalls === this.flushedStoreCalls) return done();
     this.flushedStoreCalls = storeCalls;
-    caller.whenResponded(STORING, done);
+    this.router.caller.whenResponded(STORING, done);
   }
 
   private flushNode(done: Done): void {
@@ -125,7 +129,7 @@ export class Flusher {
 
   private flushCluster(done: Done): void {
     const all = new WaitGroup(done);
-    this.requestFromNodes(this.remote?.mqttPeers() ?? [], FLUSH.NODE, all);
+    this.requestFromNodes(this.otherNodes?.remote.mqttPeers() ?? [], FLUSH.NODE, all);
     this.flushNode(all.add());
     all.close();
   }

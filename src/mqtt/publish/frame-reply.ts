@@ -1,12 +1,11 @@
 import { STATUS, type Status } from '../../contract/contract.js';
 import { writeTarget } from '../../contract/inbox-messages.js';
 import type { FrameStatuses } from '../../contract/remote.js';
-import { statusOf } from '../dispatch/store-calls.js';
-import type { Publication } from '../message/publication.js';
+import type { Publication, RemoteReply } from '../message/publication.js';
 import type { Caller } from '../peers/caller.js';
 
 /** The reply to one HOST_PUBLISH. The frame's messages finish in order, so it is sent when the last has finished. */
-export class FrameReply {
+export class FrameReply implements RemoteReply {
   /** Collects the statuses of the messages before the last. Null if the reply has a single status. */
   statuses: FrameStatuses | null = null;
   /** The frame's last message or burst, once that has been submitted. */
@@ -35,18 +34,16 @@ export class FrameReply {
     if (isLast) this.send(publication, statusAt(publication, listed));
   }
 
-  private send({ member }: Publication, status: Status): void {
+  private send({ group }: Publication, status: Status): void {
     const { caller, peer } = this;
     if (caller.incarnationOf(peer) !== this.incarnation) return;
     const writer = caller.beginReply(this.callId, status);
-    if (status === STATUS.NAMED) writeTarget(writer, member!);
+    if (status === STATUS.NAMED) writeTarget(writer, group!.member!);
     else this.statuses?.write(writer);
     caller.send(peer);
   }
 }
 
-function statusAt(publication: Publication, index: number): Status {
-  if (publication.queueFullIndexes?.has(index)) return STATUS.FULL;
-  // LIMIT says that no group member here took the message, so that the sender asks another node.
-  return publication.take >= 0 && publication.failure === STATUS.LIMIT ? STATUS.LIMIT : statusOf(publication);
+function statusAt({ queueFullIndexes, status }: Publication, index: number): Status {
+  return queueFullIndexes?.has(index) ? STATUS.FULL : status;
 }

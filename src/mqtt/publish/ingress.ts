@@ -2,7 +2,9 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
 import { FrameStatuses, HostPublish } from '../../contract/remote.js';
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { extendBurst } from '../message/burst.js';
+import { GroupRequest } from '../message/group-request.js';
 import { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
@@ -47,16 +49,13 @@ class IncomingLink {
  * matched first therefore delays only a part of the link's traffic.
  */
 class SourceQueue extends Publisher {
-  readonly sourceKey = 0;
-  readonly clientId = '';
-  readonly supportsReasonCodes = true;
   private readonly ingress: Ingress;
   private readonly link: IncomingLink;
   private counted = 0;
   private countedBytes = 0;
 
-  constructor(ingress: Ingress, link: IncomingLink, router: Router) {
-    super(router);
+  constructor(ingress: Ingress, link: IncomingLink, dispatcher: Dispatcher) {
+    super(dispatcher);
     this.ingress = ingress;
     this.link = link;
   }
@@ -74,18 +73,16 @@ class SourceQueue extends Publisher {
     this.countedBytes = pendingBytes;
   }
 
-  protected onPendingDecreased(): void {
+  protected override onPendingDecreased(): void {
     this.count();
     this.ingress.resumeIfDrained(this.link);
   }
-
-  /** Does nothing, because the reply tells the other node that the message failed. */
-  onStoreLost(): void {}
 }
 
 /** Delivers messages from other nodes to the sessions of this node. egress.ts is the sending side. */
 export class Ingress {
   private readonly remote: Remote;
+  private readonly dispatcher: Dispatcher;
   private readonly router: Router;
   private readonly memory: ReceiveMemory;
   private readonly wallMs: () => number;
@@ -96,23 +93,18 @@ export class Ingress {
   private readonly view = new HostPublish();
   /** The current frame's reply and shared group, if it has them, and its bytes. */
   private reply: FrameReply | null = null;
-  private group: string | null = null;
+  private group: GroupRequest | null = null;
   private copied = NO_BYTES;
   /** The object that is refilled for each message, as long as no message has to wait. */
   private reusablePublication = new Publication();
 
-  constructor(
-    remote: Remote,
-    router: Router,
-    memory: ReceiveMemory,
-    wallMs: () => number,
-    isCongested: () => boolean,
-  ) {
+  constructor(remote: Remote, dispatcher: Dispatcher, memory: ReceiveMemory, isCongested: () => boolean) {
     this.isCongested = isCongested;
     this.remote = remote;
-    this.router = router;
+    this.dispatcher = dispatcher;
+    this.router = dispatcher.router;
     this.memory = memory;
-    this.wallMs = wallMs;
+    this.wallMs = dispatcher.wallMs;
   }
 
   /** Handles a HOST_PUBLISH frame. Returns false if the frame, or a packet in it, is malformed. */
@@ -123,11 +115,18 @@ export class Ingress {
     if (link === undefined) this.links.set(peer, (link = new IncomingLink(peer)));
     const tenant = this.tenantOf(link, bytes);
     this.reply = callId === 0 ? null : new FrameReply(this.router.caller, peer, callId);
-    this.group = view.take < 0 ? null : bytes.toString('utf8', view.groupStart, view.groupEnd);
+    this.group =
+      view.take < 0
+        ? null
+        : GroupRequest.ofOffer(
+            bytes.toString('utf8', view.groupStart, view.groupEnd),
+            view.take,
+            view.source,
+          );
     const sourceQueue = (link.sourceQueues[view.source % SOURCE_QUEUES] ??= new SourceQueue(
       this,
       link,
-      this.router,
+      this.dispatcher,
     ));
     const isWhole = view.hasPackets
       ? this.takePackets(sourceQueue, tenant, bytes, end)
@@ -211,10 +210,8 @@ export class Ingress {
     const { view, copied, reusablePublication: publication } = this;
     publication.reset();
     publication.isRemote = true;
-    publication.take = view.take;
     publication.deduplicationId = view.deduplicationId;
-    publication.source = view.source;
-    publication.onlyGroup = this.group;
+    if (this.group !== null) publication.addressTo(this.group);
     publication.reply = this.reply;
     // These references rarely change, and comparing is cheaper than the garbage collector's write barrier.
     if (publication.topic !== topic) publication.topic = topic;

@@ -1,9 +1,11 @@
-import { STATUS } from '../../contract/contract.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Gate } from '../dispatch/queue-gates.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE } from '../message/failure.js';
+import { TARGET } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
-import type { Source } from '../message/source.js';
+import { Source } from '../message/source.js';
 import type { Topic } from '../message/topic.js';
-import type { StoreLoss } from '../peers/store-loss.js';
 import type { Router } from '../routing/router.js';
 import { Step } from './step.js';
 
@@ -30,8 +32,8 @@ class Marker extends Step {
  *
  * When nothing is pending, a message passes through `submit` without being kept.
  */
-export abstract class Publisher implements Source {
-  readonly router: Router;
+export abstract class Publisher extends Source {
+  readonly dispatcher: Dispatcher;
   private queue: (Publication | Step)[] = [];
   private head = 0;
   private next = 0;
@@ -44,16 +46,18 @@ export abstract class Publisher implements Source {
   private deferredCount = 0;
   /** Steps that have begun and not ended. */
   private stepsUnderWay = 0;
-  abstract readonly sourceKey: number;
-  abstract readonly clientId: string;
-  abstract readonly supportsReasonCodes: boolean;
 
-  get attachment(): number {
-    return 0;
+  constructor(dispatcher: Dispatcher, clientId?: string, supportsReasonCodes?: boolean, sourceKey?: number) {
+    super(clientId, supportsReasonCodes, sourceKey);
+    this.dispatcher = dispatcher;
   }
 
-  constructor(router: Router) {
-    this.router = router;
+  get router(): Router {
+    return this.dispatcher.router;
+  }
+
+  get drops(): Drops {
+    return this.dispatcher.drops;
   }
 
   /** Returns the number of messages that were submitted and are not finished. */
@@ -68,23 +72,15 @@ export abstract class Publisher implements Source {
   /** Whether `submit` would dispatch a message to the topic before it returns. */
   dispatchesAtOnce(topic: Topic): boolean {
     const isFree = this.next === this.queue.length && this.stepsUnderWay === 0 && !this.advancing;
-    return isFree && this.isRoutable(topic);
-  }
-
-  private isRoutable(topic: Topic): boolean {
-    return this.router.cache.isRouted(topic) && this.router.cacheLease.isCurrent;
+    return isFree && this.router.isReady(topic);
   }
 
   /** Returns the gate of a full sink or queue that is in a message's way. */
-  private gateOf(publication: Publication): Gate | undefined {
-    const { gates } = this.router;
-    if (!gates.isAnyClosed || publication.qos === 0 || publication.isWill || publication.onlyStored !== null)
+  private gateOf({ qos, kind, target, topic }: Publication): Gate | undefined {
+    const { gates } = this.dispatcher;
+    if (!gates.isAnyClosed || qos === 0 || !kind.waitsAtGates || target !== TARGET.SUBSCRIBERS)
       return undefined;
-    return gates.closedFor(publication.topic!, this);
-  }
-
-  drains(_clientId: string): boolean {
-    return false;
+    return gates.closedFor(topic!, this);
   }
 
   /** Returns true if the next message waits at the gate. Otherwise it passes, unless this call has failed it. */
@@ -96,7 +92,7 @@ export abstract class Publisher implements Source {
   submit(publication: Publication): boolean {
     if (
       this.head === this.queue.length &&
-      this.isRoutable(publication.topic!) &&
+      this.router.isReady(publication.topic!) &&
       this.gateOf(publication) === undefined
     ) {
       this.dispatch(publication);
@@ -114,8 +110,7 @@ export abstract class Publisher implements Source {
   }
 
   private dispatch(publication: Publication): void {
-    if (this.deferredCount > 0) publication.isBehind = true;
-    this.router.dispatch(publication, this);
+    this.dispatcher.dispatch(publication, this, this.deferredCount > 0);
     if (publication.deferredInsert !== null) this.deferredCount++;
   }
 
@@ -227,7 +222,7 @@ export abstract class Publisher implements Source {
   private awaitReceivers(next: Topic): void {
     const { cache } = this.router;
     cache.request(next).waiting.add(this);
-    // Without the table each message would be a question of its own, and they would delay its loading.
+    // Without the table each message would be a request of its own, and they would delay its loading.
     if (!cache.isLoaded) return;
     for (
       this.requested = Math.max(this.requested, this.next + 1);
@@ -239,7 +234,7 @@ export abstract class Publisher implements Source {
     }
   }
 
-  settle(publication: Publication): void {
+  override settle(publication: Publication): void {
     publication.waits--;
     if (publication.waits > 0) return;
     if (this.deferredCount > 0) {
@@ -263,8 +258,8 @@ export abstract class Publisher implements Source {
       const publication = this.messageAt(at);
       if (publication === undefined) continue;
       const isHeld = at >= this.next || publication.deferredInsert !== null;
-      if (!isHeld || publication.qos === 0 || publication.isWill) continue;
-      publication.failure = STATUS.UNAVAILABLE;
+      if (!isHeld || publication.qos === 0 || publication.kind.isWill) continue;
+      publication.failure = FAILURE.UNAVAILABLE;
       if (at >= this.next) publication.topic = null;
       count += publication.count;
     }
@@ -287,7 +282,7 @@ export abstract class Publisher implements Source {
       if (!publication?.deferredInsert) continue;
       if (publication.waits > 0) return;
       this.deferredCount--;
-      this.router.insertDeferred(publication, publication.deferredInsert);
+      this.dispatcher.inserts.sendDeferred(publication);
     }
   }
 
@@ -323,9 +318,7 @@ export abstract class Publisher implements Source {
   protected onKept(_publication: Publication): void {}
 
   /** Called when the number of pending messages has decreased. */
-  protected abstract onPendingDecreased(): void;
-
-  abstract onStoreLost(reason: StoreLoss): void;
+  protected onPendingDecreased(): void {}
 }
 
 function isFinished({ waits, deferredInsert }: Publication): boolean {

@@ -9,6 +9,7 @@ import {
 import { PUBLISH } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { extendBurst } from '../message/burst.js';
+import { refusalWith } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
 import { passThroughEnd } from './publish-checks.js';
@@ -64,7 +65,7 @@ export function fillRefused(publication: Publication, view: PublishView, reasonC
   publication.topicBytes = NO_BYTES;
   publication.qos = view.qos;
   publication.packetId = view.packetId;
-  publication.refuse(reasonCode);
+  publication.refuse(refusalWith(reasonCode));
 }
 
 export function count(view: PublishView, { values }: CounterBlock): void {

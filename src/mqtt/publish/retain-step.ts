@@ -2,21 +2,29 @@ import type { ByteReader } from '../../base/bytes.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { SET_BY } from '../../contract/retain.js';
-import { countRefusal, failureOfWill } from '../dispatch/store-calls.js';
+import { countRefusal, statusForRepeat } from '../dispatch/ack-call.js';
+import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Publisher } from './publisher.js';
 import { Step } from './step.js';
 
+/** Submits a message, behind a `RetainStep` if its kind needs one. */
+export function submitByKind(publisher: Publisher, publication: Publication): void {
+  if (publication.retain && publication.kind.isRetainedFirst)
+    new RetainStep([publication], publisher).submit();
+  else publisher.submit(publication);
+}
+
 /**
- * Stores a will with a deduplication id as a retained message before it is delivered. Repeated deliveries are dropped, so a client
- * that subscribes between two attempts can receive the will only as a retained message.
+ * Retains stored wills and due messages before they are delivered. Repeated deliveries are dropped, so a client that
+ * subscribes between two attempts can receive such a message only as a retained one.
  *
- * A lookup can find the will before it is delivered, so the next flush waits for its dispatch (mqtt/publish/flusher.ts).
+ * A lookup can find the message before it is delivered, so the next flush waits for its dispatch (mqtt/publish/flusher.ts).
  */
-export class RetainWillStep extends Step {
+export class RetainStep extends Step {
   private readonly publications: readonly Publication[];
   private readonly publisher: Publisher;
-  /** Continues the flush that waits for the will's dispatch, if there is one. */
+  /** Continues the flush that waits for the dispatch, if there is one. */
   onDispatched: (() => void) | null = null;
 
   /** Delayed messages that are due together share one step, and so one commit. Not all of them need be retained. */
@@ -26,43 +34,45 @@ export class RetainWillStep extends Step {
     this.publisher = publisher;
   }
 
-  /** An earlier step may wait for a flush, which must not wait for this will in turn. */
+  /** An earlier step may wait for a flush, which must not wait for this step in turn. */
   override get followsSteps(): boolean {
     return true;
   }
 
-  /** Submits this step and its will. */
+  /** Submits this step and its messages. */
   submit(): void {
     const { publisher } = this;
     publisher.submitStep(this);
     for (const publication of this.publications) publisher.submit(publication);
     publisher.whenDispatched(() => {
-      publisher.router.undispatchedWills.delete(this);
+      publisher.dispatcher.retains.undispatched.delete(this);
       this.onDispatched?.();
     });
   }
 
   begin(): void {
-    this.publisher.router.undispatchedWills.add(this);
+    this.publisher.dispatcher.retains.undispatched.add(this);
     const all = new WaitGroup(() => this.publisher.end(this));
     for (const publication of this.publications) if (publication.retain) this.store(publication, all.add());
     all.close();
   }
 
   private store(publication: Publication, done: () => void): void {
-    const { router } = this.publisher;
+    const { drops, retains } = this.publisher.dispatcher;
     const onReply = (status: Status, body: ByteReader) => {
-      if (status !== STATUS.OK) countRefusal(router.counters, status);
+      if (status !== STATUS.OK) countRefusal(drops, status);
       // A superseded will has no topic, so it is finished without being dispatched.
       if (status === STATUS.GONE) publication.topic = null;
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)
-        publication.refuse(failureOfWill(status, body));
+        publication.refuse(
+          statusForRepeat(status, body) === STATUS.NO_QUORUM ? FAILURE.NO_QUORUM : FAILURE.UNAVAILABLE,
+        );
       done();
     };
     const onLost = () => {
-      publication.refuse(STATUS.NO_QUORUM);
+      publication.refuse(FAILURE.NO_QUORUM);
       done();
     };
-    router.sendRetained(publication, { onReply, onLost }, SET_BY.WILL);
+    retains.send(publication, { onReply, onLost }, SET_BY.WILL);
   }
 }

@@ -1,6 +1,5 @@
 import { assert } from '../../base/assert.js';
 import { Fifo } from '../../base/fifo.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { matches } from '../../topic/topic.js';
 import { deliverOrQueue, hasSpareCapacity, sendHeldQos0 } from '../delivery/memory-queue.js';
 import type { StoredDelivery } from '../delivery/stored-delivery.js';
@@ -158,7 +157,7 @@ export class HeldMessages {
       return;
     }
     if (qos > 0) this.queuedCount--;
-    if (session.ended) session.shard.counters.values[DROPS + DROP.SESSION_GONE]! += 1;
+    if (session.ended) session.shard.drops.count('session_gone');
     else if (qos === 0) sendHeldQos0(session, copy.publication, copy.subscription);
     else deliverOrQueue(session, copy.publication, copy.subscription, qos);
   }

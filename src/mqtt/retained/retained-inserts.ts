@@ -2,10 +2,9 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import type { InsertTarget } from '../../contract/inbox-messages.js';
 import type { Publication } from '../message/publication.js';
-import type { Source } from '../message/source.js';
+import { Source, type StoreRoute } from '../message/source.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import { Topic } from '../message/topic.js';
-import type { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
@@ -37,11 +36,7 @@ interface Insert {
  * Inserts the retained messages of one tenant into the inboxes of the sessions that have subscribed. It bounds the
  * bytes on their way to the store. Sessions that wait for the same large message share one insert.
  */
-export class RetainedInserts implements Source {
-  readonly sourceKey = 0;
-  readonly clientId = '';
-  readonly attachment = 0;
-  readonly supportsReasonCodes = true;
+export class RetainedInserts extends Source {
   private readonly shard: Shard;
   /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
@@ -54,6 +49,7 @@ export class RetainedInserts implements Source {
   private pendingBytes = 0;
 
   constructor(shard: Shard, tenant: Tenant) {
+    super();
     this.shard = shard;
     this.topic = new Topic(tenant, NO_BYTES);
   }
@@ -99,19 +95,17 @@ export class RetainedInserts implements Source {
     publication.topic = this.topic;
     this.pending.set(publication, recipients);
     this.pendingBytes += publication.costBytes;
-    this.shard.router.insertFor(publication, this, targets, recipients[0]!.route);
+    this.shard.dispatcher.inserts.insertFor(publication, this, targets, recipients[0]!.route);
   }
 
-  settle(publication: Publication): void {
+  override settle(publication: Publication): void {
     const recipients = this.pending.get(publication)!;
     publication.waits--;
     this.pending.delete(publication);
     this.pendingBytes -= publication.costBytes;
     this.sendWaiting();
-    for (const { feed } of recipients) feed.onInserted(publication.failure !== 0);
+    for (const { feed } of recipients) feed.onInserted(publication.failure !== null);
   }
-
-  onStoreLost(): void {}
 }
 
 function canJoin(

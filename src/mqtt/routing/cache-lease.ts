@@ -58,8 +58,8 @@ export class CacheLease {
   }
 
   /** Calls the waiter's `advance` when the lease is valid again. */
-  hold(waiters: Waiter): void {
-    if (!this.waiters.includes(waiters)) this.waiters.push(waiters);
+  hold(waiter: Waiter): void {
+    if (!this.waiters.includes(waiter)) this.waiters.push(waiter);
   }
 
   /**
@@ -91,7 +91,7 @@ export class CacheLease {
         if (requestedMs < this.resumedMs) return;
         this.validUntilMs = nowMs + LEASE_MS;
         this.isCurrent = true;
-        for (const waiters of this.waiters.splice(0)) waiters.advance();
+        for (const waiter of this.waiters.splice(0)) waiter.advance();
       },
       () => {
         this.pendingRenewals--;

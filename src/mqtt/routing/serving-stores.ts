@@ -3,27 +3,11 @@ import { type EncodedSpans, readSpans, WHOLE_TENANT } from '../../contract/spans
 import { compareKeys, copyOf, KIND_CLIENT, prefixEnd, rawText, SERVICE, tenantKey } from '../../kv/keys.js';
 import { type Boundary, covers, onlyKey } from '../../kv/kv.js';
 import { findAt } from '../../kv/propose/range-directory.js';
+import type { StoreRoute } from '../message/source.js';
 import type { Tenant } from '../message/tenant.js';
 
 interface ServedSpan extends Boundary {
   readonly store: number;
-}
-
-/**
- * Keeps the inserts of one source in order. Two stores may pass requests on at different speeds, so a source changes its
- * store only when all its inserts have succeeded. One that has failed may still take effect, and stays open for ever.
- */
-export class StoreRoute {
-  store = 0;
-  openInserts = 0;
-
-  /** Returns a route that never changes, because only `store` knows the source's attachment. */
-  static fixedAt(store: number): StoreRoute {
-    const route = new StoreRoute();
-    route.store = store;
-    route.openInserts = 1;
-    return route;
-  }
 }
 
 /**

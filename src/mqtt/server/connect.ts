@@ -107,7 +107,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (!shard.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     this.connectedMs = shard.wallMs();
-    const unreadMs = this.isLocalBridge ? 0 : (shard.router.fence?.unreadMs() ?? 0);
+    const unreadMs = this.isLocalBridge ? 0 : (shard.cluster?.fence.unreadMs() ?? 0);
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
   }

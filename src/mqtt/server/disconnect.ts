@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.js';
-import { DISCONNECTS, DROP, DROPS, OWN_SESSIONS, SESSIONS, WILLS } from '../../base/metrics.js';
+import { DISCONNECTS, OWN_SESSIONS, SESSIONS, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { OP, STATUS } from '../../contract/contract.js';
@@ -121,9 +121,9 @@ function removeSession(session: Session): void {
   const unconfirmed = session.queuedCount + session.inflightOut.countUnconfirmed();
   const redeliveries = takeRedeliveries(session);
   assert(redeliveries.length <= unconfirmed, 'only an unconfirmed message moves to another member');
-  shard.counters.values[DROPS + DROP.SESSION_GONE]! += unconfirmed - redeliveries.length;
+  shard.drops.count('session_gone', unconfirmed - redeliveries.length);
   shard.groupMoves.move(session, redeliveries);
-  shard.router.gates.onEnded(session);
+  shard.dispatcher.gates.onEnded(session);
   session.outputOrder?.release();
   assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');
   assert(session.queuedCount === 0, 'an ended session holds none of the queue budget');
@@ -149,7 +149,7 @@ function decideWill(
     const { stamp } = session;
     if (decision && stamp === null) return proceed('publish');
     if (decision)
-      return shard.router.fence!.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
+      return shard.cluster!.fence.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
         proceed(isSuperseded ? WILL.DISCARD : 'publish'),
       );
     // The store repeats its request until the authorizer has answered.
@@ -174,7 +174,7 @@ function publishWill(session: Session, done: () => void): void {
   }
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
-    detachInbox(session, publication.failure === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
+    detachInbox(session, publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
   );
 }
 

@@ -18,12 +18,12 @@
  */
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/codec.js';
 import type { Decoder } from '../../codec/decoder.js';
 import { PublishView } from '../../codec/publish-view.js';
 import type { CloseCause } from '../../transport/transport.js';
 import type { Connection } from '../connection/connection.js';
+import { dropReceived } from '../session/publish-in.js';
 import type { Session } from '../session/session.js';
 import { leaveGroups } from './disconnect.js';
 
@@ -181,7 +181,7 @@ export class ReadAhead {
     // A transport that cannot stop reading disconnects the client when it is full.
     if (behindMs >= this.pingTimeoutMs || connection.socket.isNearlyFull) return true;
     // Other waits end without the client's acknowledgements.
-    return behindMs >= GATE_WAIT_MS && owesAcks(session) && session.router.gates.holds(session);
+    return behindMs >= GATE_WAIT_MS && owesAcks(session) && session.dispatcher.gates.holds(session);
   }
 
   private checkPresent(nowMs: number): void {
@@ -196,7 +196,7 @@ export class ReadAhead {
       connection.openSocket!.resume();
     } else if (this.isStalled && nowMs - this.advancedMs > (silenceMsMax || this.probeMs)) {
       // The client would send again what a full queue has stored already.
-      session.router.gates.settle(session);
+      session.dispatcher.gates.settle(session);
       if (this.isStalled && connection.stopped) connection.fail(REASON.quotaExceeded, '4.13', UNHEARD);
     }
   }
@@ -209,7 +209,7 @@ export class ReadAhead {
     if (session.shard.memoryPressure >= PRESSURE.NO_BUFFERING) this.endConnection();
     else if (connection.waitsOnlyForRate) {
       if (this.head === this.scanned || this.buffer[this.head]! >> 4 === DISCONNECT) this.endConnection();
-    } else if (session.router.gates.holds(session)) {
+    } else if (session.dispatcher.gates.holds(session)) {
       if (waitedMs >= GATE_WAIT_MS) session.skipGates();
     } else if (waitedMs >= this.pingTimeoutMs && this.isEndUrgent) this.endConnection();
   }
@@ -315,10 +315,8 @@ export class ReadAhead {
   }
 
   private drop(): void {
-    const { shard } = this.session;
-    shard.counters.values[DROPS + DROP.PUBLISHER_WAITING]! += 1;
     this.connection.receivedDropped++;
-    shard.monitor?.publishRefused(this.session, VIEW, null, 'publisher_waiting');
+    dropReceived(this.session, VIEW, null, 'publisher_waiting');
     VIEW.release();
   }
 }

@@ -89,7 +89,7 @@ export class SessionOpener implements Claimant {
     this.connection = handshake.connection;
     this.packet = packet;
     this.identity = identity;
-    this.stamp = this.connection.shard.router.fence?.stampOf(identity, handshake.connectedMs) ?? null;
+    this.stamp = this.connection.shard.cluster?.fence.stampOf(identity, handshake.connectedMs) ?? null;
   }
 
   /** Begins with the check that the client may publish its will. */
@@ -229,7 +229,7 @@ export class SessionOpener implements Claimant {
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
-    if (hasWill) this.will = { ...will, deduplicationId: shard.router.deduplicationIds.next() };
+    if (hasWill) this.will = { ...will, deduplicationId: shard.dispatcher.deduplicationIds.next() };
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
     const nowMs = this.stamp?.connectedMs ?? shard.wallMs();
     const writer = shard.caller.begin(OP.INBOX_ATTACH, call);

@@ -1,5 +1,5 @@
 import type { LocalGroup } from '../message/local-group.js';
-import { hasConnectedMember } from '../publish/returned-messages.js';
+import { hasConnectedMember } from '../publish/group-probes.js';
 import type { Session } from './session.js';
 
 /**

@@ -1,6 +1,5 @@
 /** Applies `Hooks.intercept` to a PUBLISH or a will, and checks a changed message as a client's own is checked. */
 
-import { DROP, DROPS } from '../../base/metrics.js';
 import type { WillMessage } from '../../codec/codec.js';
 import { OutgoingPublish, publishLength, writePublish } from '../../codec/publish-encoder.js';
 import { PublishView } from '../../codec/publish-view.js';
@@ -19,9 +18,7 @@ export class Stopped {
   constructor({ shard }: Connection, reason: Stopped['reason'], detail: string) {
     this.reason = reason;
     this.detail = detail;
-    shard.counters.values[
-      DROPS + (reason === 'plugin_refused' ? DROP.PLUGIN_REFUSED : DROP.PLUGIN_FAILED)
-    ]! += 1;
+    shard.drops.count(reason);
   }
 }
 

@@ -1,14 +1,15 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 
-import { ACL_DENIALS, DROP, DROPS } from '../../base/metrics.js';
+import { ACL_DENIALS } from '../../base/metrics.js';
 import { PUBACK, PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import { encodeExplainedAck } from '../../codec/encoder.js';
 import type { PublishView } from '../../codec/publish-view.js';
-import { countLimitDrop } from '../../contract/drops.js';
+import type { DropReason } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { originOf } from '../auth/will-rights.js';
 import { allowsBursts } from '../message/burst.js';
+import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
@@ -37,16 +38,14 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
     shard.monitor !== null && topic !== null && shard.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
   if (topic === null) {
-    countLimitDrop(shard.counters, 'topic_limit');
-    shard.monitor?.publishRefused(session, view, topic, 'topic_limit');
+    dropReceived(session, view, topic, 'topic_limit');
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
   if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
   if (!connection.access.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
     return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
-    shard.counters.values[DROPS + DROP.PAYLOAD_FORMAT]! += 1;
-    shard.monitor?.publishRefused(session, view, topic, 'payload_format');
+    dropReceived(session, view, topic, 'payload_format');
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
   if (shard.intercept === null) route(session, view, topic, mayBurst && !isTraced);
@@ -62,8 +61,7 @@ function refusesSpecial(session: Session, view: PublishView, topic: Topic): bool
   }
   const delay = delayOf(shard, tenant.name, topic.name);
   if (delay?.kind !== 'invalid') return false;
-  shard.counters.values[DROPS + DROP.DELAY_INVALID]! += 1;
-  shard.monitor?.publishRefused(session, view, topic, 'delay_invalid', () => delay.why);
+  dropReceived(session, view, topic, 'delay_invalid', () => delay.why);
   refusePublish(session, view, REASON.topicNameInvalid);
   return true;
 }
@@ -136,11 +134,11 @@ function closesUndecided(session: Session, view: PublishView, topic: Topic, deci
  * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
  */
 function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, counters, router } = session.shard;
+  const { observer, counters, router, dispatcher } = session.shard;
   const { throttle, policy } = session.connection;
   const { limits } = policy;
   const topic = publication.topic!;
-  if (observer !== null || !session.dispatchesAtOnce(topic) || router.taps?.matches(topic)) return;
+  if (observer !== null || !session.dispatchesAtOnce(topic) || dispatcher.taps.matches(topic)) return;
   const subscribers = router.subscribers.of(topic).subscriptions;
   if (!allowsBursts(topic.receivers, subscribers, view.qos)) return;
   const inbound = view.qos > 0 ? session.inflightIn : null;
@@ -151,7 +149,7 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
   if (view.qos > 0 && topic.receivers.spans !== null)
-    capacity = Math.min(capacity, router.inserts.messagesMax(topic, session.storeRoute) - 1);
+    capacity = Math.min(capacity, dispatcher.inserts.messagesMax(topic, session.storeRoute) - 1);
   takeBurst(publication, view, capacity, counters);
   if (throttle !== null) throttle.received(publication.count - 1, view.packetEnd - packetEnd);
   if (inbound !== null) inbound.open += publication.count - 1;
@@ -243,7 +241,7 @@ function retainAgain(session: Session, view: PublishView, topic: Topic): void {
   const { shard } = session;
   const publication = shard.reusablePublication;
   fill(publication, view, topic, shard.wallMs());
-  publication.onlyStored = 'retained';
+  publication.target = TARGET.RETAINED;
   if (session.submit(publication)) shard.replaceReusable();
 }
 
@@ -280,11 +278,20 @@ function ruleOf(session: Session, { qos, retain }: PublishView, topic: Topic): s
 function deny(session: Session, view: PublishView, topic: Topic): void {
   logDenial(session, view, topic);
   session.shard.counters.values[ACL_DENIALS]! += 1;
-  session.shard.counters.values[DROPS + DROP.NOT_AUTHORIZED]! += 1;
-  session.shard.monitor?.publishRefused(session, view, topic, 'not_authorized', () =>
-    ruleOf(session, view, topic),
-  );
+  dropReceived(session, view, topic, 'not_authorized', () => ruleOf(session, view, topic));
   refusePublish(session, view, REASON.notAuthorized);
+}
+
+/** Drops a PUBLISH that has not become a `Publication`. `topic` is null if it is unknown or exceeds the limits. */
+export function dropReceived(
+  session: Session,
+  view: PublishView,
+  topic: Topic | null,
+  reason: DropReason,
+  causeOf?: () => string | undefined,
+): void {
+  session.drops.count(reason);
+  session.shard.monitor?.publishRefused(session, view, topic, reason, causeOf);
 }
 
 /**
@@ -305,13 +312,13 @@ function refusePublish(session: Session, view: PublishView, reasonCode: number):
 /** Sends PUBACK or PUBREC for a finished publication, or closes the connection if a store failed to take it. */
 export function acknowledgePublish(session: Session, publication: Publication): void {
   const { failure } = publication;
-  if (failure !== 0 && failure < 0x80) {
+  if (publication.mustBeResent) {
     session.connection.fail(REASON.implementationSpecificError, '4.13', 'the message could not be stored');
     return;
   }
   const isV5 = session.connection.version === 5;
-  let reasonCode = isV5 ? failure : 0;
-  if (isV5 && failure === 0 && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
+  let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
+  if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
   const lacking = isV5 ? publication.queueFullIndexes : null;
   if (publication.count > 1 && reasonCode === 0 && lacking === null && session.shard.monitor === null) {
     session.inflightIn!.close(publication.count);
@@ -328,9 +335,10 @@ function respond(session: Session, publication: Publication, packetId: number, r
   const { connection } = session;
   const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.respond(qos, packetId, reasonCode);
-  if (reasonCode !== REASON.quotaExceeded || publication.quotaReason === null || !connection.wantsProblems)
+  const reasonString = publication.failure?.reasonString ?? null;
+  if (reasonCode !== REASON.quotaExceeded || reasonString === null || !connection.wantsProblems)
     return session.sendAck(type, packetId, reasonCode);
-  const explanation = { reasonCode, reasonString: publication.quotaReason };
+  const explanation = { reasonCode, reasonString };
   connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
 }
 

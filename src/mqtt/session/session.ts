@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
+import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
@@ -15,16 +15,16 @@ import type { SendQueue, SharedInFlight } from '../delivery/send-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Publication } from '../message/publication.js';
+import { StoreRoute } from '../message/source.js';
 import type { SharedDelivery, StoredQueue, Subscriber } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import { haveSameQueueLimits, type Policy } from '../policy/policy.js';
 import { Publisher } from '../publish/publisher.js';
-import { RetainWillStep } from '../publish/retain-step.js';
+import { submitByKind } from '../publish/retain-step.js';
 import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
 import type { RetainedFeed } from '../retained/retained-feed.js';
-import { StoreRoute } from '../routing/serving-stores.js';
 import type { Shard } from '../shard.js';
 import { recheckRights } from '../subscriptions/recheck.js';
 import { storeQueueLimits } from '../subscriptions/subscribe.js';
@@ -44,9 +44,6 @@ export class Session extends Publisher implements Subscriber {
   readonly shard: Shard;
   readonly tenant: Tenant;
   readonly connection: Connection;
-  readonly clientId: string;
-  readonly sourceKey: number;
-  readonly supportsReasonCodes: boolean;
   identity: Identity;
   /** The authentication method of CONNECT; null when there was none. */
   authMethod: string | null = null;
@@ -102,15 +99,17 @@ export class Session extends Publisher implements Subscriber {
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
   constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
-    super(shard.router);
+    super(
+      shard.dispatcher,
+      identity.clientId,
+      connection.version === 5,
+      shard.sourceKeyOf(identity.clientId),
+    );
     this.shard = shard;
     this.connection = connection;
     this.tenant = tenant;
     this.identity = identity;
     this.authVersions = connection.access.versions;
-    this.clientId = identity.clientId;
-    this.supportsReasonCodes = connection.version === 5;
-    this.sourceKey = shard.sourceKeyOf(identity.clientId);
     this.inflightOutMax = Math.min(receiveMax, connection.policy.limits.inflightOutboundMax);
   }
 
@@ -130,12 +129,10 @@ export class Session extends Publisher implements Subscriber {
    */
   publishWill(will: Publication, done: () => void): void {
     assert(this.ended && this.finalMessage === null, 'a will is the one final message of an ended session');
-    const { topicBytes } = will;
-    will.topic = this.router.topicOf(this.tenant, topicBytes, 0, topicBytes.length);
+    this.router.setTopic(will, this.tenant);
     will.packetId = 1; // A packet id makes `acknowledge` handle the will at any QoS.
     this.finalMessage = { publication: will, done };
-    if (will.deduplicationId !== 0 && will.retain) new RetainWillStep([will], this).submit();
-    else this.submit(will);
+    submitByKind(this, will);
   }
 
   /**
@@ -158,13 +155,17 @@ export class Session extends Publisher implements Subscriber {
     else this.whenDispatched(() => this.shard.flusher.thread(done));
   }
 
-  stampFor(topic: Buffer): ConnectionStamp | null {
+  override get origin(): Identity {
+    return this.identity;
+  }
+
+  override stampFor(topic: Buffer): ConnectionStamp | null {
     const { stamp, will } = this;
     if (stamp === null || !will?.retain || Buffer.byteLength(will.topic) !== topic.length) return null;
     return topic.toString() === will.topic ? stamp : null;
   }
 
-  onSuperseded(): void {
+  override onSuperseded(): void {
     this.connection.declaredDead();
   }
 
@@ -198,13 +199,13 @@ export class Session extends Publisher implements Subscriber {
     return this.inboxConsumer?.attachment ?? 0;
   }
 
-  get storeRoute(): StoreRoute {
+  override get storeRoute(): StoreRoute {
     const { inboxConsumer } = this;
     return (this.route ??=
       inboxConsumer === null ? new StoreRoute() : StoreRoute.fixedAt(inboxConsumer.store));
   }
 
-  get canWait(): boolean {
+  override get canWait(): boolean {
     return !this.ended && !this.skipsGates;
   }
 
@@ -214,7 +215,7 @@ export class Session extends Publisher implements Subscriber {
    */
   skipGates(): void {
     this.skipsGates = true;
-    this.router.gates.onEnded(this);
+    this.dispatcher.gates.onEnded(this);
   }
 
   override drains(clientId: string): boolean {
@@ -224,11 +225,11 @@ export class Session extends Publisher implements Subscriber {
   /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */
   protected override waitsAt(gate: Gate): boolean {
     if (this.canWait) gate.held.add(this);
-    else this.shard.counters.values[DROPS + DROP.STORE_UNAVAILABLE]! += this.failUnstored();
+    else this.drops.count('store_unavailable', this.failUnstored());
     return this.canWait;
   }
 
-  get closesOnRefusal(): boolean {
+  override get closesOnRefusal(): boolean {
     // A bridge would take a refusal for final, but resends the message after a reconnect.
     if (this.isRemoteBridge && this.supportsReasonCodes) return true;
     return this.inboxConsumer !== null && (this.ended || this.hasUnstored);
@@ -241,10 +242,10 @@ export class Session extends Publisher implements Subscriber {
    */
   override settle(publication: Publication): void {
     const { markAttachment } = publication;
-    if (publication.failure !== REASON.quotaExceeded) return super.settle(publication);
-    if (this.connection.version < 5 || this.ended) publication.failure = 0;
+    if (publication.status !== STATUS.FULL) return super.settle(publication);
+    if (this.connection.version < 5 || this.ended) publication.failure = null;
     if (
-      publication.failure === 0 ||
+      publication.failure === null ||
       publication.waits > 1 ||
       markAttachment === 0 ||
       publication.deferredInsert !== null
@@ -268,10 +269,10 @@ export class Session extends Publisher implements Subscriber {
 
   protected override onKept(publication: Publication): void {
     // The will has no packet id from the client.
-    if (publication.qos === 2 && !publication.isWill) this.inflightIn!.wait(publication.packetId);
+    if (publication.qos === 2 && !publication.kind.isWill) this.inflightIn!.wait(publication.packetId);
   }
 
-  protected onPendingDecreased(): void {
+  protected override onPendingDecreased(): void {
     const { limits } = this.shard;
     if (
       this.pendingCount * 2 <= limits.pendingPublishMax &&
@@ -284,7 +285,7 @@ export class Session extends Publisher implements Subscriber {
    * Disconnects the client, because a message that may not be stored must not be acknowledged. The client reconnects
    * and resends.
    */
-  onStoreLost(reason: StoreLoss): void {
+  override onStoreLost(reason: StoreLoss): void {
     if (this.inboxConsumer !== null) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
     const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'defer-will';

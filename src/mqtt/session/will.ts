@@ -1,5 +1,7 @@
 import type { WillMessage } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
+import { setWillId } from '../../contract/will.js';
+import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 
 export interface Will extends WillMessage {
@@ -10,7 +12,7 @@ export interface Will extends WillMessage {
 /** Builds the publication that a will becomes when it is due. */
 export function willToPublication(will: Will, nowMs: number): Publication {
   const publication = new Publication();
-  publication.isWill = true;
+  publication.kind = will.deduplicationId === undefined ? KIND.WILL : KIND.STORED_WILL;
   publication.deduplicationId = will.deduplicationId ?? 0;
   publication.topicBytes = Buffer.from(will.topic, 'utf8');
   publication.qos = will.qos;
@@ -24,10 +26,7 @@ export function willToPublication(will: Will, nowMs: number): Publication {
   return publication;
 }
 
-/**
- * Builds the message that the inbox or another node keeps until the will is due. Its time field holds the will's
- * deduplication id.
- */
+/** Builds the message that the inbox or another node keeps until the will is due. */
 export function willToStoredMessage(will: Will): Message {
-  return willToPublication(will, will.deduplicationId ?? 0).toMessage(new Message());
+  return setWillId(willToPublication(will, 0).toMessage(new Message()), will.deduplicationId ?? 0);
 }

@@ -4,6 +4,7 @@ import { writeEnvelope } from '../../contract/delayed.js';
 import { Message } from '../../contract/message.js';
 import type { WillOrigin } from '../../contract/will.js';
 import { type Delay, type InvalidDelay, parseDelay } from '../../topic/delay.js';
+import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Shard } from '../shard.js';
 
@@ -20,7 +21,7 @@ export function finalTopicOf(shard: Shard, tenant: string, name: string): string
 }
 
 /**
- * Puts a publication into an Envelope if its topic has a valid delay, so that the router only stores it. `originOf`
+ * Puts a publication into an Envelope if its topic has a valid delay, so that it is only stored. `originOf`
  * describes the client whose rights are checked when the message is due.
  */
 export function wrapIfDelayed(
@@ -35,13 +36,13 @@ export function wrapIfDelayed(
   const message = Object.assign(publication.toMessage(new Message()), { topic: Buffer.from(delay.topic) });
   const delayed = {
     dueMs: delay.dueMs,
-    deduplicationId: shard.router.deduplicationIds.next(),
+    deduplicationId: shard.dispatcher.deduplicationIds.next(),
     message,
     origin: originOf(),
   };
   const { limits } = shard.tenants.policyOf(tenant);
   const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
-  publication.onlyStored = 'delayed';
+  publication.target = TARGET.DELAYED;
   publication.retain = false;
   publication.buffer = envelope.bytes;
   publication.properties = NO_BYTES;

@@ -1,5 +1,5 @@
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { AckCall } from '../dispatch/store-calls.js';
+import { AckCall } from '../dispatch/ack-call.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Router } from '../routing/router.js';
 

@@ -321,7 +321,7 @@ class MqttWorker implements ThreadContext {
         onLost: peer => this.shard.hostLost(peer),
         onReset: peer => this.shard.linkReset(peer),
         onDrained: peer => this.shard.onLinkDrained(peer),
-        onDiscarded: (bytes, start, end) => this.shard.router.egress!.onDiscarded(bytes, start, end),
+        onDiscarded: (bytes, start, end) => this.shard.cluster!.egress.onDiscarded(bytes, start, end),
       },
     });
   }

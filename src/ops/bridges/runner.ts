@@ -10,7 +10,7 @@ import { openLocalStream } from '../../connector/io/local-stream.js';
 import { ownAcceptor } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
-import { setTaps, type Tap } from '../../mqtt/dispatch/taps.js';
+import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
@@ -61,7 +61,7 @@ export class BridgeRunner {
       if (!isDeepStrictEqual(settings, wanted[name])) this.retire(name, wanted[name]);
     for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
-    setTaps(this.options.shard.router, 'bridges', [
+    this.options.shard.dispatcher.taps.set('bridges', [
       ...all.flatMap(([name, one]) => (isSink(one) && one.durable ? tapsOfDurable(name, one) : [])),
       ...[...running.values()].flatMap(({ bridge }) => bridge.tap ?? []),
     ]);

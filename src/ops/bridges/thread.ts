@@ -30,7 +30,7 @@ export const bridgesInThread: ThreadFeature = context => {
     return update();
   });
   main.on(LEFTOVERS, sessions => {
-    shard.router.leftovers = sessions.length === 0 ? null : new Set(sessions);
+    shard.dispatcher.inserts.leftovers = sessions.length === 0 ? null : new Set(sessions);
   });
   return {
     beforeListening: update,

@@ -6,5 +6,5 @@ export const FULL_QUEUE = threadMessage<FullQueue>('full-queue');
 export const FILLING_QUEUES = threadMessage<readonly FillingQueue[]>('filling-queues');
 
 export const monitorInThread: ThreadFeature = ({ main, shard }) => {
-  shard.router.dropLog!.report = queue => main.report(FULL_QUEUE, queue);
+  shard.dispatcher.dropLog.report = queue => main.report(FULL_QUEUE, queue);
 };

@@ -1,6 +1,6 @@
 import { type AssignedQueue, QUEUE_ID_PREFIX, type Queue, type QueueStatus } from '../../contract/queues.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
-import { setTaps, type Tap } from '../../mqtt/dispatch/taps.js';
+import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { QueueFilters } from '../../mqtt/subscriptions/queue-subscriptions.js';
 import type { ThreadQueues } from '../../queue/io/thread-queues.js';
 
@@ -15,7 +15,7 @@ export const queuesInThread: ThreadFeature = ({ main, shard, env }) => {
   main.on(ASSIGNED_QUEUES, async assigned => {
     const queues = assigned.map(({ queue }) => queue);
     shard.queues = filtersOf(queues);
-    setTaps(shard.router, 'queues', queues.map(tapOf));
+    shard.dispatcher.taps.set('queues', queues.map(tapOf));
     loading ??= import('../../queue/io/thread-queues.js').then(
       loaded => new loaded.ThreadQueues(shard, env, report),
     );

@@ -7,6 +7,6 @@ export const servingInThread: ThreadFeature = context => {
   context.main.on(ABANDONED, spans => disconnector.abandon(spans));
   context.main.on(GAP, endedAgoMs => disconnector.reportGap(endedAgoMs));
   context.main.on(SLOW_PEERS, peers => {
-    context.shard.router.egress!.slowPeers = peers;
+    context.shard.cluster!.egress.slowPeers = peers;
   });
 };

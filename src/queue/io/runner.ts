@@ -1,6 +1,5 @@
 import type { Env } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import type { Forecast } from '../../clients/clients.js';
 import { later } from '../../clients/forecast.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
@@ -79,7 +78,7 @@ export class QueueRunner {
       },
       finish: (job, fate, reason) => {
         if (fate === 'deadLettered') return this.publishDead(job, reason);
-        if (fate === 'expired') shard.counters.values[DROPS + DROP.EXPIRED]! += 1;
+        if (fate === 'expired') shard.drops.count('expired');
         this.remove(job);
       },
     });

@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
-import { DROP, DROPS } from '../../base/metrics.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
@@ -127,7 +126,7 @@ export class SinkBridge {
     for (let ms = 0; ms < CLOSE_MS_MAX && !sink.isSettled; ms += CLOSE_POLL_MS) await sleep(CLOSE_POLL_MS);
     this.isClosed = true;
     successor?.inherit(sink);
-    this.shard.counters.values[DROPS + DROP.SESSION_GONE]! += sink.close();
+    this.shard.drops.count('session_gone', sink.close());
   }
 
   private openSession(clientId: string, { settings, shard, env }: SinkBridgeOptions): OwnSession {

@@ -3,6 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics.js';
 import { Message } from '../../../src/contract/message.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
+import { Drops } from '../../../src/mqtt/message/drops.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import { Outbox } from '../../../src/mqtt/output/outbox.js';
 import { heldBytes } from '../../base/held-bytes.js';
@@ -38,7 +39,7 @@ let counters: CounterBlock;
 beforeEach(() => {
   outbox = new Outbox(() => {});
   counters = new CounterBlock();
-  sender = new Sender(outbox, counters);
+  sender = new Sender(outbox, counters, new Drops(counters));
   sender.nowMs = NOW_MS;
 });
 

@@ -197,7 +197,7 @@ describe('a message for another node', () => {
     const subscriber = b.connect();
     subscriber.subscribe('t', { qos: 1 });
     if (kind === 'late') there.isLate = () => true;
-    else a.shards[0]!.router.egress!.slowPeers = [B];
+    else a.shards[0]!.cluster!.egress.slowPeers = [B];
     expect(hasAck(publisher, publishOnly(publisher, 't', 'x', { qos: 1 }))).toBe(true);
     carry();
     expect(subscriber.messages()).toMatchObject([{ qos: 1 }]);
@@ -214,7 +214,7 @@ describe('a message for another node', () => {
     publishOnly(publisher, 't', 'waiting', { qos: 1 });
     there.isGone = true;
     shard.hostLost(B);
-    for (const { bytes } of there.frames) shard.router.egress.onDiscarded(bytes, 0, bytes.length);
+    for (const { bytes } of there.frames) shard.cluster!.egress.onDiscarded(bytes, 0, bytes.length);
     expect(hasAck(publisher, publishOnly(publisher, 't', 'later', { qos: 1 }))).toBe(true);
     expect(a.drops(DROP.LINK_LOST)).toBe(6);
   });

@@ -6,7 +6,6 @@ import { Message } from '../../../src/contract/message.js';
 import { OUTCOME, QUEUE_FRAME } from '../../../src/contract/queues.js';
 import type { InboxCoprocessor } from '../../../src/inbox/inbox.js';
 import { CAPACITY_VERSION } from '../../../src/kv/replicated/records.js';
-import { setTaps } from '../../../src/mqtt/dispatch/taps.js';
 import { publish } from '../../../src/mqtt/operator/operator-publisher.js';
 import { Members } from '../../../src/queue/members.js';
 import { randomFor } from '../../seed.js';
@@ -102,7 +101,7 @@ it('a sink that is removed holds nobody', () => {
   sink.cut();
   broker.advance(300);
   expectAnswers(device, 2);
-  setTaps(broker.shards[0].router, OWNER.clientId, []);
+  broker.shards[0].dispatcher.taps.set(OWNER.clientId, []);
   broker.advance(100);
   expectAnswers(device, 2);
 });

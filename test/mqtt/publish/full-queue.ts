@@ -1,5 +1,4 @@
 import { ownLimits } from '../../../src/base/queue-limits.js';
-import { setTaps } from '../../../src/mqtt/dispatch/taps.js';
 import type { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -14,7 +13,7 @@ export function openWaitingOwner(broker: Broker, clientId: string, group?: strin
   broker.pump();
   owner.take('connack');
   owner.subscribe('t', { qos: 1 });
-  setTaps(broker.shards[0].router, clientId, [
+  broker.shards[0].dispatcher.taps.set(clientId, [
     { ...name, filters: ['t'], storesQos0: true, waitsWhenFull: true, group },
   ]);
   return owner;

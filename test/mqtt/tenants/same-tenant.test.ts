@@ -82,8 +82,8 @@ describe('a receiver of another tenant gets no message', () => {
     reader.subscribe('t', { qos: 1 });
     reader.disconnect();
     publisher.publish('t', 'before', { qos: 1 });
-    const { router } = broker.shards[0];
-    router.deliverLocals = publication => {
+    const { router, dispatcher } = broker.shards[0];
+    dispatcher.toThisThread = publication => {
       publication.topic = router.topicOf(router.tenant('other'), Buffer.from('t'), 0, 1);
     };
     expectStopped(broker, reader, () => publisher.sendPublish('t', 'x', { qos: 1 }));

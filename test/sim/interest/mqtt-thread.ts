@@ -3,6 +3,7 @@ import { CounterBlock } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { HOST_PEER } from '../../../src/contract/hosts.js';
 import { WANTS } from '../../../src/contract/interest.js';
+import { Dispatcher } from '../../../src/mqtt/dispatch/dispatcher.js';
 import { DeduplicationIds } from '../../../src/mqtt/message/deduplication-ids.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import type { Receivers } from '../../../src/mqtt/message/receivers.js';
@@ -43,23 +44,18 @@ export interface Published {
 
 /** A client that publishes one message. */
 class SimPublisher extends Publisher {
-  readonly sourceKey = 0;
-  readonly clientId = '';
-  readonly supportsReasonCodes = true;
   readonly published: Published;
 
-  constructor(router: Router, published: Published) {
-    super(router);
+  constructor(dispatcher: Dispatcher, published: Published) {
+    super(dispatcher);
     this.published = published;
   }
 
   protected acknowledge(): void {}
-  protected onPendingDecreased(): void {}
-  onStoreLost(): void {}
 }
 
-/** The product's router, changed to report the receivers of a message instead of sending it. */
-class SimRouter extends Router {
+/** The product's dispatcher, changed to report the receivers of a message instead of sending it. */
+class SimDispatcher extends Dispatcher {
   dispatched: (publication: Publication, publisher: SimPublisher) => void = () => undefined;
 
   override dispatch(publication: Publication, publisher: Source): void {
@@ -73,7 +69,8 @@ export class SimMqtt {
   readonly peer: number;
   private readonly node: SimNode;
   private readonly caller: Caller;
-  private readonly router: SimRouter;
+  private readonly router: Router;
+  private readonly dispatcher: SimDispatcher;
   private readonly tenant: Tenant;
   private match: SimMatch;
   /** Frames from a match thread that this thread does not know yet. */
@@ -102,16 +99,15 @@ export class SimMqtt {
       places: new Map(),
     };
     const deduplicationIds = new DeduplicationIds(node.random.fork('wills'));
-    this.router = new SimRouter(
+    this.router = new Router({
       links,
-      this.caller,
-      COUNTERS,
-      node.keys,
-      deduplicationIds,
-      thread.nowMs,
-      LIMITS,
-    );
-    this.router.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
+      caller: this.caller,
+      counters: COUNTERS,
+      keys: node.keys,
+      limits: LIMITS,
+    });
+    this.dispatcher = new SimDispatcher({ router: this.router, deduplicationIds, wallMs: thread.nowMs });
+    this.dispatcher.dispatched = (publication, publisher) => this.dispatched(publication, publisher);
     this.tenant = this.router.tenant('acme');
     const { cacheLease } = this.router;
     cacheLease.watch(thread.nowMs);
@@ -158,7 +154,7 @@ export class SimMqtt {
     const bytes = Buffer.from(published.topic);
     const publication = new Publication();
     publication.topic = router.topicOf(tenant, bytes, 0, bytes.length);
-    new SimPublisher(router, published).submit(publication);
+    new SimPublisher(this.dispatcher, published).submit(publication);
   }
 
   /** Returns the receivers that this thread knows for a topic without asking. */

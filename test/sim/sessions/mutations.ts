@@ -98,9 +98,9 @@ export const MUTATIONS: readonly Mutation[] = [
     scenario: 'session-ambushes',
     edits: [
       edit(
-        'src/mqtt/dispatch/store-calls',
-        'this.publication.isWill ? 0',
-        'this.publication.isWill || (this.publisher.ended && this.mark === 0) ? 0',
+        'src/mqtt/dispatch/insert-call',
+        'this.publication.kind.isWill ? 0',
+        'this.publication.kind.isWill || (this.publisher.ended && this.mark === 0) ? 0',
       ),
     ],
   },

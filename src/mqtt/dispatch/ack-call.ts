@@ -1,0 +1,99 @@
+import type { ByteReader } from '../../base/bytes.js';
+import { DISK_FULL, STATUS, type Status } from '../../contract/contract.js';
+import type { DropReason } from '../../contract/drops.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE, failureOf } from '../message/failure.js';
+import type { Publication } from '../message/publication.js';
+import type { Source } from '../message/source.js';
+import type { Tenant } from '../message/tenant.js';
+import type { Call } from '../peers/caller.js';
+import { lossOf, STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
+
+/**
+ * Returns the status to report to a source that repeats a message which a store has refused. NO_QUORUM makes it retry a
+ * will, and the reconnect of the will's client waits for that. A full disk keeps its own status, because that client may be
+ * the one that would empty the queues.
+ */
+export function statusForRepeat(status: Status, body: ByteReader): Status {
+  return body.remaining > 0 && body.u8() === DISK_FULL ? status : STATUS.NO_QUORUM;
+}
+
+/** Counts a message that a store has refused, and whose source does not await the reply. */
+export function countRefusal(drops: Drops, status: Status): void {
+  drops.count(status === STATUS.GONE ? 'superseded' : reasonOf(status));
+}
+
+function reasonOf(status: Status): DropReason {
+  return status === STATUS.LIMIT ? 'retain_limit' : 'store_unavailable';
+}
+
+/** A call to a store whose reply a publication awaits. */
+export abstract class AckCall implements Call {
+  protected readonly drops: Drops;
+  protected readonly publication: Publication;
+  protected readonly publisher: Source;
+  private hasChangedBackend = false;
+
+  constructor(drops: Drops, publication: Publication, publisher: Source) {
+    this.drops = drops;
+    this.publication = publication;
+    this.publisher = publisher;
+  }
+
+  get tenant(): Tenant {
+    return this.publication.topic!.tenant;
+  }
+
+  /**
+   * Returns whether a reply must close the publisher's connection. After NO_QUORUM, a persistent session's QoS 2
+   * message may have been stored anyway, which only a resend with the same packet id can resolve. Closing also
+   * preserves the order when later messages are deferred.
+   */
+  protected endsConnection(status: Status): boolean {
+    const { publication, publisher } = this;
+    if (status === STATUS.OK || publication.kind.isWill) return false;
+    if (status === STATUS.NO_QUORUM && publication.qos === 2 && publisher.attachment !== 0) return true;
+    return status !== STATUS.FULL && publisher.closesOnRefusal;
+  }
+
+  onReply(status: Status, body: ByteReader): void {
+    if (this.endsConnection(status)) return this.fail(lossOf(status));
+    // A publisher that cannot be told of a refusal waits while the call is retried.
+    if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
+    if (status !== STATUS.OK)
+      this.refuse(this.publication.kind.isRepeatedBySource ? statusForRepeat(status, body) : status);
+    this.publisher.settle(this.publication);
+  }
+
+  protected countDrop(status: Status): void {
+    const reason = reasonOf(status);
+    this.drops.drop(reason, this.publication, this.publisher, status === STATUS.GONE ? 'superseded' : reason);
+  }
+
+  private refuse(status: Status): void {
+    const { publication } = this;
+    this.countDrop(status);
+    // The thread that sent a will or an offer retries after NO_QUORUM, and must not mistake it for a full queue.
+    const isPassedOn =
+      status === STATUS.NO_QUORUM && (publication.kind.isRepeatedBySource || publication.isOffered);
+    publication.refuse(isPassedOn ? FAILURE.NO_QUORUM : failureOf(status));
+  }
+
+  onLost(reason: StoreLoss): void {
+    const { qos, kind } = this.publication;
+    // QoS 1 may arrive twice, so a client without a stored session need not notice that another node has failed.
+    const mayRepeat = qos === 1 && !kind.isRepeatedBySource && this.publisher.attachment === 0;
+    if (reason !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(reason);
+    this.hasChangedBackend = true;
+    this.send();
+  }
+
+  protected fail(reason: StoreLoss): void {
+    this.refuse(this.publication.kind.isRepeatedBySource ? STATUS.NO_QUORUM : STATUS.UNAVAILABLE);
+    this.publisher.onStoreLost(reason);
+    this.publisher.settle(this.publication);
+  }
+
+  /** Sends the request to the store. It is called again for each retry. */
+  abstract send(): void;
+}

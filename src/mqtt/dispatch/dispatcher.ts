@@ -1,0 +1,199 @@
+import { STATUS } from '../../contract/contract.js';
+import { BurstParts } from '../message/burst.js';
+import type { DeduplicationIds } from '../message/deduplication-ids.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE } from '../message/failure.js';
+import { TARGET } from '../message/kind.js';
+import type { Publication } from '../message/publication.js';
+import type { Source } from '../message/source.js';
+import { assertSameTenant, type Tenant } from '../message/tenant.js';
+import type { Topic } from '../message/topic.js';
+import type { TopicGroup } from '../message/topic-group.js';
+import { STORE_LOSS } from '../peers/store-loss.js';
+import type { StorePeers } from '../peers/thread-peers.js';
+import type { Router } from '../routing/router.js';
+import { AckCall } from './ack-call.js';
+import { deliver, deliverBurst } from './deliver.js';
+import type { DropLog } from './drop-log.js';
+import type { Egress } from './egress.js';
+import type { Fence } from './fence.js';
+import { Forwarder } from './forwarder.js';
+import { Inserts } from './inserts.js';
+import { QueueGates } from './queue-gates.js';
+import { Retains } from './retains.js';
+import { SharedRouter } from './shared-router.js';
+import { Taps } from './taps.js';
+
+/** The parts of a cluster through which a message leaves this thread. */
+export interface ClusterOutput {
+  readonly egress: Egress;
+  readonly fence: Fence;
+}
+
+export interface DispatcherOptions {
+  readonly router: Router;
+  readonly drops: Drops;
+  readonly dropLog: DropLog;
+  readonly deduplicationIds: DeduplicationIds;
+  readonly wallMs: () => number;
+}
+
+/** Hands a routed message to its target: sessions, shared groups, other threads and nodes, and the stores. */
+export class Dispatcher {
+  readonly router: Router;
+  readonly drops: Drops;
+  readonly dropLog: DropLog;
+  readonly deduplicationIds: DeduplicationIds;
+  readonly wallMs: () => number;
+  readonly taps = new Taps();
+  readonly gates: QueueGates;
+  readonly inserts: Inserts;
+  readonly retains: Retains;
+  readonly shared: SharedRouter;
+  /** Null on a standalone node. */
+  cluster: ClusterOutput | null = null;
+  private readonly forwarder: Forwarder;
+  private readonly parts = new BurstParts();
+
+  constructor({ router, drops, dropLog, deduplicationIds, wallMs }: DispatcherOptions) {
+    this.router = router;
+    this.drops = drops;
+    this.dropLog = dropLog;
+    this.deduplicationIds = deduplicationIds;
+    this.wallMs = wallMs;
+    this.gates = new QueueGates(router, this.taps);
+    this.inserts = new Inserts(router, drops, dropLog, this.gates);
+    this.retains = new Retains(router, drops, wallMs);
+    this.shared = new SharedRouter(router, drops, this.inserts, wallMs, () => this.cluster!.egress);
+    this.forwarder = new Forwarder(router);
+  }
+
+  /**
+   * Hands a message to its target, and counts the awaited replies in `waits`. The topic must be routed. `isBehind` says that
+   * the insert of an earlier message of the source is deferred, so that this one must be deferred too.
+   */
+  dispatch(publication: Publication, source: Source, isBehind: boolean): void {
+    switch (publication.target) {
+      case TARGET.SUBSCRIBERS:
+        return this.toSubscribers(publication, source, isBehind);
+      case TARGET.GROUP:
+      case TARGET.PROBE:
+        return this.toGroup(publication, source);
+      case TARGET.DELAYED:
+        return this.inserts.insertDelayed(publication, source, isBehind);
+      case TARGET.RETAINED:
+        return this.retain(publication, source);
+    }
+  }
+
+  private toSubscribers(publication: Publication, source: Source, isBehind: boolean): void {
+    const topic = publication.topic!;
+    if (publication.isRemote) return this.toThisNode(publication, topic, source);
+    const { hosts, spans, groups } = topic.receivers;
+    const { threadFilters } = this.router;
+    if (!this.taps.isEmpty) this.toTaps(publication, source);
+    const retainsNow = publication.retain && !publication.kind.isRetainedFirst;
+    if (retainsNow && threadFilters !== null) {
+      // A thread that subscribes at this moment either finds the message in the store, or is found by the second look.
+      this.retain(publication, source);
+      threadFilters.update(topic);
+    }
+    this.toThisNode(publication, topic, source);
+    if (hosts.length > 0 && !topic.isLocal) this.cluster!.egress.forward(publication, source);
+    const served = this.taps.isEmpty ? groups : this.taps.servedGroups(topic, source);
+    if (served.length > 0) this.toGroups(publication, served, source);
+    if (retainsNow && threadFilters === null) this.retain(publication, source);
+    if (topic.isReserved) return;
+    if (publication.qos > 0 && !isRepeatedLater(publication)) {
+      assertSameTenant(publication.topic!.tenant, topic.tenant);
+      this.inserts.insertAll(publication, source, spans, isBehind || awaitsRepliesFirst(publication));
+    }
+    if (publication.receivers === 0 && spans === null) this.drops.drop('no_receiver', publication, source);
+  }
+
+  private toThisNode(publication: Publication, topic: Topic, source: Source): void {
+    // The other threads come first, because a local subscriber may take the received packet for itself.
+    const { shards, liveShards } = topic.receivers;
+    const peers = publication.qos === 0 ? shards : liveShards;
+    publication.receivers += shards.length;
+    if (peers.length > 0) this.forwarder.forward(publication, peers, source);
+    this.toThisThread(publication, topic, source);
+  }
+
+  /** Delivers a message to the ordinary subscriptions of this thread. `source` is null if another thread has sent it. */
+  toThisThread(publication: Publication, topic: Topic, source: Source | null): void {
+    const { subscriptions, deniedReaders, deniedLiveReaders } = this.router.subscribers.of(topic);
+    const { count, qos } = publication;
+    publication.receivers += subscriptions.length + deniedReaders;
+    if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
+    if (deniedReaders > 0)
+      this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
+    if (count === 1) deliver(publication, subscriptions, source);
+    else deliverBurst(publication, subscriptions, source, this.parts);
+  }
+
+  /** Lets each group choose a member. A QoS 2 message is inserted for all of them, and marked, in one transaction. */
+  private toGroups(publication: Publication, groups: readonly TopicGroup[], source: Source): void {
+    const isMarked = publication.markAttachment !== 0;
+    if (isMarked) this.inserts.gathering = publication;
+    for (const group of groups) this.shared.deliver(publication, group, source);
+    if (isMarked) this.inserts.gathering = null;
+  }
+
+  private toGroup(publication: Publication, source: Source): void {
+    const { groups, hasAllGroups } = publication.topic!.receivers;
+    const group = groups.find(({ key }) => key === publication.group!.key);
+    if (group !== undefined) this.shared.deliver(publication, group, source);
+    else if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
+    // A store keeps its returned message until this node knows whether the group has ended.
+    else if (publication.kind.isRepeatedBySource && !hasAllGroups) publication.refuse(FAILURE.UNAVAILABLE);
+  }
+
+  /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */
+  private toTaps(publication: Publication, source: Source): void {
+    const topic = publication.topic!;
+    for (const { clientId, storesQos0, receive } of this.taps.of(topic)) {
+      publication.origin ??= this.taps.encode(source.origin);
+      if (clientId === source.clientId) continue;
+      if (receive !== undefined) receive(publication.compactCopy());
+      else if (storesQos0 && publication.qos === 0 && !topic.isReserved)
+        this.inserts.insertTapped(publication, source, clientId);
+      else continue;
+      publication.receivers++;
+    }
+  }
+
+  private retain(publication: Publication, source: Source): void {
+    if (isFencedWill(publication)) return this.cluster!.fence.retainWill(publication, source);
+    if (!publication.kind.isWill) publication.stamp = source.stampFor(publication.topicBytes);
+    this.retains.set(publication, source);
+  }
+
+  /** Applies a new assignment of tenants to store threads. Pending calls to a tenant's previous store end in `onLost`. */
+  onTenantsMoved(places: StorePeers): void {
+    const { caller, stores } = this.router;
+    for (const store of this.router.moveTenants(places)) {
+      const hasMoved = (tenant: Tenant) => !stores.isOfTenant(store, tenant) && tenant.retainStore !== store;
+      caller.giveUp(store, (_, call) => call instanceof AckCall && hasMoved(call.tenant), STORE_LOSS.MOVED);
+    }
+  }
+}
+
+/** Returns true for a retained will that a newer connection of its client may have superseded (contract/fence.ts). */
+function isFencedWill({ kind, stamp }: Publication): boolean {
+  return stamp !== null && kind.isWill;
+}
+
+/** Returns true for a will whose retained store had no majority. It is queued when its source repeats it. */
+function isRepeatedLater(publication: Publication): boolean {
+  return isFencedWill(publication) && publication.status === STATUS.NO_QUORUM;
+}
+
+/**
+ * Returns true if a message's insert must follow its other replies. A marked message is never published again, so it must
+ * first be retained and reach the transient receivers. A will is queued only if the retained store finds it not superseded.
+ */
+function awaitsRepliesFirst(publication: Publication): boolean {
+  if (publication.waits === 0) return false;
+  return publication.markAttachment !== 0 || (isFencedWill(publication) && !publication.kind.isRetainedFirst);
+}

@@ -1,0 +1,204 @@
+import type { ByteReader } from '../../base/bytes.js';
+import { STATUS, type Status } from '../../contract/contract.js';
+import { DELAYED_ADDRESS } from '../../contract/delayed.js';
+import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
+import { INSERT_RESULT, type InsertResult } from '../../contract/inbox.js';
+import { hasInserted, type Inserted, insertTarget, readInserted } from '../../contract/inbox-messages.js';
+import type { EncodedSpans } from '../../contract/spans.js';
+import { AMOUNT } from '../../tenants/tenants.js';
+import { partOf } from '../message/burst.js';
+import type { Drops } from '../message/drops.js';
+import { FAILURE, overQuota } from '../message/failure.js';
+import type { DeferredInsert, Publication } from '../message/publication.js';
+import type { Source, StoreRoute } from '../message/source.js';
+import type { InboxTarget } from '../message/subscriber.js';
+import { quotaReached } from '../message/tenant.js';
+import { lossOf, type StoreLoss } from '../peers/store-loss.js';
+import { AckCall } from './ack-call.js';
+import type { QueueGates } from './queue-gates.js';
+
+/** The part of `Inserts` that its calls use. */
+export interface InsertSender {
+  readonly drops: Drops;
+  readonly gates: QueueGates;
+  send(publication: Publication, call: InsertCall): void;
+  onRefused(call: InsertCall): void;
+  onInserted(call: InsertCall, takesBursts: boolean): void;
+  /** Logs that a session's queue has dropped a message. Returns true if the publisher is to be told. */
+  onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean;
+}
+
+function dropReasonOf(insertResult: number): DropReason {
+  if (insertResult === INSERT_RESULT.GONE) return 'session_gone';
+  return insertResult === INSERT_RESULT.DROPPED_OLDEST ? 'displaced' : 'queue_full';
+}
+
+const NO_TARGETS: readonly never[] = [];
+
+/** Inserts a message into the queues of stored sessions. */
+export class InsertCall extends AckCall implements DeferredInsert {
+  /** The attachment in whose session the QoS 2 packet id is marked as received, or 0. */
+  readonly mark: number;
+  /** The keys within which the message goes to every stored session with a matching non-shared subscription, or null. */
+  spans: EncodedSpans | null;
+  targets: readonly InboxTarget[] = NO_TARGETS;
+  route: StoreRoute | undefined;
+  /** The store thread to which the request was last sent. */
+  store = 0;
+  protected readonly sender: InsertSender;
+
+  constructor(
+    sender: InsertSender,
+    publication: Publication,
+    publisher: Source,
+    mark: number,
+    spans: EncodedSpans | null,
+  ) {
+    super(sender.drops, publication, publisher);
+    this.sender = sender;
+    this.mark = mark;
+    this.spans = spans;
+    this.route = publisher.storeRoute;
+  }
+
+  /** Adds a session that is addressed by name. It must be called before `send`. */
+  add(target: InboxTarget): this {
+    this.targets = [...this.targets, target];
+    if (target.storedQueue !== undefined) target.storedQueue.pendingShared++;
+    return this;
+  }
+
+  /**
+   * Returns the attachment that must still hold its session for the store to accept the message, or 0 for no such
+   * check.
+   */
+  get requiredAttachment(): number {
+    return this.publication.kind.isWill ? 0 : this.publisher.attachment;
+  }
+
+  /** True if the message would be sent again after NO_QUORUM, and nothing would stop ranges from storing it twice. */
+  get waits(): boolean {
+    return (
+      !this.publisher.supportsReasonCodes && this.mark === 0 && !this.publication.kind.isRepeatedBySource
+    );
+  }
+
+  /** Returns the publisher's client id, which the store needs for No Local. */
+  get sourceName(): string {
+    return this.publisher.clientId;
+  }
+
+  /** True if the message already counts against the quota, as one does that a member has returned to its group. */
+  private get isCounted(): boolean {
+    return this.publication.kind.isExemptFromQuota || this.publisher.isExemptFromQuota;
+  }
+
+  /** Returns the flags of NO_ROOM. */
+  get noCapacity(): number {
+    const noCapacity = this.tenant.account?.noCapacity ?? 0;
+    return noCapacity === 0 || this.isCounted ? 0 : noCapacity;
+  }
+
+  send(): void {
+    const hasReceivers = this.spans !== null || this.targets.length > 0;
+    if (hasReceivers && !this.isCounted && this.tenant.account?.hasCapacityFor(AMOUNT.QUEUED_BYTES) === false)
+      this.dropReceivers();
+    this.sender.send(this.publication, this);
+  }
+
+  /** Refuses the message as a full queue would. The call is still made, because it may carry a mark and keeps the order. */
+  private dropReceivers(): void {
+    const { publisher, publication } = this;
+    this.releasePendingShared();
+    this.targets = NO_TARGETS;
+    this.spans = null;
+    for (let left = publication.count; left > 0; left--) this.tenant.account!.countRefusal();
+    this.drops.drop('queue_quota', publication, publisher);
+    publication.refuse(overQuota(quotaReached('queuedBytes')));
+  }
+
+  /** Stops counting the message as pending for the chosen members. It counts as in flight once the inbox pushes it. */
+  private releasePendingShared(): void {
+    for (const { storedQueue } of this.targets) if (storedQueue !== undefined) storedQueue.pendingShared--;
+  }
+
+  drop(): void {
+    this.releasePendingShared();
+  }
+
+  protected override fail(reason: StoreLoss): void {
+    this.releasePendingShared();
+    super.fail(reason);
+  }
+
+  override onReply(status: Status, body: ByteReader): void {
+    if (status !== STATUS.OK) this.sender.onRefused(this);
+    if (this.endsConnection(status)) return this.fail(lossOf(status));
+    if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
+    if (status === STATUS.OK) this.onInserted(body);
+    super.onReply(status, body);
+  }
+
+  private onInserted(body: ByteReader): void {
+    for (let index = 0; hasInserted(body); index++) {
+      const { receivers, dropped, named } = readInserted(body);
+      this.publication.receivers += receivers;
+      if (dropped > 0) this.onDropped(dropped, named, index);
+    }
+    this.sender.onInserted(this, body.remaining > 0);
+  }
+
+  /**
+   * Counts the sessions that dropped the message at `index` of the publication, or an older one. Only a drop of that
+   * message is reported to the publisher.
+   */
+  protected onDropped(dropped: number, named: Inserted['named'], index: number): void {
+    const { sender, publication, tenant } = this;
+    for (const { clientId, result } of named) {
+      const isGone = result === INSERT_RESULT.GONE;
+      if (!isGone && sender.gates.has(tenant.name, clientId)) this.awaitCapacity(clientId, result);
+      if (result === INSERT_RESULT.OVERFLOWED) continue;
+      this.drops.drop(dropReasonOf(result), partOf(publication, index), clientId);
+      if (!isGone && sender.onQueueFull(tenant.name, clientId, result)) publication.refuseForFullQueue(index);
+    }
+    this.drops.count('queue_full', dropped - named.length);
+  }
+
+  /** Keeps a client from being acknowledged while a sink or a queue with `whenFull: wait` is full. */
+  private awaitCapacity(clientId: string, result: InsertResult): void {
+    const { sender, publication, publisher } = this;
+    // A range below version 9 gives other results, and cannot be asked for room.
+    const closesGate = result === INSERT_RESULT.OVERFLOWED || result === INSERT_RESULT.OVER_BUDGET;
+    const gate = closesGate ? sender.gates.close(this.tenant.name, clientId) : undefined;
+    if (!publisher.canWait) return;
+    if (result === INSERT_RESULT.OVERFLOWED) gate!.withhold(publication, publisher);
+    // This closes the connection, as a full disk does.
+    else publication.refuse(FAILURE.UNAVAILABLE);
+  }
+}
+
+const DELAYED_TARGETS = [insertTarget({ clientId: DELAYED_ADDRESS, qos: 1 })];
+
+/** Stores the Envelope of a delayed message (contract/delayed.ts). */
+export class DelayedCall extends InsertCall {
+  constructor(sender: InsertSender, publication: Publication, publisher: Source) {
+    super(sender, publication, publisher, publication.markAttachment, null);
+    this.targets = DELAYED_TARGETS;
+  }
+
+  /** A connection detaches without waiting for its QoS 0 messages. */
+  override get requiredAttachment(): number {
+    return this.publication.qos === 0 ? 0 : super.requiredAttachment;
+  }
+
+  /** The quota of queued bytes applies when the message is due. */
+  override send(): void {
+    this.sender.send(this.publication, this);
+  }
+
+  protected override onDropped(_dropped: number, named: Inserted['named']): void {
+    const reason = named[0]!.result === INSERT_RESULT.GONE ? 'delay_unsupported' : 'delayed_limit';
+    this.drops.drop(reason, this.publication, this.publisher);
+    this.publication.refuse(overQuota(DROP_TEXTS[reason]));
+  }
+}

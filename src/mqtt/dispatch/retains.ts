@@ -1,0 +1,113 @@
+import type { ByteReader } from '../../base/bytes.js';
+import { OP, STATUS, type Status } from '../../contract/contract.js';
+import { DROP_TEXTS } from '../../contract/drops.js';
+import { Message } from '../../contract/message.js';
+import { readExceededQuota, SET_BY, writeRetain } from '../../contract/retain.js';
+import type { Drops } from '../message/drops.js';
+import { overQuota } from '../message/failure.js';
+import type { Publication } from '../message/publication.js';
+import { NO_SOURCE, type Source } from '../message/source.js';
+import { quotaReached } from '../message/tenant.js';
+import type { Call } from '../peers/caller.js';
+import type { Router } from '../routing/router.js';
+import { AckCall, countRefusal } from './ack-call.js';
+
+/** Sends the RETAIN_SET requests of a thread. */
+export class Retains {
+  /** The number of requests that were sent. */
+  sentCount = 0;
+  /** The steps that have retained their messages and not dispatched them yet. The next flush takes them. */
+  readonly undispatched = new Set<{ onDispatched: (() => void) | null }>();
+  readonly drops: Drops;
+  private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
+  private readonly wallMs: () => number;
+  /** Serves all QoS 0 messages without a stamp. */
+  private readonly qos0Call: Qos0RetainCall;
+  private readonly message = new Message();
+
+  constructor(router: Retains['router'], drops: Drops, wallMs: () => number) {
+    this.router = router;
+    this.drops = drops;
+    this.wallMs = wallMs;
+    this.qos0Call = new Qos0RetainCall(drops, NO_SOURCE);
+  }
+
+  /** Retains a message, and counts the reply in `waits` if its source awaits it. */
+  set(publication: Publication, source: Source): void {
+    if (publication.qos > 0 || source.awaitsStoresAtQos0) {
+      publication.waits++;
+      new RetainCall(this, publication, source).send();
+    } else if (publication.stamp === null) this.send(publication, this.qos0Call);
+    else this.send(publication, new Qos0RetainCall(this.drops, source));
+  }
+
+  send(publication: Publication, call: Call, setBy: number = SET_BY.CLIENT): void {
+    const { caller, retainedPrefixes } = this.router;
+    const { stamp, deduplicationId } = publication;
+    const { name, retainStore, account } = publication.topic!.tenant;
+    const message = publication.toMessage(this.message);
+    message.origin = null;
+    if (message.payload.length > 0) retainedPrefixes?.add(name, message.topic);
+    const fence = stamp === null ? undefined : { stamp, setBy, sentMs: this.wallMs() };
+    writeRetain(
+      caller.begin(OP.RETAIN_SET, call),
+      name,
+      message,
+      deduplicationId,
+      account?.policy.quotas,
+      fence,
+    );
+    // The store must get this before this turn's other frames: a confirmed change of routes may trigger a retained lookup.
+    caller.sendAhead(retainStore);
+    this.sentCount++;
+  }
+}
+
+class RetainCall extends AckCall {
+  private readonly retains: Retains;
+
+  constructor(retains: Retains, publication: Publication, publisher: Source) {
+    super(retains.drops, publication, publisher);
+    this.retains = retains;
+  }
+
+  /** After LIMIT, the message is still delivered. Only a publisher with reason codes learns that it is not retained. */
+  override onReply(status: Status, body: ByteReader): void {
+    if (status === STATUS.GONE) {
+      countRefusal(this.drops, status);
+      this.publisher.onSuperseded();
+      return this.publisher.settle(this.publication);
+    }
+    if (status === STATUS.LIMIT) {
+      this.countDrop(status);
+      const quota = readExceededQuota(body);
+      if (quota !== undefined) this.tenant.account?.countRefusal();
+      this.publication.refuse(overQuota(quota === undefined ? DROP_TEXTS.retain_limit : quotaReached(quota)));
+    }
+    super.onReply(status === STATUS.LIMIT ? STATUS.OK : status, body);
+  }
+
+  send(): void {
+    this.retains.send(this.publication, this);
+  }
+}
+
+/** The call for a retained QoS 0 message, whose publisher does not wait. */
+class Qos0RetainCall implements Call {
+  private readonly drops: Drops;
+  private readonly publisher: Source;
+
+  constructor(drops: Drops, publisher: Source) {
+    this.drops = drops;
+    this.publisher = publisher;
+  }
+
+  onReply(status: Status): void {
+    if (status !== STATUS.OK) countRefusal(this.drops, status);
+    if (status === STATUS.GONE) this.publisher.onSuperseded();
+  }
+
+  onLost(): void {
+    countRefusal(this.drops, STATUS.UNAVAILABLE);
+  }
+}

@@ -1,0 +1,50 @@
+import { REASON } from '../../codec/codec.js';
+import { STATUS, type Status } from '../../contract/contract.js';
+
+/** The reason why a message cannot be acknowledged as a success. */
+export interface Failure {
+  /** The answer to a thread or a node that has sent the message. */
+  readonly status: Status;
+  /** The reason code that refuses the message for good. If it is null, the client is disconnected and sends it again. */
+  readonly reasonCode: number | null;
+  /** Names the quota or the limit that has refused the message. */
+  readonly reasonString: string | null;
+}
+
+function failure(
+  status: Status,
+  reasonCode: number | null = null,
+  reasonString: string | null = null,
+): Failure {
+  return { status, reasonCode, reasonString };
+}
+
+export const FAILURE = {
+  /** A queue is full. The other receivers have the message. */
+  FULL: failure(STATUS.FULL, REASON.quotaExceeded),
+  /** A store or a link has not taken the message. */
+  UNAVAILABLE: failure(STATUS.UNAVAILABLE),
+  /** The store has no majority, and the source must try again. */
+  NO_QUORUM: failure(STATUS.NO_QUORUM),
+  /** A newer connection of its client has made a will void. */
+  SUPERSEDED: failure(STATUS.GONE),
+  /** The shared group has no member of the kind that the source has requested. */
+  NO_MEMBER: failure(STATUS.LIMIT),
+  /** The source must store the message itself, for `GroupRequest.member`. */
+  NAMED: failure(STATUS.NAMED),
+} as const;
+
+/** Returns the failure of a message that a quota or a limit has refused. */
+export function overQuota(reasonString: string): Failure {
+  return failure(STATUS.FULL, REASON.quotaExceeded, reasonString);
+}
+
+/** Returns the failure of a PUBLISH that is refused before it is routed. */
+export function refusalWith(reasonCode: number): Failure {
+  return failure(STATUS.UNAVAILABLE, reasonCode);
+}
+
+/** Returns the failure for a reply other than OK. A client is told of a missing majority as of a full queue. */
+export function failureOf(status: Status): Failure {
+  return status === STATUS.FULL || status === STATUS.NO_QUORUM ? FAILURE.FULL : FAILURE.UNAVAILABLE;
+}

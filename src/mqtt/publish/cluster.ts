@@ -1,0 +1,52 @@
+import type { ReceiveMemory } from '../../transport/receive-memory.js';
+import type { ClusterOutput, Dispatcher } from '../dispatch/dispatcher.js';
+import { Egress } from '../dispatch/egress.js';
+import { Fence, type FenceOptions } from '../dispatch/fence.js';
+import type { Remote } from '../peers/remote.js';
+import { Ingress } from './ingress.js';
+
+/** The thread as the parts of a cluster see it. */
+export interface ClusterOptions extends Pick<FenceOptions, 'monotonicMs' | 'atNextTick' | 'isDraining'> {
+  readonly remote: Remote;
+  readonly memory: ReceiveMemory;
+  /** Returns whether a ring to another thread of this node is full. */
+  readonly isCongested: () => boolean;
+}
+
+/** The parts of an mqtt thread that a standalone node does not have. */
+export class Cluster implements ClusterOutput {
+  readonly remote: Remote;
+  readonly egress: Egress;
+  readonly ingress: Ingress;
+  readonly fence: Fence;
+  private readonly dispatcher: Dispatcher;
+
+  /** Connects the dispatcher to the other nodes, and makes the router's cache depend on its lease. */
+  constructor(dispatcher: Dispatcher, { remote, memory, isCongested, ...thread }: ClusterOptions) {
+    const { router, drops, retains, deduplicationIds, wallMs } = dispatcher;
+    this.dispatcher = dispatcher;
+    this.remote = remote;
+    this.egress = new Egress(remote, router, drops, wallMs, thread.monotonicMs);
+    this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
+    this.fence = new Fence({ router, drops, retains, deduplicationIds, ...thread });
+    dispatcher.cluster = this;
+    router.cacheLease.watch(thread.monotonicMs);
+  }
+
+  tick(nowMs: number): void {
+    this.egress.tick();
+    this.fence.tick(nowMs);
+  }
+
+  /** Sends the messages that have waited for a link, which has drained, was replaced or is gone. */
+  onLinkDrained(peer: number): void {
+    this.egress.onDrained(peer);
+    this.dispatcher.shared.onLinkDrained(peer);
+  }
+
+  /** Forgets both directions of the link to a node that is lost. */
+  lose(peer: number): void {
+    this.egress.lose(peer);
+    this.ingress.lose(peer);
+  }
+}

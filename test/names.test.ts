@@ -7,7 +7,7 @@ import { ByteReader } from '../src/base/bytes.js';
 import { ERRORS } from '../src/base/errors.js';
 import { CounterBlock } from '../src/base/metrics.js';
 import { commandLine } from '../src/cli/command-line.js';
-import { configMarkdown } from '../src/config/keys.js';
+import { listedRows } from '../src/config/keys.js';
 import { Message, readMessage } from '../src/contract/message.js';
 import { readPublishTenant } from '../src/contract/shard.js';
 import { type CollectedMetric, collectFamilies } from '../src/control/metrics.js';
@@ -21,6 +21,7 @@ import { SysTopics } from '../src/ops/monitor/sys-topics.js';
 import { queueMetrics } from '../src/ops/queues/metrics.js';
 import { kvMetrics } from '../src/ops/storage/metrics.js';
 import { tenantMetrics } from '../src/ops/tenants/metrics.js';
+import { configReference, paragraphsOf } from './config-reference.js';
 import { parseSource, type SyntaxNode } from './tidy/source-tree.js';
 
 /**
@@ -139,10 +140,20 @@ it('names that others program against are those of docs/names.md', async () => {
 });
 
 it.each([
-  ['configuration.md', configMarkdown],
+  ['configuration.md', configReference],
   ['metrics.md', metrics],
 ])('the list in docs/%s is that of the program', async (name, list) => {
   const page = new URL(name, PAGE);
-  const [head, , tail] = readFileSync(page, 'utf8').split(/(?<=:begin -->)\n|\n(?=<!-- \w+:end)/);
-  await expect([head, list(), tail].join('\n'), DIFFERS).toMatchFileSnapshot(fileURLToPath(page));
+  const [head, present, tail] = readFileSync(page, 'utf8').split(/(?<=:begin -->)\n|\n(?=<!-- \w+:end)/);
+  await expect([head, list(present!), tail].join('\n'), DIFFERS).toMatchFileSnapshot(fileURLToPath(page));
+});
+
+it('the entry of a key says what happens at its limit, and what 0 means', () => {
+  const entries = paragraphsOf(readFileSync(new URL('configuration.md', PAGE), 'utf8'));
+  const incomplete = listedRows().filter(({ key, type, meaning }) => {
+    const notes = entries.get(key)?.slice(1).join(' ') ?? '';
+    const takesZero = /(?<!each )a whole number 0 to/.test(type);
+    return (key.endsWith('Max') && notes === '') || (takesZero && !/\b0\b/.test(`${meaning} ${notes}`));
+  });
+  expect(incomplete.map(({ key }) => key)).toEqual([]);
 });

@@ -1,5 +1,6 @@
 import { InvalidArgumentError } from 'commander';
 import { ShoalError } from '../base/errors.js';
+import { EXAMPLES, parseAmount, unitOf } from '../base/units.js';
 
 /** Parses the arguments and the standard input of commands. */
 
@@ -11,6 +12,17 @@ import { ShoalError } from '../base/errors.js';
 export function wholeNumber(words: string): number {
   if (!/^\d{1,15}$/.test(words)) throw new InvalidArgumentError('It takes a whole number.');
   return Number(words);
+}
+
+/**
+ * Parses a number of bytes, which may have a unit.
+ *
+ * @throws InvalidArgumentError.
+ */
+export function byteCount(words: string): number {
+  const bytes = parseAmount(words, 'bytes');
+  if (bytes !== undefined && Number.isSafeInteger(bytes)) return bytes;
+  throw new InvalidArgumentError(`It takes a whole number, or ${EXAMPLES.bytes}.`);
 }
 
 const UNIT_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
@@ -32,11 +44,12 @@ export function durationSeconds(words: string): number {
  * @throws InvalidArgumentError.
  */
 export function addRule(entry: string, rules: Readonly<Record<string, number>> = {}): Record<string, number> {
-  const [, name, digits] = /^([A-Za-z]+)=(-?\d+(?:\.\d+)?)$/.exec(entry) ?? [];
-  if (name === undefined)
+  const [, name = '', digits, suffix] = /^([A-Za-z]+)=(-?\d+(?:\.\d+)?)([A-Za-z]*)$/.exec(entry) ?? [];
+  const value = suffix ? parseAmount(digits + suffix, unitOf(name)) : Number(digits);
+  if (name === '' || value === undefined)
     throw new InvalidArgumentError('It takes RULE=NUMBER; "shoalmq kv rules" lists them.');
   if (Object.hasOwn(rules, name)) throw new InvalidArgumentError('That rule is named twice.');
-  return { ...rules, [name]: Number(digits) };
+  return { ...rules, [name]: value };
 }
 
 /**

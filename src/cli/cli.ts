@@ -12,6 +12,7 @@ import { report } from './report.js';
  * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
  * | node-requests.ts | finds the node's administration port, and asks for confirmation |
  * | announcement.ts | the lines that `start` prints when the node is ready |
+ * | help-groups.ts | the tasks under which `--help` lists the commands |
  * | suggestions.ts | "did you mean" hints for wrong arguments |
  * | prompt.ts, report.ts, signals.ts, arguments.ts | password input, error output, shutdown signals, argument parsers |
  *

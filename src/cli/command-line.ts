@@ -3,6 +3,7 @@ import { Command } from 'commander';
 import { openAuth } from '../auth/io/open-auth.js';
 import { ShoalError } from '../base/errors.js';
 import { packageVersion } from '../base/io/version.js';
+import { amountWord, unitOf } from '../base/units.js';
 import { assertSecureCluster, assertSecureRpc, readClusterKeys, readTls } from '../config/cluster.js';
 import {
   type Config,
@@ -10,6 +11,7 @@ import {
   ignoredValues,
   overriddenDataDir,
   queueCaps,
+  sectionsLeftOff,
   withoutSecrets,
 } from '../config/config.js';
 import { contradictions } from '../config/contradictions.js';
@@ -40,7 +42,8 @@ import { addStorageCommands } from './commands/storage.js';
 import { addTenantCommands } from './commands/tenants.js';
 import { addTraceCommand } from './commands/trace.js';
 import { addUserCommands } from './commands/users.js';
-import { type ConfigOptions, configOf, print, withConfig } from './node-requests.js';
+import { groupByTask } from './help-groups.js';
+import { type ConfigOptions, configOf, print, unloadedFileHint, withConfig } from './node-requests.js';
 import { askTwice, readLine } from './prompt.js';
 import { report } from './report.js';
 import { stopOnSignal } from './signals.js';
@@ -53,6 +56,8 @@ Keys come from a YAML file, then from the environment, then from --set; the late
   $ shoalmq start --config shoalmq.yaml
   $ shoalmq start --set listeners.tcp.port=1884 --set node.dataDir=/var/lib/shoalmq
   $ SHOALMQ_LISTENERS__TCP__PORT=1884 shoalmq start
+
+Sizes and times take units, as in --set limits.packetBytesMax=10MB --set limits.sessionExpirySecondsMax=30d.
 
 To serve other machines, give clients passwords (or let everybody in with auth.anonymous=true):
 
@@ -75,10 +80,13 @@ function withSuggestion(complaint: string, write: (text: string) => void): void 
 }
 
 function warningsOf({ config: file, set }: ConfigOptions, config: Config): string[] {
+  const hint = unloadedFileHint(file);
   return [
+    ...(hint === undefined ? [] : [hint]),
     ...ignoredValues(file),
     ...overriddenDataDir({ file, env: process.env }, config),
     ...contradictions(config),
+    ...sectionsLeftOff({ file, set, env: process.env }, config),
     ...queueCaps({ file, set, env: process.env }, config),
   ];
 }
@@ -114,9 +122,17 @@ async function start(options: ConfigOptions): Promise<void> {
 
 // -- check-config, config-keys -----------------------------------------------------------------------------
 
-async function checkConfig(options: ConfigOptions): Promise<void> {
+function withUnit(key: unknown, value: unknown): unknown {
+  if (typeof value !== 'number') return value;
+  const word = amountWord(value, unitOf(String(key)));
+  return /^\d+$/.test(word) ? value : word;
+}
+
+async function checkConfig(options: ConfigOptions & { units?: true }): Promise<void> {
   const config = configOf(options);
-  process.stdout.write(yaml().stringify(withoutSecrets(config)));
+  // Scripts read the numbers, so a pipe gets units only on request.
+  const hasUnits = options.units ?? process.stdout.isTTY;
+  process.stdout.write(yaml().stringify(withoutSecrets(config), hasUnits ? withUnit : null));
   for (const text of warningsOf(options, config)) process.stderr.write(`warning: ${text}\n`);
   assertSecure(config);
   assertSecureCluster(config);
@@ -186,6 +202,7 @@ export function commandLine(): Command {
     .configureOutput({ outputError: withSuggestion })
     .action(start);
   withConfig(program.command('check-config').description('check the configuration and print it as YAML'))
+    .option('--units', 'print sizes and times as 2GiB and 30d; this is the default on a terminal')
     .addHelpText(
       'after',
       '\nPrints every key in effect, including defaults. If "start" would refuse it, says why and exits with 1.',
@@ -195,7 +212,7 @@ export function commandLine(): Command {
   program
     .command('config-keys')
     .description('list every configuration key with its default and meaning')
-    .option('--markdown', 'as the table of docs/configuration.md')
+    .option('--markdown', 'as a Markdown table')
     .action(configKeys);
   addStatusCommand(program);
   addClientCommands(program);
@@ -238,5 +255,6 @@ A running broker reads changes within seconds.`,
     .description('print the version')
     .action(() => print(packageVersion()));
   acceptSynonyms(program);
+  groupByTask(program);
   return program;
 }

@@ -1,4 +1,5 @@
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
 import { createInterface } from 'node:readline/promises';
 import { type Command, Option } from 'commander';
 import type { AdminPort } from '../api/io/client.js';
@@ -36,6 +37,12 @@ export function configOf({ config, set }: ConfigOptions): Config {
   return loadConfig({ file: config, set, env: process.env });
 }
 
+/** Returns a hint if no file is named although the current folder has one. Loading it would change existing setups. */
+export function unloadedFileHint(file: string | undefined): string | undefined {
+  if (file !== undefined || !existsSync('shoalmq.yaml')) return undefined;
+  return 'shoalmq.yaml in this folder is not loaded; name it with --config shoalmq.yaml, or in SHOALMQ_CONFIG';
+}
+
 /** Adds the options that select a node to a command. */
 export function withNodeOptions(command: Command): Command {
   return withConfig(command)
@@ -48,7 +55,7 @@ export function withNodeOptions(command: Command): Command {
 
 /** Returns the administration port that the options select. */
 export function portOf(options: NodeRequestOptions): AdminPort {
-  const port = findAdmin(configOf(options), options);
+  const port = findAdmin(configOf(options), options, unloadedFileHint(options.config));
   return options.group === undefined ? port : ofGroup(port, options.group);
 }
 

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { RESPONSE_FORMATS } from '../auth/chain/settings.js';
+import { EXAMPLES, unitOf } from '../base/units.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 import { text, whole, withFacts } from './values.js';
 
@@ -112,10 +113,14 @@ export const rightsLinks = chainOf(
 export function linkErrors(key: string, source: string, { issues }: z.ZodError): string {
   const placeOf = (path: readonly PropertyKey[]) =>
     path.map(step => (typeof step === 'number' ? `[${step}]` : `.${shownKey(String(step))}`)).join('');
-  const textOf = (issue: z.core.$ZodIssue) =>
-    issue.code === 'unrecognized_keys'
-      ? `Unrecognized key: ${issue.keys.map(name => JSON.stringify(shownKey(name))).join(', ')}`
-      : issue.message;
+  const textOf = (issue: z.core.$ZodIssue) => {
+    if (issue.code === 'unrecognized_keys')
+      return `Unrecognized key: ${issue.keys.map(name => JSON.stringify(shownKey(name))).join(', ')}`;
+    const unit = issue.path.length === 2 ? unitOf(String(issue.path[1])) : 'count';
+    return unit === 'count'
+      ? issue.message
+      : `${issue.message}; it takes ${EXAMPLES[unit]}, within its range`;
+  };
   return issues.map(issue => `${key}${placeOf(issue.path)} (from ${source}): ${textOf(issue)}`).join('; ');
 }
 

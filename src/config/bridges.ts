@@ -78,7 +78,7 @@ const keys = z.strictObject({
   clientId: optional('client id at the other broker; by default node.name or cluster.env, a dot and NAME'),
   username: optional('user name at the target'),
   password: secret(optional('password at the target')),
-  passwordFile: file('file holding that password'),
+  passwordFile: file('file holding the password at the target'),
   caFile: file("authorities of the target's certificate, PEM; by default those of Node.js"),
   caDir: file('folder with further authorities under hashed names, such as /etc/ssl/certs'),
   certFile: file('client certificate, PEM'),
@@ -87,7 +87,7 @@ const keys = z.strictObject({
   serverName: optional("name for SNI and for the check of the certificate; by default the url's host"),
   alpn: text.max(255).optional().describe('protocol name that TLS offers'),
   cleanStart: flag(false, 'keep no session at the other broker'),
-  sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff, 'expiry of that session (MQTT 5)'),
+  sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff, 'expiry of the session at the other broker (MQTT 5)'),
   keepAliveSeconds: whole(30, 1, 65_535, 'interval of pings, and of checks of an idle sink'),
   bridgeFlag: flag(true, 'tell the other broker that this client is a bridge'),
   notifications: choice(
@@ -97,7 +97,7 @@ const keys = z.strictObject({
   ),
   notificationTopic: publishable
     .optional()
-    .describe('topic of that state; by default $SYS/broker/connection/CLIENT_ID/state'),
+    .describe('topic of the notifications; by default $SYS/broker/connection/CLIENT_ID/state'),
   inflightMax: whole(100, 1, 65_535, 'unacknowledged messages in each direction'),
   queueWhileDisconnected: flag(true, 'keep outgoing messages while the target is away'),
   queueMessagesMax: optionalWhole(
@@ -111,11 +111,15 @@ const keys = z.strictObject({
     'bytes of outgoing messages that may wait; by default 1 GiB, and more while the disk has room if no limit is set',
   ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'the message that a full queue drops'),
-  packetBytesMax: whole(268_435_460, 128, 268_435_460, 'larger outgoing packets are dropped'),
+  packetBytesMax: whole(268_435_460, 128, 268_435_460, 'largest outgoing packet; larger ones are dropped'),
   reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest wait before a reconnect'),
   reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest wait before a reconnect'),
   durable: flag(true, 'a sink has a stored queue; false: each node sends its own messages from memory'),
-  whenFull: choice(WHEN_FULL, 'refuse', 'wait: a full sink withholds the acknowledgements of its publishers'),
+  whenFull: choice(
+    WHEN_FULL,
+    'refuse',
+    'a full sink drops new messages (refuse), or withholds the acknowledgements of its publishers (wait)',
+  ),
   storeQos0: flag(false, "a sink's queue also stores messages with QoS 0"),
   deadLetterTopic: publishable
     .optional()
@@ -125,7 +129,7 @@ const keys = z.strictObject({
     900_000,
     1024,
     2 ** 26,
-    'bytes of such a batch, counting 256 for each message in addition',
+    'bytes in one batch of a sink, counting 256 for each message in addition',
   ),
   timeoutMs: whole(30_000, 100, 3_600_000, "time that a sink's target has for a batch"),
   lingerMs: whole(0, 0, 3_600_000, 'time that a message may wait for a fuller batch'),
@@ -148,13 +152,13 @@ const keys = z.strictObject({
   statement: text
     .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
     .optional()
-    .describe('SQL that reads the relation batch, in place of the INSERT into that table'),
+    .describe('SQL that reads the relation batch, in place of the INSERT into the table'),
   format: choice(
     ['json', 'ndjson', 'lines'],
     'json',
     'the body of an HTTP request; lines has only the payloads',
   ),
-  gzip: flag(false, 'compress that body'),
+  gzip: flag(false, 'compress the body of an HTTP request'),
   headers: withFacts({ isSecret: true, holds: 'items' }, headers)
     .optional()
     .describe('further headers of HTTP requests'),

@@ -1,5 +1,6 @@
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
@@ -19,11 +20,13 @@ import {
   resolveQueueSettings,
 } from './queue-settings.js';
 import { queueErrors } from './queues.js';
+import { withAmounts, withReadFields } from './readings.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
 import { configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
+import { unusedSections } from './unused-sections.js';
 import type { KeyFacts } from './values.js';
 
 /**
@@ -38,12 +41,14 @@ import type { KeyFacts } from './values.js';
  * | queues.ts | the keys of a queue |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
+ * | readings.ts | reads amounts such as `2GiB`, and the fields inside lists |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |
  * | listener-checks.ts | the rules between the keys of the listeners |
  * | reload.ts | which changes a running node can take, and which need a restart |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
  * | contradictions.ts | warnings about settings that defeat each other |
+ * | unused-sections.ts | warnings about sections that have keys, but are off by default |
  * | services.ts | the modules that this node runs, and their effect on other keys |
  * | cluster.ts | the cluster's addresses, keys and certificates, with their security checks |
  * | mosquitto-conf.ts | parses a mosquitto.conf into its listeners, each with its security settings |
@@ -55,8 +60,8 @@ import type { KeyFacts } from './values.js';
  * certificate, a broker that nobody could connect to) are checked last.
  *
  * Invariants
- * - A `Config` is plain data that structured clone can carry to threads. Except under `threads` and in
- *   `admin.port`, no value is still `auto`.
+ * - A `Config` is plain data that structured clone can carry to threads. The hosts, `node.name`, `cluster.enabled` and
+ *   `admin.enabled` are no longer `auto`.
  * - Neither errors nor `withoutSecrets` ever show a secret.
  * - A configuration for an older version keeps working: a key is never renamed or given another meaning.
  * - Every key is read somewhere, which test/tidy.test.ts checks.
@@ -210,16 +215,17 @@ type Outcome = { kind: 'value'; value: unknown } | { kind: 'fault'; text: string
 /** Validates a value. Text can be read in several ways, and the first reading that the key accepts is used. */
 function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
   const { isSecret, holds } = factsOf(leaf.key);
-  for (const reading of readings) {
+  const list = holds === 'items' ? readings.find(Array.isArray) : undefined;
+  const items = list && withReadFields(leaf.schema, list);
+  for (const reading of items ? [...readings, items] : withAmounts(leaf.key, readings)) {
     const parsed = leaf.schema.safeParse(reading);
     if (!parsed.success) continue;
     const error = isSecret ? undefined : textError(holds, String(reading));
     if (error !== undefined) return { kind: 'fault', text: `${leaf.key} (from ${source}) ${error}` };
     return { kind: 'value', value: holds === 'path' ? pathOf(String(parsed.data)) : parsed.data };
   }
-  const links = holds === 'items' && readings.find(Array.isArray);
-  if (links)
-    return { kind: 'fault', text: linkErrors(leaf.key, source, leaf.schema.safeParse(links).error!) };
+  if (items)
+    return { kind: 'fault', text: linkErrors(leaf.key, source, leaf.schema.safeParse(items).error!) };
   const issues = holds === 'items' ? leaf.schema.safeParse(value).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };
@@ -266,11 +272,33 @@ function givenLimitsOf({ limits }: Config, isSet: (key: string) => boolean): Giv
   return Object.fromEntries(Object.entries(limits).filter(([key]) => isSet(`limits.${key}`)));
 }
 
+/** Returns the value that wins for each key of a configuration that has been loaded without errors. */
+function givenByKey(input: ConfigInput): Map<string, Given> {
+  const text = input.file === undefined ? '' : readConfigFile(input.file);
+  return new Map(readGiven(input, text, []).map(entry => [entry.key, entry]));
+}
+
+/** Returns a warning for each section that has keys, but is off only by default. */
+export function sectionsLeftOff(input: ConfigInput, config: Config): string[] {
+  const given = givenByKey(input);
+  const changed = [...given.values()].filter(entry => {
+    const leaf = leafOf(entry.key);
+    const outcome = leaf && check(leaf, entry);
+    if (leaf === undefined || outcome?.kind !== 'value') return false;
+    // Scripts that start several nodes set every port to 0, whether it is opened or not.
+    if (entry.key.endsWith('.port') && outcome.value === 0) return false;
+    return !isDeepStrictEqual(outcome.value, leaf.schema.safeParse(undefined).data);
+  });
+  return unusedSections(
+    config,
+    new Set(given.keys()),
+    changed.map(({ key }) => key),
+  );
+}
+
 /** Returns a warning for each setting that ends the growth of queues. */
 export function queueCaps(input: ConfigInput, config: Config): string[] {
-  const keys = new Set(
-    readGiven(input, input.file === undefined ? '' : readConfigFile(input.file), []).map(({ key }) => key),
-  );
+  const keys = givenByKey(input);
   const warnings = capWarnings(
     givenLimitsOf(config, key => keys.has(key)),
     queueHostOf(config),

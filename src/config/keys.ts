@@ -1,11 +1,12 @@
 import { z } from 'zod';
 import { editDistance } from '../base/edit-distance.js';
+import { amountWord, EXAMPLES, unitOf } from '../base/units.js';
 import { shownKey } from './redaction.js';
 import { configSchema } from './schema.js';
 import { type KeyFacts, statedFacts } from './values.js';
 
 /**
- * The keys of the configuration as a flat list, derived from the schema: for the table of docs/configuration.md, for
+ * The keys of the configuration as a flat list, derived from the schema: for the entries of docs/configuration.md, for
  * `shoalmq config-keys`, and for error messages that say what is allowed.
  */
 
@@ -122,12 +123,15 @@ export function configTable(): Row[] {
   });
 }
 
-/** Returns the table of docs/configuration.md. A standard listener has only the rows in which it differs from a named one. */
+/** Returns the rows for the manual. A standard listener has only those in which it differs from a named one. */
+export function listedRows(): Row[] {
+  const rows = configTable();
+  const cells = new Map(rows.map(row => [row.key, markdownCells(row)]));
+  return rows.filter(({ key }) => key === withAnyName(key) || cells.get(withAnyName(key)) !== cells.get(key));
+}
+
 export function configMarkdown(): string {
-  const rows = new Map(configTable().map(row => [row.key, markdownCells(row)]));
-  const lines = [...rows]
-    .filter(([key, cells]) => key === withAnyName(key) || rows.get(withAnyName(key)) !== cells)
-    .map(([key, cells]) => `| \`${key}\` | ${cells} |`);
+  const lines = listedRows().map(row => `| \`${row.key}\` | ${markdownCells(row)} |`);
   return ['| key | default | takes | meaning |', '| --- | --- | --- | --- |', ...lines].join('\n');
 }
 
@@ -145,7 +149,12 @@ function markdownCells({ default: initial, type, meaning, isLive }: Row): string
 
 /** Describes the values that a key accepts. */
 export function allowedText(leaf: ConfigLeaf): string {
-  return typeText(jsonType(leaf));
+  const json = jsonType(leaf);
+  const unit = unitOf(leaf.key);
+  const range = [json, ...(json.anyOf ?? [])].find(({ type }) => type === 'integer');
+  if (unit === 'count' || range === undefined) return typeText(json);
+  const bounds = `${amountWord(range.minimum!, unit)} to ${amountWord(range.maximum!, unit)}`;
+  return `${typeText(json)}, or ${EXAMPLES[unit]}, from ${bounds}`;
 }
 
 function jsonType(leaf: ConfigLeaf): JsonType {

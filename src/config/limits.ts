@@ -73,7 +73,7 @@ export const LIMITS = {
   ),
   topicBytesMax: perTenant(fixed(whole(4096, 16, 65_535, 'longest topic name or filter'))),
   topicLevelsMax: perTenant(fixed(whole(32, 1, 1024, 'levels in a topic name or filter'))),
-  topicLevelBytesMax: perTenant(fixed(whole(1024, 16, 65_535, 'longest single level'))),
+  topicLevelBytesMax: perTenant(fixed(whole(1024, 16, 65_535, 'longest level of a topic name or filter'))),
   subscriptionsPerSessionMax: perTenant(whole(10_000, 1, 1_000_000, 'subscriptions of one session')),
   filtersPerSubscribeMax: whole(
     1024,
@@ -113,7 +113,7 @@ export const LIMITS = {
     256 * MIB,
     0,
     64 * GIB,
-    'bytes that all connected sessions of the node may queue, in place of the three settings above; 0 applies those, and is the default if one of them is set',
+    'bytes that all connected sessions of the node may queue together; 0 gives each queueMessagesMax and queueBytesMax instead, and is the default if one of these or queueDropPolicy is set',
   ),
   backlogAwaySecondsMax: whole(
     3600,
@@ -123,7 +123,7 @@ export const LIMITS = {
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a connected persistent session grow within that share; by default false if one of those three is set, or connectedQueuesBytesMax is below its default',
+    'let the queue of a connected persistent session grow within a share of the disk; by default false if queueMessagesMax, queueBytesMax or queueDropPolicy is set, or if connectedQueuesBytesMax is below its default',
   ),
   connectionBufferBytesMax: perTenant(
     whole(MIB, 16 * KIB, GIB, 'bytes waiting for a slow socket before QoS 0 is dropped'),
@@ -199,10 +199,10 @@ export const FEATURES = {
   mqtt31: flag(true, 'serve MQTT 3.1'),
   mqtt311: flag(true, 'serve MQTT 3.1.1'),
   mqtt5: flag(true, 'serve MQTT 5'),
-  retain: flag(true, 'retained messages'),
-  wildcards: flag(true, '+ and # in filters'),
-  sharedSubscriptions: flag(true, '$share and $oshare'),
-  subscriptionIdentifiers: flag(true, 'subscription identifiers (MQTT 5)'),
+  retain: flag(true, 'accept retained messages'),
+  wildcards: flag(true, 'accept the wildcards + and # in filters'),
+  sharedSubscriptions: flag(true, 'accept subscriptions with $share and $oshare'),
+  subscriptionIdentifiers: flag(true, 'accept subscription identifiers (MQTT 5)'),
   delayedMessages: flag(true, '$delayed/SECONDS/TOPIC publishes later; false makes it an ordinary topic'),
   copyPerSubscription: flag(
     true,

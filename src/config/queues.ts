@@ -27,9 +27,9 @@ export const queueKeys = {
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'wait: a full queue withholds the acknowledgements of its publishers',
+    'a full queue drops new jobs (refuse), or withholds the acknowledgements of its publishers (wait)',
   ),
-  ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'an older job becomes a dead letter'),
+  ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which a job becomes a dead letter'),
   attemptsMax: optionalWhole(
     1,
     1_000_000,

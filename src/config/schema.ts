@@ -19,7 +19,7 @@ import {
 } from './values.js';
 
 /**
- * Declares every configuration key with its type, default, meaning and `KeyFacts`. The `Config` type, the validation, the table in
+ * Declares every configuration key with its type, default, meaning and `KeyFacts`. The `Config` type, the validation, the entries of
  * docs/configuration.md and `shoalmq config-keys` are all derived from it. A key's unit comes at the end of its name.
  * `config.ts` resolves `auto` values at load time, except under `threads`, which the node resolves for its machine.
  *
@@ -71,7 +71,7 @@ const identity = {
 
 const clientIdentity = {
   caFile: file('authorities that client certificates are checked against, PEM'),
-  crlFile: file('revocation lists of all those authorities, PEM'),
+  crlFile: file('revocation lists of all authorities of client certificates, PEM'),
   clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
 };
 
@@ -80,9 +80,12 @@ const tlsVersion = (meaning: string) =>
 
 const tlsProtocol = {
   pskFile: file('pre-shared keys, as lines identity:hex'),
-  pskHint: text.max(128).optional().describe('identity hint'),
-  tlsVersionMin: tlsVersion('by default TLSv1.2'),
-  tlsVersionMax: tlsVersion('by default TLSv1.3'),
+  pskHint: text
+    .max(128)
+    .optional()
+    .describe('identity hint that the server sends to clients with pre-shared keys'),
+  tlsVersionMin: tlsVersion('oldest version of TLS that is accepted; by default TLSv1.2'),
+  tlsVersionMax: tlsVersion('newest version of TLS that is offered; by default TLSv1.3'),
   ciphers: text.optional().describe('OpenSSL cipher list, and TLS 1.3 suites'),
   tlsRecordBytes: optionalWhole(512, 16_384, 'largest TLS record; by default it adapts'),
 };
@@ -91,7 +94,7 @@ const web = {
   library: choice(
     ['auto', 'ws'],
     'auto',
-    'auto uses uWebSockets.js where it can; ws never loads it, and takes more CPU',
+    'library for WebSockets; auto uses uWebSockets.js where it can; ws never loads it, and takes more CPU',
   ),
   path: z
     .string()
@@ -119,13 +122,21 @@ const access = {
     .describe('the only tenant that this listener serves (docs/security.md)'),
   auth: live(
     z.strictObject({
-      anonymous: z.boolean().optional().describe('auth.anonymous for this listener'),
-      passwordFile: file('replaces all sources of logins in auth'),
-      login: loginLinks.optional().describe('replaces all sources of logins in auth'),
-      certificateLogin: certificateLogin.optional().describe('auth.certificateLogin for this listener'),
-      aclFile: file('replaces all sources of access rules in auth'),
-      rights: rightsLinks.optional().describe('replaces all sources of access rules in auth'),
-      widerSubscriptions: widerSubscriptions.optional().describe('auth.widerSubscriptions for this listener'),
+      anonymous: z.boolean().optional().describe('the value of auth.anonymous for this listener'),
+      passwordFile: file('password file of this listener; replaces all sources of logins in auth'),
+      login: loginLinks
+        .optional()
+        .describe('sources of logins of this listener; they replace all those in auth'),
+      certificateLogin: certificateLogin
+        .optional()
+        .describe('the value of auth.certificateLogin for this listener'),
+      aclFile: file('ACL file of this listener; replaces all sources of access rules in auth'),
+      rights: rightsLinks
+        .optional()
+        .describe('sources of access rules of this listener; they replace all those in auth'),
+      widerSubscriptions: widerSubscriptions
+        .optional()
+        .describe('the value of auth.widerSubscriptions for this listener'),
     }),
   ).prefault({}),
 };
@@ -205,8 +216,10 @@ const cluster = z.strictObject({
     'file holding the secret that all hosts share, which seals every packet; a second line may hold another secret that is also accepted; reread when it changes',
   ),
   previousKeyFile: file('file of a second secret that is accepted, for a rotation'),
-  key: secret(text).optional().describe('the secret itself; better in keyFile, or in the environment'),
-  previousKey: secret(text).optional().describe('the second secret itself'),
+  key: secret(text)
+    .optional()
+    .describe("the cluster's secret as text; prefer cluster.keyFile, or the environment"),
+  previousKey: secret(text).optional().describe('a second secret that is accepted, as text'),
   insecure: flag(
     false,
     'let anybody who reaches the port join; needed to serve other machines without a key',
@@ -315,7 +328,12 @@ const events = z.strictObject({
         .optional()
         .describe('sent with each request as "Authorization: Bearer"'),
       batchEventsMax: whole(500, 1, 10_000, 'events in one request'),
-      bufferBytesMax: whole(16 * MIB, KIB, GIB, 'events that may wait; beyond it the oldest are dropped'),
+      bufferBytesMax: whole(
+        16 * MIB,
+        KIB,
+        GIB,
+        'bytes of events that may wait; beyond it the oldest are dropped',
+      ),
       timeoutMs: whole(10_000, 100, 600_000, 'time for one request; then it is repeated'),
     })
     .prefault({}),
@@ -410,7 +428,7 @@ export const configSchema = z.strictObject({
       kind: choice(
         ['disk', 'memory'],
         'disk',
-        'memory: nothing is written, so sessions, queued and retained messages end with the process; not in a cluster',
+        'where data is kept; with memory, which a cluster cannot use, sessions and retained messages end with the process',
       ),
       durability: choice(
         ['flush', 'async'],
@@ -486,10 +504,10 @@ export const configSchema = z.strictObject({
         'time for an orderly stop; then the process kills itself (exit code 137)',
       ),
       publishWills: z
-        .boolean()
-        .optional()
+        .union([z.literal('auto'), z.boolean()])
+        .default('auto')
         .describe(
-          'true publishes the wills of clients that a stop disconnects at once; otherwise these clients have a minute to come back, and false drops the unretained wills of clean sessions',
+          'what a stop or a drain does with wills: auto gives their clients a minute to come back, true publishes them at once, and false is like auto but drops the unretained wills of clean sessions',
         ),
       serverReference: text
         .optional()
@@ -501,7 +519,11 @@ export const configSchema = z.strictObject({
   log: z
     .strictObject({
       level: live(choice(['debug', 'info', 'warn', 'error', 'silent'], 'info', 'least severe entry written')),
-      format: choice(['auto', 'pretty', 'json'], 'auto', 'auto is pretty on a terminal, json elsewhere'),
+      format: choice(
+        ['auto', 'pretty', 'json'],
+        'auto',
+        'form of the log; auto is pretty on a terminal, json elsewhere',
+      ),
     })
     .prefault({}),
   limits: section(LIMITS),

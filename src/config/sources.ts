@@ -193,13 +193,15 @@ const BOOLEAN_WORDS: ReadonlyMap<string, boolean> = new Map([
  * strings, and as a word with case and width normalized. The first one that the key accepts wins, so a value that is
  * valid as written is never altered.
  */
-function readingsOf(written: string): unknown[] {
+export function readingsOf(written: string): unknown[] {
   const bare = unquoted(written.trim());
   const parts = bare.split(',').map(part => part.trim());
   const word = bare.normalize('NFKC').toLowerCase();
   const readings = [written, scalar(bare), parts.map(scalar), parts, word];
   const flag = BOOLEAN_WORDS.get(word);
-  return flag === undefined ? readings : [...readings, flag];
+  if (flag === undefined) return readings;
+  // Tools that read YAML 1.1, such as Helm, turn the word `off` into false. A 0 is more likely meant as an amount.
+  return flag || word === '0' ? [...readings, flag] : [...readings, flag, 'off'];
 }
 
 function scalar(text: string): unknown {

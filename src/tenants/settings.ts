@@ -1,4 +1,5 @@
 import { isObject } from '../base/json.js';
+import { parseAmount, unitOf } from '../base/units.js';
 import { type Domain, FEATURES, LIMITS } from '../config/limits.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
@@ -54,10 +55,10 @@ export function quotaKey(resource: Resource): string {
 }
 
 /** Converts an operator's text to a setting's value. An empty text gives null, which removes the setting. */
-export function valueOfText(text: string): number | boolean | string | null {
+export function valueOfText(key: string, text: string): number | boolean | string | null {
   if (text === '') return null;
   if (text === 'true' || text === 'false') return text === 'true';
-  return /^\d+$/.test(text) ? Number(text) : text;
+  return parseAmount(text, unitOf(key)) ?? text;
 }
 
 export function describeDomain(domain: Domain): string {

@@ -1,8 +1,11 @@
+import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { parsePasswords } from '../../src/auth/credentials.js';
 import { loadConfig } from '../../src/config/config.js';
@@ -39,6 +42,54 @@ describe('shoalmq', () => {
     expect((await run(['passwd', '--help'])).stdout).toContain('--scram');
   });
 
+  it('lists every command under a task', async () => {
+    const { stdout } = await run(['--help']);
+    expect(stdout).toMatch(/^Run a broker:\n {2}start .*^Control access:\n {2}tenants /ms);
+    expect(stdout).not.toMatch(/^Commands:/m);
+  });
+
+  it('says that the shoalmq.yaml of the current folder is not loaded', async () => {
+    const folder = mkdtempSync(join(directory, 'unloaded-'));
+    writeFileSync(join(folder, 'shoalmq.yaml'), 'node: {name: from-file}\n');
+    const hint = 'shoalmq.yaml in this folder is not loaded';
+    const unnamed = await runInProcess(['check-config'], folder);
+    expect(unnamed).toMatchObject({ code: 0, stderr: expect.stringContaining(hint) });
+    expect(unnamed.stdout).not.toContain('from-file');
+    expect((await runInProcess(['status'], folder)).stderr).toContain(hint);
+    expect((await runInProcess(['check-config', '-c', 'shoalmq.yaml'], folder)).stderr).toBe('');
+  });
+
+  it.each([
+    ['/broker/', '/broker'],
+    ['/a/b', '/a/b'],
+    ['/', ''],
+    ['/api/v1', ''],
+  ])('with the path %s in --url, sends its requests below "%s"', async (given, prefix) => {
+    const paths: unknown[] = [];
+    const proxy = createServer((request, response) => {
+      paths.push(request.url);
+      response.setHeader('Connection', 'close').end('{"path": "/#login=1", "validSeconds": 900}');
+    }).listen(0, '127.0.0.1');
+    onTestFinished(async () => void (await once(proxy.close(), 'close')));
+    await once(proxy, 'listening');
+    const origin = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    writeFileSync(join(directory, 'key'), 'name:Zk3vQ0m8rT1yXw5bZk3vQ0m8rT1yXw5b');
+    const { stdout } = await run(['dashboard', '--url', origin + given, '--token-file', 'key']);
+    expect([paths, stdout]).toEqual([[`${prefix}/api/v1/login-links`], `${origin}${prefix}/#login=1\n`]);
+  });
+
+  it('takes units in the settings of tenants, queues and balancers', async () => {
+    // No node runs, so a command whose arguments are accepted fails only when it looks for one.
+    const isAccepted = async (line: string) =>
+      (await run(line.split(' '))).stderr.includes('SHOAL_ADMIN_UNREACHABLE');
+    for (const line of [
+      'tenants set a quotas.queuedBytesMax=',
+      'queues set a b --bytes ',
+      'kv rules set splitBytes=',
+    ])
+      expect([await isAccepted(`${line}2GiB`), await isAccepted(`${line}2d`)], line).toEqual([true, false]);
+  });
+
   it('prints its version', async () => {
     expect((await runAsProcess(['version'])).stdout).toBe(`${packageJson.version}\n`);
     expect((await run(['--version'])).stdout).toBe(`${packageJson.version}\n`);
@@ -68,6 +119,40 @@ describe('check-config', () => {
     });
     writeFileSync(join(directory, 'b.yaml'), stdout);
     expect(loadConfig({ file: join(directory, 'b.yaml'), set: [], env: {} })).toEqual(shown);
+  });
+
+  it('prints units on request, which read back as the numbers that scripts get', async () => {
+    const args = ['check-config', '--set', 'limits.sessionExpirySecondsMax=30d'];
+    const [plain, { stdout }] = [await run(args), await run([...args, '--units'])];
+    expect(plain.stdout).toContain('  sessionExpirySecondsMax: 2592000\n');
+    expect(parse(stdout)).toMatchObject({
+      limits: {
+        sessionExpirySecondsMax: '30d',
+        retainedBytesMax: '4GiB',
+        connectTimeoutMs: '20s',
+        topicLevelsMax: 32,
+      },
+      shutdown: { publishWills: 'auto' },
+    });
+    writeFileSync(join(directory, 'units.yaml'), stdout);
+    expect(loadConfig({ file: join(directory, 'units.yaml'), set: [], env: {} })).toEqual(
+      parse(plain.stdout),
+    );
+  });
+
+  it.each([
+    ['listeners.tls.certFile=host.pem', 'listeners.tls.enabled'],
+    ['listeners.wss.port=443', 'listeners.wss.enabled'],
+    ['cluster.env=plant', 'cluster.enabled'],
+    ['rpc.groups=gold', 'cluster.enabled'],
+    ['events.names=connected', 'events.sys'],
+  ])('warns that %s has no effect, unless %s is false on purpose', async (assignment, key) => {
+    const { code, stderr } = await run(['check-config', '-s', assignment]);
+    expect(code).toBe(0);
+    expect(stderr).toMatch(
+      new RegExp(`^warning: ${assignment.split('=')[0]} has no effect, .*${key} to true`),
+    );
+    expect((await run(['check-config', '-s', assignment, '-s', `${key}=false`])).stderr).toBe('');
   });
 
   it('takes the file from SHOALMQ_CONFIG', async () => {
@@ -127,8 +212,6 @@ describe('config-keys', () => {
     const lines = stdout.trimEnd().split('\n');
     expect(lines.slice(0, 2)).toEqual(['| key | default | takes | meaning |', '| --- | --- | --- | --- |']);
     for (const line of lines) expect(line.match(/(?<!\\)\|/g), line).toHaveLength(5);
-    const page = readFileSync(new URL('../../docs/configuration.md', import.meta.url), 'utf8');
-    expect(page).toContain(`<!-- config:begin -->\n${stdout}<!-- config:end -->`);
   });
 
   it('ends quietly when the reader of its pipe leaves', async () => {

@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
@@ -81,5 +81,79 @@ limits: {queueDropPolicy: Oldest}
     mkdirSync('~/shoal-data', { recursive: true });
     expect(load(yaml).node.dataDir).toBe('~/shoal-data');
     expect(load(yaml, {}, ['node.dataDir=~other']).node.dataDir).toBe('~other');
+  });
+});
+
+describe('sizes and times with units', () => {
+  it('are read from the file, the environment and assignments', () => {
+    const config = load(
+      `node: {memoryBytesMax: 2GiB}
+limits: {packetBytesMax: 10MB, sessionExpirySecondsMax: 30d, connectTimeoutMs: 1.5 s}
+queues: {crew: {filter: jobs, bytesMax: 64 kib, ackTimeoutSeconds: 5m}}
+auth: {login: [{timeoutMs: 2s, cacheSeconds: 1h, kind: HTTP, url: 'http://a/', body: {cacheSeconds: 1h}}]}`,
+      { SHOALMQ_LIMITS__BACKLOGAWAYSECONDSMAX: '7d' },
+      ['cluster.seedRetryMsMax=2min'],
+    );
+    expect(config).toMatchObject({
+      node: { memoryBytesMax: 2 ** 31 },
+      limits: {
+        packetBytesMax: 10_000_000,
+        sessionExpirySecondsMax: 2_592_000,
+        connectTimeoutMs: 1_500,
+        backlogAwaySecondsMax: 604_800,
+      },
+      queues: { crew: { bytesMax: 65_536, ackTimeoutSeconds: 300 } },
+      auth: { login: [{ timeoutMs: 2_000, cacheSeconds: 3_600, body: { cacheSeconds: '1h' } }] },
+      cluster: { seedRetryMsMax: 120_000 },
+    });
+  });
+
+  it.each([
+    ['limits.packetBytesMax=10M', 'a size such as 10 MB or 64 KiB, from 128 to 268435460'],
+    ['limits.packetBytesMax=30d', 'a size such as'],
+    ['node.memoryBytesMax=64MiB', 'from 128MiB to 1TiB'],
+    ['limits.idleProbeSeconds=500ms', 'a time such as 90 s'],
+    ['limits.deadLetterSecondsMax=1M', 'a time such as 90 s'],
+    ['limits.connectionsMax=10kB', 'allowed is a whole number 1 to 100000000'],
+    ['auth.login=[{kind: http, url: "http://a/", timeoutMs: 5 weeks}]', 'it takes a time such as 500 ms'],
+  ])('refuse %s', (assignment, text) => {
+    expect(() => load('', {}, [assignment])).toThrow(text);
+  });
+});
+
+it('takes false for off, as Helm writes it, but not 0', () => {
+  expect(
+    load(
+      '{"threads": {"pin": false}, "node": {"memoryBytesMax": false, "name": false}, "listeners": {"tls": {"clientCertificate": false}}}',
+    ),
+  ).toMatchObject({
+    threads: { pin: 'off' },
+    node: { memoryBytesMax: 'off', name: 'false' },
+    listeners: { tls: { clientCertificate: 'off' } },
+  });
+  expect(() => load('node: {memoryBytesMax: 0}')).toThrow('node.memoryBytesMax is 0');
+});
+
+it("takes the fields of a bridge's topics in other words, and keeps the case of its filters", () => {
+  const topics = (fields: string) =>
+    load(`bridges: {up: {url: 'mqtt://a', topics: [{filter: Site/#, ${fields}}]}}`).bridges.up!.topics;
+  expect(topics('direction: OUT, qos: "2", retain: no')).toMatchObject([
+    { filter: 'Site/#', direction: 'out', qos: 2, retain: false },
+  ]);
+  expect(() => topics('direction: OUT, qos: "3"')).toThrow(/^bridges\.up\.topics\[0\]\.qos /);
+});
+
+it('the commented configuration works as it is, and with all its lines switched on', () => {
+  const sample = readFileSync(join(start, 'docs/deploy/shoalmq.yaml'), 'utf8');
+  expect(load(sample)).toEqual(load(''));
+  expect(load(sample.replace(/^( +)#(?=\w| {2})/gm, '$1'))).toMatchObject({
+    node: { memoryBytesMax: 2 ** 29 },
+    listeners: { tcp: { host: '0.0.0.0' }, tls: { enabled: true, keyFile: 'host.key' } },
+    auth: { rights: [{ kind: 'rules' }] },
+    limits: {
+      ...load('').limits,
+      backlogAwaySecondsMax: 604_800,
+      connectedQueuesBytesMax: expect.any(Number),
+    },
   });
 });

@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { amountText, parseAmount } from '../../src/base/units.js';
 import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
-import { amountText, parseAmount } from '../../src/dashboard/values/units.js';
 import { matches as brokerMatches } from '../../src/topic/topic.js';
 
 const joined = (text: string, isCut = false) =>

@@ -44,13 +44,18 @@ const STANDALONE_REMEDY =
 /**
  * Finds a node's administration port from the options or the data directory.
  *
+ * @param hint a likely reason why no node is found, which the error then gives as its remedy.
  * @throws ShoalError SHOAL_ADMIN_UNREACHABLE if no node has written its URL to the data directory.
  */
-export function findAdmin({ node }: Config, options: AdminOptions): AdminPort {
+export function findAdmin({ node }: Config, options: AdminOptions, hint?: string): AdminPort {
   const url = options.url === undefined ? announcedUrl(node.dataDir) : urlOf(options.url);
   if (url === undefined) {
     const message = `no node runs on the data directory ${node.dataDir}`;
-    throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', message);
+    throw new ShoalError(
+      'SHOAL_ADMIN_UNREACHABLE',
+      message,
+      hint === undefined ? {} : { remedy: `${hint}.` },
+    );
   }
   const certificate = options.url === undefined ? announcedCertificate(node.dataDir) : undefined;
   return { url, token: readToken(options.tokenFile ?? tokenFile(node.dataDir)), certificate };
@@ -63,6 +68,14 @@ function urlOf(text: string): string {
   throw new ShoalError('SHOAL_ADMIN_UNREACHABLE', '--url is not the address of an HTTP port', {
     remedy: 'Write it as http://127.0.0.1:9465, or with https:// if the port has a certificate.',
   });
+}
+
+/**
+ * Returns the path below which a proxy serves the port, without a final slash. A URL that was copied from a call of the
+ * API, and so ends with `/api/v1` or one of its routes, has the same prefix.
+ */
+export function prefixOf(url: string): string {
+  return new URL(url).pathname.replace(/\/api\/v[15](\/.*)?$|\/+$/, '');
 }
 
 /**
@@ -160,7 +173,7 @@ async function send(
   // The path bypasses the URL parser, which would resolve a name such as "..".
   const options = {
     method,
-    path: scope + path,
+    path: prefixOf(url) + scope + path,
     headers,
     signal,
     ...(certificate !== undefined && trustOnly(certificate)),

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { call } from '../../api/io/client.js';
+import { call, prefixOf } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
@@ -54,7 +54,7 @@ export function addAccessCommands(program: Command): void {
     .action(async (options: Options) => {
       const port = portOf(options);
       const { path, validSeconds } = await call(port, 'POST /api/v1/login-links');
-      const url = new URL(path, port.url).href;
+      const url = new URL(prefixOf(port.url) + path, port.url).href;
       if (options.json) return print(JSON.stringify({ url, validSeconds }));
       print(url);
       complain(`the link works once, within ${validSeconds / 60} minutes`);

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import { clean } from '../../control/finding.js';
-import { wholeNumber } from '../arguments.js';
+import { byteCount } from '../arguments.js';
 import { printReport, warnOfNewTenant } from '../node-requests.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -76,7 +76,7 @@ export function addClientCommands(program: Command): void {
     .addOption(
       new Option('-q, --qos <qos>', 'the QoS at which it is published').choices(['0', '1', '2']).default('1'),
     )
-    .option('--bytes <number>', 'the size of its payload', wholeNumber)
+    .option('--bytes <number>', 'the size of its payload', byteCount)
     .action(async (id: string, topic: string, options: TenantOptions & { qos: string; bytes?: number }) => {
       const input = { id, topic, qos: Number(options.qos), payloadBytes: options.bytes };
       printReport(

@@ -8,7 +8,7 @@ import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { durationSeconds, wholeNumber } from '../arguments.js';
+import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
 import {
   type NodeRequestOptions,
   portOf,
@@ -124,7 +124,7 @@ function withSettings(command: Command): Command {
     .option(
       '--bytes <number>',
       'bytes that the queue holds; default: 1 GiB, or more with neither limit',
-      wholeNumber,
+      byteCount,
     )
     .option('--when-full <policy>', 'refuse new jobs, or let their publishers wait; default: refuse')
     .option('--age <duration>', 'an older job becomes a dead letter; default: 7d', durationSeconds)

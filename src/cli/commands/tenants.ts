@@ -101,7 +101,10 @@ function withSetting(entry: string, earlier: Changes): Changes {
   const [, section = '', key = '', text] = /^(\w+)\.(\w+)=(.*)$/s.exec(entry) ?? [];
   if (text === undefined)
     throw new InvalidArgumentError('Write a setting such as quotas.connectionsMax=1000.');
-  const changes = { ...earlier, [section]: { ...earlier[section as Section], [key]: valueOfText(text) } };
+  const changes = {
+    ...earlier,
+    [section]: { ...earlier[section as Section], [key]: valueOfText(key, text) },
+  };
   const checked = changeSettings(NO_SETTINGS, changes);
   if (typeof checked === 'string') throw new InvalidArgumentError(`It is refused, because ${checked}.`);
   return changes;

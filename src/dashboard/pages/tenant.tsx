@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { InputOf, ResultOf } from '../../api/calls.js';
+import { unitOf } from '../../base/units.js';
 import { SECTIONS, SETTINGS, type Section } from '../../tenants/settings.js';
 import { RESOURCES } from '../../tenants/tenants.js';
 import { useLoad } from '../loading.js';
@@ -8,7 +9,7 @@ import { goTo } from '../location.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { count, plural, size } from '../values/format.js';
-import { LABELS, parseSetting, settingText, unitOf } from '../values/settings.js';
+import { LABELS, parseSetting, settingText } from '../values/settings.js';
 import { Dialog, Form, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name } from '../widgets/layout.js';
 

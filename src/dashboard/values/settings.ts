@@ -1,6 +1,7 @@
 /** The settings of a tenant as the fields of a form. */
+
+import { amountText, EXAMPLES, parseAmount, unitOf } from '../../base/units.js';
 import { SETTINGS, type Section, type Settings } from '../../tenants/settings.js';
-import { amountText, EXAMPLES, parseAmount, type Unit } from './units.js';
 
 export type SettingValue = number | string | boolean;
 
@@ -55,10 +56,6 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     copyPerSubscription: 'A copy for each subscription',
   },
 };
-
-export function unitOf(key: string): Unit {
-  return /bytes/i.test(key) ? 'bytes' : key.includes('Seconds') ? 'seconds' : 'count';
-}
 
 /** Returns the text of a field, which is empty if the setting is not set. */
 export function settingText(key: string, value: SettingValue | undefined): string {

@@ -407,7 +407,7 @@ class MqttWorker implements ThreadContext {
 
   get willPolicy(): WillPolicy {
     const { publishWills } = this.config.shutdown;
-    if (publishWills === undefined) return 'defer-any-will';
+    if (publishWills === 'auto') return 'defer-any-will';
     return publishWills ? 'keep-will' : 'defer-will';
   }
 

@@ -7,6 +7,7 @@ import { copyFileSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFile
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
+import { configMarkdown } from '../../../src/config/keys.js';
 import { RunningCommand } from '../../cli/command.js';
 import { SEED } from '../../seed.js';
 import { lacksCommit } from '../old-releases.js';
@@ -19,7 +20,7 @@ function unpack({ commit, keysPage = 'docs/configuration.md', exceptions }: Rele
   execFileSync('sh', ['-c', 'git archive "$1" | tar x -C "$0"', folder, commit]);
   for (const name of ['dist', 'node_modules']) symlinkSync(resolve(name), join(folder, name));
   copyFileSync('package.json', join(folder, 'package.json'));
-  copyFileSync('docs/configuration.md', join(folder, keysPage));
+  writeFileSync(join(folder, keysPage), `<!-- config:begin -->\n${configMarkdown()}\n<!-- config:end -->`);
   for (const { file, was, is } of exceptions) {
     const path = join(folder, 'test', file);
     const parts = readFileSync(path, 'utf8').split(was);

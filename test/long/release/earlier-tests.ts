@@ -13,7 +13,7 @@ export interface Release {
   readonly commit: string;
   /** Files below `test`. One whose checks a later release has kept need only be listed there. */
   readonly suites: readonly string[];
-  /** The page that a test compares with `config-keys`. It is replaced by today's. */
+  /** The page that a test compares with `config-keys`. It is replaced by today's table. */
   readonly keysPage?: string;
   readonly exceptions: readonly Exception[];
 }

@@ -1,6 +1,6 @@
 /** Reads and writes the amounts of settings with their units. A written amount is exact, so it is read back unchanged. */
 
-export type Unit = 'count' | 'bytes' | 'seconds';
+export type Unit = 'count' | 'bytes' | 'seconds' | 'milliseconds';
 
 /** The factors of each unit. An amount is written with the largest that divides it. */
 const FACTORS: Readonly<Record<Unit, Readonly<Record<string, number>>>> = {
@@ -17,13 +17,23 @@ const FACTORS: Readonly<Record<Unit, Readonly<Record<string, number>>>> = {
     TiB: 2 ** 40,
   },
   seconds: { s: 1, min: 60, h: 3_600, d: 86_400 },
+  milliseconds: { ms: 1, s: 1_000, min: 60_000, h: 3_600_000, d: 86_400_000 },
 };
 
 export const EXAMPLES: Readonly<Record<Unit, string>> = {
   count: 'a whole number such as 1,000',
   bytes: 'a size such as 10 MB or 64 KiB',
   seconds: 'a time such as 90 s, 5 min, 2 h or 7 d',
+  milliseconds: 'a time such as 500 ms, 90 s or 5 min',
 };
+
+/** Returns the unit that the name of a setting states, as in `queueBytesMax` or `limits.connectTimeoutMs`. */
+export function unitOf(key: string): Unit {
+  const name = key.slice(key.lastIndexOf('.') + 1);
+  if (/bytes/i.test(name)) return 'bytes';
+  if (name.includes('Seconds')) return 'seconds';
+  return /Ms(Max)?$/.test(name) ? 'milliseconds' : 'count';
+}
 
 /** A comma must separate thousands, so that `1,5 MB` is refused and not taken for 15 MB. */
 const AMOUNT = /^(\d+|\d{1,3}(?:,\d{3})+)(?:\.(\d+))? *([a-z]*)$/i;
@@ -31,10 +41,10 @@ const AMOUNT = /^(\d+|\d{1,3}(?:,\d{3})+)(?:\.(\d+))? *([a-z]*)$/i;
 /** Returns the whole number that a text such as `10MB` means, or undefined if it means none. */
 export function parseAmount(text: string, unit: Unit): number | undefined {
   const [, whole, fraction = '', suffix = ''] = AMOUNT.exec(text.trim()) ?? [];
+  // The options of commands write minutes as `m`.
+  const wanted = suffix === 'm' ? 'min' : suffix.toLowerCase();
   const factor =
-    suffix === ''
-      ? 1
-      : Object.entries(FACTORS[unit]).find(([name]) => name.toLowerCase() === suffix.toLowerCase())?.[1];
+    suffix === '' ? 1 : Object.entries(FACTORS[unit]).find(([name]) => name.toLowerCase() === wanted)?.[1];
   // Many countries write a thousand as 1.000.
   if (whole === undefined || factor === undefined || (factor === 1 && fraction !== '')) return undefined;
   const scaled = BigInt(whole.replaceAll(',', '') + fraction) * BigInt(factor);
@@ -46,4 +56,9 @@ export function amountText(value: number, unit: Unit): string {
   const factors = Object.entries(FACTORS[unit]);
   const [name, factor] = factors.findLast(([, one]) => value >= one && value % one === 0) ?? factors[0]!;
   return `${(value / factor).toLocaleString('en-US')} ${name}`.trim();
+}
+
+/** Writes an amount as one word for a configuration, such as `2GiB` or `30d`. A unit that would add nothing is left out. */
+export function amountWord(value: number, unit: Unit): string {
+  return value === 0 ? '0' : amountText(value, unit).replace(/ B$|[ ,]/g, '');
 }

@@ -1,0 +1,42 @@
+# A configuration to begin with. Copy it, remove the # before the lines that you need, and start the broker:
+#
+#   shoalmq check-config --config shoalmq.yaml
+#   shoalmq start --config shoalmq.yaml
+#
+# As it is, it serves only this machine. docs/configuration.md has an entry for every key.
+
+node:
+  # Sessions, retained messages and users are kept here. The systemd unit needs /var/lib/shoalmq.
+  dataDir: ./data
+  # Near this much memory, the node slows publishers down. In a container it finds the limit by itself.
+  #memoryBytesMax: 512MiB
+
+listeners:
+  tcp:
+    port: 1883
+  ws:
+    port: 8080
+  # TLS needs "enabled" as well as the certificate. Renewed files are read without a restart.
+  #tls:
+  #  enabled: true
+  #  port: 8883
+  #  certFile: host.pem
+  #  keyFile: host.key
+
+auth:
+  # With a source of logins, the listeners serve other machines too. Add users with "shoalmq users set NAME".
+  #login: [{ kind: users }]
+  # With a source of rights, all that no rule allows is denied. Add rules with "shoalmq acl set".
+  #rights: [{ kind: rules }]
+
+limits:
+  # A client that sends a larger packet is disconnected.
+  #packetBytesMax: 1MiB
+  # A persistent session ends when its client has been away for this long.
+  #sessionExpirySecondsMax: 7d
+  # For this long, an absent client's queue may grow beyond 1,000 messages, while the disk has room.
+  #backlogAwaySecondsMax: 7d
+
+log:
+  # The log goes to standard error. The levels are debug, info, warn, error and silent.
+  level: info

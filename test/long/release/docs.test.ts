@@ -207,6 +207,27 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).not.toMatch(/^(?:tcp|ws) /m);
   });
 
+  it('recipes: a small broker serves its network, keeps messages for a week, and logs its clients', async () => {
+    const page = 'docs/recipes.md';
+    writeFileSync(join(directory, 'shoalmq.yaml'), blocks(page, 'yaml').join(''));
+    const commands = blocks(page, 'console').flatMap(
+      block => block.match(/(?<=^\$ )(?!shoalmq start).*/gm) ?? [],
+    );
+    const output = await paste(`export SHOALMQ_CONFIG=shoalmq.yaml
+      shoalmq() { npx shoalmq "$@"; }
+      ip addr add 10.0.0.1/32 dev lo
+      shoalmq start 2>broker.log &
+      up
+      set -e
+      ${blocks(page)[0]}
+      ${commands.join('\n')}
+      cat broker.log`);
+    expect(output).toMatch(/^tcp +0\.0\.0\.0:1883 /m);
+    expect(output).toContain('until the client has been away for 7 days');
+    expect(output).toContain('  memoryBytesMax: 256MiB\n  connectedQueuesBytesMax: 64MiB\n');
+    expect(output).toMatch(/"level":20,.*"remoteAddress":"10\.0\.0\.1".*"a client is connected"/);
+  });
+
   it('from mosquitto: its retained messages are imported', async () => {
     const [move] = blocks('docs/from-mosquitto.md');
     const output = await paste(`mkdir db

@@ -15,7 +15,7 @@ export interface Fault {
 const OF_PRODUCT: readonly Fault[] = [
   {
     about: "a retained message that drained a full ring was overwritten by another tenant's message",
-    file: 'test/mqtt/session/retained.test',
+    file: 'test/mqtt/retained/retained.test',
     test: 'when they drain a full ring, with 2',
     edits: [
       edit(
@@ -196,7 +196,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'an UNSUBSCRIBE took effect before the SUBSCRIBE that preceded it',
-    file: 'test/mqtt/session/filter-swap.test',
+    file: 'test/mqtt/subscriptions/filter-swap.test',
     test: 'if only the new filter goes through the match thread',
     edits: [
       edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
@@ -204,7 +204,7 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'the handover of a persistent session began before a pipelined subscription had its route',
-    file: 'test/mqtt/session/filter-swap.test',
+    file: 'test/mqtt/subscriptions/filter-swap.test',
     test: 'if the handover of its persistent session',
     edits: [
       edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),

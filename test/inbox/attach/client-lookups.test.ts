@@ -7,7 +7,7 @@ import { attachRequest, readAttachReply } from '../inbox-calls.js';
 /** Starts these clients clean in one turn, and returns the number of READs that the gateway has needed. */
 function startClean(cluster: GatewayCluster, clientIds: readonly string[]): number {
   const { gateway } = cluster;
-  const ask = vi.spyOn(gateway.ranges.reads, 'ask');
+  const request = vi.spyOn(gateway.ranges.reads, 'request');
   const calls = clientIds.map(clientId =>
     gateway.ask(
       1,
@@ -16,7 +16,7 @@ function startClean(cluster: GatewayCluster, clientIds: readonly string[]): numb
     ),
   );
   for (const call of calls) expect(readAttachReply(cluster.reply(call)).status).toBe(STATUS.OK);
-  return ask.mock.calls.filter(([{ kind }]) => kind === READ.CLIENTS).length;
+  return request.mock.calls.filter(([{ kind }]) => kind === READ.CLIENTS).length;
 }
 
 function hasSession(cluster: GatewayCluster, clientId: string): boolean {

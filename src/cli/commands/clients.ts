@@ -76,7 +76,7 @@ export function addClientCommands(program: Command): void {
     .addOption(
       new Option('-q, --qos <qos>', 'the QoS at which it is published').choices(['0', '1', '2']).default('1'),
     )
-    .option('--bytes <number>', 'the size of its payload', byteCount)
+    .option('--bytes <size>', 'the size of its payload', byteCount)
     .action(async (id: string, topic: string, options: TenantOptions & { qos: string; bytes?: number }) => {
       const input = { id, topic, qos: Number(options.qos), payloadBytes: options.bytes };
       printReport(

@@ -122,7 +122,7 @@ function withSettings(command: Command): Command {
       wholeNumber,
     )
     .option(
-      '--bytes <number>',
+      '--bytes <size>',
       'bytes that the queue holds; default: 1 GiB, or more with neither limit',
       byteCount,
     )

@@ -24,6 +24,10 @@ import { reportQueueFull } from './deliver.js';
 import type { Egress, FrameCall } from './egress.js';
 import type { Inserts } from './inserts.js';
 
+/** For a group with persistent members, a node has this many reply time-outs of mqtt/dispatch/egress.ts to answer. */
+const STORED_ROUNDS = 4;
+const NO_IDS: readonly number[] = [];
+
 /**
  * Chooses one member of a shared group for each message.
  *
@@ -87,8 +91,8 @@ export class SharedRouter {
       else this.offer(publication, group.offer(TAKE.FOR_SOURCE), publisher, peer);
       return;
     }
-    const requested = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
-    const peer = group.pick(requested, isRemote) ?? group.pick(null, isRemote);
+    const overdue = this.overduePeers.size === 0 || isRemote ? null : this.overduePeers;
+    const peer = group.pick(overdue, isRemote) ?? group.pick(null, isRemote);
     if (peer === undefined) this.deliverOffline(publication, group, publisher);
     else this.offer(publication, group.offer(firstTakeOf(publication)), publisher, peer);
   }
@@ -101,8 +105,8 @@ export class SharedRouter {
     const source = sourceOf(publication, group, publisher);
     if (peer !== links.shards[links.shard]) {
       const call = new OfferCall(this, publication, offer, publisher, peer);
-      const requested = encodeTake(take, requestsName(publication, group));
-      this.sendOffer(publication, group.key, source, peer, requested, call);
+      const encoded = encodeTake(take, requestsName(publication, group));
+      this.sendOffer(publication, group.key, source, peer, encoded, call);
       publication.waits++;
       return;
     }
@@ -315,10 +319,6 @@ function inboxOf(
     storedQueue: subscriber.storedQueue!,
   };
 }
-
-/** For a group with persistent members, a node has this many reply time-outs of mqtt/dispatch/egress.ts to answer. */
-const STORED_ROUNDS = 4;
-const NO_IDS: readonly number[] = [];
 
 /** An offer to another shard. */
 class OfferCall implements Call {

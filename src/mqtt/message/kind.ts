@@ -20,34 +20,31 @@ export interface Kind {
   readonly isBacklog: boolean;
 }
 
-const CLIENT: Kind = {
-  isWill: false,
-  isRepeatedBySource: false,
-  isRetainedFirst: false,
-  waitsAtGates: true,
-  isExemptFromQuota: false,
-  isBacklog: false,
-};
+/** Returns the rules of a client's message, with the given differences. */
+function kind(differences: Partial<Kind>): Kind {
+  return {
+    isWill: false,
+    isRepeatedBySource: false,
+    isRetainedFirst: false,
+    waitsAtGates: true,
+    isExemptFromQuota: false,
+    isBacklog: false,
+    ...differences,
+  };
+}
 
-/** Each kind lists the rules in which it differs from a client's message. */
 export const KIND = {
   /** A message of a client, of the API or of the broker, or a copy that another thread or node has sent. */
-  CLIENT,
+  CLIENT: kind({}),
   /** A will that no store keeps. */
-  WILL: { ...CLIENT, isWill: true, waitsAtGates: false },
+  WILL: kind({ isWill: true, waitsAtGates: false }),
   /** The will of a persistent session. */
-  STORED_WILL: {
-    ...CLIENT,
-    isWill: true,
-    waitsAtGates: false,
-    isRepeatedBySource: true,
-    isRetainedFirst: true,
-  },
+  STORED_WILL: kind({ isWill: true, waitsAtGates: false, isRepeatedBySource: true, isRetainedFirst: true }),
   /** A delayed message whose time has come. */
-  DUE: { ...CLIENT, isRepeatedBySource: true, isRetainedFirst: true },
+  DUE: kind({ isRepeatedBySource: true, isRetainedFirst: true }),
   /** A message that a member has left to its shared group. */
-  RETURNED: { ...CLIENT, isRepeatedBySource: true, isExemptFromQuota: true, isBacklog: true },
-} as const satisfies Record<string, Kind>;
+  RETURNED: kind({ isRepeatedBySource: true, isExemptFromQuota: true, isBacklog: true }),
+} as const;
 
 /** Where a message goes. A client's message may have any target, and the comments name the other kinds. */
 export const TARGET = {

@@ -1,4 +1,4 @@
-/** Questions about the members of a shared group in the whole cluster. */
+/** Finds out whether a shared group has members anywhere in the cluster. */
 
 import type { ByteReader } from '../../base/bytes.js';
 import { STATUS } from '../../contract/contract.js';

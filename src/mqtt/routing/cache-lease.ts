@@ -2,6 +2,12 @@ import { OP } from '../../contract/contract.js';
 import type { Waiter } from '../message/topic.js';
 import { type Call, type Caller, callback } from '../peers/caller.js';
 
+/** A longer gap between two checks means that this thread has stalled. */
+const STALL_MS = 500;
+const LEASE_MS = 500;
+const RENEW_MS = 250;
+const PENDING_RENEWALS_MAX = 8; // @tiny 1 2
+
 /**
  * A lease on this shard's `RouteCache`. Other nodes stop waiting for a node that has been silent for 1.5 s. A
  * subscription there can therefore be in effect before its change has arrived here, if the match thread or this
@@ -99,9 +105,3 @@ export class CacheLease {
     );
   }
 }
-
-/** A longer gap between two checks means that this thread has stalled. */
-const STALL_MS = 500;
-const LEASE_MS = 500;
-const RENEW_MS = 250;
-const PENDING_RENEWALS_MAX = 8; // @tiny 1 2

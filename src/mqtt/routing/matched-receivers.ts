@@ -55,7 +55,7 @@ export function receiversOf(
   };
 }
 
-/** Returns the approximate memory of a remembered answer with these receivers. */
+/** Returns the approximate memory of a remembered response with these receivers. */
 export function bytesOf({ hosts, spans, groups }: Receivers): number {
   let bytes = RESPONSE_BYTES + hosts.length * HOST_BYTES + bytesOfSpans(spans);
   for (const group of groups) bytes += GROUP_BYTES + group.key.length * 3 + bytesOfSpans(group.spans);

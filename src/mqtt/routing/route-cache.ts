@@ -45,10 +45,10 @@ export interface RouteCacheOptions {
  * Finds the other threads, the nodes, the stored sessions and the shared groups that receive a topic.
  *
  * It has a copy of the match thread's table of classes (routes/classes.ts), in which it finds a topic's signature, and it
- * remembers the match thread's answer for each signature. A new topic therefore needs no question unless its combination
- * of receivers is new too. An answer stays true when filters change, because their classes change instead.
+ * remembers the match thread's response for each signature. A new topic therefore needs no request unless its combination
+ * of receivers is new too. A response stays true when filters change, because their classes change instead.
  *
- * Changes and answers share one ring, so an answer is true for the table as it is when the answer arrives. While the table
+ * Changes and responses share one ring, so a response is true for the table as it is when the response arrives. While the table
  * is being loaded, each topic is asked for.
  *
  * A signature may have a class too many. Threads, nodes and ranges match each message again, but a shared group does not,
@@ -57,13 +57,13 @@ export interface RouteCacheOptions {
 export class RouteCache {
   /** Changes whenever any topic may have other receivers. */
   version = 0;
-  /** The numbers of signatures that were known, of questions, and of topics that were looked up again after a change. */
+  /** The numbers of signatures that were known, of requests, and of topics that were looked up again after a change. */
   hits = 0;
   misses = 0;
   repeats = 0;
   private readonly options: RouteCacheOptions;
   private readonly threadFilters: ThreadFilters | null;
-  /** Null until the first question to the present match thread. */
+  /** Null until the first request to the present match thread. */
   private table: FilterTable | null = null;
   private readonly responses: AgingCache<number, CachedResponse>;
   private readonly requests = new Map<number, RouteRequest>();
@@ -76,7 +76,7 @@ export class RouteCache {
     this.responses = new AgingCache(options.entriesMax, options.bytesMax);
   }
 
-  /** The number of remembered answers. */
+  /** The number of remembered responses. */
   get size(): number {
     return this.responses.size;
   }
@@ -103,7 +103,7 @@ export class RouteCache {
     return true;
   }
 
-  /** Finds a topic's signature, and returns a hash of everything that its answer depends on. */
+  /** Finds a topic's signature, and returns a hash of everything that its response depends on. */
   private keyOf(topic: Topic): number {
     const { table, signature } = this;
     if (table === null || !table.isLoaded) return NO_KEY;
@@ -127,7 +127,7 @@ export class RouteCache {
 
   // -- Questions -----------------------------------------------------------------------------------------------
 
-  /** Asks for the receivers of a topic that is not routed, unless a question for them is open already. */
+  /** Asks for the receivers of a topic that is not routed, unless a request for them is open already. */
   request(topic: Topic): RouteRequest {
     if (topic.request?.isOpen) return topic.request;
     if (this.table === null) this.load((this.table = FilterTable.toLoad(this.options.keys)));
@@ -140,7 +140,7 @@ export class RouteCache {
     const request = new RouteRequest();
     if (key !== NO_KEY) this.requests.set(key, request);
     this.misses++;
-    // The waiters look up their topics again, and ask anew if the answer was lost or is not theirs.
+    // The waiters look up their topics again, and ask anew if the response was lost or is not theirs.
     const end = (body?: ByteReader) => {
       request.isOpen = false;
       if (key !== NO_KEY) this.requests.delete(key);
@@ -201,7 +201,7 @@ export class RouteCache {
     caller.send(links.routesPeer);
   }
 
-  /** Drops the table and the answers of a match thread that has died. */
+  /** Drops the table and the responses of a match thread that has died. */
   reset(): void {
     this.table = null;
     this.responses.clear();

@@ -1,4 +1,5 @@
 /** The faults that simulations have found, each with the scripted test that catches it. past-faults.test.ts puts them back. */
+
 import { FORMAT_CHANGES } from './golden/changes.js';
 import { type Edit, edit } from './sim/mutation.js';
 
@@ -23,9 +24,9 @@ const OF_PRODUCT: readonly Fault[] = [
         'this.byPeer[peer]?.moveBacklog();',
         'this.byPeer[peer]?.moveBacklog(); this.byPeer[peer]?.reportDrain();',
       ),
-      edit('src/mqtt/connection/connection', 'this.shard.input.markResumed(this)', 'this.handleKeptInput()'),
+      edit('src/mqtt/connection/connection', 'this.turns.input.markResumed(this)', 'this.handleKeptInput()'),
       // The assertions would stop the thread before a client could see the fault.
-      edit('src/mqtt/connection/connection', 'this.shard.input.source === this', 'true'),
+      edit('src/mqtt/connection/connection', 'this.turns.input.source === this', 'true'),
       edit('src/mqtt/message/tenant', 'ofMessage.name === ofReceiver.name', 'true'),
     ],
   },
@@ -199,7 +200,11 @@ const OF_PRODUCT: readonly Fault[] = [
     file: 'test/mqtt/subscriptions/filter-swap.test',
     test: 'if only the new filter goes through the match thread',
     edits: [
-      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit(
+        'src/mqtt/subscriptions/unsubscribe',
+        'return this.session.pendingSubscribes > 0;',
+        'return false;',
+      ),
     ],
   },
   {
@@ -207,7 +212,11 @@ const OF_PRODUCT: readonly Fault[] = [
     file: 'test/mqtt/subscriptions/filter-swap.test',
     test: 'if the handover of its persistent session',
     edits: [
-      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit(
+        'src/mqtt/subscriptions/unsubscribe',
+        'return this.session.pendingSubscribes > 0;',
+        'return false;',
+      ),
     ],
   },
   {

@@ -159,6 +159,7 @@ export const LISTENER_EVENTS = counter(
   transport,
   { name: 'event', values: ['accepted', 'refused_at_limit', 'handshake_failed', 'accept_error'] },
 );
+export const SESSION_KIND = { TRANSIENT: 0, PERSISTENT_ONLINE: 1 } as const;
 export const SESSIONS = gauge('sessions', 'Sessions held by this thread.', {
   name: 'kind',
   values: ['transient', 'persistent_online', 'persistent_stored'],
@@ -170,6 +171,7 @@ export const CONNECT_REFUSALS = counter(
   'Connections turned away.',
   reasons(CONNECT_REFUSAL),
 );
+export const ENDED_BY = { CLIENT: 0, SERVER: 1, NETWORK: 2, TAKEOVER: 3 } as const;
 export const DISCONNECTS = counter('disconnects_total', 'Connections ended.', {
   name: 'by',
   values: ['client', 'server', 'network', 'takeover'],
@@ -188,6 +190,7 @@ export const AUTH_RESULTS = counter('auth_results_total', 'Authentications by ou
   name: 'result',
   values: ['accepted', 'refused', 'busy', 'failed'],
 });
+export const ACL_DENIAL = { PUBLISH: 0, SUBSCRIBE: 1 } as const;
 export const ACL_DENIALS = counter('acl_denials_total', 'Publishes and subscriptions not authorised.', {
   name: 'action',
   values: ['publish', 'subscribe'],

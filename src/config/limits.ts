@@ -209,3 +209,24 @@ export const FEATURES = {
     'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
   ),
 };
+
+type Declared = typeof LIMITS;
+type PerTenant = {
+  [Key in keyof Declared]: Declared[Key] extends { isPerTenant: true } ? Key : never;
+}[keyof Declared];
+/** The node sets these bounds of queues, but a tenant's own queue limits take their place. */
+type OfQueues =
+  | 'connectedQueuesBytesMax'
+  | 'backlogAwaySecondsMax'
+  | 'backlogWhileConnected'
+  | 'deadLetterBytesMax';
+
+/** The values of all limits, as the configuration has them. */
+export type Limits = { readonly [Key in keyof Declared]: Declared[Key]['initial'] };
+/** The limits that are the same for all clients. Reading a tenant's limit here does not compile. */
+export type NodeLimits = Omit<Limits, PerTenant>;
+/** The limits in force for the clients of one tenant. Reading a limit of the node here does not compile. */
+export type TenantLimits = Pick<Limits, PerTenant | OfQueues>;
+/** The limits that a tenant may set. */
+export type OwnLimits = Partial<Pick<Limits, PerTenant>>;
+export type Features = { readonly [Key in keyof typeof FEATURES]: boolean };

@@ -358,6 +358,28 @@ export function writeAttachment(writer: ByteWriter, attachment: number): ByteWri
   return writer.u53(attachment);
 }
 
+/** Asks where a session's queue ends. The request is an INBOX_SUBSCRIBE without filters, and `readNextSeq` reads its reply. */
+export function writeFindQueueEnd(writer: ByteWriter, attachment: number): void {
+  writeSubscriptions(writeAttachment(writer, attachment), []);
+}
+
+/** Sets the limits of a session's queue. The request is an INBOX_SUBSCRIBE without filters. Only a connection has `isStalled`. */
+export function writeSetLimits(
+  writer: ByteWriter,
+  attachment: number,
+  limits: QueueLimits | undefined,
+  isStalled?: boolean,
+): void {
+  writeSubscriptions(writeAttachment(writer, attachment), []);
+  if (isStalled === undefined) writeQueueLimits(writer, limits);
+  else writeQueueReport(writer, limits, isStalled);
+}
+
+/** Reads the sequence number of the next message to be queued from the reply to INBOX_SUBSCRIBE, if the store says it. */
+export function readNextSeq(reply: ByteReader): number | undefined {
+  return reply.remaining > 0 ? reply.u53() : undefined;
+}
+
 /** Reads the attachment with which every request of a connection begins. */
 export function readAttachment(reader: ByteReader): number {
   return reader.u53();

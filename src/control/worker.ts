@@ -6,7 +6,7 @@ import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
 import type { Config } from '../config/config.js';
-import type { WillPolicy } from '../mqtt/server/disconnect.js';
+import type { WillPolicy } from '../mqtt/connection/connection.js';
 import type { Shard } from '../mqtt/shard.js';
 import type { SinkPool } from '../sink/io/sink-thread.js';
 

@@ -12,26 +12,38 @@ import { publishStoredWill } from './auth/stored-will.js';
 import { Publication } from './message/publication.js';
 import type { Caller } from './peers/caller.js';
 import { STORE_LOSS } from './peers/store-loss.js';
+import type { BrokerPublisher } from './publish/broker-publisher.js';
 import { Forwarded } from './publish/forwarded.js';
 import { respondHasMember } from './publish/group-probes.js';
 import { publishReturned } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
-import type { Shard } from './shard.js';
+import type { Server } from './server/server.js';
+import type { Sessions } from './session/sessions.js';
+import type { StandaloneIds } from './session/standalone-ids.js';
 
 /** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
 export class FrameDispatcher {
-  private readonly shard: Shard;
+  /** Null until the node has a queue of jobs. */
+  onQueueFrame: ((peer: number, reader: ByteReader) => void) | null = null;
+  private readonly server: Server;
+  private readonly sessions: Sessions;
+  private readonly broker: BrokerPublisher;
+  private readonly standaloneIds: StandaloneIds | undefined;
   private readonly caller: Caller;
   private readonly router: Router;
   private readonly forwarded: Forwarded;
   private readonly reader = new ByteReader();
   private readonly message = new Message();
 
-  constructor(shard: Shard) {
-    this.shard = shard;
-    this.caller = shard.caller;
-    this.router = shard.router;
-    this.forwarded = new Forwarded(shard.dispatcher, shard.outbox.received);
+  constructor(server: Server, broker: BrokerPublisher, standaloneIds: StandaloneIds | undefined) {
+    const { router, dispatcher, io } = server.sessions;
+    this.server = server;
+    this.sessions = server.sessions;
+    this.broker = broker;
+    this.standaloneIds = standaloneIds;
+    this.caller = router.caller;
+    this.router = router;
+    this.forwarded = new Forwarded(dispatcher, io.outbox.received);
   }
 
   /** Handles one frame. The bytes are valid during the call only. */
@@ -49,53 +61,53 @@ export class FrameDispatcher {
       case OP.SHARD_PACKETS:
         return this.forwarded.onPackets(peer, callId, reader);
       case OP.HOST_PUBLISH:
-        if (this.shard.cluster?.ingress.onPublish(peer, callId, bytes, start, end) === true)
-          return this.shard.endTurn();
+        if (this.sessions.cluster?.ingress.onPublish(peer, callId, bytes, start, end) === true)
+          return this.sessions.turns.endTurn();
         break;
       case OP.SHARD_FLUSH:
         if (reader.remaining === 0) break;
-        this.shard.flusher.onRequest(peer, callId, reader.u8());
-        return this.shard.endTurn();
+        this.sessions.flusher.onRequest(peer, callId, reader.u8());
+        return this.sessions.turns.endTurn();
       case OP.INBOX_BATCH:
-        return this.shard.inboxConsumers.onBatch(peer, reader);
+        return this.sessions.inboxQueues.onBatch(peer, reader);
       case OP.INBOX_MESSAGES:
-        return this.shard.inboxConsumers.onMessages(peer, callId, reader);
+        return this.sessions.inboxQueues.onMessages(peer, callId, reader);
       case OP.INBOX_SERVED:
         return this.router.stores.onReport(peer, reader);
       case OP.ROUTES_CHANGED:
         return this.router.cache.onChanged(callId, reader);
       case OP.SHARD_SHARED:
-        return this.shard.dispatcher.shared.onOffer(peer, callId, reader);
+        return this.sessions.dispatcher.shared.onOffer(peer, callId, reader);
       case OP.SHARD_EVICT:
-        return this.shard.standaloneIds!.onEvict(peer, callId, reader);
+        return this.standaloneIds!.onEvict(peer, callId, reader);
       case OP.DICT_KICK:
         return this.onKick(peer, callId, reader);
       case OP.DICT_PROBE:
         return this.onProbe(peer, callId, reader);
       case OP.INBOX_WILL:
-        return publishStoredWill(this.shard, peer, callId, reader);
+        return publishStoredWill(this.sessions, peer, callId, reader);
       case OP.INBOX_RETURNED:
-        return publishReturned(this.shard.dispatcher, peer, callId, reader);
+        return publishReturned(this.sessions.dispatcher, peer, callId, reader);
       case OP.INBOX_HAS_MEMBER:
         return respondHasMember(this.router, peer, callId, reader);
       case OP.INBOX_DELAYED_DUE:
-        return publishDue(this.shard, peer, callId, reader);
+        return publishDue(this.sessions, peer, callId, reader);
       case OP.QUEUE:
-        return this.shard.onQueueFrame?.(peer, reader);
+        return this.onQueueFrame?.(peer, reader);
       case OP.BACKEND_LOST:
         return this.backendLost(peer, callId, reader.u8());
       case OP.SHARD_ANNOUNCE:
-        return this.shard.broker.publish(
+        return this.broker.publish(
           this.router.tenant(readPublishTenant(reader)),
           Publication.of(readMessage(reader, this.message)),
         );
     }
-    this.shard.log.error({ op, peer }, 'dropped a malformed or unknown frame');
+    this.sessions.io.log.error({ op, peer }, 'dropped a malformed or unknown frame');
   }
 
   /** Tells the session directory whether a connection here is newer than the one that it asks about. */
   private onProbe(peer: number, callId: number, reader: ByteReader): void {
-    const connectedMs = this.shard.connections.get(reader.u32())?.session?.stamp?.connectedMs ?? 0;
+    const connectedMs = this.server.connections.get(reader.u32())?.session?.stamp?.connectedMs ?? 0;
     this.caller.beginReply(callId, isNewer(connectedMs, reader.u53()) ? STATUS.GONE : STATUS.OK);
     this.caller.send(peer);
   }
@@ -105,12 +117,12 @@ export class FrameDispatcher {
     const reason = reader.u8();
     const incarnation = this.caller.incarnationOf(peer);
     const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
-    const connection = this.shard.connections.get(id);
-    if (connection === undefined) return this.shard.closingSessions.whenGone(id, done);
-    this.shard.closingSessions.begin(id);
-    this.shard.closingSessions.whenGone(id, done);
+    const connection = this.server.connections.get(id);
+    if (connection === undefined) return this.sessions.closing.whenGone(id, done);
+    this.sessions.closing.begin(id);
+    this.sessions.closing.whenGone(id, done);
     if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
-    this.shard.counters.values[TAKEOVERS]! += 1;
+    this.router.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();
   }
 
@@ -123,7 +135,7 @@ export class FrameDispatcher {
     this.caller.send(peer);
     this.caller.giveUp(peer, op => isOf(module, op), STORE_LOSS.BACKEND);
     if (module === MODULE.INBOX)
-      this.shard.inboxConsumers.disconnectWhere(({ store }) => store === peer, STORE_LOSS.BACKEND);
-    this.shard.endTurn();
+      this.sessions.inboxQueues.disconnectWhere(({ store }) => store === peer, STORE_LOSS.BACKEND);
+    this.sessions.turns.endTurn();
   }
 }

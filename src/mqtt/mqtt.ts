@@ -48,7 +48,7 @@
  * they are in effect at once.
  *
  * **Persistent sessions** are stored in the inbox. QoS 1 and 2 messages reach them only from there, in the order of
- * their sequence numbers, through `InboxConsumer`. The packet id is derived from the sequence number, so a resent
+ * their sequence numbers, through `InboxQueue`. The packet id is derived from the sequence number, so a resent
  * message keeps its id. Messages that it receives at QoS 0 follow the shard route that the session holds while it is
  * connected. A change of subscriptions that moves topics between the two paths is a `Handover`. Before CONNACK the
  * session is in no index.
@@ -86,80 +86,26 @@
  * all versions of MQTT. A new connection waits until the previous owner of its client id is gone.
  */
 
-import type { Env } from '../base/env.js';
 import type { CounterBlock } from '../base/metrics.js';
+import type { Features } from '../config/limits.js';
 import type { ClientPresence } from '../contract/client-presence.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { StoredClients } from '../contract/stored-clients.js';
 import type { GuardedIntercept } from '../plugin/guard.js';
 import type { Authenticator, Authorizer, Observer } from '../plugin/plugin.js';
 import type { HashKeys } from '../topic/hash.js';
-import type { SharedUsage } from './delivery/queue-budget.js';
+import type { SharedUsage } from './connection/admission.js';
 import type { Wire } from './peers/caller.js';
 import type { Remote } from './peers/remote.js';
 import type { Links } from './peers/thread-peers.js';
 import type { ThreadFiltersMemory } from './routing/thread-filters.js';
+import type { ServerOptions } from './server/server.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
-
-/** The settings that the data path obeys; the meaning and the bounds of each are in the configuration's schema. */
-export interface Limits {
-  readonly packetBytesMax: number;
-  readonly connectBytesMax: number;
-  readonly connectTimeoutMs: number;
-  readonly idleProbeSeconds: number;
-  readonly keepAliveSecondsMax: number;
-  readonly keepAliveSecondsDefault: number;
-  readonly clientIdBytesMax: number;
-  readonly topicBytesMax: number;
-  readonly topicLevelsMax: number;
-  readonly topicLevelBytesMax: number;
-  readonly subscriptionsPerSessionMax: number;
-  readonly filtersPerSubscribeMax: number;
-  readonly inflightInboundMax: number;
-  readonly inflightOutboundMax: number;
-  readonly topicAliasMax: number;
-  readonly qosMax: number;
-  readonly sessionExpirySecondsMax: number;
-  readonly queueMessagesMax: number;
-  readonly queueBytesMax: number;
-  readonly queueDropPolicy: 'newest' | 'oldest';
-  readonly connectedQueuesBytesMax: number;
-  readonly backlogAwaySecondsMax: number;
-  readonly backlogWhileConnected: boolean;
-  readonly connectionBufferBytesMax: number;
-  readonly pendingPublishMax: number;
-  readonly pendingPublishBytesMax: number;
-  readonly delayedMessagesMax: number;
-  readonly delayedBytesMax: number;
-  readonly deadLetterBytesMax: number;
-  readonly deadLetterSecondsMax: number;
-  readonly willBytesMax: number;
-  readonly clientMessagesPerSecondMax: number;
-  readonly clientBytesPerSecondMax: number;
-  readonly topicCacheEntriesMax: number;
-  readonly topicCacheBytesMax: number;
-}
-
-/** The protocol versions and optional features that are enabled. */
-export interface Features {
-  readonly mqtt31: boolean;
-  readonly mqtt311: boolean;
-  readonly mqtt5: boolean;
-  readonly retain: boolean;
-  readonly wildcards: boolean;
-  readonly sharedSubscriptions: boolean;
-  readonly subscriptionIdentifiers: boolean;
-  readonly delayedMessages: boolean;
-  readonly copyPerSubscription: boolean;
-}
+import type { ReadScope } from './thread/turns.js';
 
 /** The settings and collaborators of a shard. */
-export interface ShardOptions {
-  readonly env: Env;
-  readonly limits: Limits;
+export interface ShardOptions extends ServerOptions {
   readonly features: Features;
-  /** The Server Reference given to clients that are redirected (MQTT 5, 3.14.2.2.5). */
-  readonly serverReference?: string | undefined;
   readonly links: Links;
   readonly wire: Wire;
   /** The links to other nodes. Left out on a node that is not in a cluster. */
@@ -179,22 +125,10 @@ export interface ShardOptions {
   readonly observer: Observer | null;
   readonly intercept?: GuardedIntercept | null;
   readonly tenants?: TenantOptions;
-  /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
-  readonly takeConnect: () => boolean;
   /** Without it, this thread has the whole budget for queues. */
   readonly sharedUsage?: SharedUsage;
   /** Schedules `flushTurn` for the end of the turn. It may be called many times per turn. */
   readonly schedule: () => void;
   /** Without it, every turn ends through `schedule`. */
   readonly reads?: ReadScope;
-}
-
-/** Lets a read for which the event loop has called end its turn. */
-export interface ReadScope {
-  /** Calls `flushTurn` at once. */
-  flush(): void;
-  /** `begin` and `end` enclose the handling of a short read, and then either call `flushTurn` at once or schedule it. */
-  begin(): void;
-  /** `beganMs` is the monotonic time at which the read's bytes were handed over. */
-  end(beganMs: number): void;
 }

@@ -10,18 +10,18 @@ import {
   type QueueName,
 } from '../contract/queues.js';
 import { sentLength } from '../mqtt/connection/sender.js';
-import { AWAITING } from '../mqtt/delivery/inflight-out.js';
-import { canDeliverNow, resumeSending } from '../mqtt/delivery/memory-queue.js';
-import { mayReceive } from '../mqtt/delivery/read-acl.js';
-import { sessionOf } from '../mqtt/delivery/subscription-set.js';
 import { Publication } from '../mqtt/message/publication.js';
 import type { Subscription } from '../mqtt/message/subscription.js';
 import type { Tenant } from '../mqtt/message/tenant.js';
+import { mayReceive } from '../mqtt/policy/read-rights.js';
 import { stateOfTenant } from '../mqtt/retained/tenant-state.js';
-import type { Session } from '../mqtt/session/session.js';
+import type { QueueMembers } from '../mqtt/session/queue-members.js';
+import { type Session, sessionOf } from '../mqtt/session/session.js';
 import type { Shard } from '../mqtt/shard.js';
-import { isForQueue, type QueueMembers, queueFilterOf } from '../mqtt/subscriptions/queue-subscriptions.js';
-import { drop, subscribeFor } from '../mqtt/subscriptions/subscribe.js';
+import { drop } from '../mqtt/subscriptions/attach.js';
+import { isForQueue, queueFilterOf } from '../mqtt/subscriptions/queue-subscriptions.js';
+import { recheckRights } from '../mqtt/subscriptions/recheck.js';
+import { subscribeFor } from '../mqtt/subscriptions/subscribe.js';
 import { overlaps } from '../topic/topic.js';
 import { randomStart, STATUS_EACH_MS } from './queue.js';
 
@@ -63,6 +63,7 @@ export class Members implements QueueMembers {
   private readonly random: Env['random'];
   private lastId: number;
   private jobsSent: number;
+  private readonly drawId = () => this.jobsSent++;
   private statusDueMs = 0;
 
   constructor(shard: Shard, env: Pick<Env, 'random'>, report: Members['report']) {
@@ -79,10 +80,10 @@ export class Members implements QueueMembers {
       const { session, queue } = member;
       if (queueFilterOf(session, queue.name) === undefined) this.remove(member);
       // Only the member of a queue may have a shared subscription that it cannot read as a whole.
-      if (session.readAcl?.extentOf(member.text) === 'some') session.onRightsChanged();
+      if (session.readAcl?.extentOf(member.text) === 'some') recheckRights(session);
     }
     for (const tenant of [...this.shard.router.allTenants])
-      if (this.shard.queues?.has(tenant.name)) this.findMembers(tenant);
+      if (this.shard.sessions.queues?.has(tenant.name)) this.findMembers(tenant);
   }
 
   private findMembers(tenant: Tenant): void {
@@ -105,7 +106,7 @@ export class Members implements QueueMembers {
   }
 
   onConnected(session: Session): void {
-    if (session.subscriptions.size === 0 || !this.shard.queues?.has(session.tenant.name)) return;
+    if (session.subscriptions.size === 0 || !this.shard.sessions.queues?.has(session.tenant.name)) return;
     for (const one of session.subscriptions.where(({ group }) => group !== null)) this.onSubscribed(one);
     this.renewEarlySubscriptions(session);
   }
@@ -151,7 +152,7 @@ export class Members implements QueueMembers {
     const worker: Worker = { members: new Map(), sent: new Map() };
     this.workers.set(session, worker);
     // Some libraries acknowledge a job of their last connection on the next one, where its id must not be in use.
-    session.lastPacketId = this.random.u32() % PACKET_IDS;
+    session.queue.lastPacketId = this.random.u32() % PACKET_IDS;
     return worker;
   }
 
@@ -165,7 +166,7 @@ export class Members implements QueueMembers {
     const worker = this.workers.get(session);
     if (worker === undefined) return;
     // The jobs go to other members, so they must not count as dropped with the session.
-    for (const packetId of worker.sent.keys()) releaseId(session, packetId);
+    for (const packetId of worker.sent.keys()) session.queue.release(packetId);
     // No job has killed a worker that sends DISCONNECT. It may have given up the first, which MQTT 3 cannot refuse otherwise.
     if (session.connection.sentDisconnect)
       for (const { member, token } of [...worker.sent.values()].slice(1))
@@ -181,8 +182,8 @@ export class Members implements QueueMembers {
     const { member, token } = sent;
     worker!.sent.delete(packetId);
     member.unacknowledged--;
-    releaseId(session, packetId);
-    resumeSending(session);
+    session.queue.release(packetId);
+    session.queue.resume();
     this.reportOutcome(member, token, reasonCode < 0x80 ? OUTCOME.ACKNOWLEDGED : OUTCOME.REFUSED, reasonCode);
     this.resumeIfReady(member);
     return true;
@@ -203,8 +204,8 @@ export class Members implements QueueMembers {
   /** Call it ten times a second. */
   tick(): void {
     for (const member of this.busy) this.resumeIfReady(member);
-    if (this.shard.monotonicMs() < this.statusDueMs) return;
-    this.statusDueMs = this.shard.monotonicMs() + STATUS_EACH_MS;
+    if (this.shard.turns.monotonicMs() < this.statusDueMs) return;
+    this.statusDueMs = this.shard.turns.monotonicMs() + STATUS_EACH_MS;
     for (const member of this.byId.values()) {
       const { session, text, unacknowledged } = member;
       if (unacknowledged === 0 && session.subscriptions.get(text) === undefined) this.remove(member);
@@ -219,12 +220,12 @@ export class Members implements QueueMembers {
     if (subscription === undefined || !canWork(session, subscription.qos)) return OUTCOME.BUSY;
     const qos = Math.min(subscription.qos, 1);
     if (!this.fits(subscription, qos, job)) return OUTCOME.UNFIT;
-    const packetId = qos === 0 ? 0 : this.takeId(session);
+    const packetId = qos === 0 ? 0 : session.queue.takeSpareId(this.drawId);
     const retain = Number(subscription.retainAsPublished && job.retain);
     const isSent = session.write(job, qos, packetId, 0, retain, subscription.ids);
     if (qos === 0) return isSent ? OUTCOME.ACKNOWLEDGED : OUTCOME.UNFIT;
     if (!isSent) {
-      releaseId(session, packetId);
+      session.queue.release(packetId);
       return OUTCOME.UNFIT;
     }
     this.workers.get(session)!.sent.set(packetId, { member, token });
@@ -244,17 +245,12 @@ export class Members implements QueueMembers {
       mayReceive(authorizer, identity, topic, group!.filter, granted) ||
       authorizer.maySubscribe(identity, group!.filter, granted);
     if (!mayRead) return false;
-    const seconds = job.remainingSeconds(this.shard.wallMs());
+    const seconds = job.remainingSeconds(this.shard.turns.wallMs());
     const propertyBytes = job.propertiesEnd - job.propertiesStart + (seconds < 0 ? 0 : EXPIRY_BYTES);
     const bytes = sentLength(connection, topic, qos, ids ?? [], job.payloadBytes);
     return (
       seconds !== 0 && bytes + (connection.version === 5 ? propertyBytes : 0) <= connection.packetBytesMax
     );
-  }
-
-  private takeId(session: Session): number {
-    if (session.inboxConsumer !== null) return session.inboxConsumer.takeSpareId(this.jobsSent++);
-    return (session.lastPacketId = session.inflightOut.takeNext(session.lastPacketId, AWAITING.PUBACK));
   }
 
   private resumeIfReady(member: Member): void {
@@ -267,7 +263,7 @@ export class Members implements QueueMembers {
 
   private reportStatus(member: Member): void {
     const { id, queue, session, text, filter, isBusy } = member;
-    const window = isBusy || session.subscriptions.get(text) === undefined ? 0 : session.inflightOutMax;
+    const window = isBusy || session.subscriptions.get(text) === undefined ? 0 : session.queue.inflightMax;
     this.report(queue, id, { kind: QUEUE_FRAME.STATUS, filter, window });
   }
 
@@ -285,10 +281,5 @@ export class Members implements QueueMembers {
 
 /** A worker whose results wait, as for another full queue, would add to them until its acknowledgements are not read. */
 function canWork(session: Session, qos: number): boolean {
-  return session.connection.readAhead?.isCrowded !== true && canDeliverNow(session, qos);
-}
-
-function releaseId({ inboxConsumer, inflightOut }: Session, packetId: number): void {
-  if (inboxConsumer === null) inflightOut.release(packetId);
-  else inboxConsumer.releaseId(packetId);
+  return session.connection.readAhead?.isCrowded !== true && session.queue.canSendNow(qos);
 }

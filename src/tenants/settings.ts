@@ -1,6 +1,6 @@
 import { isObject } from '../base/json.js';
 import { parseAmount, unitOf } from '../base/units.js';
-import { type Domain, FEATURES, LIMITS } from '../config/limits.js';
+import { type Domain, FEATURES, type Features, LIMITS, type OwnLimits } from '../config/limits.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
 export type { Domain };
@@ -8,11 +8,6 @@ export type { Domain };
 const QUOTA_MAX = 2 ** 50;
 
 const range = (min: number, max: number) => ({ min, max });
-
-type Limits = typeof LIMITS;
-type TenantLimit = {
-  [Key in keyof Limits]: Limits[Key] extends { isPerTenant: true } ? Key : never;
-}[keyof Limits];
 
 export type QuotaName = `${Resource}Max`;
 
@@ -43,8 +38,8 @@ export type Quotas = { readonly [Name in QuotaName]?: number };
 /** A tenant's own settings. An absent limit or feature is that of the node, and an absent quota means none. */
 export interface Settings {
   readonly quotas: Quotas;
-  readonly limits: { readonly [Key in TenantLimit]?: Limits[Key]['initial'] };
-  readonly features: { readonly [Key in keyof typeof FEATURES]?: boolean };
+  readonly limits: OwnLimits;
+  readonly features: Partial<Features>;
 }
 
 export const NO_SETTINGS: Settings = { quotas: {}, limits: {}, features: {} };

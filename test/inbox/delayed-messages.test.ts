@@ -236,7 +236,7 @@ describe('the rights of a delayed message', () => {
       broker.connect({ clientId }).publish('$delayed/1/t', clientId, { qos: 1 });
     const target = { kind: 'clientId', who: 'bad' } as const;
     const text = JSON.stringify({ ...target, reason: '', by: '', atMs: 0 });
-    broker.shards[0]!.bans.apply([[prefixOf(BAN) + banId(target), text]]);
+    broker.shards[0]!.server.records.bans.apply([[prefixOf(BAN) + banId(target), text]]);
     broker.advance(1000);
     expect([receiver.receive(), topicsOf(broker)]).toEqual([['good'], []]);
   });

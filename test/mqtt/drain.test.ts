@@ -18,8 +18,8 @@ describe('drain', () => {
       const silent = broker.socket();
       young.sendPublish('t', 'last', { qos: 1 });
       const [shard] = broker.shards;
-      shard!.drain(willPolicy);
-      shard!.drain(willPolicy);
+      shard!.server.drain(willPolicy);
+      shard!.server.drain(willPolicy);
       broker.pump();
       young.take('disconnect', { reasonCode: 0x8b });
       expect([young.closed, old.closed, silent.closed]).toEqual([true, true, true]);
@@ -33,7 +33,7 @@ describe('drain', () => {
     broker = new Broker();
     const client = broker.connect({ expiry: 100 });
     broker.hold(broker.storePeer);
-    broker.shards[0]!.drain('drop-will');
+    broker.shards[0]!.server.drain('drop-will');
     broker.pump();
     expect(client.closed).toBe(true);
     expect(broker.shards[0]!.idle).toBe(false);
@@ -44,7 +44,7 @@ describe('drain', () => {
 
   it('closes at once what finished its handshake too late', () => {
     broker = new Broker();
-    broker.shards[0]!.drain('drop-will');
+    broker.shards[0]!.server.drain('drop-will');
     const late = broker.socket();
     broker.pump();
     expect(late.closed).toBe(true);
@@ -59,7 +59,7 @@ describe('clients that are to use another node', () => {
     broker = new Broker({ serverReference: 'mqtt.example:1883' });
     const [first, old, third] = [broker.connect(), broker.connect({ version: 4 }), broker.connect()];
     const silent = broker.socket();
-    broker.shards[0]!.sendAway(MOVED, 'go', 'keep-will', 2);
+    broker.shards[0]!.server.sendAway(MOVED, 'go', 'keep-will', 2);
     broker.pump();
     expect([first, old, third, silent].map(({ closed }) => closed)).toEqual([true, true, false, false]);
     first.take('disconnect', {
@@ -71,7 +71,7 @@ describe('clients that are to use another node', () => {
   it('are refused as newcomers while the node takes none', () => {
     broker = new Broker({ serverReference: 'mqtt.example:1883' });
     const [shard] = broker.shards;
-    shard!.redirectReason = 0x9c;
+    shard!.server.redirectReason = 0x9c;
     const [young, old] = [broker.socket(), broker.socket()];
     young.sendConnect({});
     old.sendConnect({ version: 4 });
@@ -79,14 +79,14 @@ describe('clients that are to use another node', () => {
     young.take('connack', { reasonCode: 0x9c, properties: { serverReference: 'mqtt.example:1883' } });
     old.take('connack', { returnCode: 3 });
     expect([young.closed, old.closed]).toEqual([true, true]);
-    shard!.redirectReason = 0;
+    shard!.server.redirectReason = 0;
     broker.connect();
   });
 
   it('are told so when the server stops, where there is a server reference', () => {
     broker = new Broker({ serverReference: 'mqtt.example:1883' });
     const client = broker.connect();
-    broker.shards[0]!.drain('drop-will');
+    broker.shards[0]!.server.drain('drop-will');
     broker.pump();
     client.take('disconnect', { reasonCode: 0x9c, properties: { serverReference: 'mqtt.example:1883' } });
   });

@@ -1,5 +1,5 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
-import type { Connection } from '../../src/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../src/mqtt/server/client-connection.js';
 import type { ClientSocket, SocketHandler } from '../../src/transport/transport.js';
 
 /** The size of one read from a socket. */
@@ -102,7 +102,7 @@ export class FakeSocket implements ClientSocket {
 
   /** Bytes that wait in this socket and in its connection's backlog. */
   get unsentBytes(): number {
-    return (this.handler as Connection).unsentBytes;
+    return (this.handler as ClientConnection).unsentBytes;
   }
 
   /** Bytes that the broker has not read yet. */

@@ -54,10 +54,10 @@ export class Broker extends InlineNode {
       this.pump();
     }
     for (const shard of this.shards) {
-      expect(shard.connections.size, 'connections left').toBe(0);
+      expect(shard.server.connections.size, 'connections left').toBe(0);
       expect(shard.caller.waitingCount, 'calls that nobody answered').toBe(0);
       expect(shard.broker.pendingCount, 'messages of the broker left').toBe(0);
-      expect(shard.groupMoves.count, 'messages that still move').toBe(0);
+      expect(shard.sessions.memoryQueues.moves.count, 'messages that still move').toBe(0);
     }
     expect(this.claims, 'client ids still owned').toBe(0);
     expect(this.attached, 'sessions still attached').toBe(0);

@@ -11,6 +11,7 @@ import { ByteWriter } from '../../src/base/bytes.js';
 import { ShoalError } from '../../src/base/errors.js';
 import { CounterBlock, DROPS } from '../../src/base/metrics.js';
 import { QUEUE_LIMITS } from '../../src/base/queue-limits.js';
+import type { Features, Limits } from '../../src/config/limits.js';
 import { configSchema } from '../../src/config/schema.js';
 import { DISK_FULL, OP, STATUS } from '../../src/contract/contract.js';
 import type { FillingQueue } from '../../src/contract/events.js';
@@ -21,7 +22,6 @@ import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
-import type { Features, Limits } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
 import {
@@ -387,7 +387,7 @@ export class InlineNode {
     if (peer <= this.count) {
       const shard = this.shards[peer - 1]!;
       shard.flushTurn();
-      spoil(shard.outbox.received);
+      spoil(shard.io.outbox.received);
       return;
     }
     if (peer === this.matchPeer) this.routesService.endTurn();

@@ -38,11 +38,11 @@ export class DeadLetters {
     const session = { tenant, clientId: DEAD_LETTERS_ID_PREFIX + this.source };
     this.publisher = new LetterPublisher(shard, tenant, clientId, topic);
     this.writer = new LetterWriter({
-      clock: shard,
+      clock: shard.turns,
       waits,
       bytesMax: () => this.bytesMax,
       async renew(limits) {
-        const expirySeconds = expirySecondsFor(shard.limits);
+        const expirySeconds = expirySecondsFor(shard.io.limits);
         return (await editQueue(shard, { ...session, expirySeconds, limits })).kind === 'ok';
       },
       append: ({ message, id }) => append(shard, session, message, id),
@@ -57,7 +57,7 @@ export class DeadLetters {
   private get bytesMax(): number {
     const { shard, tenant } = this.options;
     const { queuedBytesMax } = shard.tenants.policyOf(tenant).quotas;
-    return letterBytesMaxOf(shard.limits.deadLetterBytesMax, queuedBytesMax);
+    return letterBytesMaxOf(shard.io.limits.deadLetterBytesMax, queuedBytesMax);
   }
 
   /** Calls `done`, possibly at once, when the letter is both kept and published. */
@@ -69,7 +69,7 @@ export class DeadLetters {
     if (this.bytesMax > 0) {
       const message = publication.toMessage(new Message());
       this.writer.keep({
-        message: wrapLetter({ message, reason, givenUpAtMs: shard.wallMs() }),
+        message: wrapLetter({ message, reason, givenUpAtMs: shard.turns.wallMs() }),
         id: earlierId ?? recordIdOf(message, number, this.source, tenant, crc32),
         isStored: isStoredNumber(number),
         done: parts.add(),

@@ -55,7 +55,7 @@ export class LetterPublisher extends BrokerPublisher {
       encodeUserProperty('dead-letter-clientid', clientId),
       message.properties,
     ]);
-    const publishedAtMs = this.shard.wallMs();
+    const publishedAtMs = this.shard.turns.wallMs();
     Object.assign(message, {
       topic: this.topic,
       qos: 1,

@@ -52,7 +52,8 @@ const ignore = (): void => undefined;
 /** Returns the entry to a shard for the broker's own clients, to which no login and no access rule applies. */
 export function ownAcceptor(shard: Shard): Accept {
   const hooks = { authenticator: acceptAll, authorizer: permitAll };
-  if (!acceptors.has(shard)) acceptors.set(shard, shard.acceptorOf(new ListenerAccess('bridge', hooks)));
+  if (!acceptors.has(shard))
+    acceptors.set(shard, shard.server.acceptorOf(new ListenerAccess('bridge', hooks)));
   return acceptors.get(shard)!;
 }
 
@@ -81,7 +82,7 @@ export class OwnSession {
   /** Continues with the stored messages if `isFull` has turned false without an acknowledgement. */
   resume(): void {
     const { shard, clientId, local } = this.options;
-    shard.sessions.get({ tenant: local.tenant, clientId })?.inboxConsumer?.pump();
+    shard.sessions.get({ tenant: local.tenant, clientId })?.storedQueue?.pump();
   }
 
   /** Closes the connection without calling `onLost`. The next `tick` would open another. */

@@ -1,16 +1,13 @@
 import type { Access } from '../../auth/auth.js';
 import type { Log } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
-import type { PublishView } from '../../codec/publish-view.js';
 import { type Action, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
-import type { Topic } from '../message/topic.js';
-import type { Filter } from '../routing/local-routes.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
+import type { Io } from '../connection/connection-output.js';
+import type { Turns } from '../thread/turns.js';
 
-/** Calls the optional hooks `Authorizer.decide`, which may be asynchronous, and `Observer.published`. */
+/** Calls the optional hooks `Authorizer.decide` and `Authorizer.confirm`, which may be asynchronous. */
 
 /** Null refuses the action because a server has not answered, which does not mean that the client lacks the right. */
 export type Decision = boolean | null;
@@ -18,21 +15,21 @@ export type Decision = boolean | null;
 /** The parts of a connection that a question to its authorizer needs. */
 interface AuthContext {
   readonly access: Pick<Access, 'authorizer'>;
-  readonly shard: Pick<Shard, 'log'>;
+  readonly io: Pick<Io, 'log'>;
 }
 
 /**
  * Returns the authorizer's decision on a topic or filter, or true if it has no `decide` hook. An error is a refusal.
  */
 export function decide(
-  { access: { authorizer }, shard }: AuthContext,
+  { access: { authorizer }, io }: AuthContext,
   identity: Identity,
   action: Action,
   topic: string,
   qos: number,
   retain = false,
 ): Decision | Promise<Decision> {
-  return decisionOf(shard.log, () => authorizer.decide?.(identity, action, topic, qos, retain) ?? true);
+  return decisionOf(io.log, () => authorizer.decide?.(identity, action, topic, qos, retain) ?? true);
 }
 
 /** Like `decide`, for a subscription that the client already has. False means that it may deliver nothing. */
@@ -44,7 +41,7 @@ export function confirm(
 ): Decision | Promise<Decision> {
   const { authorizer } = context.access;
   if (authorizer.confirm === undefined) return decide(context, identity, 'subscribe', filter, qos);
-  return decisionOf(context.shard.log, () => authorizer.confirm!(identity, filter, qos));
+  return decisionOf(context.io.log, () => authorizer.confirm!(identity, filter, qos));
 }
 
 function decisionOf(log: Log, callHook: () => boolean | Promise<boolean>): Decision | Promise<Decision> {
@@ -71,10 +68,10 @@ export function decideFilters(
   requests: readonly { readonly filter: string; readonly qos: number }[],
   kind: 'requested' | 'existing',
 ): readonly Decision[] | Promise<readonly Decision[]> {
-  const { shard, access, policy } = connection;
+  const { io, access, policy } = connection;
   if (!access.hasAsyncAcl) return [];
   const responses = requests.map(({ filter: text, qos }) => {
-    const parsed = parseFilter(text, shard.topicLimits);
+    const parsed = parseFilter(text, io.topicLimits);
     if (parsed.kind === 'invalid') return true;
     return kind === 'existing'
       ? confirm(connection, identity, parsed.filter, qos)
@@ -89,28 +86,15 @@ export function failUndecided(connection: Connection): void {
   connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
 }
 
-/** Lets the authorizer forget its decisions on filters that the session no longer has. */
-export function pruneDecisions({ shard, connection, identity, subscriptions }: Session): void {
-  connection.access.authorizer.prune?.(identity, subscriptions.size, () =>
-    Array.from(subscriptions.filters(), text => (parseFilter(text, shard.topicLimits) as Filter).filter),
-  );
-}
-
 /**
  * Calls `proceed` with the answer: at once if it is available, otherwise in a turn of its own when the promise
  * resolves.
  */
-export function whenDecided<T>(shard: Shard, response: T | Promise<T>, proceed: (response: T) => void): void {
+export function whenDecided<T>(turns: Turns, response: T | Promise<T>, proceed: (response: T) => void): void {
   if (!(response instanceof Promise)) return proceed(response);
   response.then(decided => {
-    shard.beginTurn();
-    shard.input.handle(response, () => proceed(decided));
-    shard.endTurn();
+    turns.beginTurn();
+    turns.input.handle(response, () => proceed(decided));
+    turns.endTurn();
   });
-}
-
-export function notifyPublished({ shard, identity }: Session, view: PublishView, topic: Topic): void {
-  const { buffer, payloadStart, payloadEnd, qos, retain } = view;
-  const payload = buffer.subarray(payloadStart, payloadEnd);
-  shard.observer!.published?.(identity, topic.name, payload, qos, retain === 1);
 }

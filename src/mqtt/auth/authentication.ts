@@ -76,18 +76,18 @@ function requestOf({ connection, waiter }: AuthHandshake, packet: ConnectPacket)
 }
 
 function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | Promise<AuthDecision>): void {
-  const { shard } = handshake.connection;
+  const { turns } = handshake.connection;
   try {
     const decision = hook();
     if (!(decision instanceof Promise)) return onDecision(handshake, decision);
     decision.then(
       response => {
-        shard.input.handle(decision, () => onDecision(handshake, response));
-        shard.endTurn();
+        turns.input.handle(decision, () => onDecision(handshake, response));
+        turns.endTurn();
       },
       error => {
         onPluginFailure(handshake, error);
-        shard.endTurn();
+        turns.endTurn();
       },
     );
   } catch (error) {
@@ -96,16 +96,16 @@ function callAuthenticator(handshake: AuthHandshake, hook: () => AuthDecision | 
 }
 
 function onPluginFailure(handshake: AuthHandshake, error: unknown): void {
-  const { shard } = handshake.connection;
-  shard.counters.values[AUTH_RESULTS + AUTH_RESULT.FAILED]! += 1;
-  shard.log.error({ err: error }, 'the authenticator failed');
+  const { io } = handshake.connection;
+  io.counters.values[AUTH_RESULTS + AUTH_RESULT.FAILED]! += 1;
+  io.log.error({ err: error }, 'the authenticator failed');
   handshake.refuse(REASON.implementationSpecificError, 'authentication is not possible now');
 }
 
 function onDecision(handshake: AuthHandshake, decision: AuthDecision): void {
   if (handshake.isOver) return;
   const { connection } = handshake;
-  const { counters } = connection.shard;
+  const { counters } = connection.io;
   if (decision.kind === 'refuse') {
     const result = decision.reasonCode === REASON.serverBusy ? AUTH_RESULT.BUSY : AUTH_RESULT.REFUSED;
     counters.values[AUTH_RESULTS + result]! += 1;

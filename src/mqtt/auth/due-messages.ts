@@ -9,12 +9,13 @@ import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
 import { RetainStep } from '../publish/retain-step.js';
-import type { Shard } from '../shard.js';
 import type { Decision } from './async-acl.js';
+import type { DueParts } from './will-rights.js';
 
 /** Handles INBOX_DELAYED_DUE. The messages are judged together, as stored wills are, and then published in order. */
-export function publishDue(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
-  const { caller, willRights } = shard;
+export function publishDue(parts: DueParts, peer: number, callId: number, reader: ByteReader): void {
+  const { router, willRights } = parts;
+  const { caller } = router;
   const incarnation = caller.incarnationOf(peer);
   const reply = (status: Status) => caller.reply(peer, incarnation, callId, status);
   const tenant = reader.text();
@@ -31,14 +32,14 @@ export function publishDue(shard: Shard, peer: number, callId: number, reader: B
         decisions[at] = decision;
         if (--open > 0) return;
         if (decisions.includes(null)) reply(STATUS.UNAVAILABLE);
-        else publishJudged(shard, tenant, all, decisions, reply);
+        else publishJudged(parts, tenant, all, decisions, reply);
       },
     );
   });
 }
 
 function publishJudged(
-  { router, dispatcher, tenants, willRights, monitor }: Shard,
+  { router, dispatcher, tenants, willRights, hooks: { monitor } }: DueParts,
   tenant: string,
   all: readonly DelayedMessage[],
   decisions: readonly Decision[],

@@ -9,15 +9,15 @@ import { readWillOrigin, willIdOf } from '../../contract/will.js';
 import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
-import type { Shard } from '../shard.js';
 import { wrapIfDelayed } from '../tenants/delayed-publish.js';
+import type { DueParts } from './will-rights.js';
 
 /**
  * Handles INBOX_WILL from a store, or from the main thread for a clean session of a dead node. Each will gets its own
  * publisher, so that wills do not wait for each other.
  */
-export function publishStoredWill(shard: Shard, peer: number, callId: number, reader: ByteReader): void {
-  const { router, dispatcher, cluster, flusher, tenants, willRights } = shard;
+export function publishStoredWill(parts: DueParts, peer: number, callId: number, reader: ByteReader): void {
+  const { router, dispatcher, cluster, flusher, tenants, willRights } = parts;
   const name = readPublishTenant(reader);
   const message = readMessage(reader, new Message());
   const publication = Publication.of(message);
@@ -34,8 +34,8 @@ export function publishStoredWill(shard: Shard, peer: number, callId: number, re
     publication.publishedAtMs = dispatcher.wallMs();
     if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.counters.values[WILLS]! += 1;
-    shard.monitor?.published(name, origin?.clientId, publication, 'will');
-    wrapIfDelayed(shard, name, publication, () => origin);
+    parts.hooks.monitor?.published(name, origin?.clientId, publication, 'will');
+    wrapIfDelayed(tenants, name, publication, () => origin);
     if (publication.retain) publication.stamp = stamp;
     // The reply lets the will's client connect again, and its messages must not overtake the will.
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));

@@ -5,25 +5,23 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
+import type { Io } from '../connection/connection-output.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
+import type { Cluster } from '../publish/cluster.js';
+import type { Flusher } from '../publish/flusher.js';
+import type { Router } from '../routing/router.js';
 import { finalTopicOf } from '../tenants/delayed-publish.js';
+import type { ShardTenants } from '../tenants/shard-tenants.js';
 import { type Decision, decide, whenDecided } from './async-acl.js';
+import type { LoginRecords } from './ban-check.js';
 
 type Hooks = Pick<Access, 'authenticator' | 'authorizer'>;
 
-export function originOf(
-  { socket, access, shard }: Connection,
-  identity: Identity,
-  { topic, qos, retain }: DueWill,
-): WillOrigin {
-  const { tenant, clientId, user } = identity;
-  const due = { topic: finalTopicOf(shard, tenant, topic), qos, retain };
-  // No rules apply to a bridge, not even those of a listener that has the name of its access.
-  const listener = socket.bridge === undefined ? access.name : '';
-  const permit = socket.bridge === undefined ? shard.willRights.permitIssuer()?.(identity, due) : undefined;
-  const login = saveLogin(identity, due, permit);
-  return { clientId, user, address: socket.remoteAddress, listener, login };
+interface EndedSession {
+  readonly identity: Identity;
+  readonly connection: Connection;
+  readonly rightsChanges: number;
 }
 
 /**
@@ -38,15 +36,36 @@ export class WillRights {
   hooksOf: (listener: string) => Hooks | undefined;
   /** Returns an issuer if the plugin may forget a client that has disconnected. */
   permitIssuer: () => PermitIssuer | undefined = () => undefined;
-  private readonly shard: Shard;
+  private readonly io: Io;
+  private readonly hooks: ThreadHooks;
+  private readonly tenants: ShardTenants;
+  private readonly records: LoginRecords;
 
-  constructor(shard: Shard, hooks: Hooks) {
-    this.shard = shard;
-    this.hooksOf = () => hooks;
+  constructor(io: Io, hooks: ThreadHooks, tenants: ShardTenants, records: LoginRecords, initial: Hooks) {
+    this.io = io;
+    this.hooks = hooks;
+    this.tenants = tenants;
+    this.records = records;
+    this.hooksOf = () => initial;
+  }
+
+  /** Describes the client of a will or a delayed message, so that its rights can be checked later. */
+  originOf(
+    { socket, access, policy }: Connection,
+    identity: Identity,
+    { topic, qos, retain }: DueWill,
+  ): WillOrigin {
+    const { tenant, clientId, user } = identity;
+    const due = { topic: finalTopicOf(this.tenants, tenant, topic), qos, retain };
+    // No rules apply to a bridge, not even those of a listener that has the name of its access.
+    const listener = policy.rules.hasLogin ? access.name : '';
+    const permit = policy.rules.hasLogin ? this.permitIssuer()?.(identity, due) : undefined;
+    const login = saveLogin(identity, due, permit);
+    return { clientId, user, address: socket.remoteAddress, listener, login };
   }
 
   /** Judges the will of a connection that has just ended. The decision is null if a server has not answered. */
-  judge(session: Session, will: DueWill, proceed: (decision: Decision) => void): void {
+  judge(session: EndedSession, will: DueWill, proceed: (decision: Decision) => void): void {
     const { identity, connection } = session;
     const { tenant, clientId, user } = identity;
     const isAllowed =
@@ -62,9 +81,9 @@ export class WillRights {
    * Returns whether the will of a connection that has just ended may wait in its session. Its permit dates from CONNECT,
    * and this is the last moment at which the plugin is sure to know of a revocation.
    */
-  mayWait({ identity, connection }: Session, { topic, qos, retain }: DueWill): boolean {
+  mayWait({ identity, connection }: EndedSession, { topic, qos, retain }: DueWill): boolean {
     if (this.permitIssuer() === undefined) return true;
-    const finalTopic = finalTopicOf(this.shard, identity.tenant, topic);
+    const finalTopic = finalTopicOf(this.tenants, identity.tenant, topic);
     return connection.access.authorizer.mayPublish(identity, finalTopic, qos, retain);
   }
 
@@ -76,12 +95,12 @@ export class WillRights {
     proceed: (decision: Decision) => void,
   ): void {
     const passGate = () => {
-      this.shard.beginTurn();
+      this.io.turns.beginTurn();
       this.judgeStored(tenant, origin, will, proceed);
-      this.shard.endTurn();
+      this.io.turns.endTurn();
     };
     // A stale copy of the records is used as it is, because the wills of clean sessions need no majority.
-    if (this.shard.recordsGate?.decide({ passGate }, origin?.listener ?? '') === 'wait') return;
+    if (this.records.gate?.decide({ passGate }, origin?.listener ?? '') === 'wait') return;
     if (!this.admits(tenant, origin)) return proceed(false);
     if (origin === undefined) return proceed(true);
     const hooks = this.hooksOf(origin.listener);
@@ -92,17 +111,20 @@ export class WillRights {
   }
 
   countDropped(tenant: string, clientId: string | undefined, topic: Buffer, what = 'will'): void {
-    this.shard.drops.count('not_authorized');
-    this.shard.monitor?.willDenied({ tenant, clientId }, topic, what);
+    this.io.drops.count('not_authorized');
+    this.hooks.monitor?.willDenied({ tenant, clientId }, topic, what);
   }
 
   private admits(tenant: string, client: Omit<WillOrigin, 'listener' | 'login'> | undefined): boolean {
-    const { tenants, bans } = this.shard;
+    const { tenants, records } = this;
     if (!tenants.isActive(tenant)) return false;
     if (client === undefined) return true;
     // A tenant's own bans do not apply to the operator's bridges.
     const isLocalBridge = client.clientId.startsWith(BRIDGE_ID_PREFIX);
-    return !bans.isBanned({ ...client, tenant: isLocalBridge ? undefined : tenant }, this.shard.wallMs());
+    return !records.bans.reasonAgainst(
+      { ...client, tenant: isLocalBridge ? undefined : tenant },
+      this.io.turns.wallMs(),
+    );
   }
 
   private mayPublish(
@@ -110,16 +132,27 @@ export class WillRights {
     identity: Identity,
     { topic: name, qos, retain }: DueWill,
   ): Decision | Promise<Decision> {
-    const topic = finalTopicOf(this.shard, identity.tenant, name);
+    const topic = finalTopicOf(this.tenants, identity.tenant, name);
     if (!access.authorizer.mayPublish(identity, topic, qos, retain)) return false;
-    return decide({ access, shard: this.shard }, identity, 'publish', topic, qos, retain);
+    return decide({ access, io: this.io }, identity, 'publish', topic, qos, retain);
   }
 
   private whenJudged(response: Decision | Promise<Decision>, proceed: (decision: Decision) => void): void {
     this.pendingCount++;
-    whenDecided(this.shard, response, decision => {
+    whenDecided(this.io.turns, response, decision => {
       this.pendingCount--;
       proceed(decision);
     });
   }
+}
+
+/** The parts that publish the wills and the delayed messages which a store hands to this thread. */
+export interface DueParts {
+  readonly router: Router;
+  readonly dispatcher: Dispatcher;
+  readonly cluster: Cluster | null;
+  readonly flusher: Flusher;
+  readonly hooks: ThreadHooks;
+  readonly tenants: ShardTenants;
+  readonly willRights: WillRights;
 }

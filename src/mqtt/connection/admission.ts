@@ -19,7 +19,6 @@
  */
 
 import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
-import type { SharedUsage } from '../delivery/queue-budget.js';
 
 /** The most connections of a node that are kept open only to be told that the broker is full. */
 export const REFUSALS_MAX = 64;
@@ -32,6 +31,13 @@ const REFUSALS_WORD = 2;
 const NANOSECONDS = 1_000_000_000;
 /** Bounds the compare-and-swap loop. An attempt fails only if another thread has admitted a CONNECT meanwhile. */
 const RATE_ATTEMPTS_MAX = 1000;
+
+/** Lets the mqtt threads of a node learn how much of the budget the others use. */
+export interface SharedUsage {
+  readonly threads: number;
+  /** Publishes this thread's bytes, and returns the sum of the other threads. */
+  exchangeQueued(bytes: number): number;
+}
 
 export interface AdmissionLimits {
   readonly connectionsMax: number;

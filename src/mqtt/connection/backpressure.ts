@@ -1,22 +1,47 @@
-import type { Connection } from './connection.js';
+import { PRESSURE } from '../../base/memory-pressure.js';
+import type { Egress } from '../dispatch/egress.js';
+import type { Wire } from '../peers/caller.js';
+import type { InputPacer } from './input-pacer.js';
 
 /** Connections that wait for a link are resumed after this many ticks, even if the link is still full. */
 const LINK_TICKS = 2;
 
-/** The connections whose reading is paused because their last input went to a full ring or link. */
-export class PausedConnections {
-  private readonly forRing: Connection[] = [];
-  private readonly forLink: Connection[] = [];
+interface Pausable {
+  pauseForBackpressure(): boolean;
+  resumeAfterBackpressure(): void;
+}
+
+/** Slows a thread's input down when a ring or a link is full, or the node is short of memory. */
+export class Backpressure {
+  memoryPressure: number = PRESSURE.NONE;
+  /** False while the node is short of memory. A session then fetches only the stored messages that it can send at once. */
+  mayReadAhead = true;
+  /** Null if the node has no memory limit. */
+  inputPacer: InputPacer | null = null;
+  private readonly wire: Wire;
+  /** Null outside a cluster. */
+  private readonly egress: Egress | null;
+  /** The connections whose last input went to a full ring, or to a full link. */
+  private readonly forRing: Pausable[] = [];
+  private readonly forLink: Pausable[] = [];
   private linkTicks = 0;
 
-  /**
-   * Pauses a connection until the ring or link has drained. Returns false if it is already paused for that, or closed.
-   */
-  pause(connection: Connection, isRingFull: boolean): boolean {
-    if (!connection.pauseForBackpressure()) return false;
-    if (isRingFull) this.forRing.push(connection);
-    else this.forLink.push(connection);
-    return true;
+  constructor(wire: Wire, egress: Egress | null) {
+    this.wire = wire;
+    this.egress = egress;
+  }
+
+  /** True if a ring to another thread is full, or if the current input went to a full link to another node. */
+  get congested(): boolean {
+    return this.wire.congested || this.egress?.hitFullLink === true;
+  }
+
+  /** Stops reading from a client until the full ring or link has drained. */
+  pause(connection: Pausable): void {
+    const paused = this.wire.congested ? this.forRing : this.forLink;
+    if (!connection.pauseForBackpressure()) return;
+    paused.push(connection);
+    if (this.egress !== null) this.egress.hitFullLink = false;
   }
 
   /** Resumes the connections that waited for the rings to drain. */

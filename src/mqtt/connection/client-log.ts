@@ -1,8 +1,8 @@
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import type { Action } from '../../plugin/plugin.js';
-import type { OnRejected } from '../../transport/transport.js';
-import type { Connection } from './connection.js';
+import type { Action, Identity } from '../../plugin/plugin.js';
+import type { ClientSocket, OnRejected } from '../../transport/transport.js';
+import type { ListenerAccess } from './listener-access.js';
 
 /** Each thread has these limits. They are separate, so that a flood of denied packets hides no refused client. */
 const REFUSALS_PER_SECOND_MAX = 50;
@@ -15,8 +15,17 @@ const DENIED = {
   subscribe: 'a SUBSCRIBE is denied: the client may not subscribe to the filter',
 } as const;
 
-/** Identifies a client in the log. */
+/** A connection as the log sees it. */
+interface Logged {
+  readonly socket: ClientSocket;
+  readonly access: ListenerAccess;
+  readonly identity: Identity | null;
+  readonly client: ClientName;
+}
+
+/** Identifies a client in the log and in traces. */
 export interface ClientName {
+  readonly tenant: string | undefined;
   readonly clientId: string | undefined;
   readonly user: string | undefined;
 }
@@ -40,7 +49,7 @@ export class ClientLog {
   }
 
   /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
-  rejected(connection: Connection, fields: object, reason: string): void {
+  rejected(connection: Logged, fields: object, reason: string): void {
     this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), reason);
   }
 
@@ -50,7 +59,7 @@ export class ClientLog {
 
   /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */
   denied(
-    connection: Connection,
+    connection: Logged,
     tenant: string,
     action: Action,
     topic: string,
@@ -66,7 +75,7 @@ export class ClientLog {
   }
 
   /** Logs a subscription to `$queue/…` that reaches no queue. */
-  missingQueue(connection: Connection, tenant: string, filter: string, because: string): void {
+  missingQueue(connection: Logged, tenant: string, filter: string, because: string): void {
     const fieldsOf = () => ({
       tenant,
       filter: filter.slice(0, TOPIC_LENGTH_MAX),
@@ -77,14 +86,14 @@ export class ClientLog {
   }
 
   /** Logs a reader whose output is suspended, because the kernel keeps `socketBytes` for it. */
-  suspended(connection: Connection, socketBytes: number): void {
+  suspended(connection: Logged, socketBytes: number): void {
     this.warnings.write(
       () => ({ socketBytes, ...nameOf(connection) }),
       'socket buffers fill the memory, so the output to a client that is behind waits, and its QoS 0 messages may be dropped; make the client read faster, or give the node more memory',
     );
   }
 
-  lifecycle(connection: Connection, what: string): void {
+  lifecycle(connection: Logged, what: string): void {
     if (this.log.isLevelEnabled?.('debug') !== false) this.log.debug(nameOf(connection), what);
   }
 }
@@ -101,10 +110,10 @@ export function shownUserName(userName: string): string {
   return hasToken ? '(a token)' : userName;
 }
 
-function nameOf(connection: Connection): object {
+function nameOf(connection: Logged): object {
   const { remoteAddress, remotePort, transport } = connection.socket;
   const { clientId, user } = connection.client;
-  const login = connection.session?.identity.grant?.link;
+  const login = connection.identity?.grant?.link;
   return {
     clientId,
     user: user && shownUserName(user),

@@ -1,7 +1,7 @@
 import type { Forecast } from '../../clients/clients.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 import type { ClientSocket } from '../../transport/transport.js';
-import type { DirectReceiver } from '../session/direct-session.js';
+import type { Publication } from '../message/publication.js';
 
 /** The socket of a connection. It comes from a listener, or from a client inside this process. */
 export interface ConnectionSocket extends ClientSocket {
@@ -20,4 +20,18 @@ export interface LocalBridge extends QueueLimits {
   isFull?(): boolean;
   /** Takes the session's messages in place of the connection (session/direct-session.ts). */
   readonly receiver?: DirectReceiver;
+}
+
+/** A part of the broker that consumes a session's messages. It acknowledges them with PUBACK, as a client does. */
+export interface DirectReceiver {
+  /** While this is true, stored messages wait. The next PUBACK looks again. */
+  readonly isFull: boolean;
+  /** The publication may be kept. `packetId` and `seq` are 0 for a message that is not stored. */
+  receive(
+    publication: Publication,
+    packetId: number,
+    seq: number,
+    isRedelivery: boolean,
+    ids: readonly number[] | null,
+  ): void;
 }

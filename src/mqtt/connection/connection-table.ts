@@ -1,21 +1,18 @@
-import { CONNECTIONS, TRANSPORT_INDEX } from '../../base/metrics.js';
+import { CONNECTIONS, type CounterBlock, TRANSPORT_INDEX } from '../../base/metrics.js';
 import { renewedMap } from '../../base/renewed-map.js';
-import type { ClientSocket } from '../../transport/transport.js';
-import type { WillPolicy } from '../server/disconnect.js';
-import type { Shard } from '../shard.js';
-import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
-import { Connection } from './connection.js';
-import { KeepAlive } from './keep-alive.js';
+import type { Connection, WillPolicy } from './connection.js';
 import type { ListenerAccess } from './listener-access.js';
 
 /** Each connection is checked once in this many ticks. */
 export const TICKS_PER_ROUND = 10;
 /** The number of connections that are checked after one turn. It takes about as long as one message. */
 const SWEEP_SLICE = 32;
-/** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
-const SLOW_CONNECT_MS = 500;
-/** A paused connection reads ahead once its socket has not been read for this long. */
-const LONG_PAUSE_MS = 500;
+
+/** Checks the connections of one part after the other. */
+export interface Sweeper<C> {
+  beginPart(): void;
+  check(connection: C, nowMs: number): void;
+}
 
 /**
  * The open connections of one shard, with the operations that visit all of them.
@@ -24,34 +21,34 @@ const LONG_PAUSE_MS = 500;
  * the CPU's caches, so a whole part of a large fleet takes a millisecond and would decide the tail latency. A thread
  * with traffic therefore checks the part ahead of its tick, in slices between turns.
  */
-export class ConnectionTable {
-  private readonly shard: Shard;
+export class ConnectionTable<C extends Connection = Connection> {
+  private readonly counters: CounterBlock;
+  private readonly sweeper: Sweeper<C>;
   /** A connection's part is its id modulo `TICKS_PER_ROUND`, and `Connection.index` is its position there. */
-  private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): Connection[] => []);
+  private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): C[] => []);
   /** The same connections by id, oldest first. */
-  private byId = new Map<number, Connection>();
-  private readonly keepAlive = new KeepAlive();
+  private byId = new Map<number, C>();
   private lastId = 0;
   /** The part that the next tick finishes. Its first `unswept` connections are unchecked; -1 stands for all. */
   private part = 0;
   private unswept = -1;
-  private checksBans = false;
   private pendingInPart = 0;
   private readonly pendingByPart = new Float64Array(TICKS_PER_ROUND);
 
-  constructor(shard: Shard) {
-    this.shard = shard;
+  constructor(counters: CounterBlock, sweeper: Sweeper<C>) {
+    this.counters = counters;
+    this.sweeper = sweeper;
   }
 
   get size(): number {
     return this.byId.size;
   }
 
-  get(id: number): Connection | undefined {
+  get(id: number): C | undefined {
     return this.byId.get(id);
   }
 
-  all(): Iterable<Connection> {
+  all(): Iterable<C> {
     return this.byId.values();
   }
 
@@ -60,17 +57,14 @@ export class ConnectionTable {
     return (this.lastId = (this.lastId % 0xffff_ffff) + 1);
   }
 
-  /** Creates the connection for an accepted socket. */
-  add(socket: ClientSocket, access: ListenerAccess): Connection {
-    const connection = new Connection(this.shard, socket, this.nextId(), access);
+  add(connection: C): void {
     connection.index = this.parts[connection.id % TICKS_PER_ROUND]!.push(connection) - 1;
     this.byId = renewedMap(this.byId, connection.id);
     this.byId.set(connection.id, connection);
-    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[socket.transport]]! += 1;
-    return connection;
+    this.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! += 1;
   }
 
-  remove(connection: Connection): void {
+  remove(connection: C): void {
     const list = this.parts[connection.id % TICKS_PER_ROUND]!;
     const last = list.pop()!;
     if (last !== connection) {
@@ -78,7 +72,7 @@ export class ConnectionTable {
       last.index = connection.index;
     }
     this.byId.delete(connection.id);
-    this.shard.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! -= 1;
+    this.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! -= 1;
   }
 
   /** True if so many connections of the current part are unchecked that the next tick would be a noticeable pause. */
@@ -106,7 +100,7 @@ export class ConnectionTable {
     if (this.unswept < 0) {
       this.unswept = list.length;
       this.pendingInPart = 0;
-      this.checksBans = this.shard.bans.takeSweep();
+      this.sweeper.beginPart();
     }
     const from = Math.min(this.unswept, list.length);
     this.unswept = Math.max(0, from - countMax);
@@ -114,32 +108,9 @@ export class ConnectionTable {
     for (let i = from - 1; i >= this.unswept; i--) {
       const connection = list[i];
       if (connection === undefined) continue;
-      this.check(connection, nowMs);
+      this.sweeper.check(connection, nowMs);
       this.pendingInPart += connection.unsentBytes;
     }
-  }
-
-  /** Checks a connection's time-outs and permissions. */
-  private check(connection: Connection, nowMs: number): void {
-    const { limits, bans, tenants } = this.shard;
-    if (this.checksBans && bans.closeIfBanned(connection)) return;
-    const silentMs = nowMs - connection.lastReceivedMs;
-    const { session } = connection;
-    if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
-    session?.retainedFeed?.pump();
-    session?.compactPending();
-    const { versions } = connection.access;
-    if (session !== null && session.authVersions !== versions) recheck(session, versions);
-    if (session === null) {
-      const isQueued = connection.connect?.waiter.cancel !== undefined;
-      if (connection.stopped && (isQueued || silentMs > SLOW_CONNECT_MS)) connection.watchForClose();
-      // The wait for a password check does not count against the client.
-      if (isQueued) connection.lastReceivedMs = nowMs;
-      else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
-    } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
-      this.shard.input.handle(connection, () => connection.checkPause(session, nowMs));
-    else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
-      connection.onKeepAliveTimeout();
   }
 
   /** Returns the bytes of output that the kernel had not taken, summed over the connections at their last checks. */
@@ -154,14 +125,14 @@ export class ConnectionTable {
   disconnectOldest(reasonCode: number, reason: string, willPolicy: WillPolicy, countMax?: number): void {
     let left = countMax ?? Number.POSITIVE_INFINITY;
     for (const connection of this.byId.values()) {
-      if (countMax !== undefined && connection.session === null) continue;
+      if (countMax !== undefined && connection.identity === null) continue;
       if (left-- <= 0) break;
       connection.disconnect(reasonCode, reason, willPolicy);
     }
   }
 
   /** Returns the connections of one listener. */
-  of(access: ListenerAccess): Connection[] {
+  of(access: ListenerAccess): C[] {
     return [...this.byId.values()].filter(connection => connection.access === access);
   }
 

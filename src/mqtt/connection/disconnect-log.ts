@@ -1,5 +1,6 @@
 import type { Disconnect } from '../../clients/clients.js';
 import type { ClientKey } from '../../clients/scan.js';
+import type { TenantLimits } from '../../config/limits.js';
 import type { DisconnectReason, Identity } from '../../plugin/plugin.js';
 import type { CloseCause } from '../../transport/transport.js';
 import type { Connection } from './connection.js';
@@ -27,6 +28,12 @@ export interface DisconnectRecord extends Omit<Disconnect, 'node'> {
 export class DisconnectLog {
   private readonly disconnects = new Latest(DISCONNECTS_MIN);
   private readonly refusals = new Latest(REFUSALS_MIN);
+  private readonly limits: TenantLimits;
+
+  /** `limits` are those of a client without a tenant. */
+  constructor(limits: TenantLimits) {
+    this.limits = limits;
+  }
 
   /** Records the end of a connection, if it has a session. */
   ended(
@@ -36,10 +43,10 @@ export class DisconnectLog {
     reason: string,
   ): void {
     connection.ending = { by, reasonCode, reason };
-    if (connection.session === null) return;
-    const { identity } = connection.session;
+    const { identity } = connection;
+    if (identity === null) return;
     const { remoteAddress: address } = connection.socket;
-    const atMs = connection.shard.wallMs();
+    const atMs = connection.turns.wallMs();
     this.disconnects.set(identity, {
       atMs,
       by,
@@ -64,14 +71,14 @@ export class DisconnectLog {
   }
 
   refused(connection: Connection, tenant: string | undefined, reasonCode: number, reason: string): void {
-    const { shard, client, socket } = connection;
-    shard.monitor?.refused(connection, reasonCode, reason);
+    const { turns, client, socket } = connection;
+
     const { clientId = '', user = '' } = client;
-    if (clientId === '' || clientId.length > shard.limits.clientIdBytesMax) return;
+    if (clientId === '' || clientId.length > this.limits.clientIdBytesMax) return;
     this.refusals.set(
       { tenant: tenant ?? UNKNOWN_TENANT, clientId },
       {
-        atMs: shard.wallMs(),
+        atMs: turns.wallMs(),
         by: 'refusal',
         reasonCode,
         reason,

@@ -1,5 +1,8 @@
 import type { Connection } from './connection.js';
 
+/** A client may be silent for one and a half times its keep-alive [MQTT-3.1.2-22]. */
+export const SILENCE_MS_PER_SECOND = 1500;
+
 /**
  * Decides when a silent client is dead. The agreed keep-alive alone does that, so a device may switch its radio off for
  * as long. Only a client without one is probed, unless its listener probes all clients.

@@ -21,9 +21,9 @@ import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
 import type { Publication } from '../message/publication.js';
 import { Slab } from '../message/slab.js';
-import type { ShardMonitor } from '../monitor/shard-monitor.js';
 import type { Outbox, Writer } from '../output/outbox.js';
 import { SHARED_BYTES_MIN } from '../output/output-memory.js';
+import type { Turns } from '../thread/turns.js';
 import type { ConnectionStats } from './connection-stats.js';
 
 const NO_IDS: readonly number[] = [];
@@ -39,6 +39,20 @@ export interface Receiver extends Writer, ConnectionStats {
   readonly aliasMax: number;
 }
 
+/** Passes the output of connections on to the traces. */
+export interface OutputMonitor {
+  publishSent(
+    receiver: Receiver,
+    message: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+  ): void;
+  packetSent(receiver: Receiver, type: number, bytes: Buffer): void;
+  ack(receiver: Receiver, kind: 'in' | 'out', type: number, packetId: number, reasonCode: number): void;
+}
+
 /**
  * Encodes publications as PUBLISH packets and appends them to connections. A publication remembers its last encoding,
  * so receivers that need the same one (version, QoS, RETAIN, alias, identifiers) share the bytes. The outbox puts in
@@ -46,8 +60,7 @@ export interface Receiver extends Writer, ConnectionStats {
  *
  * A QoS 0 PUBLISH is sent in the bytes in which it arrived. So is a QoS 1 or 2 PUBLISH for its first receiver, whose
  * flags and packet id overwrite the publisher's. A message from one client to another is therefore not encoded at any
- * QoS, and leaves in one piece: 200 pairs at QoS 1 took 0.53 µs of CPU per message instead of 0.68 (medians of
- * alternating runs, 2-core AMD EPYC, Node.js 20.20).
+ * QoS, and leaves in one piece.
  */
 export class Sender {
   private readonly outbox: Outbox;
@@ -59,11 +72,11 @@ export class Sender {
    * copy.
    */
   readonly acks = new Slab(ACK_SLAB_BYTES);
-  /** Wall clock of this turn, milliseconds. */
-  nowMs = 0;
-  monitor: ShardMonitor | null = null;
+  monitor: OutputMonitor | null = null;
+  private readonly turns: Pick<Turns, 'wallMs'>;
 
-  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops) {
+  constructor(outbox: Outbox, counters: CounterBlock, drops: Drops, turns: Pick<Turns, 'wallMs'>) {
+    this.turns = turns;
     this.drops = drops;
     this.outbox = outbox;
     this.counters = counters;
@@ -91,7 +104,7 @@ export class Sender {
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
     const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
-    const expiry = isV5 ? publication.remainingSeconds(this.nowMs) : -1;
+    const expiry = isV5 ? publication.remainingSeconds(this.turns.wallMs()) : -1;
     const { outbox } = this;
     outbox.freeCapacity();
     const key = (isV5 ? 1 : 0) | (qos << 1) | (retain << 3) | (dup << 4);
@@ -156,7 +169,7 @@ export class Sender {
   }
 
   private dropIfExpired(publication: Publication, receiver: Receiver): boolean {
-    if (publication.remainingSeconds(this.nowMs) !== 0) return false;
+    if (publication.remainingSeconds(this.turns.wallMs()) !== 0) return false;
     this.drops.drop('expired', publication, receiver);
     receiver.sentDropped++;
     return true;

@@ -10,14 +10,15 @@
  * An inspection takes some microseconds for each socket. It happens whenever the buffers have grown by a step, and
  * otherwise at intervals that get longer while it finds nobody new.
  */
+
 import type { ContainerUsage } from '../../base/cgroup.js';
 import { excessSocketBytesOf, type MemoryGauge, socketCapacityOf } from '../../base/memory-pressure.js';
 import { MEMORY_DISCONNECTS, MEMORY_SUSPENDED } from '../../base/metrics.js';
 import { REASON } from '../../codec/codec.js';
 import type { SocketTable } from '../../transport/transport.js';
 import type { OutputMeter } from '../output/outbox.js';
-import type { Shard } from '../shard.js';
 import type { Connection } from './connection.js';
+import type { Io } from './connection-output.js';
 
 /** A shorter queue takes no more than the page that every active socket has. */
 const QUEUE_BYTES_MIN = 4096;
@@ -53,9 +54,20 @@ interface Progress {
   isLogged: boolean;
 }
 
+interface SocketGuardOptions {
+  readonly io: Io;
+  readonly connections: { all(): Iterable<Connection> };
+  readonly threads: number;
+  readonly gauge: MemoryGauge;
+  readonly limitBytes: number;
+  readonly readSockets: () => SocketTable;
+}
+
 export class SocketGuard implements OutputMeter {
   stepBytes = 0;
-  private readonly shard: Shard;
+  private readonly io: Io;
+  private readonly connections: SocketGuardOptions['connections'];
+  private readonly threads: number;
   private readonly gauge: MemoryGauge;
   private readonly readSockets: () => SocketTable;
   private readonly progress = new Map<Connection, Progress>();
@@ -67,8 +79,10 @@ export class SocketGuard implements OutputMeter {
   private dueAtMs = 0;
   private closingAtMs = 0;
 
-  constructor(shard: Shard, gauge: MemoryGauge, limitBytes: number, readSockets: () => SocketTable) {
-    this.shard = shard;
+  constructor({ io, connections, threads, gauge, limitBytes, readSockets }: SocketGuardOptions) {
+    this.io = io;
+    this.connections = connections;
+    this.threads = threads;
     this.gauge = gauge;
     this.readSockets = readSockets;
     this.setStep(limitBytes);
@@ -79,14 +93,14 @@ export class SocketGuard implements OutputMeter {
   }
 
   private setStep(limitBytes: number): void {
-    this.stepBytes = Math.ceil((limitBytes * UNMEASURED_OUTPUT_SHARE) / this.shard.links.shards.length);
+    this.stepBytes = Math.ceil((limitBytes * UNMEASURED_OUTPUT_SHARE) / this.threads);
   }
 
   /** Suspends and resumes output. It closes no connection, so it may run between two writes of a turn. */
   onMeasured(usage: ContainerUsage | undefined): void {
     this.usage = usage;
     if (usage !== undefined) this.setStep(usage.limitBytes);
-    const isDue = this.shard.monotonicMs() >= this.dueAtMs;
+    const isDue = this.io.turns.monotonicMs() >= this.dueAtMs;
     if (usage === undefined || socketCapacityOf(usage) === Number.POSITIVE_INFINITY) {
       this.gauge.queuedBytes = 0;
       if (isDue && this.progress.size > 0) this.resumeAll();
@@ -99,8 +113,8 @@ export class SocketGuard implements OutputMeter {
 
   /** Closes the connections with the longest queues if the container is full, and if that helps. */
   tick(): void {
-    const { usage, shard } = this;
-    const nowMs = shard.monotonicMs();
+    const { usage, io } = this;
+    const nowMs = io.turns.monotonicMs();
     if (usage === undefined || excessSocketBytesOf(usage) === 0 || nowMs < this.closingAtMs) return;
     const queues = this.inspect(usage)
       .map(({ connection, sendBytes, receiveBytes }) => {
@@ -111,7 +125,7 @@ export class SocketGuard implements OutputMeter {
       .sort((one, other) => other.bytes - one.bytes);
     const queuedBytes = queues.reduce((sum, { bytes }) => sum + bytes, 0);
     const excessBytes = excessSocketBytesOf(usage);
-    const isWorthClosing = queuedBytes * shard.links.shards.length >= excessBytes * FREED_SHARE_MIN;
+    const isWorthClosing = queuedBytes * this.threads >= excessBytes * FREED_SHARE_MIN;
     // Other threads and processes free their own parts of the excess.
     let leftBytes = isWorthClosing ? excessBytes * Math.min(1, queuedBytes / usage.socketBytes) : 0;
     for (const { connection, bytes } of queues) {
@@ -121,12 +135,12 @@ export class SocketGuard implements OutputMeter {
     }
     // The next decision needs a measurement from after these closes.
     this.usage = undefined;
-    this.closingAtMs = nowMs + (shard.monotonicMs() - nowMs) / URGENT_TIME_SHARE;
+    this.closingAtMs = nowMs + (io.turns.monotonicMs() - nowMs) / URGENT_TIME_SHARE;
   }
 
   private close(connection: Connection, socketBytes: number): void {
     if (connection.openSocket === null) return;
-    const { counters, clientLog, outbox } = this.shard;
+    const { counters, clientLog, outbox } = this.io;
     counters.values[MEMORY_DISCONNECTS]! += 1;
     clientLog.rejected(connection, { reasonCode: REASON.quotaExceeded, socketBytes }, CLOSE_REASONS);
     outbox.suspend(connection);
@@ -135,12 +149,12 @@ export class SocketGuard implements OutputMeter {
 
   /** Decides for each connection whether its output goes on. Returns the connections that have a queue. */
   private inspect(usage: ContainerUsage): Reading[] {
-    const { shard, progress } = this;
-    const beganMs = shard.monotonicMs();
+    const { io, progress } = this;
+    const beganMs = io.turns.monotonicMs();
     const readings = this.read();
     this.gauge.queuedBytes = readings.reduce((sum, one) => sum + one.sendBytes + one.receiveBytes, 0);
     const sendBytes = new Map(readings.map(reading => [reading.connection, reading.sendBytes]));
-    const fairBytes = socketCapacityOf(usage) / (readings.length * shard.links.shards.length || 1);
+    const fairBytes = socketCapacityOf(usage) / (readings.length * this.threads || 1);
     const allowedBytes = Math.max(QUEUE_BYTES_MIN, fairBytes);
     let suspended = 0;
     let hasNew = false;
@@ -152,8 +166,8 @@ export class SocketGuard implements OutputMeter {
         hasNew ||= !wasSuspended;
       }
     }
-    shard.counters.values[MEMORY_SUSPENDED] = suspended;
-    const nowMs = shard.monotonicMs();
+    io.counters.values[MEMORY_SUSPENDED] = suspended;
+    const nowMs = io.turns.monotonicMs();
     this.inspectedBytes = usage.socketBytes;
     this.intervalMs = hasNew ? INTERVAL_MS_MIN : Math.min(2 * this.intervalMs, INTERVAL_MS_MAX);
     const timeShare = hasNew ? URGENT_TIME_SHARE : TIME_SHARE;
@@ -164,7 +178,7 @@ export class SocketGuard implements OutputMeter {
   private read(): Reading[] {
     const sockets = this.readSockets();
     const readings: Reading[] = [];
-    for (const connection of this.shard.connections.all()) {
+    for (const connection of this.connections.all()) {
       const queues = connection.socket.queuesIn?.(sockets);
       if (queues === undefined) continue;
       const sendBytes = Math.min(queues.sendBytes, connection.writtenBytes);
@@ -178,7 +192,7 @@ export class SocketGuard implements OutputMeter {
    * inspection. The second condition spares a fast reader with much in flight. Returns whether the output is suspended.
    */
   private judge(connection: Connection, sendBytes: number, allowedBytes: number, nowMs: number): boolean {
-    const { outbox, clientLog } = this.shard;
+    const { outbox, clientLog } = this.io;
     const takenBytes = connection.writtenBytes - sendBytes;
     const before = this.progress.get(connection);
     const isBehind = sendBytes >= Math.max(allowedBytes, takenBytes - (before?.takenBytes ?? takenBytes));
@@ -197,8 +211,8 @@ export class SocketGuard implements OutputMeter {
   }
 
   private resumeAll(): void {
-    for (const connection of this.progress.keys()) this.shard.outbox.unsuspend(connection);
+    for (const connection of this.progress.keys()) this.io.outbox.unsuspend(connection);
     this.progress.clear();
-    this.inspectedBytes = this.shard.counters.values[MEMORY_SUSPENDED] = 0;
+    this.inspectedBytes = this.io.counters.values[MEMORY_SUSPENDED] = 0;
   }
 }

@@ -6,18 +6,18 @@
  * The rest stays in the queue budget, which may drop it like any queue that lags. Each message has the id of a returned
  * one, so a stored queue takes it beyond its limits, and only once if it is repeated.
  */
+
 import { MOVING_MESSAGES } from '../../base/metrics.js';
 import { STATUS } from '../../contract/contract.js';
 import { TAKE } from '../../contract/remote.js';
 import { AMOUNT } from '../../tenants/tenants.js';
+import type { Io } from '../connection/connection-output.js';
 import type { Publication } from '../message/publication.js';
 import { MovePublisher } from '../publish/broker-publisher.js';
 import { markReturned } from '../publish/returned-messages.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
-import { resumeSending } from './memory-queue.js';
+import type { QueueBudget } from './queue-budget.js';
 import { QueuedMessage, SendQueue } from './send-queue.js';
-import { sessionOf } from './subscription-set.js';
+import { ownerOf, type QueueOwner } from './session-queue.js';
 
 /** A move has at most this many unanswered messages, and sends no further one above this size. */
 export const WINDOW_MESSAGES = 512; // @tiny 1 4
@@ -27,13 +27,15 @@ const REPEAT_TICKS = 10;
 const FAILING_TICKS_MAX = 600;
 
 export class GroupMoves {
-  private readonly shard: Shard;
+  private readonly io: Io;
+  private readonly budget: QueueBudget;
   private readonly moves = new Set<Move>();
   /** The messages that `offerToIdle` has taken out of queues. */
   private offeredCount = 0;
 
-  constructor(shard: Shard) {
-    this.shard = shard;
+  constructor(io: Io, budget: QueueBudget) {
+    this.io = io;
+    this.budget = budget;
   }
 
   /** The number of messages that have left one member, and have not reached another. */
@@ -44,16 +46,18 @@ export class GroupMoves {
   }
 
   /** Gives messages that have left a session's queue to any other members, in order. */
-  move(session: Session, messages: readonly QueuedMessage[]): void {
+  move(session: QueueOwner, messages: readonly QueuedMessage[]): void {
     if (messages.length === 0) return;
-    const move = new Move(session, messages);
+    const move = new Move(session, messages, this.budget);
     move.advance();
     if (move.count > 0) this.moves.add(move);
-    this.shard.counters.values[MOVING_MESSAGES]! += move.count;
+    this.io.counters.values[MOVING_MESSAGES]! += move.count;
   }
 
-  /** Offers messages that have left a session's queue to idle members, and puts back those that nobody takes. */
-  offerToIdle(session: Session, messages: readonly QueuedMessage[], done: () => void): void {
+  /** Offers a queue's oldest messages of the group `key` to idle members, and puts back those that nobody takes. */
+  offerToIdle(waiting: SendQueue, key: string, done: () => void): void {
+    const { session } = waiting;
+    const messages = waiting.takeOfGroup(key, WINDOW_MESSAGES, WINDOW_BYTES);
     if (messages.length === 0) return done();
     const refused: QueuedMessage[] = [];
     const failed: QueuedMessage[] = [];
@@ -66,8 +70,8 @@ export class GroupMoves {
       this.offeredCount -= messages.length;
       this.move(session, failed);
       if (session.ended) this.move(session, refused);
-      else session.sendQueue!.putBack(refused);
-      resumeSending(session);
+      else waiting.putBack(refused);
+      session.queue.resume();
       done();
     });
     this.offeredCount += messages.length;
@@ -79,13 +83,13 @@ export class GroupMoves {
       move.tick();
       if (move.count === 0) this.moves.delete(move);
     }
-    this.shard.counters.values[MOVING_MESSAGES] = this.count;
+    this.io.counters.values[MOVING_MESSAGES] = this.count;
   }
 
   /** Logs the messages that are lost because the thread ends. */
   close(): void {
     if (this.count === 0) return;
-    this.shard.log.warn(
+    this.io.log.warn(
       { messages: this.count },
       'the node stops before all messages of its shared groups have moved; run "shoalmq node drain" before a stop, or raise shutdown.timeoutMs',
     );
@@ -101,11 +105,10 @@ class Move {
   private ticksSinceSuccess = 0;
   private isAdvancing = false;
 
-  constructor(session: Session, messages: readonly QueuedMessage[]) {
+  constructor(session: QueueOwner, messages: readonly QueuedMessage[], budget: QueueBudget) {
     this.publisher = new MovePublisher(session.dispatcher, publication => this.onResponse(publication));
     this.unsent = new SendQueue(session);
-    if (session.connection.policy.limits.connectedQueuesBytesMax > 0)
-      this.unsent.useBudget(session.shard.queueBudget);
+    if (session.connection.policy.limits.connectedQueuesBytesMax > 0) this.unsent.useBudget(budget);
     for (const message of messages) this.unsent.push(message);
   }
 
@@ -144,9 +147,9 @@ class Move {
     if (++this.ticksSinceSuccess % REPEAT_TICKS !== 0 || failed.length === 0 || pending.length > 0) return;
     unsent.putBack(failed.splice(0));
     if (this.ticksSinceSuccess < FAILING_TICKS_MAX) return this.advance();
-    const { shard, tenant, clientId } = unsent.session;
-    shard.drops.count('store_unavailable', unsent.count);
-    shard.log.warn(
+    const { io, tenant, clientId } = unsent.session;
+    io.drops.count('store_unavailable', unsent.count);
+    io.log.warn(
       { tenant: tenant.name, clientId, messages: unsent.count },
       'the messages that a member has left to its shared group are dropped, because their node or store has been unreachable for a minute',
     );
@@ -160,7 +163,7 @@ function returnedCopy(
   getsId: boolean,
   take: number | null = null,
 ): Publication {
-  const { deduplicationIds, wallMs } = sessionOf(subscription).dispatcher;
+  const { deduplicationIds, wallMs } = ownerOf(subscription).dispatcher;
   const id = publication.deduplicationId || (getsId ? deduplicationIds.nextReturned() : 0);
   return markReturned(publication.cloneForRepublish(), subscription.group!.key, id, wallMs(), take);
 }

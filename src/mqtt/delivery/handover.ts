@@ -1,11 +1,11 @@
 import { matches, overlaps } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
-import type { Session } from '../session/session.js';
 import { CopyBalance } from './copy-balance.js';
-import type { InboxConsumer } from './inbox-queue.js';
-import { deliverQos0 } from './memory-queue.js';
+import type { InboxQueue } from './inbox-queue.js';
+import { deliverQos0 } from './qos0.js';
 import { subscriptionsTo } from './read-acl.js';
+import type { QueueOwner } from './session-queue.js';
 
 /** The subscription that each changed filter had before, or undefined if it had none. Shared ones are left out. */
 export type Replaced = ReadonlyMap<string, Subscription | undefined>;
@@ -42,8 +42,8 @@ interface Held {
  * A session has one handover at a time; its other SUBSCRIBE and UNSUBSCRIBE packets wait.
  */
 export class Handover {
-  private readonly session: Session;
-  private readonly consumer: InboxConsumer;
+  private readonly session: QueueOwner;
+  private readonly queue: InboxQueue;
   private readonly balance: CopyBalance;
   private readonly replaced: Replaced;
   /** The replaced subscriptions that count towards the copy which the session's subscriptions share. */
@@ -56,10 +56,11 @@ export class Handover {
   private readonly waiting: (() => void)[] = [];
 
   /** The shard's index must already have the new subscriptions. */
-  constructor(session: Session, replaced: Replaced, store: Effect) {
+  constructor(queue: InboxQueue, replaced: Replaced, store: Effect) {
+    const { session } = queue;
     this.session = session;
-    this.consumer = session.inboxConsumer!;
-    this.balance = this.consumer.copyBalance ??= new CopyBalance();
+    this.queue = queue;
+    this.balance = this.queue.copyBalance ??= new CopyBalance();
     this.replaced = replaced;
     this.store = store;
     for (const [filter, old] of replaced)
@@ -68,17 +69,17 @@ export class Handover {
   }
 
   run(addRoutes: Effect, done: () => void): void {
-    const { session, consumer } = this;
-    const flush: Effect = next => session.shard.flusher.cluster(next);
+    const { session, queue } = this;
+    const flush: Effect = next => session.flusher.cluster(next);
     const hold: Effect = next => {
       this.held = [];
       flush(next);
     };
     const store: Effect = next => {
-      consumer.isPaused = true;
+      queue.isPaused = true;
       this.storeOnce(next);
     };
-    session.handover = this;
+    queue.handover = this;
     this.balance.open();
     inSequence([addRoutes, flush, hold, store, flush], () => {
       if (!session.ended) this.finish();
@@ -94,16 +95,16 @@ export class Handover {
   }
 
   private finish(): void {
-    const { shard } = this.session;
-    this.consumer.isPaused = false;
-    this.consumer.pump();
+    const { turns } = this.session;
+    this.queue.isPaused = false;
+    this.queue.pump();
     this.sendHeld();
-    this.balance.close(shard.monotonicMs());
-    shard.endTurn();
+    this.balance.close(turns.monotonicMs());
+    turns.endTurn();
   }
 
   private leave(done: () => void): void {
-    this.session.handover = null;
+    this.queue.handover = null;
     done();
     for (const proceed of this.waiting.splice(0)) proceed();
   }
@@ -174,11 +175,8 @@ export class Handover {
 }
 
 /** Returns whether a change, which the shard's index already has, may move a topic from one path to the other. */
-export function needsHandover(
-  { subscriptions, inboxConsumer, connection }: Session,
-  replaced: Replaced,
-): boolean {
-  if (inboxConsumer === null || connection.openSocket === null) return false;
+export function needsHandover({ subscriptions, connection }: QueueOwner, replaced: Replaced): boolean {
+  if (connection.openSocket === null) return false;
   const storedNow: string[] = [];
   const storedBefore: string[] = [];
   for (const [filter, old] of replaced) {

@@ -1,23 +1,24 @@
 import { Fifo } from '../../base/fifo.js';
-import { PUBREL } from '../../codec/codec.js';
+import { PUBACK, PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { writeAttachment } from '../../contract/inbox.js';
-import { writeReleased, writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
+import type { AttachReply } from '../../contract/inbox.js';
+import { writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { recipientOf, writePull } from '../../contract/inbox-push.js';
 import type { EntryHead } from '../../contract/queue-entry.js';
-import { writeSubscriptions } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
-import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
+import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
+import { StoreRoute } from '../message/source.js';
+import type { StoredQueue } from '../message/subscriber.js';
 import { callback } from '../peers/caller.js';
-import { lossOf, type StoreLoss } from '../peers/store-loss.js';
-import { Resuming } from '../retained/output-order.js';
-import type { Session } from '../session/session.js';
+import { lossOf } from '../peers/store-loss.js';
 import type { CopyBalance } from './copy-balance.js';
-import { AWAITING, InflightOut } from './inflight-out.js';
-import { onStrayAck } from './memory-queue.js';
-import type { MessageCache } from './message-cache.js';
+import type { Handover } from './handover.js';
+import type { InboxQueues } from './inbox-queues.js';
+import { type QueueMark, setQueueLimits } from './inbox-requests.js';
+import { AWAITING } from './inflight-out.js';
 import { countDenied, subscriptionsTo } from './read-acl.js';
+import { type QueueOwner, SessionQueue } from './session-queue.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
 
 /** The credit beyond the in-flight limit, so that the next message is always at hand. */
@@ -31,27 +32,18 @@ const LEFT_GROUPS_MAX = 256; // @tiny 1 2
 const IDS = 65_535;
 const NO_SEQS: number[] = [];
 
-/** The end of the inbox's queue at one moment. */
-export interface QueueMark {
-  /** It is -1 if the inbox has not said where its queue ends. */
-  readonly lastSeq: number;
-  /** From this monotonic time on, a missing message is taken to have expired. Stores up to release 0.6.0 do not say so. */
-  readonly dueMs: number;
-}
-
 /**
- * Sends the QoS 1 and 2 messages of a persistent session from its inbox to the client. A packet id is derived from the
+ * The queue of a persistent session, which is its inbox in the store. A packet id is derived from the
  * message's sequence number (contract/inbox.ts), so a message keeps its id when it is resent after a reconnect or a
  * crash [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
  */
-export class InboxConsumer {
+export class InboxQueue extends SessionQueue implements StoredQueue {
   /** The number by which the inbox identifies this connection. */
   readonly attachment: number;
   /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
   /** The digest of the tenant and the client id, which pushes for this connection carry. */
   readonly recipient: number;
-  readonly inflight = new InflightOut();
   /** A packet id in flight plus this multiple of `IDS` is its sequence number, unless `otherSeqs` has the id. */
   private seqBase = 0;
   /** The sequence numbers of the packet ids that were in flight when `seqBase` changed. */
@@ -59,14 +51,13 @@ export class InboxConsumer {
   /** The highest sequence number ever sent. A message up to this number is a redelivery when it is sent again. */
   sentSeq: number;
   private readonly redeliverTo: number;
-  readonly session: Session;
-  private readonly cache: MessageCache;
+  private readonly all: InboxQueues;
+  /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
+  readonly resumedSeq: number;
   private waiting: StoredDelivery[] = [];
   private head = 0;
   /** The live messages that retained ones may pass (held-messages.ts). */
   private overtaken: Fifo<StoredDelivery> | null = null;
-  /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
-  resumedSeq = 0;
   /** The inbox has pushed or skipped every message up to this sequence number. */
   private pushedSeq = 0;
   /** The size of the waiting deliveries in units of credit. */
@@ -81,6 +72,8 @@ export class InboxConsumer {
    */
   private pendingNamed = 0;
   private namedUntilMs = 0;
+  /** Set while a change of subscriptions moves topics between the live path and the inbox. */
+  handover: Handover | null = null;
   /** True while a handover delays the inbox's messages (handover.ts). */
   isPaused = false;
   /** True while the inbox is told that the client has stopped reading (inbox-queues.ts). */
@@ -88,31 +81,67 @@ export class InboxConsumer {
   /** Knows the messages that were delivered live during a handover. Null if none is expected from the inbox. */
   copyBalance: CopyBalance | null = null;
   private readonly creditMax: number;
-  private readonly limit: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
   private finished: number[] = [];
   /** The filters of the shared groups that the client has left, and the messages that are to be returned to them. */
   private left: { readonly filters: string[]; readonly seqs: number[] } | null = null;
 
-  constructor(session: Session, store: number, attachment: number, sentSeq: number, limit: number) {
-    this.session = session;
-    this.cache = session.shard.inboxConsumers.cache;
+  constructor(
+    session: QueueOwner,
+    inflightMax: number,
+    all: InboxQueues,
+    store: number,
+    attached: AttachReply,
+  ) {
+    super(session, inflightMax);
+    this.all = all;
     this.store = store;
-    this.attachment = attachment;
+    this.attachment = attached.attachment;
     this.recipient = recipientOf(session.tenant.name, session.clientId);
-    this.sentSeq = sentSeq;
-    this.redeliverTo = sentSeq;
-    this.limit = limit;
-    this.creditMax = Math.min(limit, session.prefetchMax) + CREDIT_AHEAD;
+    this.sentSeq = this.redeliverTo = attached.sentSeq;
+    this.resumedSeq = attached.lastQueuedSeq;
+    this.creditMax = Math.min(inflightMax, session.prefetchMax) + CREDIT_AHEAD;
+  }
+
+  get isStored(): boolean {
+    return true;
+  }
+
+  get storeRoute(): StoreRoute {
+    return (this.route ??= StoreRoute.fixedAt(this.store));
+  }
+
+  get queuedCount(): number {
+    return 0;
+  }
+
+  get queuedBytes(): number {
+    return 0;
+  }
+
+  get nextPublishedAtMs(): number | undefined {
+    return this.nextToSend?.entry.message.publishedAtMs;
+  }
+
+  protected get isEmpty(): boolean {
+    return this.head === this.waiting.length;
+  }
+
+  hasSpareCapacity(): boolean {
+    return true;
+  }
+
+  offer(): boolean {
+    return true;
+  }
+
+  offerBurst(): boolean {
+    return false;
   }
 
   /** The oldest message that has been pushed and not sent. */
   get nextToSend(): StoredDelivery | undefined {
     return this.waiting[this.head];
-  }
-
-  get hasCapacity(): boolean {
-    return this.inflight.count < this.limit && this.head === this.waiting.length;
   }
 
   /** True once the messages up to `resumedSeq` have been sent. */
@@ -122,8 +151,8 @@ export class InboxConsumer {
 
   /** True if an in-flight slot is free even after counting the shared-group messages on their way into the inbox. */
   get hasCapacityForShared(): boolean {
-    if (this.pendingNamed > 0 && this.session.shard.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
-    return this.inflight.count + this.pendingShared + this.pendingNamed < this.limit;
+    if (this.pendingNamed > 0 && this.session.turns.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
+    return this.inflightCount + this.pendingShared + this.pendingNamed < this.inflightMax;
   }
 
   /**
@@ -132,43 +161,35 @@ export class InboxConsumer {
    */
   expectNamed(): void {
     this.pendingNamed++;
-    this.namedUntilMs = this.session.shard.monotonicMs() + NAMED_MS;
+    this.namedUntilMs = this.session.turns.monotonicMs() + NAMED_MS;
   }
 
-  /** Asks the inbox where its queue ends, by a SUBSCRIBE without filters. After a failure, the mark is already reached. */
-  markQueue(done: (mark: QueueMark) => void): void {
-    const { shard } = this.session;
-    const mark = (lastSeq: number) => done({ lastSeq, dueMs: shard.monotonicMs() + REPLY_TIMEOUT_MS });
-    const call = callback(
-      (status, body) => mark(status === STATUS.OK && body.remaining > 0 ? body.u53() - 1 : -1),
-      () => mark(-1),
-    );
-    const { caller } = shard.router;
-    writeSubscriptions(writeAttachment(caller.begin(OP.INBOX_SUBSCRIBE, call), this.attachment), []);
-    caller.send(this.store);
+  /** Tells the inbox the limits of the queue, and whether the client has stopped reading. */
+  storeLimits(): void {
+    setQueueLimits(this, this.isStalled, () => this.all.storeLimitsLater(this));
   }
 
   /** Returns whether the messages up to a mark have been sent or held. */
   hasReached({ lastSeq, dueMs }: QueueMark): boolean {
     if (Math.max(this.sentSeq, this.session.outputOrder?.held.lastSeq ?? 0) >= lastSeq) return true;
     if (this.nextToSend !== undefined) return false;
-    return this.pushedSeq >= lastSeq || this.session.shard.monotonicMs() >= dueMs;
+    return this.pushedSeq >= lastSeq || this.session.turns.monotonicMs() >= dueMs;
   }
 
   /** Resends the PUBRELs that are owed [MQTT-4.4.0-1] and asks for the queue from its beginning. */
   start(pendingPubrels: readonly number[]): void {
     for (const seq of pendingPubrels) {
-      this.take(seq, AWAITING.PUBCOMP);
-      this.session.sendAck(PUBREL, idOf(seq), 0);
+      this.takeSeq(seq, AWAITING.PUBCOMP);
+      this.session.connection.sendAck(PUBREL, idOf(seq), 0);
     }
     // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
     this.pull(1);
-    if (this.resumedSeq > 0) this.session.onControl(new Resuming(this.session));
   }
 
   /** Renews the credit when half of it is used, unless too many messages wait. */
   private pull(fromSeq: number): void {
-    const { router, mayReadAhead } = this.session.shard;
+    const { router } = this.session;
+    const { mayReadAhead } = this.session.io.pressure;
     const credit = mayReadAhead ? this.creditMax : CREDIT_MIN;
     if (this.credit > credit >> 1 || this.waitingCredit >= (mayReadAhead ? CREDIT_AHEAD : 1)) return;
     const grant = credit - this.credit;
@@ -177,9 +198,11 @@ export class InboxConsumer {
     router.caller.send(this.store);
   }
 
-  /** Tells the inbox that the connection has ended, so that its unanswered messages may time out. */
-  reportEnd(): void {
-    const { caller } = this.session.shard.router;
+  /** Reports the last acknowledgements of an ended session. `timesOut` lets its unanswered messages time out. */
+  reportEnd(timesOut: boolean): void {
+    this.flushFinished();
+    if (!timesOut) return;
+    const { caller } = this.session.router;
     writePull(caller.begin(OP.INBOX_PULL, null), this.attachment, 0, 0);
     caller.send(this.store);
   }
@@ -187,7 +210,7 @@ export class InboxConsumer {
   /** Adds a pushed message. `onPushed` follows after the last one of a push. */
   add(seq: number, entry: PushedEntry): void {
     if (this.pendingNamed > 0) this.pendingNamed--;
-    this.cache.hold(entry.message);
+    this.all.cache.hold(entry.message);
     this.waitingCredit += entry.credit;
     this.pushedSeq = seq;
     this.waiting.push(new StoredDelivery(seq, entry));
@@ -200,15 +223,15 @@ export class InboxConsumer {
 
   onPushed(usedCredit: number): void {
     this.credit -= usedCredit;
-    this.resume();
+    this.onArrival();
   }
 
   onRead(): void {
     this.isReading = false;
-    if (!this.session.ended) this.resume();
+    if (!this.session.ended) this.onArrival();
   }
 
-  private resume(): void {
+  private onArrival(): void {
     if (this.left !== null && this.left.filters.length > 0) this.returnLeft();
     this.pump();
     this.session.resumeOrdered();
@@ -216,9 +239,9 @@ export class InboxConsumer {
 
   private read(deliveries: readonly StoredDelivery[], from: number, countMax: number): void {
     if (this.isReading) return;
-    const { inboxConsumers, mayReadAhead } = this.session.shard;
+    const { mayReadAhead } = this.session.io.pressure;
     this.isReading = true;
-    inboxConsumers.reader.read(
+    this.all.reader.read(
       this,
       deliveries,
       from,
@@ -228,24 +251,29 @@ export class InboxConsumer {
 
   private forget({ entry }: StoredDelivery): void {
     this.waitingCredit -= entry.credit;
-    this.cache.release(entry.message);
+    this.all.cache.release(entry.message);
   }
 
-  /** Gives up the unsent messages of a connection that has ended. They stay in the inbox. */
-  releaseWaiting(): void {
+  /** The unsent messages stay in the inbox. */
+  close(): void {
+    this.all.remove(this);
     while (this.head < this.waiting.length) this.forget(this.waiting[this.head++]!);
-    for (const { entry } of this.overtaken?.takeAll() ?? []) this.cache.release(entry.message);
+    for (const { entry } of this.overtaken?.takeAll() ?? []) this.all.cache.release(entry.message);
   }
 
-  /** Returns the unsent messages of a shared group to it, now and as they arrive from the inbox. */
-  leaveGroup(filter: string): void {
+  // -- shared groups -----------------------------------------------------------------------------------------
+
+  returnInFlight(): void {}
+
+  /** Returns the messages now, and as they arrive from the inbox. */
+  protected returnUnsent({ filter }: LocalGroup): void {
     const { filters } = (this.left ??= { filters: [], seqs: [] });
     if (!filters.includes(filter) && filters.push(filter) > LEFT_GROUPS_MAX) filters.shift();
-    this.resume();
+    this.onArrival();
   }
 
   /** Returns the unsent messages of the shared group `key` that the inbox has pushed so far. */
-  returnWaiting(key: string): void {
+  yieldToIdle(key: string, done: () => void): void {
     this.left ??= { filters: [], seqs: [] };
     const kept: StoredDelivery[] = [];
     for (const one of this.waiting.slice(this.head)) {
@@ -255,6 +283,7 @@ export class InboxConsumer {
     this.waiting = kept;
     this.head = 0;
     this.pump();
+    done();
   }
 
   /** A QoS 2 message that may have been sent belongs to its member [MQTT-4.8.2-5]. */
@@ -263,7 +292,7 @@ export class InboxConsumer {
   }
 
   private returnOne(delivery: StoredDelivery): void {
-    if (this.left!.seqs.push(delivery.seq) === 1) this.session.shard.reportFinished(this);
+    if (this.left!.seqs.push(delivery.seq) === 1) this.all.reportLater(this);
     this.forget(delivery);
   }
 
@@ -274,7 +303,7 @@ export class InboxConsumer {
     this.waiting = this.waiting.slice(this.head).filter(one => {
       const { message } = one.entry;
       if (!this.mayReturn(one)) return true;
-      if (message.topic === undefined && this.cache.get(message) === null) return unread.push(one) > 0;
+      if (message.topic === undefined && this.all.cache.get(message) === null) return unread.push(one) > 0;
       return !this.returnIfLeft(one, message.topic!);
     });
     this.head = 0;
@@ -289,11 +318,13 @@ export class InboxConsumer {
     return true;
   }
 
+  // -- sending -----------------------------------------------------------------------------------------------
+
   /** Sends waiting messages while the in-flight limit and the socket allow, and pulls more when credit runs low. */
   pump(): void {
     const { waiting, session } = this;
     if (this.isPaused) return;
-    while (this.head < waiting.length && this.inflight.count < this.limit && session.canWrite()) {
+    while (this.head < waiting.length && !this.isWindowFull && session.canWrite()) {
       const next = waiting[this.head]!;
       if (next.isDropped) this.head++;
       else if (!this.send(next)) break;
@@ -302,9 +333,9 @@ export class InboxConsumer {
     if (this.head === waiting.length) {
       empty(waiting);
       this.head = 0;
-      if (this.copyBalance?.isObsolete(session.shard.monotonicMs())) this.copyBalance = null;
+      if (this.copyBalance?.isObsolete(session.turns.monotonicMs())) this.copyBalance = null;
     } else {
-      session.shard.inboxConsumers.watch(this);
+      this.all.watch(this);
       if (this.head > 512) {
         waiting.splice(0, this.head);
         this.head = 0;
@@ -319,9 +350,9 @@ export class InboxConsumer {
     const { seq, entry } = delivery;
     const { head, message } = entry;
     const { qos, retain, ids, isShared } = head;
-    const publication = this.cache.get(message);
+    const publication = this.all.cache.get(message);
     if (publication === null) {
-      this.read(this.waiting, this.head, this.limit - this.inflight.count);
+      this.read(this.waiting, this.head, this.inflightMax - this.inflightCount);
       return false;
     }
     const verdict = session.outputOrder?.judgeStored(delivery, publication) ?? 'send';
@@ -329,7 +360,7 @@ export class InboxConsumer {
     const mayRead =
       session.readAcl === null || session.readAcl.allowsQueued({ publication, qos, ids, isShared, seq });
     if (mayRead === undefined) return false;
-    const id = this.take(seq, qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC)
+    const id = this.takeSeq(seq, qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC)
       ? idOf(seq)
       : this.takeOtherId(seq, qos);
     if (id === 0) return false;
@@ -345,7 +376,7 @@ export class InboxConsumer {
 
   private setAside(delivery: StoredDelivery): true {
     this.head++;
-    this.cache.hold(delivery.entry.message);
+    this.all.cache.hold(delivery.entry.message);
     (this.overtaken ??= new Fifo()).push(delivery);
     return true;
   }
@@ -368,13 +399,13 @@ export class InboxConsumer {
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }
 
-  private take(seq: number, state: number): boolean {
+  private takeSeq(seq: number, state: number): boolean {
     const id = idOf(seq);
     if (seq - id !== this.seqBase) {
-      this.otherSeqs = new Map(this.inflight.someIds(IDS).map(other => [other, this.seqOf(other)]));
+      this.otherSeqs = new Map(this.someIds(IDS).map(other => [other, this.seqOf(other)]));
       this.seqBase = seq - id;
     }
-    return this.inflight.take(id, state);
+    return this.take(id, state);
   }
 
   /**
@@ -382,8 +413,8 @@ export class InboxConsumer {
    * redelivery. A receiver inside the broker does not, and may keep one message for a long time.
    */
   private takeOtherId(seq: number, qos: number): number {
-    if (qos !== 1 || this.session.connection.socket.bridge?.receiver === undefined) return 0;
-    const id = this.takeSpareId(0);
+    if (qos !== 1 || !this.session.takesAnyPacketId) return 0;
+    const id = this.takeSpareId(() => 0);
     (this.otherSeqs ??= new Map()).set(id, seq);
     return id;
   }
@@ -393,87 +424,47 @@ export class InboxConsumer {
     return this.otherSeqs?.get(id) ?? this.seqBase + id;
   }
 
-  onPuback(id: number): void {
-    const state = this.inflight.stateOf(id);
-    if (state !== AWAITING.PUBACK) return onStrayAck(this.session, state);
+  // -- acknowledgements --------------------------------------------------------------------------------------
+
+  override onAck(type: number, packetId: number, reasonCode: number): void {
+    super.onAck(type, packetId, reasonCode);
+    this.session.resumeOrdered();
+  }
+
+  /** PUBREL is sent only after the inbox has durably recorded the receipt. */
+  protected onReceived(id: number): void {
+    const { session } = this;
+    const { caller } = session.router;
+    const onReply = (status: Status) => {
+      if (session.ended) return;
+      if (status === STATUS.OK) this.sendPubrel(id);
+      else session.onStoreLost(lossOf(status));
+    };
+    const call = callback(onReply, reason => session.onStoreLost(reason));
+    this.advance(id, AWAITING.STORED_PUBREC);
+    writeSeq(caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
+    caller.send(this.store);
+  }
+
+  protected onFinished(id: number, type: number): void {
     this.finish(id);
-    if (this.waiting.length > 0) this.pump();
-  }
-
-  /**
-   * Handles PUBREC. PUBREL is sent only after the inbox has durably recorded the receipt. Returns false for an unknown
-   * id.
-   */
-  onPubrec(id: number, reasonCode: number): boolean {
-    const state = this.inflight.stateOf(id);
-    if (state === AWAITING.PUBCOMP) {
-      this.session.sendAck(PUBREL, id, 0);
-      return true;
-    }
-    if (state === AWAITING.STORED_PUBREC) return true;
-    if (state === AWAITING.NOTHING) return false;
-    if (state !== AWAITING.PUBREC) {
-      onStrayAck(this.session, state);
-      return true;
-    }
-    if (reasonCode >= 0x80) {
-      this.finish(id);
-      this.pump();
-      return true;
-    }
-    this.inflight.advance(id, AWAITING.STORED_PUBREC);
-    const { router } = this.session.shard;
-    const call = callback(
-      status => this.onPubrecStored(id, status),
-      reason => this.session.onStoreLost(reason),
-    );
-    writeSeq(router.caller.begin(OP.INBOX_RECEIVED, call), this.attachment, this.seqOf(id));
-    router.caller.send(this.store);
-    return true;
-  }
-
-  private onPubrecStored(id: number, status: Status): void {
-    if (this.session.ended) return;
-    if (status !== STATUS.OK) {
-      this.session.onStoreLost(lossOf(status));
-      return;
-    }
-    this.inflight.advance(id, AWAITING.PUBCOMP);
-    this.session.sendAck(PUBREL, id, 0);
-  }
-
-  onPubcomp(id: number): void {
-    const state = this.inflight.stateOf(id);
-    if (state !== AWAITING.PUBCOMP) return onStrayAck(this.session, state);
-    this.finish(id);
-    this.pump();
-  }
-
-  /** Deletes the store's record that the client published a QoS 2 message with this id. `done` receives the STATUS. */
-  release(packetId: number, done: (loss: StoreLoss | undefined) => void): void {
-    const { router } = this.session.shard;
-    const call = callback(status => done(status === STATUS.OK ? undefined : lossOf(status)), done);
-    writeReleased(router.caller.begin(OP.INBOX_RELEASED, call), this.attachment, packetId);
-    router.caller.send(this.store);
+    if (type !== PUBACK || this.waiting.length > 0) this.pump();
   }
 
   private finish(id: number): void {
-    if (this.finished.length === 0) this.session.shard.reportFinished(this);
+    if (this.finished.length === 0) this.all.reportLater(this);
     this.finished.push(this.seqOf(id));
-    this.releaseId(id);
+    this.release(id);
   }
 
-  /**
-   * Takes a packet id for a QoS 1 message that is not in the inbox. It is far from the ids of the next and the last messages,
-   * and varies with `draw`.
-   */
-  takeSpareId(draw: number): number {
-    return this.inflight.takeNext(this.sentSeq + (IDS >> 2) + (draw % (IDS >> 1)), AWAITING.PUBACK);
+  /** The id is far from those of the next and the last messages. */
+  takeSpareId(draw: () => number): number {
+    return this.takeNext(this.sentSeq + (IDS >> 2) + (draw() % (IDS >> 1)), AWAITING.PUBACK);
   }
 
-  releaseId(id: number): void {
+  override release(id: number): void {
     if (this.otherSeqs?.delete(id) && this.otherSeqs.size === 0) this.otherSeqs = null;
-    this.inflight.release(id);
+    super.release(id);
   }
 
   /** Reports the finished and returned messages to the inbox. It is called at the end of the turn and before a detach. */
@@ -481,7 +472,7 @@ export class InboxConsumer {
     const { finished } = this;
     const returned = this.left?.seqs ?? NO_SEQS;
     if (finished.length + returned.length === 0) return;
-    const { router } = this.session.shard;
+    const { router } = this.session;
     const writer = router.caller.begin(OP.INBOX_ACKED, null);
     writeSeqs(writer, this.attachment, finished);
     if (returned.length > 0) writeSeqList(writer, returned);

@@ -2,8 +2,8 @@ import type { ByteReader } from '../../base/bytes.js';
 import { BatchReader, creditFor, readPushHead } from '../../contract/inbox-push.js';
 import { EntryHead } from '../../contract/queue-entry.js';
 import { STORE_LOSS, type StoreLoss } from '../peers/store-loss.js';
-import { ownQueueLimits, storeQueueLimits } from '../subscriptions/subscribe.js';
-import type { InboxConsumer } from './inbox-queue.js';
+import type { Turns } from '../thread/turns.js';
+import type { InboxQueue } from './inbox-queue.js';
 import { MessageCache } from './message-cache.js';
 import { MessageReader } from './message-reader.js';
 import { STALLED_TICKS } from './queue-budget.js';
@@ -11,33 +11,36 @@ import type { PushedEntry, StoredDelivery } from './stored-delivery.js';
 
 const LIMITS_RETRY_TICKS = 20;
 
-/** The inbox consumers of one shard, by store thread and attachment. Attachments are unique only within one store. */
-export class InboxConsumers {
+/** The stored queues of one shard, by store thread and attachment. Attachments are unique only within one store. */
+export class InboxQueues {
   readonly cache: MessageCache;
   readonly reader: MessageReader;
   private readonly batch = new BatchReader();
-  /** The consumers whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
-  private readonly watched = new Map<InboxConsumer, { oldest: StoredDelivery | undefined; ticks: number }>();
-  private readonly lackingFlags = new Set<InboxConsumer>();
+  /** The queues whose messages wait, each with the oldest of these and the ticks for which it has been the oldest. */
+  private readonly watched = new Map<InboxQueue, { oldest: StoredDelivery | undefined; ticks: number }>();
+  private readonly lackingFlags = new Set<InboxQueue>();
   private ticks = 0;
-  private readonly byStore: (Map<number, InboxConsumer> | undefined)[] = [];
+  private readonly byStore: (Map<number, InboxQueue> | undefined)[] = [];
 
-  constructor(thread: { readonly mayReadAhead: boolean }) {
+  private finished: InboxQueue[] = [];
+  private readonly turns: Turns;
+
+  constructor(turns: Turns, thread: { readonly mayReadAhead: boolean }) {
+    this.turns = turns;
     this.cache = new MessageCache(thread);
     this.reader = new MessageReader(this.cache);
   }
 
-  add(inboxConsumer: InboxConsumer): void {
-    (this.byStore[inboxConsumer.store] ??= new Map()).set(inboxConsumer.attachment, inboxConsumer);
+  add(queue: InboxQueue): void {
+    (this.byStore[queue.store] ??= new Map()).set(queue.attachment, queue);
   }
 
-  remove(inboxConsumer: InboxConsumer): void {
-    const { store, attachment } = inboxConsumer;
-    if (this.find(store, attachment) === inboxConsumer) this.byStore[store]!.delete(attachment);
-    inboxConsumer.releaseWaiting();
+  remove(queue: InboxQueue): void {
+    const { store, attachment } = queue;
+    if (this.find(store, attachment) === queue) this.byStore[store]!.delete(attachment);
   }
 
-  find(store: number, attachment: number): InboxConsumer | undefined {
+  find(store: number, attachment: number): InboxQueue | undefined {
     return this.byStore[store]?.get(attachment);
   }
 
@@ -46,11 +49,11 @@ export class InboxConsumers {
     const { batch, cache } = this;
     const entries = batch.entries(body, this.readEntry);
     while (batch.nextConnection()) {
-      const consumer = this.receiverOf(store, batch.attachment, batch.recipient);
-      if (consumer === undefined) continue;
-      if (batch.skippedSeq > 0) consumer.skipTo(batch.skippedSeq);
-      while (batch.nextDelivery()) consumer.add(batch.seq, entries[batch.index]!);
-      consumer.onPushed(batch.credit);
+      const queue = this.receiverOf(store, batch.attachment, batch.recipient);
+      if (queue === undefined) continue;
+      if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
+      while (batch.nextDelivery()) queue.add(batch.seq, entries[batch.index]!);
+      queue.onPushed(batch.credit);
     }
     for (const { message } of entries) cache.settle(message);
     cache.trim();
@@ -66,21 +69,21 @@ export class InboxConsumers {
   /** Handles INBOX_MESSAGES. A store of release 0.4.0 cannot be asked for these messages again, so they are never evicted. */
   onMessages(store: number, recipient: number, body: ByteReader): void {
     const { attachment, count } = readPushHead(body);
-    const consumer = this.receiverOf(store, attachment, recipient);
-    if (consumer === undefined) return;
-    if (count === 0) return consumer.session.onStoreLost(STORE_LOSS.DETACHED);
+    const queue = this.receiverOf(store, attachment, recipient);
+    if (queue === undefined) return;
+    if (count === 0) return queue.session.onStoreLost(STORE_LOSS.DETACHED);
     for (let left = count; left > 0; left--) {
       const [seq, head, message] = [body.u53(), new EntryHead(body, false), this.cache.readWhole(body)];
-      consumer.add(seq, { head, message, credit: creditFor(message.bytes) });
+      queue.add(seq, { head, message, credit: creditFor(message.bytes) });
     }
-    consumer.onPushed(count);
+    queue.onPushed(count);
   }
 
-  private receiverOf(store: number, attachment: number, recipient: number): InboxConsumer | undefined {
-    const consumer = this.find(store, attachment);
-    if (consumer === undefined || recipient === consumer.recipient || recipient === 0) return consumer;
-    const { session } = consumer;
-    session.shard.log.error(
+  private receiverOf(store: number, attachment: number, recipient: number): InboxQueue | undefined {
+    const queue = this.find(store, attachment);
+    if (queue === undefined || recipient === queue.recipient || recipient === 0) return queue;
+    const { session } = queue;
+    session.io.log.error(
       { tenant: session.tenant.name, clientId: session.clientId, attachment },
       "the store sent this connection another client's messages; they stay queued, and the connection is closed",
     );
@@ -89,23 +92,36 @@ export class InboxConsumers {
   }
 
   /** Disconnects the clients whose store is lost. They reconnect and find their sessions at the new store. */
-  disconnectWhere(isLost: (inboxConsumer: InboxConsumer) => boolean, reason: StoreLoss): void {
-    for (const inboxConsumer of this.byStore.flatMap(consumers => [...(consumers?.values() ?? [])]))
-      if (isLost(inboxConsumer)) inboxConsumer.session.onStoreLost(reason);
+  disconnectWhere(isLost: (queue: InboxQueue) => boolean, reason: StoreLoss): void {
+    for (const queue of this.byStore.flatMap(queues => [...(queues?.values() ?? [])]))
+      if (isLost(queue)) queue.session.onStoreLost(reason);
   }
 
-  /** Watches a consumer whose messages wait, until it has sent them all. */
-  watch(consumer: InboxConsumer): void {
-    if (!this.watched.has(consumer)) this.watched.set(consumer, { oldest: consumer.nextToSend, ticks: 0 });
+  /** Has a queue report its finished messages to the inbox at the end of this turn. */
+  reportLater(queue: InboxQueue): void {
+    this.finished.push(queue);
+    this.turns.schedule();
+  }
+
+  flushFinished(): void {
+    const { finished } = this;
+    if (finished.length === 0) return;
+    this.finished = [];
+    for (const queue of finished) queue.flushFinished();
+  }
+
+  /** Watches a queue whose messages wait, until it has sent them all. */
+  watch(queue: InboxQueue): void {
+    if (!this.watched.has(queue)) this.watched.set(queue, { oldest: queue.nextToSend, ticks: 0 });
   }
 
   /** Repeats the limits of a session whose range has ignored their flags, until the cluster's upgrade is complete. */
-  storeLimitsLater(consumer: InboxConsumer): void {
-    this.lackingFlags.add(consumer);
+  storeLimitsLater(queue: InboxQueue): void {
+    this.lackingFlags.add(queue);
   }
 
   private repeatLimits(): void {
-    for (const { session } of this.lackingFlags) if (!session.ended) storeQueueLimits(session);
+    for (const queue of this.lackingFlags) if (!queue.session.ended) queue.storeLimits();
     this.lackingFlags.clear();
   }
 
@@ -114,17 +130,17 @@ export class InboxConsumers {
     this.cache.trim();
     this.reader.tick();
     if (this.lackingFlags.size > 0 && ++this.ticks % LIMITS_RETRY_TICKS === 0) this.repeatLimits();
-    for (const [consumer, seen] of this.watched) {
-      const { session, nextToSend } = consumer;
-      seen.ticks = nextToSend === seen.oldest && !consumer.isReading ? seen.ticks + 1 : 0;
+    for (const [queue, seen] of this.watched) {
+      const { session, nextToSend } = queue;
+      seen.ticks = nextToSend === seen.oldest && !queue.isReading ? seen.ticks + 1 : 0;
       seen.oldest = nextToSend;
-      if (session.ended || nextToSend === undefined) this.watched.delete(consumer);
-      const hasBudget =
-        session.connection.policy.limits.connectedQueuesBytesMax > 0 && ownQueueLimits(session) === undefined;
+      if (session.ended || nextToSend === undefined) this.watched.delete(queue);
+      const { limits, queueLimits } = session.connection.policy;
+      const hasBudget = limits.connectedQueuesBytesMax > 0 && queueLimits === undefined;
       const isStalled = hasBudget && seen.ticks >= STALLED_TICKS;
-      if (session.ended || isStalled === consumer.isStalled) continue;
-      consumer.isStalled = isStalled;
-      storeQueueLimits(session);
+      if (session.ended || isStalled === queue.isStalled) continue;
+      queue.isStalled = isStalled;
+      queue.storeLimits();
     }
   }
 }

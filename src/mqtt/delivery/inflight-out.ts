@@ -20,7 +20,7 @@ const NO_SLOTS = new Int32Array(SLOTS_MIN);
 export class InflightOut {
   /** A slot holds an id above its state, or 0 if it is free. */
   private slots = NO_SLOTS;
-  count = 0;
+  inflightCount = 0;
 
   /** Takes `id`; false when it is in use already. */
   take(id: number, state: number): boolean {
@@ -34,7 +34,7 @@ export class InflightOut {
       const at = id & (slots.length - 1);
       if (slots[at] === 0) {
         slots[at] = (id << STATE_BITS) | state;
-        this.count++;
+        this.inflightCount++;
         return true;
       }
       if (slots[at]! >> STATE_BITS === id) return false;
@@ -47,10 +47,10 @@ export class InflightOut {
    * free, ids whose slot is occupied are skipped, so that one unacknowledged message does not make the table grow.
    */
   takeNext(last: number, state: number): number {
-    assert(this.count < 65_535, 'a packet id is free');
+    assert(this.inflightCount < 65_535, 'a packet id is free');
     for (let id = last; ; ) {
       id = (id % 65_535) + 1;
-      const isSparse = this.count * 2 < this.slots.length;
+      const isSparse = this.inflightCount * 2 < this.slots.length;
       if (isSparse && this.slots[id & (this.slots.length - 1)] !== 0) continue;
       if (this.take(id, state)) return id;
     }
@@ -64,7 +64,7 @@ export class InflightOut {
 
   /** Returns the number of messages in flight whose receipt the client has not confirmed. */
   countUnconfirmed(): number {
-    if (this.count === 0) return 0;
+    if (this.inflightCount === 0) return 0;
     const states = this.slots.map(slot => slot & STATE_MASK);
     return states.filter(state => state === AWAITING.PUBACK || state === AWAITING.PUBREC).length;
   }
@@ -84,7 +84,7 @@ export class InflightOut {
   release(id: number): void {
     assert(this.stateOf(id) !== AWAITING.NOTHING, 'only an id in flight is released');
     this.slots[id & (this.slots.length - 1)] = 0;
-    this.count--;
+    this.inflightCount--;
   }
 
   /** Doubles the table. Growth ends at 65,536 slots, where every id has a slot of its own. */

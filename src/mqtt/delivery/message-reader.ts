@@ -4,7 +4,7 @@ import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import { callback } from '../peers/caller.js';
 import { lossOf } from '../peers/store-loss.js';
-import type { InboxConsumer } from './inbox-queue.js';
+import type { InboxQueue } from './inbox-queue.js';
 import type { MessageCache, StoredMessage } from './message-cache.js';
 import type { StoredDelivery } from './stored-delivery.js';
 
@@ -14,16 +14,16 @@ const UNDER_WAY_BYTES = 4 * 1024 * 1024; // @tiny 256 8192
 /** A request counts as under way until the end of its period, which has this many ticks of 100 ms. */
 const PERIOD_TICKS = 10;
 
-/** One INBOX_READ, and the consumers that wait for it. The deliveries are those of the first consumer. */
+/** One INBOX_READ, and the queues that wait for it. The deliveries are those of the first queue. */
 interface Request {
-  readonly consumers: InboxConsumer[];
+  readonly queues: InboxQueue[];
   readonly deliveries: StoredDelivery[];
   bytes: number;
 }
 
 /**
  * Reads the content of queued messages from the store: bodies, of which a push has only the Reference, and messages that
- * the cache has evicted. A consumer asks when it can send them, and all consumers of a message wait for the same request.
+ * the cache has evicted. A queue asks when it can send them, and all queues of a message wait for the same request.
  */
 export class MessageReader {
   private readonly cache: MessageCache;
@@ -37,12 +37,12 @@ export class MessageReader {
     this.cache = cache;
   }
 
-  /** Reads the content of `deliveries[from]`, and of further ones before `to`. `consumer.onRead` follows in any case. */
-  read(consumer: InboxConsumer, deliveries: readonly StoredDelivery[], from: number, to: number): void {
+  /** Reads the content of `deliveries[from]`, and of further ones before `to`. `queue.onRead` follows in any case. */
+  read(queue: InboxQueue, deliveries: readonly StoredDelivery[], from: number, to: number): void {
     const { cache, requests } = this;
     const running = requests.get(deliveries[from]!.entry.message);
-    if (running !== undefined) return void running.consumers.push(consumer);
-    const request: Request = { consumers: [consumer], deliveries: [], bytes: 0 };
+    if (running !== undefined) return void running.queues.push(queue);
+    const request: Request = { queues: [queue], deliveries: [], bytes: 0 };
     for (let at = from; at < to && request.bytes < REQUEST_BYTES; at++) {
       const { message } = deliveries[at]!.entry;
       if (requests.has(message) || cache.get(message) !== null) continue;
@@ -60,12 +60,12 @@ export class MessageReader {
 
   private send(request: Request): void {
     const { period } = this;
-    const { session, store, attachment } = request.consumers[0]!;
-    const { caller } = session.shard;
+    const { session, store, attachment } = request.queues[0]!;
+    const { caller } = session.router;
     const end = (status: Status, body?: ByteReader, reason = lossOf(status)) => {
       if (period === this.period) this.underWayBytes -= request.bytes;
       if (status === STATUS.OK) this.fill(request, body!);
-      // Without a majority the consumer asks again, as it would go on waiting for a push.
+      // Without a majority the queue asks again, as it would go on waiting for a push.
       else if (status !== STATUS.NO_QUORUM && !session.ended) session.onStoreLost(reason);
       this.finish(request);
     };
@@ -83,9 +83,9 @@ export class MessageReader {
     }
   }
 
-  private finish({ consumers, deliveries }: Request): void {
+  private finish({ queues, deliveries }: Request): void {
     for (const { entry } of deliveries) this.requests.delete(entry.message);
-    for (const consumer of consumers) consumer.onRead();
+    for (const queue of queues) queue.onRead();
     for (const { entry } of deliveries) this.cache.settle(entry.message);
     this.cache.trim();
     this.sendDue();

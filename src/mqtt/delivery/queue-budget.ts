@@ -7,10 +7,12 @@
  * A thread may use what the other threads leave, and always its equal share. Because it cannot reach their queues, each
  * thread that is above its own limit gives up lagging queues at its next tick.
  */
+
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
+import type { NodeLimits } from '../../config/limits.js';
+import type { SharedUsage } from '../connection/admission.js';
 import { costOf } from '../message/message-content.js';
 import type { Publication } from '../message/publication.js';
-import type { Limits } from '../mqtt.js';
 import { countQueueDrop } from './queue-drop.js';
 import type { QueuedMessage, SendQueue } from './send-queue.js';
 
@@ -30,13 +32,6 @@ const ENTRY_BYTES = 80;
 /** The memory of a `Publication` that `costBytes` leaves out. Counting it there would tighten `queueBytesMax`. */
 const COPY_BYTES = 256;
 
-/** Lets the mqtt threads of a node learn how much of the budget the others use. */
-export interface SharedUsage {
-  readonly threads: number;
-  /** Publishes this thread's bytes, and returns the sum of the other threads. */
-  exchangeQueued(bytes: number): number;
-}
-
 const SINGLE_THREAD: SharedUsage = { threads: 1, exchangeQueued: () => 0 };
 
 export class QueueBudget {
@@ -49,11 +44,11 @@ export class QueueBudget {
   private readonly buffers = new Map<ArrayBufferLike, number>();
   /** No queue lags more than this in the current tick. It is infinite until the queues have been ranked. */
   private lagMax = Number.POSITIVE_INFINITY;
-  private readonly limits: Limits;
+  private readonly limits: NodeLimits;
   private readonly counters: CounterBlock;
   private readonly shared: SharedUsage;
 
-  constructor(limits: Limits, counters: CounterBlock, shared = SINGLE_THREAD) {
+  constructor(limits: NodeLimits, counters: CounterBlock, shared = SINGLE_THREAD) {
     this.limits = limits;
     this.counters = counters;
     this.shared = shared;

@@ -1,10 +1,10 @@
-import type { Authorizer, Identity } from '../../plugin/plugin.js';
 import { matches } from '../../topic/topic.js';
 import { confirm, type Decision, failUndecided, whenDecided } from '../auth/async-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { ReadExtent, ReadRights } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
-import type { Session } from '../session/session.js';
+import { mayReceive } from '../policy/read-rights.js';
+import type { QueueOwner } from './session-queue.js';
 
 /** The most decisions that one session caches. */
 const DECISIONS_MAX = 1024; // @tiny 1 4
@@ -31,7 +31,7 @@ export interface QueuedCopy {
  * only if the client could subscribe to its topic.
  */
 export class ReadAcl implements ReadRights {
-  private readonly session: Session;
+  private readonly session: QueueOwner;
   /** The inbox's messages below this sequence number were queued before this connection began. */
   private readonly firstOwnSeq: number;
   /** The subscriptions that are not allowed as a whole, by filter. Null while there are none. */
@@ -39,7 +39,7 @@ export class ReadAcl implements ReadRights {
   /** The decisions by QoS, filter and topic. An undefined value stands for a question that is still open. */
   private known: Map<string, boolean | undefined> | null = null;
 
-  constructor(session: Session, firstOwnSeq = 0) {
+  constructor(session: QueueOwner, firstOwnSeq = 0) {
     this.session = session;
     this.firstOwnSeq = firstOwnSeq;
   }
@@ -74,7 +74,7 @@ export class ReadAcl implements ReadRights {
   }
 
   reportDenied(subscription: Subscription, topic: Buffer): void {
-    this.session.shard.monitor?.readDenied(subscription, topic);
+    this.session.hooks.monitor?.readDenied(this.session, subscription, topic);
   }
 
   /**
@@ -96,7 +96,7 @@ export class ReadAcl implements ReadRights {
     const key = `${qos}\0${topic}`;
     if (this.known?.has(key)) return this.known.get(key);
     const { session } = this;
-    const { connection, identity, shard } = session;
+    const { connection, identity, turns } = session;
     const known = this.remember(key, undefined);
     const settle = (decision: Decision) => {
       if (decision === null) failUndecided(connection);
@@ -105,9 +105,9 @@ export class ReadAcl implements ReadRights {
     const response = confirm(connection, identity, topic, qos);
     if (typeof response === 'boolean') settle(response);
     else
-      whenDecided(shard, Promise.resolve(response), decision => {
+      whenDecided(turns, Promise.resolve(response), decision => {
         if (!session.ended) settle(decision);
-        session.onReadDecided();
+        session.queue.resume();
       });
     return known.get(key);
   }
@@ -118,36 +118,8 @@ export class ReadAcl implements ReadRights {
   }
 }
 
-/** Returns whether a subscription that is not allowed as a whole may deliver one of its topics. */
-export function mayReceive(
-  authorizer: Authorizer,
-  identity: Identity,
-  topic: string,
-  filter: string,
-  qos: number,
-): boolean {
-  return (
-    authorizer.mayReceive?.(identity, topic, filter, qos) ?? authorizer.maySubscribe(identity, topic, qos)
-  );
-}
-
-/**
- * Says why a client may not read a topic, in words that follow "because". Without a subscription that was denied, it
- * returns undefined if the client may.
- */
-export function denialOf(
-  authorizer: Authorizer,
-  identity: Identity,
-  topic: string,
-  denied?: Pick<Subscription, 'filter' | 'qos'>,
-): string | undefined {
-  const qos = denied?.qos ?? 0;
-  const filter = authorizer.maySubscribe(identity, topic, qos) ? denied?.filter : topic;
-  return filter && (authorizer.explain?.(identity, filter, 'subscribe', qos) ?? 'the authorizer denies it');
-}
-
 /** Returns the subscriptions of a session that match a topic. */
-export function subscriptionsTo({ subscriptions }: Session, topic: string): Subscription[] {
+export function subscriptionsTo({ subscriptions }: QueueOwner, topic: string): Subscription[] {
   return subscriptions.where(({ filter, group }) => isMatch(group?.filter ?? filter, topic));
 }
 
@@ -166,6 +138,6 @@ function causesOf({ ids, isShared }: QueuedCopy, matching: readonly Subscription
 }
 
 /** Counts a queued or retained message that a client does not get, because it may not read the topic. */
-export function countDenied({ drops, connection }: Session, publication: Publication): void {
+export function countDenied({ drops, connection }: QueueOwner, publication: Publication): void {
   drops.drop('read_denied', publication, connection);
 }

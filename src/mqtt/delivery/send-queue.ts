@@ -1,8 +1,8 @@
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
-import type { Session } from '../session/session.js';
 import type { QueueBudget } from './queue-budget.js';
 import type { QueuedCopy } from './read-acl.js';
+import type { QueueOwner } from './session-queue.js';
 
 /** A QoS 1 or 2 message for a transient session: in its queue, or in flight. */
 export class QueuedMessage {
@@ -28,7 +28,7 @@ export class QueuedMessage {
 
 /** The messages that wait, in order, until a transient session's in-flight window or socket has capacity. */
 export class SendQueue {
-  readonly session: Session;
+  readonly session: QueueOwner;
   private queue: (QueuedMessage | undefined)[] = [];
   private head = 0;
   /** The approximate memory that the queued messages hold. */
@@ -37,7 +37,7 @@ export class SendQueue {
   takenAtTick = 0;
   private budget: QueueBudget | null = null;
 
-  constructor(session: Session) {
+  constructor(session: QueueOwner) {
     this.session = session;
   }
 

@@ -5,14 +5,13 @@
  * A group with a slow member on this thread has one round in each tick. The round asks whether any member in the cluster
  * has capacity, so that nothing moves while all are busy. If one has, the next slow member gives up its oldest messages.
  */
+
 import { TAKE } from '../../contract/remote.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Subscription } from '../message/subscription.js';
 import { probeGroup } from '../publish/group-probes.js';
 import type { Router } from '../routing/router.js';
-import type { Session } from '../session/session.js';
-import { WINDOW_BYTES, WINDOW_MESSAGES } from './group-moves.js';
-import { sessionOf } from './subscription-set.js';
+import { ownerOf, type QueueOwner } from './session-queue.js';
 
 /** A member is slow if its next message has waited this long. */
 const SLOW_MS = 1000;
@@ -45,7 +44,7 @@ export class SlowMembers {
       const next = later < 0 ? group.members.findIndex(isSlow) : later;
       if (next < 0) continue;
       this.running.add(group);
-      runRound(sessionOf(group.members[next]!), group.key, () => {
+      runRound(ownerOf(group.members[next]!), group.key, () => {
         this.running.delete(group);
         this.waiting.set(group, next);
       });
@@ -54,19 +53,14 @@ export class SlowMembers {
 }
 
 function isSlow(member: Subscription): boolean {
-  const session = sessionOf(member);
-  const sinceMs = session.nextPublishedAtMs;
-  return sinceMs !== undefined && session.shard.wallMs() - sinceMs >= SLOW_MS;
+  const session = ownerOf(member);
+  const sinceMs = session.queue.nextPublishedAtMs;
+  return sinceMs !== undefined && session.turns.wallMs() - sinceMs >= SLOW_MS;
 }
 
-function runRound(session: Session, key: string, done: () => void): void {
+function runRound(session: QueueOwner, key: string, done: () => void): void {
   probeGroup(session.dispatcher, session.tenant, key, TAKE.PROBE_IDLE, has => {
-    if (!has || session.ended) return done();
-    if (session.inboxConsumer === null) {
-      const oldest = session.sendQueue!.takeOfGroup(key, WINDOW_MESSAGES, WINDOW_BYTES);
-      return session.shard.groupMoves.offerToIdle(session, oldest, done);
-    }
-    session.inboxConsumer.returnWaiting(key);
-    done();
+    if (!has || session.ended) done();
+    else session.queue.yieldToIdle(key, done);
   });
 }

@@ -21,3 +21,6 @@ export class StoredDelivery {
     this.entry = entry;
   }
 }
+
+/** The inbox's next message is sent, stops the inbox, or is set aside until `InboxQueue.sendOvertaken`. */
+export type Verdict = 'send' | 'wait' | 'held';

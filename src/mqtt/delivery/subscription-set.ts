@@ -1,5 +1,4 @@
 import type { Subscription } from '../message/subscription.js';
-import type { Session } from '../session/session.js';
 
 const FEW_MAX = 8; // @tiny 1 2
 
@@ -54,8 +53,3 @@ export class SubscriptionSet {
 }
 
 const NONE: readonly Subscription[] = [];
-
-/** Returns the session of a subscription. Routing knows it only as a `Subscriber`. */
-export function sessionOf({ subscriber }: Subscription): Session {
-  return subscriber as Session;
-}

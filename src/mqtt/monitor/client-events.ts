@@ -10,14 +10,23 @@ import {
   wantedEvents,
 } from '../../contract/events.js';
 import { Message } from '../../contract/message.js';
+import type { Io } from '../connection/connection-output.js';
+import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import { Publication } from '../message/publication.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
+import type { BrokerPublisher } from '../publish/broker-publisher.js';
+import type { Router } from '../routing/router.js';
 import { reasonName } from './packet-text.js';
-import type { Client } from './trace.js';
+import type { Client, ConnectedClient } from './trace.js';
 
 /** The reason why a connection ends. */
 export type Ending = Pick<Disconnect, 'by' | 'reasonCode' | 'reason'>;
+
+/** The parts of a thread that publish its events. */
+export interface EventParts {
+  readonly io: Io;
+  readonly router: Router;
+  readonly broker: BrokerPublisher;
+}
 
 export interface ClientEventOptions {
   readonly node: string;
@@ -48,7 +57,7 @@ const REASON_BY_CODE = new Map<number, string>([
  * the work that causes it would enter the router twice.
  */
 export class ClientEvents {
-  private readonly shard: Shard;
+  private readonly thread: EventParts;
   private readonly options: ClientEventOptions;
   private readonly wanted: ReadonlySet<EventName>;
   private readonly message = new Message();
@@ -56,33 +65,35 @@ export class ClientEvents {
   private readonly drops = new Map<string, { readonly first: ClientEvent; count: number }>();
   private dropPeriodMs = 0;
 
-  constructor(shard: Shard, options: ClientEventOptions) {
-    this.shard = shard;
+  constructor(thread: EventParts, options: ClientEventOptions) {
+    this.thread = thread;
     this.options = options;
     this.wanted = wantedEvents(options.settings);
   }
 
-  connected(session: Session): void {
+  connected(session: ConnectedClient & { readonly expirySeconds: number }): void {
     const { cleanStart, silenceMsMax } = session.connection;
     this.add('connected', session, () => ({
       ...this.connectionFields(session),
-      keepalive: silenceMsMax / 1_500,
+      keepalive: silenceMsMax / SILENCE_MS_PER_SECOND,
       clean_start: cleanStart,
       expiry_interval: session.expirySeconds,
     }));
   }
 
-  disconnected(session: Session, { by, reasonCode = REASON.unspecifiedError, reason }: Ending): void {
+  disconnected(session: ConnectedClient, { by, reasonCode = REASON.unspecifiedError, reason }: Ending): void {
     this.add('disconnected', session, () => ({
       ...this.connectionFields(session),
       reason:
         REASON_BY_ORIGIN[by] ?? REASON_BY_CODE.get(reasonCode) ?? reasonName(reasonCode).replaceAll(' ', '_'),
       detail: reason,
-      disconnected_at: Math.floor(this.shard.wallMs()),
+      disconnected_at: Math.floor(this.thread.io.turns.wallMs()),
     }));
   }
 
-  private connectionFields({ connection: { socket, access, version, connectedAtMs } }: Session): object {
+  private connectionFields({
+    connection: { socket, access, version, connectedAtMs },
+  }: ConnectedClient): object {
     return {
       ipaddress: socket.remoteAddress,
       sockport: access.port,
@@ -92,7 +103,7 @@ export class ClientEvents {
     };
   }
 
-  subscribed(session: Session, request: SubscriptionRequest, qos: number): void {
+  subscribed(session: ConnectedClient, request: SubscriptionRequest, qos: number): void {
     const { filter: topic, noLocal, retainAsPublished, retainHandling: rh } = request;
     this.add('subscribed', session, () => ({
       topic,
@@ -100,19 +111,25 @@ export class ClientEvents {
     }));
   }
 
-  unsubscribed(session: Session, topic: string): void {
+  unsubscribed(session: ConnectedClient, topic: string): void {
     this.add('unsubscribed', session, () => ({ topic }));
   }
 
-  private add(event: EventName, { identity }: Session, fieldsOf: () => object): void {
+  private add(event: EventName, { identity }: ConnectedClient, fieldsOf: () => object): void {
     if (!this.wanted.has(event)) return;
     const base = this.eventOf(event, identity.tenant, identity.clientId);
     this.waiting.push({ ...base, username: identity.user, protocol: 'mqtt', ...fieldsOf() });
-    this.shard.endTurn();
+    this.thread.io.turns.endTurn();
   }
 
   private eventOf(event: EventName, tenant: string, clientid: string): ClientEvent {
-    return { event, node: this.options.node, tenant, clientid, ts: Math.floor(this.shard.wallMs()) };
+    return {
+      event,
+      node: this.options.node,
+      tenant,
+      clientid,
+      ts: Math.floor(this.thread.io.turns.wallMs()),
+    };
   }
 
   dropped({ tenant, clientId }: Client, topic: Buffer, count: number, reason: DropReason): void {
@@ -128,7 +145,7 @@ export class ClientEvents {
     const known = drops.get(key);
     if (known !== undefined) known.count += count;
     else if (drops.size >= DROPS_PER_PERIOD_MAX)
-      this.shard.counters.values[EVENTS_LOST + EVENT_LOSS.TOO_MANY_DROPS]! += 1;
+      this.thread.io.counters.values[EVENTS_LOST + EVENT_LOSS.TOO_MANY_DROPS]! += 1;
     else
       drops.set(key, {
         first: { ...this.eventOf('dropped', tenant, clientId), reason, topic: topic.toString() },
@@ -137,7 +154,7 @@ export class ClientEvents {
   }
 
   tick(): void {
-    const nowMs = this.shard.monotonicMs();
+    const nowMs = this.thread.io.turns.monotonicMs();
     if (nowMs - this.dropPeriodMs < DROP_PERIOD_MS) return;
     this.dropPeriodMs = nowMs;
     for (const { first, count } of this.drops.values()) this.waiting.push({ ...first, count });
@@ -156,7 +173,8 @@ export class ClientEvents {
   /** Publishes events at QoS 0, each in the tenant of its client. */
   publish(events: readonly ClientEvent[]): void {
     const { message } = this;
-    const { broker, router, counters } = this.shard;
+    const { broker, router, io } = this.thread;
+    const { counters } = io;
     for (const event of events) {
       if (broker.pendingCount >= PENDING_MAX) {
         counters.values[EVENTS_LOST + EVENT_LOSS.SYS_BACKLOG]! += 1;

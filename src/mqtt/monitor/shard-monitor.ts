@@ -3,22 +3,21 @@ import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { wantedEvents } from '../../contract/events.js';
 import type { ThreadTrace, TraceBatch } from '../../contract/trace.js';
+import type { GuardedIntercept } from '../../plugin/guard.js';
+import type { Observer } from '../../plugin/plugin.js';
 import { parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { Receiver } from '../connection/sender.js';
-import { denialOf } from '../delivery/read-acl.js';
-import { sessionOf } from '../delivery/subscription-set.js';
 import type { DropMonitor, DropParty } from '../message/drops.js';
 import type { Publication } from '../message/publication.js';
 import { Source } from '../message/source.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Topic } from '../message/topic.js';
-import { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
-import { type ClientEventOptions, ClientEvents } from './client-events.js';
+import { denialOf } from '../policy/read-rights.js';
+import { type ClientEventOptions, ClientEvents, type EventParts } from './client-events.js';
 import { ackText, PACKET_NAMES, reasonText, sentText } from './packet-text.js';
-import type { Client, EventFields, TracedSocket } from './trace.js';
+import type { Client, ConnectedClient, EventFields, TracedSocket } from './trace.js';
 import { messageFields, Tracer } from './tracer.js';
 
 const ORIGIN_TEXTS = {
@@ -26,6 +25,17 @@ const ORIGIN_TEXTS = {
   will: 'a will',
   delayed: 'a delayed message that is due',
 };
+/** The hooks that see the clients and the messages of a thread. Each is null while it is off. */
+export interface ThreadHooks {
+  observer: Observer | null;
+  intercept: GuardedIntercept | null;
+  monitor: ShardMonitor | null;
+}
+
+interface MonitoredThread extends EventParts {
+  readonly hooks: ThreadHooks;
+}
+
 const STRANGER: Client = { tenant: undefined, clientId: undefined };
 
 /**
@@ -36,14 +46,14 @@ const STRANGER: Client = { tenant: undefined, clientId: undefined };
 export class ShardMonitor implements DropMonitor {
   /** Null if no events are wanted. */
   readonly events: ClientEvents | null;
-  private readonly shard: Shard;
+  private readonly thread: MonitoredThread;
   private readonly tracer: Tracer;
   private hasTraces = false;
 
-  constructor(shard: Shard, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
-    this.shard = shard;
-    this.tracer = new Tracer(shard, report);
-    this.events = events && wantedEvents(events.settings).size > 0 ? new ClientEvents(shard, events) : null;
+  constructor(thread: MonitoredThread, report: (batch: TraceBatch) => void, events?: ClientEventOptions) {
+    this.thread = thread;
+    this.tracer = new Tracer(thread.io.turns, report);
+    this.events = events && wantedEvents(events.settings).size > 0 ? new ClientEvents(thread, events) : null;
     this.setTraces([]);
   }
 
@@ -55,9 +65,10 @@ export class ShardMonitor implements DropMonitor {
 
   /** Sets or clears the field `monitor` of the shard and its parts. Call it when the observer has changed. */
   attach(): void {
-    const { shard } = this;
-    const isWanted = this.hasTraces || this.events !== null || shard.observer?.dropped !== undefined;
-    for (const part of [shard, shard.drops, shard.sender]) part.monitor = isWanted ? this : null;
+    const { thread } = this;
+    const isWanted = this.hasTraces || this.events !== null || thread.hooks.observer?.dropped !== undefined;
+    for (const part of [thread.hooks, thread.io.drops, thread.io.sender])
+      part.monitor = isWanted ? this : null;
   }
 
   tick(): void {
@@ -68,7 +79,7 @@ export class ShardMonitor implements DropMonitor {
   // -- Connections -------------------------------------------------------------------------------------------
 
   packetReceived(connection: Connection, packet: ControlPacket): void {
-    this.tracer.packetReceived(connection, clientOf(connection), packet);
+    this.tracer.packetReceived(connection, connection.client, packet);
   }
 
   packetSent(connection: Connection, type: number, bytes: Buffer): void {
@@ -98,7 +109,7 @@ export class ShardMonitor implements DropMonitor {
   }
 
   authenticated(connection: Connection, packet: ConnectPacket): void {
-    this.tracer.authenticated(clientOf(connection), connection.socket, packet);
+    this.tracer.authenticated(connection.client, connection.socket, packet);
   }
 
   refused(connection: Connection, reasonCode: number, reason: string): void {
@@ -111,9 +122,9 @@ export class ShardMonitor implements DropMonitor {
   }
 
   closed(connection: Connection): void {
-    const { ending } = connection;
+    const { ending, identity } = connection;
     const { reason, reasonCode } = ending;
-    if (connection.session?.opened) this.events?.disconnected(connection.session, ending);
+    if (identity !== null) this.events?.disconnected({ identity, connection }, ending);
     this.trace(connection, () => ({
       kind: 'closed',
       detail: reasonCode ? `${reason}: ${reasonText(reasonCode)}` : reason,
@@ -121,18 +132,18 @@ export class ShardMonitor implements DropMonitor {
   }
 
   private trace(connection: Connection, fieldsOf: () => EventFields): void {
-    this.tracer.event(clientOf(connection), connection.socket, undefined, fieldsOf);
+    this.tracer.event(connection.client, connection.socket, undefined, fieldsOf);
   }
 
   // -- Subscriptions -----------------------------------------------------------------------------------------
 
   filterRefused(
-    { identity, connection, shard }: Session,
+    { identity, connection }: ConnectedClient,
     topic: string,
     reasonCode: number,
     reason?: string,
   ): void {
-    const parsed = parseFilter(topic, shard.topicLimits);
+    const parsed = parseFilter(topic, connection.io.topicLimits);
     const isDenied = this.hasTraces && reasonCode === REASON.notAuthorized && parsed.kind !== 'invalid';
     const rule = isDenied ? denialOf(connection.access.authorizer, identity, parsed.filter) : undefined;
     const detail = reason ?? because(explainRefusals([reasonCode])!, rule);
@@ -145,8 +156,7 @@ export class ShardMonitor implements DropMonitor {
   }
 
   /** Reports that a subscription matches a topic which its client may not read. */
-  readDenied(denied: Subscription, topic: Buffer): void {
-    const { identity, connection } = sessionOf(denied);
+  readDenied({ identity, connection }: ConnectedClient, denied: Subscription, topic: Buffer): void {
     this.tracer.event(identity, connection.socket, topic, () => ({
       kind: 'denied',
       topic: topic.toString(),
@@ -161,12 +171,12 @@ export class ShardMonitor implements DropMonitor {
   // -- Messages ----------------------------------------------------------------------------------------------
 
   /** Returns whether the packet was traced. It must not begin a burst then, because the next packet may be traced too. */
-  publishReceived(session: Session, view: PublishView, topic: Topic): boolean {
+  publishReceived(session: ConnectedClient, view: PublishView, topic: Topic): boolean {
     return this.tracer.publish(session, view, topic, 'received');
   }
 
   /** Like `publishReceived`, when the packet has passed all checks. */
-  publishAccepted(session: Session, view: PublishView, topic: Topic): boolean {
+  publishAccepted(session: ConnectedClient, view: PublishView, topic: Topic): boolean {
     return this.tracer.publish(session, view, topic, 'accepted');
   }
 
@@ -204,7 +214,7 @@ export class ShardMonitor implements DropMonitor {
 
   /** Reports a PUBLISH that is denied or dropped before it is routed. `topic` is null if it exceeds the limits. */
   publishRefused(
-    { identity, connection }: Session,
+    { identity, connection }: ConnectedClient,
     view: PublishView,
     topic: Topic | null,
     reason: DropReason,
@@ -220,11 +230,12 @@ export class ShardMonitor implements DropMonitor {
   }
 
   onDropped(reason: DropReason, message: Publication, party: DropParty): void {
-    if (party instanceof Session) this.dropped(party.identity, party.connection.socket, message, reason);
+    if (party instanceof Source && isConnectedClient(party))
+      this.dropped(party.identity, party.connection.socket, message, reason);
     else if (typeof party === 'string' || party instanceof Source) {
       const clientId = typeof party === 'string' ? party : party.clientId || undefined;
       this.dropped({ tenant: message.topic!.tenant.name, clientId }, undefined, message, reason);
-    } else this.dropped(clientOf(party as Connection), (party as Connection).socket, message, reason);
+    } else this.dropped((party as Connection).client, (party as Connection).socket, message, reason);
   }
 
   private dropped(
@@ -241,7 +252,7 @@ export class ShardMonitor implements DropMonitor {
     const { tenant, clientId } = client;
     this.events?.dropped(client, topic, count, reason);
     if (tenant !== undefined)
-      this.shard.observer?.dropped?.({ tenant, clientId, topic: topic.toString(), reason, count });
+      this.thread.hooks.observer?.dropped?.({ tenant, clientId, topic: topic.toString(), reason, count });
   }
 }
 
@@ -249,9 +260,6 @@ function because(text: string, cause: string | undefined): string {
   return cause === undefined ? text : `${text}, because ${cause}`;
 }
 
-function clientOf({ session, connect }: Connection): Client {
-  if (session !== null) return session.identity;
-  return connect === null
-    ? STRANGER
-    : { tenant: connect.banCandidate.tenant, clientId: connect.client.clientId };
+function isConnectedClient(source: Source): source is Source & ConnectedClient {
+  return 'connection' in source;
 }

@@ -1,11 +1,19 @@
 import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
 import type { ThreadEvent, ThreadTrace } from '../../contract/trace.js';
+import type { Identity } from '../../plugin/plugin.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import type { Connection } from '../connection/connection.js';
 
 /** The client that an event concerns. Either name is undefined until the handshake has established it. */
 export interface Client {
   readonly tenant: string | undefined;
   readonly clientId: string | undefined;
+}
+
+/** A client that has a session. */
+export interface ConnectedClient {
+  readonly identity: Identity;
+  readonly connection: Connection;
 }
 
 /** The client's end of its connection. */

@@ -6,10 +6,9 @@ import type { Connection } from '../connection/connection.js';
 import { BurstParts } from '../message/burst.js';
 import type { Publication } from '../message/publication.js';
 import type { Topic } from '../message/topic.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
+import type { Turns } from '../thread/turns.js';
 import { PACKET_NAMES, publishText, receivedText, subscriptionText } from './packet-text.js';
-import { type Client, type EventFields, Trace, type TracedSocket } from './trace.js';
+import { type Client, type ConnectedClient, type EventFields, Trace, type TracedSocket } from './trace.js';
 
 const PAYLOAD_BYTES_MAX = 1_024;
 
@@ -20,7 +19,7 @@ export type MessageBytes = Pick<Publication, 'qos' | 'buffer' | 'payloadStart' |
 
 /** Runs the traces of one mqtt thread. It builds an event only if a trace selects it and has a token for it. */
 export class Tracer {
-  private readonly shard: Shard;
+  private readonly turns: Turns;
   private readonly report: (batch: TraceBatch) => void;
   private readonly parts = new BurstParts();
   private traces: readonly Trace[] = [];
@@ -28,8 +27,8 @@ export class Tracer {
   private whole: readonly Trace[] = [];
   private others: readonly Trace[] = [];
 
-  constructor(shard: Shard, report: (batch: TraceBatch) => void) {
-    this.shard = shard;
+  constructor(turns: Turns, report: (batch: TraceBatch) => void) {
+    this.turns = turns;
     this.report = report;
   }
 
@@ -37,7 +36,7 @@ export class Tracer {
   set(specs: readonly ThreadTrace[]): void {
     const before = this.traces;
     this.traces = specs.map(
-      spec => before.find(trace => trace.spec.id === spec.id) ?? new Trace(spec, this.shard.monotonicMs()),
+      spec => before.find(trace => trace.spec.id === spec.id) ?? new Trace(spec, this.turns.monotonicMs()),
     );
     this.whole = this.traces.filter(({ spec }) => spec.packets === 'all');
     this.others = this.traces.filter(({ spec }) => spec.packets !== 'all');
@@ -46,9 +45,9 @@ export class Tracer {
   }
 
   tick(): void {
-    const { shard } = this;
+    const { turns } = this;
     for (const trace of this.traces) {
-      const events = trace.drain(shard.monotonicMs(), shard.wallMs());
+      const events = trace.drain(turns.monotonicMs(), turns.wallMs());
       if (events.length > 0) this.report({ id: trace.spec.id, events });
     }
   }
@@ -58,7 +57,7 @@ export class Tracer {
    * only when it is accepted, and any other as soon as it is received.
    */
   publish(
-    { identity, connection: { socket } }: Session,
+    { identity, connection: { socket } }: ConnectedClient,
     view: PublishView,
     topic: Topic,
     stage: 'received' | 'accepted',
@@ -83,23 +82,23 @@ export class Tracer {
   }
 
   publishSent(
-    { session, socket }: Connection,
+    { identity, socket }: Connection,
     message: Publication,
     qos: number,
     packetId: number,
     dup: number,
     retain: number,
   ): void {
-    if (session === null) return;
+    if (identity === null) return;
     for (const trace of this.whole) {
-      if (!trace.selects(session.identity, socket, message.topicBytes)) continue;
+      if (!trace.selects(identity, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
         if (!trace.take()) break;
         const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
-        const expiry = part.remainingSeconds(this.shard.wallMs());
+        const expiry = part.remainingSeconds(this.turns.wallMs());
         const detail = publishText(part === message ? packetId : part.packetId, dup, expiry, properties);
         const fields = messageFields('out', part.topicBytes, part, detail);
-        this.add(trace, session.identity, socket, { ...fields, qos, retain: retain === 1 });
+        this.add(trace, identity, socket, { ...fields, qos, retain: retain === 1 });
       }
     }
   }
@@ -172,7 +171,7 @@ export class Tracer {
   }
 
   private add(trace: Trace, client: Client, socket: TracedSocket | undefined, fields: EventFields): void {
-    trace.add(this.shard.wallMs(), client, socket, fields);
+    trace.add(this.turns.wallMs(), client, socket, fields);
   }
 }
 

@@ -27,6 +27,6 @@ export function call<T>(
       ),
     );
     shard.caller.send(peer);
-    shard.endTurn();
+    shard.turns.endTurn();
   });
 }

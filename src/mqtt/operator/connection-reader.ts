@@ -28,9 +28,11 @@ import { REASON } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { matches, parseFilter } from '../../topic/topic.js';
+import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
 import { AWAITING } from '../delivery/inflight-out.js';
-import { denialOf } from '../delivery/read-acl.js';
+import { MemoryQueue } from '../delivery/memory-queue.js';
+import { denialOf } from '../policy/read-rights.js';
 import type { Session } from '../session/session.js';
 import type { Shard } from '../shard.js';
 import { Forecaster } from './forecast.js';
@@ -68,11 +70,11 @@ export class ConnectionReader {
       this.source,
       boundsOfClients(filter),
       scan,
-      this.shard,
+      this.shard.turns,
       ({ tenant, clientId, session }) => {
         if (!meets(session, filter, range)) return [];
         if (wanted === undefined) return [{ tenant, clientId }];
-        const measure = wanted.of === 'delayMs' ? delayMsOf(session) : session.queuedCount;
+        const measure = wanted.of === 'delayMs' ? delayMsOf(session) : session.queue.queuedCount;
         return measure < wanted.min ? [] : [{ tenant, clientId, measure }];
       },
     );
@@ -86,9 +88,9 @@ export class ConnectionReader {
       this.source,
       bounds,
       scan,
-      this.shard,
+      this.shard.turns,
       ({ tenant, clientId, session }, fromFilter, count) => {
-        const persistent = session.inboxConsumer !== null;
+        const persistent = session.queue.isStored;
         const client = { tenant, clientId, connected: true, persistent, node: this.shard.links.node };
         const filters = session.subscriptions
           .filters()
@@ -127,8 +129,9 @@ export class ConnectionReader {
   }
 
   describe({ clients, seesAllTenants }: DescribeRequest): Slice<Described> {
-    const { sessions, disconnects, links } = this.shard;
-    return lookUpSlice(clients, this.shard, key => {
+    const { sessions, links } = this.shard;
+    const { disconnects } = this.shard.server;
+    return lookUpSlice(clients, this.shard.turns, key => {
       const session = sessions.get(key);
       const last = disconnects.last(key, seesAllTenants);
       if (session === undefined && last === undefined) return undefined;
@@ -152,12 +155,12 @@ export class ConnectionReader {
   /** Reads the queue of a transient session. A position is the number of messages before it. */
   queue(request: RequestOf<'queue'>): Slice<MessageView> | null {
     const session = this.shard.sessions.get(request);
-    if (session === undefined || session.inboxConsumer !== null) return null;
-    const views = new MessageViews(request, this.shard.wallMs());
+    if (!(session?.queue instanceof MemoryQueue)) return null;
+    const views = new MessageViews(request, this.shard.turns.wallMs());
     const message = new Message();
-    for (let at = Number(request.from) >>> 0; at < session.queuedCount; at++) {
+    for (let at = Number(request.from) >>> 0; at < session.queue.queuedCount; at++) {
       if (views.isFull) return { items: views.items, next: String(at) };
-      const { publication, qos, retain } = session.sendQueue!.at(at)!;
+      const { publication, qos, retain } = session.queue.waiting!.at(at)!;
       views.add(Object.assign(publication.toMessage(message), { qos, retain: retain === 1 }));
     }
     return { items: views.items };
@@ -166,7 +169,7 @@ export class ConnectionReader {
   inspect({ probe, ...key }: RequestOf<'inspect'>): Inspection {
     const { shard } = this;
     const session = shard.sessions.get(key);
-    const last = shard.disconnects.lastDisconnect(key);
+    const last = shard.server.disconnects.lastDisconnect(key);
     const identity = session?.identity ?? last?.identity;
     const login = identity && { identity, access: session?.connection.access ?? last!.access! };
     const refused = session?.connection.refusedFilter ?? undefined;
@@ -191,7 +194,7 @@ export class ConnectionReader {
     reasonCode: number,
   ): Inspection['refused'] {
     const result = filterResult('subscribe', filter, reasonCode);
-    const parsed = parseFilter(filter, this.shard.topicLimits);
+    const parsed = parseFilter(filter, this.shard.io.topicLimits);
     if (reasonCode !== REASON.notAuthorized || parsed.kind === 'invalid') return result;
     return { ...result, reason: denialOf(access.authorizer, identity, parsed.filter) ?? result.reason };
   }
@@ -203,7 +206,7 @@ function* connectedFrom({ sessions }: Shard, key: ClientKey): Iterable<Connected
 }
 
 function meets(
-  { connection, identity, clientId, inboxConsumer }: Session,
+  { connection, identity, clientId, queue }: Session,
   filter: ClientFilter,
   range: AddressRange | undefined,
 ): boolean {
@@ -220,7 +223,7 @@ function meets(
     identity.user.includes(userContains) &&
     filter.users?.some(name => name === identity.user || name === `${identity.tenant}/${identity.user}`) !==
       false &&
-    is(filter.persistent, inboxConsumer !== null) &&
+    is(filter.persistent, queue.isStored) &&
     (range === undefined ? is(filter.address, remoteAddress) : rangeContains(range, remoteAddress)) &&
     is<number>(filter.protocolVersion, connection.version) &&
     is(filter.cleanStart, connection.cleanStart) &&
@@ -229,10 +232,10 @@ function meets(
   );
 }
 
-function delayMsOf({ shard, connection, nextPublishedAtMs }: Session): number {
-  const nowMs = shard.wallMs();
+function delayMsOf({ turns, connection, queue }: Session): number {
+  const nowMs = turns.wallMs();
   const sinceMs = Math.min(
-    nextPublishedAtMs ?? nowMs,
+    queue.nextPublishedAtMs ?? nowMs,
     connection.backlog !== null ? connection.blockedAtMs : nowMs,
   );
   return Math.max(0, Math.round(nowMs - sinceMs));
@@ -240,21 +243,21 @@ function delayMsOf({ shard, connection, nextPublishedAtMs }: Session): number {
 
 function liveSessionOf(session: Session): LiveSession {
   return {
-    persistent: session.inboxConsumer !== null,
+    persistent: session.queue.isStored,
     expirySeconds: session.expirySeconds,
     subscriptionCount: session.subscriptions.size,
-    queuedMessages: session.queuedCount,
-    queuedBytes: session.sendQueue?.bytes ?? 0,
+    queuedMessages: session.queue.queuedCount,
+    queuedBytes: session.queue.queuedBytes,
     queueDropped: session.connection.queueDropped,
     connection: connectionViewOf(session),
   };
 }
 
 function connectionViewOf(session: Session): ConnectionView {
-  const { shard, connection } = session;
+  const { router, turns, connection } = session;
   const { socket, sentQos0, sentQos1, sentQos2, receivedQos0, receivedQos1, receivedQos2 } = connection;
   return {
-    node: shard.links.node,
+    node: router.links.node,
     user: shortened(session.identity.user),
     address: socket.remoteAddress,
     port: socket.remotePort,
@@ -262,13 +265,13 @@ function connectionViewOf(session: Session): ConnectionView {
     listener: connection.access.name,
     protocolVersion: connection.version,
     cleanStart: connection.cleanStart,
-    keepAliveSeconds: connection.silenceMsMax / 1500,
+    keepAliveSeconds: connection.silenceMsMax / SILENCE_MS_PER_SECOND,
     connectedAtMs: connection.connectedAtMs,
-    lastReceivedAtMs: Math.round(shard.wallMs() - (shard.monotonicMs() - connection.lastReceivedMs)),
+    lastReceivedAtMs: Math.round(turns.wallMs() - (turns.monotonicMs() - connection.lastReceivedMs)),
     packetBytesMax: connection.packetBytesMax === NO_PACKET_LIMIT ? undefined : connection.packetBytesMax,
     willTopic: session.will?.topic,
-    inflight: (session.inboxConsumer?.inflight ?? session.inflightOut).count,
-    inflightMax: session.inflightOutMax,
+    inflight: session.queue.inflightCount,
+    inflightMax: session.queue.inflightMax,
     awaitingRelease: session.inflightIn?.unreleasedCount ?? 0,
     unsentBytes: connection.unsentBytes,
     delayMs: delayMsOf(session),
@@ -287,10 +290,9 @@ function connectionViewOf(session: Session): ConnectionView {
   };
 }
 
-function inflightOf({ inboxConsumer, inflightOut }: Session): InflightMessage[] {
-  const inflight = inboxConsumer?.inflight ?? inflightOut;
-  return inflight.someIds(INFLIGHT_LISTED_MAX).map(packetId => {
-    const state = inflight.stateOf(packetId);
+function inflightOf({ queue }: Session): InflightMessage[] {
+  return queue.someIds(INFLIGHT_LISTED_MAX).map(packetId => {
+    const state = queue.stateOf(packetId);
     return {
       packetId,
       awaiting: state === AWAITING.PUBACK ? 'PUBACK' : state === AWAITING.PUBREC ? 'PUBREC' : 'PUBCOMP',

@@ -15,11 +15,12 @@ import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
 import { sentLength } from '../connection/sender.js';
-import { canDeliverNow } from '../delivery/memory-queue.js';
-import { denialOf, mayReceive, subscriptionsTo } from '../delivery/read-acl.js';
+import { MemoryQueue } from '../delivery/memory-queue.js';
+import { subscriptionsTo } from '../delivery/read-acl.js';
 import { costOf } from '../message/message-content.js';
 import type { TenantAccount } from '../policy/account.js';
 import type { Policy } from '../policy/policy.js';
+import { denialOf, mayReceive } from '../policy/read-rights.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Filter } from '../routing/local-routes.js';
 import type { Session } from '../session/session.js';
@@ -102,7 +103,7 @@ export class Forecaster {
   /** Returns the name of the queue of which the copy would be a job, if there is one. */
   private queueOf({ shared }: Copy): string | undefined {
     if (!shared?.filter.startsWith('$share/')) return undefined;
-    const collected = this.shard.queues?.get(this.account.name)?.get(shared.group);
+    const collected = this.shard.sessions.queues?.get(this.account.name)?.get(shared.group);
     return collected !== undefined && matches(collected, this.probe.topic) ? shared.group : undefined;
   }
 
@@ -186,12 +187,12 @@ export class Forecaster {
 
   private delay(): Forecast | undefined {
     const { shard } = this;
-    const delay = delayOf(shard, this.account.name, this.probe.topic);
+    const delay = delayOf(shard.tenants, this.account.name, this.probe.topic);
     if (delay === undefined) return undefined;
     if (delay.kind === 'invalid') return dropped('delay_invalid', delay.why, 'Correct the topic.');
     return maybe(
       'delayed',
-      `the message would be stored, and published to ${quote(delay.topic)} in ${duration(delay.dueMs - shard.wallMs())}`,
+      `the message would be stored, and published to ${quote(delay.topic)} in ${duration(delay.dueMs - shard.turns.wallMs())}`,
       `The subscriptions and rights of that moment decide. Ask about ${quote(delay.topic)} for the present ones.`,
     );
   }
@@ -219,9 +220,14 @@ export class Forecaster {
     const { session } = this.recipient;
     const qos = this.qosOf(copy);
     if (qos === 0) return this.atQos0(copy);
-    const isStored = session?.inboxConsumer !== null;
-    const waits = session === undefined || !canDeliverNow(session, qos);
-    const queued = isStored ? this.inStore(copy, rivals) : waits ? this.inMemory(session, rivals) : undefined;
+
+    const waits = session === undefined || !session.queue.canSendNow(qos);
+    const queue = session?.queue;
+    const queued = !(queue instanceof MemoryQueue)
+      ? this.inStore(copy, rivals)
+      : waits
+        ? this.inMemory(queue, rivals)
+        : undefined;
     if (queued?.verdict === 'no') return queued;
     const passed = this.tooLarge(copy) ?? this.passedOn(qos);
     if (passed.verdict === 'no') return passed;
@@ -265,17 +271,17 @@ export class Forecaster {
   }
 
   /** Returns undefined if the queue of a clean session would simply take the copy. */
-  private inMemory({ connection, sendQueue }: Session, rivals: number): Forecast | undefined {
+  private inMemory({ session: { connection }, waiting }: MemoryQueue, rivals: number): Forecast | undefined {
     const bytes = costOf(this.topicBytes.length + this.probe.payloadBytes);
     const queue = this.queueForecast()!;
     if (connection.policy.limits.connectedQueuesBytesMax === 0) return queue.take(bytes, rivals);
-    return this.shard.queueBudget.wouldAdmit(sendQueue, bytes) ? undefined : queue.refusal();
+    return this.shard.sessions.memoryQueues.budget.wouldAdmit(waiting, bytes) ? undefined : queue.refusal();
   }
 
   /** Returns undefined if neither a store nor this thread knows the client's queue. */
   queueForecast(): QueueForecast | undefined {
     const { clientId, session } = this.recipient;
-    if (session?.inboxConsumer === null) return new QueueForecast(this.account, clientId, session);
+    if (session?.queue.isStored === false) return new QueueForecast(this.account, clientId, session);
     return this.probe.queue && new QueueForecast(this.account, clientId, session, this.probe.queue);
   }
 
@@ -307,15 +313,15 @@ export class Forecaster {
   private waiting(passed: Forecast): Forecast {
     const { session } = this.recipient;
     if (passed.verdict !== 'yes') return passed;
-    const held = this.probe.queue?.messages ?? session?.queuedCount ?? 0;
+    const held = this.probe.queue?.messages ?? session?.queue.queuedCount ?? 0;
     const waits = `the message would wait in its queue, which holds ${counted(held, 'message')}`;
     if (session === undefined) return later('not-connected', `the client is not connected, so ${waits}`);
     if (session.connection.throttle?.holdsOutput)
       return later('rate-quota', `${DROP_TEXTS.rate_quota}, so ${waits}`, RAISE_RATES);
-    const { count } = session.inboxConsumer?.inflight ?? session.inflightOut;
+
     return later(
       'slow-subscriber',
-      `the client is slow, with ${counted(count, 'message')} unacknowledged, so ${waits}`,
+      `the client is slow, with ${counted(session.queue.inflightCount, 'message')} unacknowledged, so ${waits}`,
       READ_FASTER,
     );
   }

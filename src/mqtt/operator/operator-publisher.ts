@@ -29,20 +29,20 @@ export async function publish(
   const { policy } = account;
   if (policy.refusal !== undefined) return { kind: 'conflict', message: policy.refusal };
   for (const { topic } of request.messages) {
-    const delay = delayOf(shard, request.tenant, topic);
+    const delay = delayOf(shard.tenants, request.tenant, topic);
     if (delay?.kind === 'invalid') return { kind: 'invalid', message: delay.why };
   }
   const waiting = new Fifo<(result: PublishResult) => void>();
   const publisher = new OperatorPublisher(dispatcher, result => waiting.shift()!(result));
   const results = request.messages.map(input => {
-    const message = messageOf(input, shard.wallMs());
+    const message = messageOf(input, shard.turns.wallMs());
     const bytes = message.topic.length + message.properties.length + message.payload.length;
     if (!allows(policy, message, bytes) || !account.takeMessage(bytes)) return 'refused';
     counters.values[PUBLISHES + message.qos]! += 1;
     counters.values[PUBLISH_BYTES]! += message.payload.length;
     const publication = Publication.of(message);
-    shard.monitor?.published(request.tenant, undefined, publication, 'api');
-    wrapIfDelayed(shard, request.tenant, publication, () => undefined);
+    shard.hooks.monitor?.published(request.tenant, undefined, publication, 'api');
+    wrapIfDelayed(shard.tenants, request.tenant, publication, () => undefined);
     const result = new Promise<PublishResult>(resolve => waiting.push(resolve));
     publisher.publish(router.tenant(request.tenant), publication);
     return result;

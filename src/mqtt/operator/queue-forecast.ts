@@ -1,4 +1,5 @@
 /** Tells Explain how long the queue of a session may get now, and whether it would take a message. */
+
 import { duration } from '../../base/duration.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
@@ -64,7 +65,7 @@ export class QueueForecast {
       case 'disk':
         return `${grows} on the disk${this.growthCondition()}.`;
       case 'budget':
-        return this.session?.inboxConsumer === null
+        return this.session?.queue.isStored === false
           ? `Its queue shares ${held.allowanceBytes} bytes of memory with the node's other clean sessions (limits.connectedQueuesBytesMax).`
           : `${grows}, which is its part of limits.connectedQueuesBytesMax.`;
     }
@@ -121,17 +122,17 @@ export class QueueForecast {
     const { session } = this;
     if (session === undefined) return 'Let the client connect';
     if (session.clientId.startsWith(QUEUE_ID_PREFIX)) return 'Start more workers';
-    return session.connection.socket.bridge === undefined
+    return session.connection.policy.ofTenant === null
       ? 'Make the client acknowledge faster'
       : "Restore the bridge's connection";
   }
 }
 
-function heldInMemory({ connection, sendQueue }: Session): Held {
+function heldInMemory({ connection, queue }: Session): Held {
   const policy = queuePolicyOf(connection.policy.limits, 'clean', connection.policy.queueLimits);
   return {
-    messages: sendQueue?.count ?? 0,
-    bytes: sendQueue?.bytes ?? 0,
+    messages: queue.queuedCount,
+    bytes: queue.queuedBytes,
     limits: policy.limits,
     bound: boundOf(policy, 0),
     allowanceBytes: policy.budgetBytes || undefined,

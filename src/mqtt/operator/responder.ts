@@ -13,9 +13,9 @@ export function shardResponder(shard: Shard): Responder<Kind> {
   const inTurn =
     <Request, Response>(handle: (request: Request) => Response) =>
     (request: Request): Response => {
-      shard.beginTurn();
+      shard.turns.beginTurn();
       const response = handle(request);
-      shard.endTurn();
+      shard.turns.endTurn();
       return response;
     };
   return {

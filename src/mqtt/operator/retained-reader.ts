@@ -1,4 +1,5 @@
 /** Reads and deletes retained messages for an operator, with the requests that serve clients (contract/retain.ts). */
+
 import type { ByteReader } from '../../base/bytes.js';
 import type { MessageView, TopicLevel } from '../../clients/clients.js';
 import { viewOf } from '../../clients/message-view.js';
@@ -25,7 +26,7 @@ export async function readRetained(shard: Shard, scan: RetainedScan): Promise<Ou
 
 function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | undefined> {
   const { tenant, filter, from, limit: messagesMax, payloadBytesMax } = scan;
-  const nowMs = shard.wallMs();
+  const nowMs = shard.turns.wallMs();
   const request = { tenant, nowMs, messagesMax, bytesMax: SLICE_BYTES_MAX, cursor: Buffer.from(from) };
   const read = (body: ByteReader) => {
     body.u32(); // the number of filters, which is 1
@@ -54,7 +55,7 @@ export async function deleteRetained(shard: Shard, scan: RetainedScan): Promise<
     const empty = Object.assign(new Message(), {
       topic: Buffer.from(topic),
       retain: true,
-      publishedAtMs: shard.wallMs(),
+      publishedAtMs: shard.turns.wallMs(),
     });
     return call(
       shard,

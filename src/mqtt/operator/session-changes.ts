@@ -1,4 +1,5 @@
 /** Carries out an operator's changes to sessions: through the connection if there is one, and otherwise in the store. */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { FilterResult, NewSubscription } from '../../clients/clients.js';
 import type { Outcome, RequestOf, SessionChange } from '../../clients/requests.js';
@@ -23,9 +24,10 @@ import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { explainRefusals } from '../connection/reason-string.js';
 import type { TenantAccount } from '../policy/account.js';
-import { releaseClientId } from '../server/disconnect.js';
 import type { Shard } from '../shard.js';
-import { subscribeFor, Unsubscribing, unsupported } from '../subscriptions/subscribe.js';
+import { unsupported } from '../subscriptions/grant.js';
+import { subscribeFor } from '../subscriptions/subscribe.js';
+import { Unsubscribing } from '../subscriptions/unsubscribe.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 
 type Change = SessionChange['change'];
@@ -65,7 +67,7 @@ export function changeConnected(shard: Shard, request: SessionChange): Promise<C
     if (change.kind === 'end') {
       session.expirySeconds = 0;
       connection.kick('the session is ended by the operator');
-      return shard.closingSessions.whenGone(connection.id, () => resolve(changed(change, [])));
+      return shard.sessions.closing.whenGone(connection.id, () => resolve(changed(change, [])));
     }
     const done = (codes: readonly number[]) =>
       resolve(
@@ -99,18 +101,18 @@ export async function withClientId<T>(
   { tenant, clientId }: ClientKey,
   change: () => Promise<Outcome<T>>,
 ): Promise<Outcome<T>> {
-  const ownership = { tenant, clientId, connection: shard.connections.nextId() };
-  shard.closingSessions.begin(ownership.connection);
+  const ownership = { tenant, clientId, connection: shard.server.connections.nextId() };
+  shard.sessions.closing.begin(ownership.connection);
   try {
     const isClaimed = await new Promise<boolean>(resolve => {
-      shard.clientIds.claim(ownership, { onClaimed: resolve, onClaimLost: () => resolve(false) });
-      shard.endTurn();
+      shard.sessions.clientIds.claim(ownership, { onClaimed: resolve, onClaimLost: () => resolve(false) });
+      shard.turns.endTurn();
     });
     if (isClaimed) return await change();
     return { kind: 'conflict', message: 'the client is just connecting; try again' };
   } finally {
-    releaseClientId(shard, ownership);
-    shard.endTurn();
+    shard.sessions.releaseClientId(ownership);
+    shard.turns.endTurn();
   }
 }
 
@@ -123,7 +125,7 @@ async function attachAndChange(shard: Shard, request: RequestOf<'changeStored'>)
   const store = shard.router.storeOf(tenant);
   const cleanStart = change.kind === 'end';
   const expirySeconds = cleanStart ? 0 : request.expirySeconds;
-  const attach = { tenant, clientId, cleanStart, expirySeconds, nowMs: shard.wallMs(), hasWill: false };
+  const attach = { tenant, clientId, cleanStart, expirySeconds, nowMs: shard.turns.wallMs(), hasWill: false };
   const attached = await call(
     shard,
     store,

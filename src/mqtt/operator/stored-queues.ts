@@ -1,4 +1,5 @@
 /** Adds entries to the queues of the broker's own sessions, and removes entries from those that have no connection. */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { type Appended, messageIn } from '../../clients/raw-entries.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
@@ -9,9 +10,8 @@ import {
   readAttached,
   WILL,
   writeAttach,
-  writeAttachment,
   writeDetach,
-  writeQueueLimits,
+  writeSetLimits,
 } from '../../contract/inbox.js';
 import {
   insertTarget,
@@ -21,7 +21,6 @@ import {
   writeTargets,
 } from '../../contract/inbox-messages.js';
 import { type Message, NO_CAPACITY } from '../../contract/message.js';
-import { writeSubscriptions } from '../../contract/subscription.js';
 import { Publication } from '../message/publication.js';
 import type { Shard } from '../shard.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
@@ -76,7 +75,7 @@ export function editQueue(shard: Shard, request: RequestOf<'editQueue'>): Promis
 async function attachAndEdit(shard: Shard, request: RequestOf<'editQueue'>): Promise<boolean> {
   const { tenant, clientId, expirySeconds, limits, removedSeqs = [] } = request;
   const store = shard.router.storeOf(tenant);
-  const nowMs = shard.wallMs();
+  const nowMs = shard.turns.wallMs();
   const attach = { tenant, clientId, cleanStart: false, expirySeconds, nowMs, hasWill: false };
   const attached = await call(
     shard,
@@ -90,10 +89,7 @@ async function attachAndEdit(shard: Shard, request: RequestOf<'editQueue'>): Pro
   const send = (op: Op, write: (frame: ByteWriter) => void) => call(shard, store, op, write, () => true);
   const hasLimits =
     limits === undefined ||
-    (await send(OP.INBOX_SUBSCRIBE, frame => {
-      writeSubscriptions(writeAttachment(frame, attachment), []);
-      writeQueueLimits(frame, limits);
-    }));
+    (await send(OP.INBOX_SUBSCRIBE, frame => writeSetLimits(frame, attachment, limits)));
   // ACKED has no reply. The DETACH behind it succeeds only if the attachment was still valid.
   writeSeqs(shard.caller.begin(OP.INBOX_ACKED, null), attachment, removedSeqs);
   shard.caller.send(store);

@@ -1,23 +1,99 @@
 import { QUEUE_LIMITS } from '../../base/queue-limits.js';
+import type { DecoderLimits } from '../../codec/decoder.js';
+import type { Features, Limits, TenantLimits } from '../../config/limits.js';
 import type { QueueLimits } from '../../contract/inbox.js';
-import { CAPPED_LIMITS, type Quotas, type Settings } from '../../tenants/settings.js';
+import { CAPPED_LIMITS, NO_SETTINGS, type Quotas, type Settings } from '../../tenants/settings.js';
 import type { TopicLimits } from '../../topic/topic.js';
-import type { Features, Limits } from '../mqtt.js';
 
 /** The settings in force for a tenant's clients: those of the node, with the tenant's own over them. */
 export interface Policy {
-  readonly limits: Limits;
+  readonly limits: TenantLimits;
+  readonly decoderLimits: DecoderLimits;
   readonly features: Features;
   /** This is the node's own object unless the tenant lowers a limit of topics. */
   readonly topicLimits: TopicLimits;
-  /** The limits that stored sessions must be given, or undefined if the tenant has those of the node. */
+  /** The limits that a stored session must be given, or undefined if it has those of the node. */
   readonly queueLimits: QueueLimits | undefined;
   readonly quotas: Quotas;
   /** The reason why the tenant's clients are refused, or undefined if it is active. */
   readonly refusal: string | undefined;
+  readonly rules: Rules;
+  /** For an internal session, the policy of its tenant. Null for all others, which share that one. */
+  readonly ofTenant: Policy | null;
 }
 
-export function policyOver(node: Policy, own: Settings, refusal: string | undefined): Policy {
+/**
+ * The rules that hold for clients. The operator has configured the internal sessions of bridges, sinks and queues, so
+ * those are exempt.
+ */
+const CLIENT_RULES = {
+  /** The CONNECT must keep to the limits, may not have a reserved id, and may be refused, delayed or redirected. */
+  isScreened: true,
+  /** The tenant's quotas of connections, CONNECTs, persistent sessions and subscriptions can refuse the session. */
+  hasQuotas: true,
+  /** The session has a login, so its will is judged by its listener's rules and the plugin. */
+  hasLogin: true,
+  /** The tenant's bans apply. Its own key can add them, so they must not stop the operator's bridges. */
+  hasTenantBans: true,
+  /** The session expires. Otherwise it stays until the operator ends it. */
+  expires: true,
+  /** Answers wait for retained and resumed messages (retained/output-order.ts). */
+  ordersOutput: true,
+  /** The rates of the client and its tenant apply. */
+  hasRates: true,
+};
+
+type Rules = Readonly<typeof CLIENT_RULES>;
+
+const BRIDGE_RULES: Rules = {
+  isScreened: false,
+  hasQuotas: false,
+  hasLogin: false,
+  hasTenantBans: false,
+  expires: false,
+  ordersOutput: false,
+  hasRates: true,
+};
+
+/** A sink or a queue sends nothing to a client. */
+const RECEIVER_RULES: Rules = { ...BRIDGE_RULES, hasRates: false };
+
+/** The settings of a node. A reload changes the objects in place. */
+export interface NodeSettings {
+  readonly limits: Limits;
+  readonly features: Features;
+  readonly topicLimits: TopicLimits;
+}
+
+/** Returns the policy of connections before their login, and of tenants without settings. */
+export function nodePolicyOf({ limits, features, topicLimits }: NodeSettings): Policy {
+  return {
+    limits,
+    decoderLimits: limits,
+    features,
+    topicLimits,
+    queueLimits: undefined,
+    quotas: NO_SETTINGS.quotas,
+    refusal: undefined,
+    rules: CLIENT_RULES,
+    ofTenant: null,
+  };
+}
+
+/** Returns the policy of an internal session, which brings the limits of its queue. */
+export function internalPolicyOf(
+  ofTenant: Policy,
+  own: QueueLimits & { readonly receiver?: object },
+): Policy {
+  const rules = own.receiver === undefined ? BRIDGE_RULES : RECEIVER_RULES;
+  return { ...ofTenant, queueLimits: own, rules, ofTenant };
+}
+
+export function tenantPolicyOf(policy: Policy): Policy {
+  return policy.ofTenant ?? policy;
+}
+
+export function policyOver(node: NodeSettings, own: Settings, refusal: string | undefined): Policy {
   const limits = { ...node.limits, ...own.limits };
   for (const key of CAPPED_LIMITS) limits[key] = Math.min(limits[key], node.limits[key]);
   const hasQueueLimits = QUEUE_LIMITS.some(key => key in own.limits);
@@ -28,13 +104,17 @@ export function policyOver(node: Policy, own: Settings, refusal: string | undefi
     levelsMax < node.limits.topicLevelsMax ||
     levelBytesMax < node.limits.topicLevelBytesMax ||
     topicBytesMax < node.limits.topicBytesMax;
+  const inForce = Object.keys(own.limits).length === 0 ? node.limits : limits;
   return {
-    limits: Object.keys(own.limits).length === 0 ? node.limits : limits,
+    limits: inForce,
+    decoderLimits: inForce,
     features: Object.keys(own.features).length === 0 ? node.features : { ...node.features, ...own.features },
     topicLimits: lowersTopics ? { levelsMax, levelBytesMax, topicBytesMax } : node.topicLimits,
     queueLimits: hasQueueLimits ? limits : undefined,
     quotas: own.quotas,
     refusal,
+    rules: CLIENT_RULES,
+    ofTenant: null,
   };
 }
 

@@ -1,21 +1,28 @@
 import { TokenBucket } from '../../tenants/shared-rate.js';
 import { RATE } from '../../tenants/tenants.js';
-import type { Connection } from '../connection/connection.js';
-import { resumeSending } from '../delivery/memory-queue.js';
-import type { Publication } from '../message/publication.js';
+import type { Turns } from '../thread/turns.js';
 import type { TenantAccount } from './account.js';
+import type { Policy } from './policy.js';
+
+/** A connection as its throttle sees it. */
+export interface Throttled {
+  readonly turns: Turns;
+  readonly policy: Policy;
+  pauseForRate(): void;
+  resumeAfterRate(): void;
+  resumeSending(): void;
+}
 
 /** Holds one connection to its own rates and to those of its tenant. A connection without any rate has no throttle. */
 export class Throttle {
-  private readonly connection: Connection;
+  private readonly connection: Throttled;
   private readonly account: TenantAccount;
   private readonly messages: TokenBucket | null;
   private readonly bytes: TokenBucket | null;
 
   /** Returns a throttle for the account's present policy, or null if it has no rate of messages or bytes. */
-  static of(connection: Connection, account: TenantAccount): Throttle | null {
-    // The session of a queue or a sink sends nothing to a client.
-    if (connection.socket.bridge?.receiver !== undefined) return null;
+  static of(connection: Throttled, account: TenantAccount): Throttle | null {
+    if (!connection.policy.rules.hasRates) return null;
     const { clientMessagesPerSecondMax, clientBytesPerSecondMax } = account.policy.limits;
     const hasRates =
       clientMessagesPerSecondMax > 0 ||
@@ -24,10 +31,10 @@ export class Throttle {
     return hasRates ? new Throttle(connection, account) : null;
   }
 
-  private constructor(connection: Connection, account: TenantAccount) {
+  private constructor(connection: Throttled, account: TenantAccount) {
     const { limits } = account.policy;
     const bucketOf = (perSecond: number) =>
-      perSecond > 0 ? new TokenBucket(perSecond, connection.shard.wallMs()) : null;
+      perSecond > 0 ? new TokenBucket(perSecond, connection.turns.wallMs()) : null;
     this.connection = connection;
     this.account = account;
     this.messages = bucketOf(limits.clientMessagesPerSecondMax);
@@ -39,7 +46,7 @@ export class Throttle {
   /** Pays for messages that were read, and pauses reading if a rate is exceeded. */
   received(count: number, bytes: number): void {
     const { rates } = this.account;
-    const nowMs = this.connection.shard.wallMs();
+    const nowMs = this.connection.turns.wallMs();
     const isOver =
       overdraws(this.messages, count, nowMs) |
       overdraws(this.bytes, bytes, nowMs) |
@@ -66,19 +73,19 @@ export class Throttle {
 
   /** Only a tick may call it, because it handles input. */
   resumeReading(): void {
-    const nowMs = this.connection.shard.wallMs();
+    const nowMs = this.connection.turns.wallMs();
     if (overdraws(this.messages, 0, nowMs) | overdraws(this.bytes, 0, nowMs))
       this.account.enqueue('readers', this);
     else this.connection.resumeAfterRate();
     // The tokens that the kept packets take decide whether the next client is resumed.
-    this.connection.shard.input.handleResumed();
+    this.connection.turns.input.handleResumed();
   }
 
   // -- Output ------------------------------------------------------------------------------------------------
 
   sent(count: number, bytes: number): void {
     const { rates } = this.account;
-    const nowMs = this.connection.shard.wallMs();
+    const nowMs = this.connection.turns.wallMs();
     const isOver =
       overdraws(rates[RATE.MESSAGES_OUT]!, count, nowMs) | overdraws(rates[RATE.BYTES_OUT]!, bytes, nowMs);
     // The tick that serves the writers also refills the buckets.
@@ -98,18 +105,13 @@ export class Throttle {
     return Math.max(0, Math.floor(rates[RATE.MESSAGES_OUT]?.tokens ?? UNLIMITED));
   }
 
-  allowsBurst({ count, passStart, passEnd }: Publication): boolean {
-    return count <= this.outputCapacity(passEnd - passStart);
-  }
-
   /** Has the session's waiting messages sent when the outbound rates allow it. */
   awaitOutput(): void {
     this.account.enqueue('writers', this);
   }
 
   resumeWriting(): void {
-    const { session } = this.connection;
-    if (session !== null) resumeSending(session);
+    this.connection.resumeSending();
   }
 
   /** Leaves the queues of waiting clients. */

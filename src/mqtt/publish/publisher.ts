@@ -34,7 +34,7 @@ class Marker extends Step {
  */
 export abstract class Publisher extends Source {
   readonly dispatcher: Dispatcher;
-  private queue: (Publication | Step)[] = [];
+  private entries: (Publication | Step)[] = [];
   private head = 0;
   private next = 0;
   /** The receivers of the queued messages before this position have been looked up or asked for. */
@@ -71,7 +71,7 @@ export abstract class Publisher extends Source {
 
   /** Whether `submit` would dispatch a message to the topic before it returns. */
   dispatchesAtOnce(topic: Topic): boolean {
-    const isFree = this.next === this.queue.length && this.stepsUnderWay === 0 && !this.advancing;
+    const isFree = this.next === this.entries.length && this.stepsUnderWay === 0 && !this.advancing;
     return isFree && this.router.isReady(topic);
   }
 
@@ -91,7 +91,7 @@ export abstract class Publisher extends Source {
   /** Takes a message whose topic is set. Returns false if it is already finished, so that the object may be reused. */
   submit(publication: Publication): boolean {
     if (
-      this.head === this.queue.length &&
+      this.head === this.entries.length &&
       this.router.isReady(publication.topic!) &&
       this.gateOf(publication) === undefined
     ) {
@@ -118,7 +118,7 @@ export abstract class Publisher extends Source {
    * Takes a refused message, which must still be acknowledged in order. Returns false if it was acknowledged at once.
    */
   submitRefused(publication: Publication): boolean {
-    if (this.head === this.queue.length) {
+    if (this.head === this.entries.length) {
       this.acknowledge(publication);
       return false;
     }
@@ -128,7 +128,7 @@ export abstract class Publisher extends Source {
   }
 
   submitStep(step: Step): void {
-    this.queue.push(step);
+    this.entries.push(step);
     this.heldCount++;
     this.heldBytes += step.costBytes;
     this.advance();
@@ -136,7 +136,7 @@ export abstract class Publisher extends Source {
 
   /** Calls `done`, possibly at once, when all messages that were submitted so far are dispatched. */
   whenDispatched(done: () => void): void {
-    if (this.next === this.queue.length) done();
+    if (this.next === this.entries.length) done();
     else this.submitStep(new Marker(this, done));
   }
 
@@ -155,24 +155,24 @@ export abstract class Publisher extends Source {
 
   /** Begins all queued steps at once, in order, because the connection is closing. */
   beginSteps(): void {
-    for (const entry of this.queue.slice(this.next)) if (entry instanceof Step) this.begin(entry);
+    for (const entry of this.entries.slice(this.next)) if (entry instanceof Step) this.begin(entry);
   }
 
   /** Makes the pending messages hold no more memory than `pendingBytes` counts. Call it about once a second. */
   compactPending(): void {
     if (this.heldCount === 0) return;
-    for (let at = this.head; at < this.queue.length; at++) this.messageAt(at)?.leaveSharedBuffer();
+    for (let at = this.head; at < this.entries.length; at++) this.messageAt(at)?.leaveSharedBuffer();
   }
 
   /** Returns the message at a position of the queue, or undefined if that is a step. */
   private messageAt(at: number): Publication | undefined {
-    const entry = this.queue[at];
+    const entry = this.entries[at];
     return entry instanceof Publication ? entry : undefined;
   }
 
   private keep(publication: Publication): void {
     this.onKept(publication);
-    this.queue.push(publication);
+    this.entries.push(publication);
     this.heldCount += publication.count;
     this.heldBytes += publication.costBytes;
   }
@@ -181,8 +181,8 @@ export abstract class Publisher extends Source {
   advance(): void {
     if (this.advancing) return;
     this.advancing = true;
-    while (this.next < this.queue.length) {
-      const publication = this.queue[this.next]!;
+    while (this.next < this.entries.length) {
+      const publication = this.entries[this.next]!;
       if (publication instanceof Step) {
         if (this.mustWait(publication)) break;
         this.next++;
@@ -226,7 +226,7 @@ export abstract class Publisher extends Source {
     if (!cache.isLoaded) return;
     for (
       this.requested = Math.max(this.requested, this.next + 1);
-      this.requested < this.queue.length;
+      this.requested < this.entries.length;
       this.requested++
     ) {
       const topic = this.messageAt(this.requested)?.topic ?? null;
@@ -245,7 +245,7 @@ export abstract class Publisher extends Source {
 
   /** True if some messages have not been sent to the store yet. */
   protected get hasUnstored(): boolean {
-    return this.deferredCount > 0 || this.next < this.queue.length;
+    return this.deferredCount > 0 || this.next < this.entries.length;
   }
 
   /**
@@ -254,7 +254,7 @@ export abstract class Publisher extends Source {
    */
   protected failUnstored(): number {
     let count = 0;
-    for (let at = this.head; at < this.queue.length; at++) {
+    for (let at = this.head; at < this.entries.length; at++) {
       const publication = this.messageAt(at);
       if (publication === undefined) continue;
       const isHeld = at >= this.next || publication.deferredInsert !== null;
@@ -268,7 +268,7 @@ export abstract class Publisher extends Source {
 
   /** Returns the last pending message that needs an acknowledgement. */
   protected get lastUnacknowledged(): Publication | undefined {
-    for (let at = this.queue.length - 1; at >= this.head; at--) {
+    for (let at = this.entries.length - 1; at >= this.head; at--) {
       const publication = this.messageAt(at);
       if (publication !== undefined && publication.packetId !== 0) return publication;
     }
@@ -287,12 +287,12 @@ export abstract class Publisher extends Source {
   }
 
   private finish(): void {
-    const { queue } = this;
+    const { entries } = this;
     const before = this.head;
     while (this.head < this.next) {
-      const entry = queue[this.head]!;
+      const entry = entries[this.head]!;
       if (entry instanceof Step ? entry.state !== 'ended' : !isFinished(entry)) break;
-      queue[this.head++] = FINISHED;
+      entries[this.head++] = FINISHED;
       this.heldBytes -= entry.costBytes;
       this.heldCount -= entry instanceof Step ? 1 : entry.count;
       if (entry instanceof Step) continue;
@@ -300,10 +300,10 @@ export abstract class Publisher extends Source {
       if (entry.loan !== null) entry.loan.open--;
     }
     if (this.head === before) return;
-    if (this.head === queue.length) {
-      queue.length = this.head = this.next = this.requested = 0;
-    } else if (this.head > 256 && this.head * 2 > queue.length) {
-      queue.splice(0, this.head);
+    if (this.head === entries.length) {
+      entries.length = this.head = this.next = this.requested = 0;
+    } else if (this.head > 256 && this.head * 2 > entries.length) {
+      entries.splice(0, this.head);
       this.next -= this.head;
       this.requested -= this.head;
       this.head = 0;

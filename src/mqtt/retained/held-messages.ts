@@ -1,20 +1,17 @@
 import { assert } from '../../base/assert.js';
 import { Fifo } from '../../base/fifo.js';
 import { matches } from '../../topic/topic.js';
-import { deliverOrQueue, hasSpareCapacity, sendHeldQos0 } from '../delivery/memory-queue.js';
-import type { StoredDelivery } from '../delivery/stored-delivery.js';
+import { sendHeldQos0 } from '../delivery/qos0.js';
+import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
-import type { Session } from '../session/session.js';
+import type { OrderedSession } from './output-order.js';
 import type { RetainedRequest, Start } from './retained-request.js';
 
 /** The held messages take at most `connectionBufferBytesMax` divided by this number, so that they fit when they pass. */
 const BUFFER_DIVISOR = 2;
 /** With more new filters than this, a stored message is assumed to match, because the search would block the thread. */
 const COMPARED_MAX = 64; // @tiny 1 2
-
-/** The inbox's next message is sent, stops the inbox, or is set aside until `InboxConsumer.sendOvertaken`. */
-export type Verdict = 'send' | 'wait' | 'held';
 
 interface Held {
   /** The SUBSCRIBE for which the message waits. It is undefined if the message only waits for earlier messages. */
@@ -33,7 +30,7 @@ interface Held {
  * and so stay behind. All pass when their SUBSCRIBE is overdue, or when they would outgrow the session's buffer or queue.
  */
 export class HeldMessages {
-  private readonly session: Session;
+  private readonly session: OrderedSession;
   /** The new subscriptions by filter, and in the order of their start. */
   private readonly starts = new Map<string, Start>();
   private readonly started = new Fifo<Start>();
@@ -47,7 +44,7 @@ export class HeldMessages {
   /** The sequence number of the last message from the inbox that was held. */
   lastSeq = 0;
 
-  constructor(session: Session) {
+  constructor(session: OrderedSession) {
     this.session = session;
   }
 
@@ -68,7 +65,7 @@ export class HeldMessages {
     const isBehind = this.messages.length > 0 || (qos > 0 && this.behindWindow.length > 0);
     if (!isBehind && !(qos === 0 ? holdsAll(request) : holdsAcknowledged(request))) return false;
     const bytes = publication.costBytes;
-    const mayQueue = qos === 0 || hasSpareCapacity(this.session, this.bytes + bytes, this.queuedCount);
+    const mayQueue = qos === 0 || this.session.queue.hasSpareCapacity(this.bytes + bytes, this.queuedCount);
     if (!mayQueue || !this.fits(this.bytes + bytes)) {
       this.expire(Number.POSITIVE_INFINITY);
       this.sendDue();
@@ -111,8 +108,10 @@ export class HeldMessages {
   }
 
   private fits(bytes: number): boolean {
-    const { connection, shard } = this.session;
-    return shard.mayReadAhead && bytes * BUFFER_DIVISOR <= connection.policy.limits.connectionBufferBytesMax;
+    const { connection, io } = this.session;
+    return (
+      io.pressure.mayReadAhead && bytes * BUFFER_DIVISOR <= connection.policy.limits.connectionBufferBytesMax
+    );
   }
 
   /** Stops holding messages for the SUBSCRIBE packets that are due at `nowMs`. */
@@ -145,7 +144,7 @@ export class HeldMessages {
       if (starts.get(start.subscription.filter) === start) starts.delete(start.subscription.filter);
     }
     // The inbox's next message may have waited for one of these subscriptions.
-    if (started.length < count && !this.session.ended) this.session.inboxConsumer?.pump();
+    if (started.length < count && !this.session.ended) this.session.storedQueue?.pump();
   }
 
   private send({ qos, bytes, copy }: Held): void {
@@ -153,13 +152,13 @@ export class HeldMessages {
     this.bytes -= bytes;
     if (copy === null) {
       this.storedCount--;
-      if (!session.ended) session.inboxConsumer!.sendOvertaken();
+      if (!session.ended) session.storedQueue!.sendOvertaken();
       return;
     }
     if (qos > 0) this.queuedCount--;
-    if (session.ended) session.shard.drops.count('session_gone');
+    if (session.ended) session.io.drops.count('session_gone');
     else if (qos === 0) sendHeldQos0(session, copy.publication, copy.subscription);
-    else deliverOrQueue(session, copy.publication, copy.subscription, qos);
+    else session.queue.offer(copy.publication, copy.subscription, qos);
   }
 }
 

@@ -1,10 +1,20 @@
 import { Fifo } from '../../base/fifo.js';
-import { isWindowFull } from '../delivery/memory-queue.js';
-import type { StoredDelivery } from '../delivery/stored-delivery.js';
+import type { InboxQueue } from '../delivery/inbox-queue.js';
+import type { QueueOwner } from '../delivery/session-queue.js';
+import type { StoredDelivery, Verdict } from '../delivery/stored-delivery.js';
 import type { Publication } from '../message/publication.js';
 import { Step } from '../publish/step.js';
-import type { Session } from '../session/session.js';
-import { HeldMessages, type Verdict } from './held-messages.js';
+import { HeldMessages } from './held-messages.js';
+import type { RetainedFeed } from './retained-feed.js';
+
+/** A session whose output is kept in order. */
+export interface OrderedSession extends QueueOwner {
+  readonly storedQueue: InboxQueue | null;
+  retainedFeed: RetainedFeed | null;
+  outputOrder: OutputOrder | null;
+  onControl(step: OrderedStep): void;
+  end(step: Step): void;
+}
 
 /** Nothing waits longer than this, or than half of the client's keep-alive. */
 export const WAIT_MS_MAX = 2000;
@@ -14,7 +24,7 @@ export const WAIT_MS_MAX = 2000;
  * answer and the messages that follow it are sent.
  */
 export abstract class OrderedStep extends Step {
-  protected readonly session: Session;
+  protected readonly session: OrderedSession;
   /** True while the step is in the session's `OutputOrder`. */
   isOrdered = false;
   /** The monotonic time at which it stops waiting, and stops holding others up. */
@@ -22,7 +32,7 @@ export abstract class OrderedStep extends Step {
   hasResponded = false;
   protected isReady = false;
 
-  constructor(session: Session) {
+  constructor(session: OrderedSession) {
     super();
     this.session = session;
   }
@@ -71,7 +81,7 @@ export abstract class OrderedStep extends Step {
 class PlainResponse extends OrderedStep {
   protected readonly respond: () => void;
 
-  constructor(session: Session, respond: () => void) {
+  constructor(session: OrderedSession, respond: () => void) {
     super(session);
     this.respond = respond;
     this.isReady = true;
@@ -82,8 +92,8 @@ class PlainResponse extends OrderedStep {
   }
 }
 
-/** Calls `answer` when the messages that must precede it are sent, which is nearly always at once. */
-export function respondInOrder(session: Session, respond: () => void): void {
+/** Calls `respond` when the messages that must precede it are sent, which is nearly always at once. */
+export function respondInOrder(session: OrderedSession, respond: () => void): void {
   if (session.outputOrder?.isBusy) session.onControl(new PlainResponse(session, respond));
   else respond();
 }
@@ -99,7 +109,7 @@ export class Resuming extends OrderedStep {
   protected respond(): void {}
 
   protected override sendMessages(): boolean {
-    return this.session.inboxConsumer!.hasResumed || isWindowFull(this.session);
+    return this.session.storedQueue!.hasResumed || this.session.queue.isWindowFull;
   }
 }
 
@@ -119,7 +129,7 @@ export class Resuming extends OrderedStep {
  */
 export class OutputOrder {
   readonly held: HeldMessages;
-  private readonly session: Session;
+  private readonly session: OrderedSession;
   private readonly steps = new Fifo<OrderedStep>();
   private readonly waitMs: number;
   /** The number of steps at the head that must give way. */
@@ -128,7 +138,7 @@ export class OutputOrder {
   private isAdvancing = false;
   private mustAdvance = false;
 
-  constructor(session: Session) {
+  constructor(session: OrderedSession) {
     const { silenceMsMax } = session.connection;
     this.session = session;
     this.held = new HeldMessages(session);
@@ -137,7 +147,7 @@ export class OutputOrder {
 
   /** Starts the time-outs. Most steps end at once, and the tick would keep their order from dying young. */
   watch(): void {
-    if (!this.isWatched) this.session.shard.atNextTick(this.tick);
+    if (!this.isWatched) this.session.turns.atNextTick(this.tick);
     this.isWatched = true;
   }
 
@@ -148,14 +158,14 @@ export class OutputOrder {
 
   add(step: OrderedStep): void {
     step.isOrdered = true;
-    step.dueMs = this.session.shard.monotonicMs() + this.waitMs;
+    step.dueMs = this.session.turns.monotonicMs() + this.waitMs;
     this.steps.push(step);
   }
 
   /** Decides on the inbox's next message. */
   judgeStored(delivery: StoredDelivery, publication: Publication): Verdict {
-    const { inboxConsumer, retainedFeed } = this.session;
-    if (delivery.seq <= inboxConsumer!.resumedSeq) return 'send';
+    const { storedQueue, retainedFeed } = this.session;
+    if (delivery.seq <= storedQueue!.resumedSeq) return 'send';
     if (publication.retain || delivery.entry.head.retain === 0)
       return this.held.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.
@@ -167,10 +177,10 @@ export class OutputOrder {
   private readonly tick = (): void => {
     const { session, steps } = this;
     if (session.outputOrder !== this) return;
-    const nowMs = session.shard.monotonicMs();
+    const nowMs = session.turns.monotonicMs();
     while (this.overdue < steps.length && steps.at(this.overdue)!.dueMs <= nowMs) this.overdue++;
     this.held.expire(nowMs);
-    session.shard.atNextTick(this.tick);
+    session.turns.atNextTick(this.tick);
     this.advance();
   };
 

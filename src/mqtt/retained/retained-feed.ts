@@ -1,17 +1,17 @@
+import { assert } from '../../base/assert.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { matches } from '../../topic/topic.js';
 import { isLivePart, isStoredPart } from '../delivery/handover.js';
-import type { QueueMark } from '../delivery/inbox-queue.js';
-import { canDeliverNow, deliverRetained, isWindowFull } from '../delivery/memory-queue.js';
+import { markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
+import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
-import type { Session } from '../session/session.js';
-import type { OrderedStep } from './output-order.js';
+import type { OrderedSession, OrderedStep } from './output-order.js';
 import { RetainedInserts } from './retained-inserts.js';
 import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
 import { RetainedRequest, type Start } from './retained-request.js';
@@ -56,7 +56,7 @@ interface Found {
  */
 export class RetainedFeed implements PageReader {
   readonly seen = new SeenMessages();
-  private readonly session: Session;
+  private readonly session: OrderedSession;
   private readonly messagesMax: number;
   /** The SUBSCRIBE packets that are not in effect yet, or follow one that is not. */
   private readonly subscribing = new Fifo<RetainedRequest>();
@@ -82,7 +82,7 @@ export class RetainedFeed implements PageReader {
   /** The starts of the subscriptions that may have messages in a transient session's queue. */
   private starts: WeakMap<Subscription, Start> | null = null;
 
-  constructor(session: Session) {
+  constructor(session: OrderedSession) {
     this.session = session;
     const share = Math.ceil(session.connection.policy.limits.queueMessagesMax / QUEUE_DIVISOR);
     this.messagesMax = Math.min(PAGE_MESSAGES, share);
@@ -137,14 +137,14 @@ export class RetainedFeed implements PageReader {
 
   /** True while lookups are likely to be late. A refused one is repeated, so an old refusal is out of date. */
   get lacksMajority(): boolean {
-    const { tenant, shard } = this.session;
+    const { tenant, turns } = this.session;
     const { noQuorumMs } = stateOfTenant(tenant);
-    return noQuorumMs > 0 && shard.monotonicMs() - noQuorumMs < 2 * TIMINGS.retainedLookupMs;
+    return noQuorumMs > 0 && turns.monotonicMs() - noQuorumMs < 2 * TIMINGS.retainedLookupMs;
   }
 
   /** Returns whether the rest of a SUBSCRIBE's messages waits for the client's acknowledgements. */
   awaitsAcknowledgement(request: RetainedRequest): boolean {
-    if (!isWindowFull(this.session)) return false;
+    if (!this.session.queue.isWindowFull) return false;
     if (request.stored > 0 || this.marked !== null) return true;
     const next: Start | undefined = this.current[0] ?? this.waiting.values().next().value;
     return !this.isAwaitingPage && next !== undefined && next.subscription.qos > 0;
@@ -156,7 +156,7 @@ export class RetainedFeed implements PageReader {
   pump(): void {
     const { session, marked } = this;
     if (session.ended) return;
-    if (marked !== null && session.inboxConsumer!.hasReached(marked.mark)) {
+    if (marked !== null && session.storedQueue!.hasReached(marked.mark)) {
       if (marked.mark.lastSeq >= 0) this.forgetDropped();
       return this.takePage(marked.page);
     }
@@ -172,16 +172,16 @@ export class RetainedFeed implements PageReader {
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
-      if (this.subscribing.length + this.inInbox.size + session.queuedCount === 0)
+      if (this.subscribing.length + this.inInbox.size + session.queue.queuedCount === 0)
         session.retainedFeed = null;
       return;
     }
-    if (!canDeliverNow(session, current[0]!.subscription.qos)) return;
+    if (!session.queue.canSendNow(current[0]!.subscription.qos)) return;
     this.isAwaitingPage = true;
-    const { shard, tenant } = session;
+    const { tenant } = session;
     const { messagesMax, cursor } = this;
     const filters = current.map(({ subscription }) => subscription.filter);
-    const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(shard, tenant));
+    const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
     lookups.request({ filters, messagesMax, cursor }, this);
   }
 
@@ -210,7 +210,7 @@ export class RetainedFeed implements PageReader {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;
-    stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.shard.monotonicMs() : 0;
+    stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
@@ -225,7 +225,7 @@ export class RetainedFeed implements PageReader {
     for (let at = 0; at < done; at++) current[at]!.request.open--;
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(done);
-    const freshMs = session.shard.wallMs() - FRESH_MS;
+    const freshMs = session.turns.wallMs() - FRESH_MS;
     const fresh = page.filter(({ publication }) => publication.publishedAtMs > freshMs);
     const proceed = (): void => {
       if (this.mayOvertakeInbox(fresh) || this.repeatsInserted(page)) this.awaitQueue(page);
@@ -233,13 +233,13 @@ export class RetainedFeed implements PageReader {
     };
     if (fresh.length === 0) return proceed();
     this.isAwaitingPage = true;
-    session.shard.flusher.cluster(proceed);
+    session.flusher.cluster(proceed);
   }
 
   /** Takes a page when the session has been sent all that its queue has now. No insert may be unanswered. */
   private awaitQueue(page: readonly Found[]): void {
     this.isAwaitingPage = true;
-    this.session.inboxConsumer!.markQueue(mark => {
+    markQueueEnd(this.session.storedQueue!, mark => {
       this.marked = { page, mark };
       this.pump();
     });
@@ -262,8 +262,8 @@ export class RetainedFeed implements PageReader {
 
   /** Returns whether a message would be sent at QoS 0 while its live copy takes the inbox for an overlapping filter. */
   private mayOvertakeInbox(found: readonly Found[]): boolean {
-    const { inboxConsumer, subscriptions, ended } = this.session;
-    if (inboxConsumer === null || ended) return false;
+    const { queue, subscriptions, ended } = this.session;
+    if (!queue.isStored || ended) return false;
     const direct = found.filter(
       ({ publication, start }) => publication.qos > 0 && isLivePart(start.subscription),
     );
@@ -287,12 +287,12 @@ export class RetainedFeed implements PageReader {
   // -- messages ----------------------------------------------------------------------------------------------
 
   private takePage(page: readonly Found[]): void {
-    const { inboxConsumer, ended } = this.session;
+    const { queue, ended } = this.session;
     if (ended) return;
     this.marked = null;
     for (const found of page) {
       const { publication, start } = found;
-      if (inboxConsumer === null || qosOf(found) === 0) this.unsent.push(found);
+      if (!queue.isStored || qosOf(found) === 0) this.unsent.push(found);
       else if (this.admit(found)) this.insert(publication, start, qosOf(found));
       else start.request.open--;
     }
@@ -321,21 +321,30 @@ export class RetainedFeed implements PageReader {
       const qos = qosOf(found);
       start.request.open--;
       if (!this.admit(found)) continue;
-      if (qos > 0) (this.starts ??= new WeakMap()).set(start.subscription, start);
-      deliverRetained(session, publication, start.subscription, qos);
+      const { subscription } = start;
+      if (qos === 0)
+        session.write(publication, 0, 0, 0, 1, subscription.ids); // [MQTT-3.3.1-8]
+      else {
+        assert(
+          session.queue instanceof MemoryQueue,
+          'a stored queue gets its retained messages from the inbox',
+        );
+        (this.starts ??= new WeakMap()).set(subscription, start);
+        session.queue.offerRetained(publication, subscription, qos);
+      }
     }
   }
 
   private insert(publication: Publication, start: Start, qos: number): void {
-    const { clientId, tenant, shard } = this.session;
+    const { clientId, tenant } = this.session;
     const topic = publication.topicBytes.toString('utf8');
     if (this.inInbox.get(topic)?.push(start) === undefined) this.inInbox.set(topic, [start]);
     const target = { clientId, group: '', draw: 0, qos, retain: true, ids: start.subscription.ids ?? NO_IDS };
     start.request.stored++;
     this.inserting++;
-    (stateOfTenant(tenant).retainedInserts ??= new RetainedInserts(shard, tenant)).add(publication, {
+    (stateOfTenant(tenant).retainedInserts ??= new RetainedInserts(this.session)).add(publication, {
       target,
-      route: this.session.storeRoute,
+      route: this.session.queue.storeRoute,
       feed: this,
     });
   }
@@ -375,7 +384,7 @@ export class RetainedFeed implements PageReader {
     if (publication.retain) this.seen.note(publication, ids, seq);
     if (publication.retain || retain === 0) return true;
     const topic = publication.topicBytes.toString('utf8');
-    const starts = seq > this.session.inboxConsumer!.resumedSeq ? this.inInbox.get(topic) : undefined;
+    const starts = seq > this.session.storedQueue!.resumedSeq ? this.inInbox.get(topic) : undefined;
     if (starts?.length === 1) this.inInbox.delete(topic);
     const start = starts?.shift();
     if (start !== undefined) {

@@ -1,11 +1,13 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import type { InsertTarget } from '../../contract/inbox-messages.js';
+import type { QueueOwner } from '../delivery/session-queue.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Publication } from '../message/publication.js';
 import { Source, type StoreRoute } from '../message/source.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import { Topic } from '../message/topic.js';
-import type { Shard } from '../shard.js';
+import type { Turns } from '../thread/turns.js';
 
 /** Further inserts wait while this many bytes are unanswered. */
 const PENDING_BYTES_MAX = 2 * 1024 * 1024; // @tiny 256 4096
@@ -37,7 +39,8 @@ interface Insert {
  * bytes on their way to the store. Sessions that wait for the same large message share one insert.
  */
 export class RetainedInserts extends Source {
-  private readonly shard: Shard;
+  private readonly dispatcher: Dispatcher;
+  private readonly turns: Turns;
   /** A placeholder for every retained topic, whose receivers are not needed. */
   private readonly topic: Topic;
   private readonly waiting = new Fifo<Insert>();
@@ -48,9 +51,10 @@ export class RetainedInserts extends Source {
   private readonly pending = new Map<Publication, readonly Recipient[]>();
   private pendingBytes = 0;
 
-  constructor(shard: Shard, tenant: Tenant) {
+  constructor({ dispatcher, turns, tenant }: Pick<QueueOwner, 'dispatcher' | 'turns' | 'tenant'>) {
     super();
-    this.shard = shard;
+    this.dispatcher = dispatcher;
+    this.turns = turns;
     this.topic = new Topic(tenant, NO_BYTES);
   }
 
@@ -71,7 +75,7 @@ export class RetainedInserts extends Source {
 
   private gather(insert: Insert, ticksLeft: number): void {
     const count = insert.recipients.length;
-    this.shard.atNextTick(() => {
+    this.turns.atNextTick(() => {
       if (ticksLeft > 1 && insert.recipients.length > count) this.gather(insert, ticksLeft - 1);
       else this.submit(insert);
     });
@@ -95,7 +99,7 @@ export class RetainedInserts extends Source {
     publication.topic = this.topic;
     this.pending.set(publication, recipients);
     this.pendingBytes += publication.costBytes;
-    this.shard.dispatcher.inserts.insertFor(publication, this, targets, recipients[0]!.route);
+    this.dispatcher.inserts.insertFor(publication, this, targets, recipients[0]!.route);
   }
 
   override settle(publication: Publication): void {

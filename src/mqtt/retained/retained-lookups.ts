@@ -3,10 +3,12 @@ import { duplicate } from '../../base/word-copy.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { MessageHead } from '../../contract/message.js';
 import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
+import type { QueueOwner } from '../delivery/session-queue.js';
 import { Publication } from '../message/publication.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
-import type { Shard } from '../shard.js';
+import type { Router } from '../routing/router.js';
+import type { Turns } from '../thread/turns.js';
 import { intern } from './interned-bytes.js';
 
 /** A page is large enough to keep a socket busy, and small enough to wait in memory. */
@@ -43,13 +45,15 @@ export interface PageReader {
  * then sent as one. They cannot use its reply, which may be older than their subscriptions.
  */
 export class RetainedLookups {
-  private readonly shard: Shard;
+  private readonly router: Router;
+  private readonly turns: Turns;
   private readonly tenant: Tenant;
   /** The readers that wait, by the key of the lookup that is under way. */
   private readonly waiting = new Map<string, PageReader[]>();
 
-  constructor(shard: Shard, tenant: Tenant) {
-    this.shard = shard;
+  constructor({ router, turns, tenant }: Pick<QueueOwner, 'router' | 'turns' | 'tenant'>) {
+    this.router = router;
+    this.turns = turns;
     this.tenant = tenant;
   }
 
@@ -62,7 +66,7 @@ export class RetainedLookups {
 
   /** Equal lookups wait for this one, unless `key` is null. */
   private send(lookup: Lookup, readers: readonly PageReader[], key: string | null): void {
-    const { shard, tenant } = this;
+    const { turns, router, tenant } = this;
     if (key !== null) this.waiting.set(key, []);
     const call = callback(
       (status, reply) => {
@@ -81,9 +85,9 @@ export class RetainedLookups {
       },
     );
     const { filters, messagesMax, cursor } = lookup;
-    const request = { tenant: tenant.name, nowMs: shard.wallMs(), messagesMax, bytesMax: PAGE_BYTES, cursor };
-    writeLookup(shard.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
-    shard.caller.send(tenant.retainStore);
+    const request = { tenant: tenant.name, nowMs: turns.wallMs(), messagesMax, bytesMax: PAGE_BYTES, cursor };
+    writeLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, filters);
+    router.caller.send(tenant.retainStore);
   }
 
   private sendWaiting(lookup: Lookup, key: string): void {

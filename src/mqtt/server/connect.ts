@@ -1,13 +1,6 @@
 import type { Waiter } from '../../auth/semaphore.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
-import {
-  CONNECT_REFUSAL,
-  CONNECT_REFUSALS,
-  CONNECTS,
-  OWN_SESSIONS,
-  SESSIONS,
-  TRANSPORT_INDEX,
-} from '../../base/metrics.js';
+import { CONNECT_REFUSAL, CONNECT_REFUSALS, CONNECTS, TRANSPORT_INDEX } from '../../base/metrics.js';
 import {
   CONNACK,
   type ConnectPacket,
@@ -23,25 +16,29 @@ import { type Accepted, type AuthHandshake, authenticate } from '../auth/authent
 import type { GatedHandshake } from '../auth/records-gate.js';
 import type { ClientName } from '../connection/client-log.js';
 import type { Connection } from '../connection/connection.js';
+import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
 import type { AuthVersions } from '../connection/listener-access.js';
 import { quotaReached } from '../message/tenant.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { Policy } from '../policy/policy.js';
+import { Resuming } from '../retained/output-order.js';
 import type { Session } from '../session/session.js';
 import { recheck } from '../subscriptions/recheck.js';
 import { REDIRECTED, redirectionCode } from '../tenants/shard-tenants.js';
+import type { ClientConnection } from './client-connection.js';
 import { checkConnect, KEEP_ALIVE_NEVER, negotiateKeepAlive, successConnack } from './negotiation.js';
 import { refusalKind } from './refusal-kind.js';
 import { type OpeningHandshake, SessionOpener } from './session-opener.js';
 
 const NO_ATTRIBUTES = {};
+const TRANSPORTS_COUNT = 4;
 
 /**
  * The handshake from CONNECT to CONNACK. It checks the packet (negotiation.ts), authenticates the client
  * (auth/authentication.ts), opens the session (session-opener.ts), and then accepts or refuses the connection.
  */
 export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake {
-  readonly connection: Connection;
+  readonly connection: ClientConnection;
   isOver = false;
   connectedMs = 0;
   exchange: object | null = null;
@@ -56,7 +53,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** The versions from before the login, so that a change during the handshake is checked afterwards. */
   authVersions: AuthVersions;
 
-  constructor(connection: Connection) {
+  constructor(connection: ClientConnection) {
     this.connection = connection;
     this.authVersions = connection.access.versions;
   }
@@ -64,7 +61,11 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** Returns the client id and user name for the log, as far as the handshake has established them. */
   get client(): ClientName {
     const clientId = this.clientId || this.packet?.clientId;
-    return { clientId, user: this.accepted?.user ?? this.packet?.userName ?? undefined };
+    return {
+      tenant: this.accepted?.tenant,
+      clientId,
+      user: this.accepted?.user ?? this.packet?.userName ?? undefined,
+    };
   }
 
   /** Returns the names that bans match. Before authentication, only the bans for all tenants can apply. */
@@ -79,16 +80,17 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
 
   begin(packet: ConnectPacket | UnsupportedVersionPacket): void {
     const { connection } = this;
-    const { shard } = connection;
+    const { turns, io, hooks, sessions, server } = connection;
     if (packet.kind === 'unsupported-version') {
-      shard.monitor?.refused(connection, REASON.unsupportedProtocolVersion, 'the protocol is not supported');
+      hooks.monitor?.refused(connection, REASON.unsupportedProtocolVersion, 'the protocol is not supported');
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
-      shard.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
+      io.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
       const fields = { reasonCode: REASON.unsupportedProtocolVersion, protocolLevel: packet.protocolLevel };
-      shard.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not supported');
+      io.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not supported');
       return connection.close();
     }
     this.packet = packet;
+    connection.setPolicy(connection.policy); // An internal session is exempt before its tenant is known.
     connection.version = packet.version;
     connection.packetBytesMax = packet.packetBytesMax;
     connection.wantsProblems = packet.requestProblemInformation;
@@ -100,14 +102,14 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
           ? 'the listener or the broker has as many connections as its connectionsMax allows'
           : 'the broker has as many connections as limits.connectionsMax allows',
       );
-    if (shard.redirectReason > 0)
-      return this.refuse(shard.redirectReason, 'this node takes no new clients now');
-    if (shard.memoryPressure === PRESSURE.NO_CONNECTIONS && !this.isLocalBridge)
+    if (server.redirectReason > 0)
+      return this.refuse(server.redirectReason, 'this node takes no new clients now');
+    if (io.pressure.memoryPressure === PRESSURE.NO_CONNECTIONS && this.isScreened)
       return this.refuse(REASON.quotaExceeded, 'this node is short of memory');
-    if (!shard.takeConnect())
+    if (!server.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
-    this.connectedMs = shard.wallMs();
-    const unreadMs = this.isLocalBridge ? 0 : (shard.cluster?.fence.unreadMs() ?? 0);
+    this.connectedMs = turns.wallMs();
+    const unreadMs = !this.isScreened ? 0 : (sessions.cluster?.fence.unreadMs() ?? 0);
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
   }
@@ -118,9 +120,9 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
    */
   private logInAfterStall(unreadMs: number): void {
     const { connection } = this;
-    connection.shard.atNextTick(() => {
+    connection.turns.atNextTick(() => {
       connection.watchForClose();
-      connection.shard.atNextTick(() => {
+      connection.turns.atNextTick(() => {
         if (!connection.watchForClose()) this.connectedMs -= unreadMs;
         if (!this.isOver) this.passGate();
       });
@@ -128,19 +130,19 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   }
 
   passGate(): void {
-    const { shard, access } = this.connection;
-    shard.beginTurn();
+    const { turns, access } = this.connection;
+    turns.beginTurn();
     this.authVersions = access.versions;
     this.logIn();
-    shard.endTurn();
+    turns.endTurn();
   }
 
   /** Continues with the steps that depend on the records: the tenants' settings, the bans and the login. */
   private logIn(): void {
     const { connection } = this;
-    const { shard } = connection;
+    const { sessions, server } = connection;
     const packet = this.packet!;
-    const passage = shard.recordsGate?.decide(this, connection.access.name);
+    const passage = server.records.gate?.decide(this, connection.access.name);
     if (passage === 'wait') return;
     if (passage === 'refuse')
       return this.refuse(
@@ -148,31 +150,31 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
         'this node cannot read the stored users, rules and bans now',
       );
     const refusal = this.refusalBy(connection.policy);
-    if (refusal !== null && !shard.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
-    this.clientId = packet.clientId === '' ? shard.assignClientId() : packet.clientId;
+    if (refusal !== null && !sessions.tenants.mayOverride) return this.refuse(refusal[0], refusal[1]);
+    this.clientId = packet.clientId === '' ? server.assignClientId() : packet.clientId;
     const tenant = connection.socket.bridge?.tenant;
     if (tenant !== undefined) this.onAuthenticated({ kind: 'accept', tenant, user: '' });
-    else if (!shard.bans.closeIfBanned(connection)) authenticate(this, packet);
+    else if (!server.closeIfBanned(connection)) authenticate(this, packet);
   }
 
   onAuthenticated(accepted: Accepted): void {
-    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && !this.isLocalBridge)
+    if (this.clientId.startsWith(BRIDGE_ID_PREFIX) && this.isScreened)
       return this.refuse(REASON.clientIdentifierNotValid, 'the client identifier is reserved for a bridge');
     const { tenant, user, attributes, grant } = accepted;
     const plain = { tenant, user, clientId: this.clientId, attributes: attributes ?? NO_ATTRIBUTES };
     const identity = grant ? { ...plain, grant } : plain;
     this.accepted = accepted;
-    this.connection.shard.monitor?.authenticated(this.connection, this.packet!);
-    if (this.connection.shard.bans.closeIfBanned(this.connection)) return;
+    this.connection.hooks.monitor?.authenticated(this.connection, this.packet!);
+    if (this.connection.server.closeIfBanned(this.connection)) return;
     if (!this.enterTenant(identity)) return;
-    this.opener = new SessionOpener(this, this.packet!, identity);
+    this.opener = new SessionOpener(this.connection.sessions, this, this.packet!, identity);
     this.opener.open();
   }
 
   /** Applies the tenant's settings to the connection. Returns false if they refuse the client. */
   private enterTenant(identity: Identity): boolean {
     const { connection } = this;
-    const { tenants } = connection.shard;
+    const { tenants } = connection.sessions;
     const account = tenants.accountOf(identity.tenant);
     const { policy } = account;
     connection.setPolicy(policy);
@@ -181,22 +183,21 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     else if (account.isUnsettled)
       this.refuse(REASON.serverUnavailable, "the tenant's settings are unavailable");
     else if (refusal !== null) this.refuse(refusal[0], refusal[1]);
-    else if (!this.isLocalBridge && !this.isRedirected(identity) && !account.takeConnect())
+    else if (!this.isRedirected(identity) && connection.policy.rules.hasQuotas && !account.takeConnect())
       this.refuse(REASON.quotaExceeded, quotaReached('connectsPerSecond'));
     return !this.isOver;
   }
 
-  /** True for the local session of a bridge. The operator has configured it, so the rules for admitting clients spare it. */
-  private get isLocalBridge(): boolean {
-    return this.connection.socket.bridge !== undefined;
+  private get isScreened(): boolean {
+    return this.connection.policy.rules.isScreened;
   }
 
   private refusalBy(policy: Policy): ReturnType<typeof checkConnect> {
-    return this.isLocalBridge ? null : checkConnect(this.packet!, policy);
+    return this.isScreened ? checkConnect(this.packet!, policy) : null;
   }
 
   private isRedirected(identity: Identity): boolean {
-    const redirection = this.connection.shard.tenants.redirectionOf(this.connection, identity);
+    const redirection = this.connection.sessions.tenants.redirectionOf(this.connection, identity);
     if (redirection === undefined) return false;
     this.otherServer = redirection.serverReference;
     this.refuse(redirectionCode(redirection), REDIRECTED);
@@ -206,14 +207,14 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** Makes the session visible to routing and sends CONNACK. */
   onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
     const { connection, packet } = this;
-    const { shard } = connection;
+    const { turns, io, hooks, sessions } = connection;
     this.isOver = true;
     connection.connect = null;
     connection.session = session;
     session.authVersions = this.authVersions;
-    connection.connectedAtMs = shard.wallMs();
+    connection.connectedAtMs = turns.wallMs();
     connection.cleanStart = packet!.cleanStart;
-    shard.sessions.add(session);
+    sessions.add(session);
     this.opener!.attachStored(session);
     const { version } = connection;
     const { limits } = connection.policy;
@@ -222,48 +223,47 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       connection.aliasMax = Math.min(packet!.topicAliasMax, limits.topicAliasMax);
     }
     const agreed = negotiateKeepAlive(packet!, limits);
-    connection.silenceMsMax = agreed === KEEP_ALIVE_NEVER ? 0 : agreed * 1500; // [MQTT-3.1.2-22]
-    shard.counters.values[CONNECTS + 4 * (version - 3) + TRANSPORT_INDEX[connection.socket.transport]]! += 1;
-    connection.lastReceivedMs = shard.monotonicMs();
+    connection.silenceMsMax = agreed === KEEP_ALIVE_NEVER ? 0 : agreed * SILENCE_MS_PER_SECOND; // [MQTT-3.1.2-22]
+    io.counters.values[connectsCounterOf(connection)]! += 1;
+    connection.lastReceivedMs = turns.monotonicMs();
     session.opened = true;
-    shard.counters.values[SESSIONS + (session.inboxConsumer === null ? 0 : 1)]! += 1;
-    if (this.connection.socket.bridge !== undefined) shard.counters.values[OWN_SESSIONS]! += 1;
-    if (session.inboxConsumer !== null) shard.inboxConsumers.add(session.inboxConsumer);
-    shard.clientLog.lifecycle(connection, 'a client is connected');
-    shard.observer?.connected?.(session.identity);
-    shard.monitor?.events?.connected(session);
+    sessions.count(session, 1);
+    const { storedQueue } = session;
+    if (storedQueue !== null) sessions.inboxQueues.add(storedQueue);
+    io.clientLog.lifecycle(connection, 'a client is connected');
+    hooks.observer?.connected?.(session.identity);
+    hooks.monitor?.events?.connected(session);
     const fields = successConnack(session, packet!, this.accepted!, present, agreed);
     const connack = encodeConnack(version, fields, connection.packetBytesMax);
     // Null means that the CONNACK exceeds the client's Maximum Packet Size [MQTT-3.1.2-24].
     if (connack === null) return connection.close('drop-will');
     connection.sendPacket(CONNACK, connack);
-    session.inboxConsumer?.start(pendingPubrels);
+    storedQueue?.start(pendingPubrels);
+    if (storedQueue?.resumedSeq) session.onControl(new Resuming(session));
     // A reload during the handshake must apply before the packets that wait behind CONNECT.
     if (this.authVersions.hooks !== connection.access.versions.hooks)
       recheck(session, connection.access.versions);
-    if (!session.ended) shard.queueMembers?.onConnected(session);
+    if (!session.ended) sessions.queueMembers?.onConnected(session);
     connection.resumeAfterConnect();
     // The tenant may have moved to another store thread during the handshake.
-    if (
-      session.inboxConsumer !== null &&
-      !shard.router.stores.isOfTenant(session.inboxConsumer.store, session.tenant)
-    )
+    if (storedQueue !== null && !session.router.stores.isOfTenant(storedQueue.store, session.tenant))
       session.onStoreLost(STORE_LOSS.MOVED);
-    shard.endTurn();
+    turns.endTurn();
   }
 
   /** Sends a CONNACK with the reason for the refusal, and closes the connection [MQTT-3.1.4-6]. Only operators see `detail`. */
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void {
     if (this.isOver) return;
     const { connection } = this;
-    const { shard } = connection;
+    const { io, hooks, server } = connection;
     const reasonText = detail === undefined ? reason : `${reason} (${detail})`;
-    shard.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reasonText}`);
-    shard.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reasonText);
-    shard.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
+    io.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reasonText}`);
+    hooks.monitor?.refused(connection, reasonCode, reasonText);
+    server.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reasonText);
+    io.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;
     const reasonString = connection.wantsProblems ? reason : undefined;
     const serverReference = pointsElsewhere(reasonCode)
-      ? (this.otherServer ?? shard.serverReference)
+      ? (this.otherServer ?? server.serverReference)
       : undefined;
     const connack = { reasonCode, sessionPresent: false, reasonString, serverReference };
     connection.sendPacket(CONNACK, encodeConnack(connection.version, connack, connection.packetBytesMax));
@@ -273,8 +273,13 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
   /** Ends the handshake because the connection closed before CONNACK. */
   abandon(): void {
     this.waiter.cancel?.();
-    this.connection.shard.recordsGate?.forget(this);
+    this.connection.server.records.gate?.forget(this);
     this.isOver = true;
     this.opener?.abandon();
   }
+}
+
+/** The counters of accepted CONNECTs are ordered by the version, and then by the transport. */
+function connectsCounterOf({ version, socket }: Connection): number {
+  return CONNECTS + TRANSPORTS_COUNT * (version - 3) + TRANSPORT_INDEX[socket.transport];
 }

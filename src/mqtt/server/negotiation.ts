@@ -1,10 +1,11 @@
 /** Compares the requests in a CONNECT with the broker's limits and features, and builds the CONNACK that states the result. */
+
 import { isValidMqttUtf8 } from '../../base/utf8.js';
 import { type ConnectPacket, REASON } from '../../codec/codec.js';
 import type { Connack } from '../../codec/encoder.js';
+import type { TenantLimits } from '../../config/limits.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Accepted } from '../auth/authentication.js';
-import type { Limits } from '../mqtt.js';
 import { type Policy, servesVersion } from '../policy/policy.js';
 import type { Session } from '../session/session.js';
 
@@ -46,7 +47,7 @@ function isText(bytes: Buffer): boolean {
 /** Returns the keep-alive in seconds. Only MQTT 5 clients can be given another than they asked for [MQTT-3.1.2-21], [MQTT-3.2.2-22]. */
 export function negotiateKeepAlive(
   { version, keepAliveSeconds: requested }: ConnectPacket,
-  limits: Limits,
+  limits: TenantLimits,
 ): number {
   if (version !== 5) return requested || KEEP_ALIVE_NEVER;
   const { keepAliveSecondsMax, keepAliveSecondsDefault } = limits;

@@ -16,6 +16,7 @@
  * A client has *left* after its DISCONNECT, its close or its keep-alive time-out. Its connection ends when the kept packets
  * have been handled, and `checkLeft` has the exceptions. Its shared groups do without it meanwhile.
  */
+
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/codec.js';
@@ -91,11 +92,11 @@ export class ReadAhead {
   }
 
   private get isShortOfMemory(): boolean {
-    return this.session.shard.memoryPressure >= PRESSURE.SLOW_PUBLISHERS;
+    return this.connection.io.pressure.memoryPressure >= PRESSURE.SLOW_PUBLISHERS;
   }
 
   private get bytesMax(): number {
-    const share = this.connection.policy.limits.pendingPublishBytesMax * PENDING_SHARE;
+    const share = this.connection.io.limits.pendingPublishBytesMax * PENDING_SHARE;
     return this.isShortOfMemory ? BYTES_MIN : Math.max(BYTES_MIN, share);
   }
 
@@ -124,7 +125,7 @@ export class ReadAhead {
   /** Handles the kept packets until the connection is paused again. */
   advance(): void {
     const { connection, decoder } = this;
-    this.advancedMs = this.caughtUpMs = this.session.shard.monotonicMs();
+    this.advancedMs = this.caughtUpMs = this.connection.turns.monotonicMs();
     this.isStalled = false;
     if (this.isBusy) return;
     this.scan();
@@ -148,7 +149,7 @@ export class ReadAhead {
   onClose(cause: CloseCause | undefined): void {
     this.closed = { cause };
     this.leaveGroupsIfLeft();
-    this.session.shard.endTurn();
+    this.connection.turns.endTurn();
   }
 
   /** It is called repeatedly, because a kept SUBSCRIBE may join another group. */
@@ -181,7 +182,9 @@ export class ReadAhead {
     // A transport that cannot stop reading disconnects the client when it is full.
     if (behindMs >= this.pingTimeoutMs || connection.socket.isNearlyFull) return true;
     // Other waits end without the client's acknowledgements.
-    return behindMs >= GATE_WAIT_MS && owesAcks(session) && session.dispatcher.gates.holds(session);
+    return (
+      behindMs >= GATE_WAIT_MS && session.queue.inflightCount > 0 && session.dispatcher.gates.holds(session)
+    );
   }
 
   private checkPresent(nowMs: number): void {
@@ -206,7 +209,7 @@ export class ReadAhead {
     const { connection, session } = this;
     const waitedMs = nowMs - this.advancedMs;
     // Connections without a socket take no slot of their listener, so only the memory bounds their number.
-    if (session.shard.memoryPressure >= PRESSURE.NO_BUFFERING) this.endConnection();
+    if (session.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) this.endConnection();
     else if (connection.waitsOnlyForRate) {
       if (this.head === this.scanned || this.buffer[this.head]! >> 4 === DISCONNECT) this.endConnection();
     } else if (session.dispatcher.gates.holds(session)) {
@@ -227,7 +230,7 @@ export class ReadAhead {
 
   /** A socket that is not read hides its close, so a client without a keep-alive gets the time after which it is probed. */
   private get probeMs(): number {
-    return 1000 * this.session.shard.limits.idleProbeSeconds || Number.POSITIVE_INFINITY;
+    return 1000 * this.connection.io.limits.idleProbeSeconds || Number.POSITIVE_INFINITY;
   }
 
   /** Ends the connection of a client that has left. Its DISCONNECT still decides on the will. */
@@ -290,7 +293,7 @@ export class ReadAhead {
   private handleOutOfTurn(type: number, start: number, end: number): void {
     this.decoder.decodeOutOfTurn(this.buffer, start, end, this.connection);
     if (!this.isStalled) return;
-    const nowMs = this.session.shard.monotonicMs();
+    const nowMs = this.connection.turns.monotonicMs();
     if (type === PINGREQ) this.caughtUpMs = nowMs;
     this.isStalled = this.mustReadOn(nowMs);
   }
@@ -323,10 +326,6 @@ export class ReadAhead {
 
 const UNHEARD =
   'the unacknowledged messages of this waiting client exceed limits.pendingPublishBytesMax; send fewer at a time';
-
-function owesAcks({ inboxConsumer, inflightOut }: Session): boolean {
-  return (inboxConsumer?.inflight ?? inflightOut).count > 0;
-}
 
 /** Returns the reason code of a DISCONNECT. */
 function reasonCodeOf(buffer: Buffer, start: number, end: number): number {

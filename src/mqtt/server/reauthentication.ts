@@ -63,9 +63,9 @@ function decide(
   callHook: () => AuthDecision | Promise<AuthDecision>,
   attempt: Attempt,
 ): void {
-  const { connection, shard } = session;
+  const { connection, turns, io } = session;
   const failed = (error: unknown) => {
-    shard.log.error({ err: error }, 'the authenticator failed');
+    io.log.error({ err: error }, 'the authenticator failed');
     connection.fail(REASON.implementationSpecificError, '4.12.1', 'authentication is not possible now');
   };
   connection.controlBegan();
@@ -76,7 +76,7 @@ function decide(
     .catch(failed)
     .finally(() => {
       connection.controlEnded();
-      shard.endTurn();
+      turns.endTurn();
     });
 }
 
@@ -87,11 +87,7 @@ function onDecision(session: Session, decision: AuthDecision, { hooks, steps }: 
   if (decision.kind === 'refuse') {
     const { reasonCode, reason, detail } = decision;
     if (detail !== undefined)
-      session.shard.clientLog.rejected(
-        connection,
-        { reasonCode },
-        `re-authentication is refused (${detail})`,
-      );
+      session.io.clientLog.rejected(connection, { reasonCode }, `re-authentication is refused (${detail})`);
     return connection.fail(disconnectReason(reasonCode), 'MQTT-4.12.1-2', reason);
   }
   if (decision.kind === 'continue') {

@@ -14,15 +14,13 @@ import {
 } from '../../contract/inbox.js';
 import { writeMessage } from '../../contract/message.js';
 import type { Ownership } from '../../contract/session-dict.js';
-import type { StoredSubscription } from '../../contract/subscription.js';
+import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { writeWillOrigin } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
-import { originOf } from '../auth/will-rights.js';
 import type { Connection } from '../connection/connection.js';
-import { InboxConsumer } from '../delivery/inbox-queue.js';
 import { ReadAcl } from '../delivery/read-acl.js';
 import { NONE } from '../message/receivers.js';
 import { quotaReached } from '../message/tenant.js';
@@ -36,11 +34,13 @@ import { DirectSession } from '../session/direct-session.js';
 import { interceptWill, Stopped } from '../session/intercept.js';
 import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
+import type { Sessions } from '../session/sessions.js';
 import { type Will, willToStoredMessage } from '../session/will.js';
+import { attach, drop } from '../subscriptions/attach.js';
 import { restrict } from '../subscriptions/recheck.js';
-import { addShardRoute, attach, drop, ownQueueLimits, storeQueueLimits } from '../subscriptions/subscribe.js';
+import { addShardRoute } from '../subscriptions/subscription-change.js';
 import { delayOf } from '../tenants/delayed-publish.js';
-import { clampExpiry, endSession, releaseClientId } from './disconnect.js';
+import { clampExpiry, endSession } from './disconnect.js';
 
 interface RestoredSubscription extends StoredSubscription {
   readonly parsed: Filter;
@@ -64,6 +64,7 @@ export interface OpeningHandshake {
  * unless the connection has ended. The object is garbage after CONNACK.
  */
 export class SessionOpener implements Claimant {
+  private readonly sessions: Sessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
   private packet: ConnectPacket;
@@ -84,26 +85,27 @@ export class SessionOpener implements Claimant {
   /** The new session, from its creation until CONNACK. */
   private session: Session | null = null;
 
-  constructor(handshake: OpeningHandshake, packet: ConnectPacket, identity: Identity) {
+  constructor(sessions: Sessions, handshake: OpeningHandshake, packet: ConnectPacket, identity: Identity) {
+    this.sessions = sessions;
     this.handshake = handshake;
     this.connection = handshake.connection;
     this.packet = packet;
     this.identity = identity;
-    this.stamp = this.connection.shard.cluster?.fence.stampOf(identity, handshake.connectedMs) ?? null;
+    this.stamp = this.sessions.cluster?.fence.stampOf(identity, handshake.connectedMs) ?? null;
   }
 
   /** Begins with the check that the client may publish its will. */
   open(): void {
     if (this.packet.will === null) return this.claimId();
     this.whenWillIsAllowed(() =>
-      this.connection.shard.intercept === null ? this.claimId() : this.interceptWill(),
+      this.sessions.hooks.intercept === null ? this.claimId() : this.interceptWill(),
     );
   }
 
   private interceptWill(): void {
     const { handshake, connection, identity, packet } = this;
     if (handshake.isOver) return;
-    const will = interceptWill(connection, identity, packet.will!);
+    const will = interceptWill(this.sessions, connection, identity, packet.will!);
     if (will instanceof Stopped)
       return handshake.refuse(
         REASON.implementationSpecificError,
@@ -117,13 +119,13 @@ export class SessionOpener implements Claimant {
   }
 
   private whenWillIsAllowed(proceed: () => void): void {
-    const { shard } = this.connection;
+    const { sessions } = this;
     const { topic: name, qos, retain } = this.packet.will!;
-    const delay = delayOf(shard, this.identity.tenant, name);
+    const delay = delayOf(sessions.tenants, this.identity.tenant, name);
     if (delay?.kind === 'invalid')
       return this.handshake.refuse(REASON.topicNameInvalid, `the will is not valid: ${delay.why}`);
     const topic = delay?.topic ?? name;
-    whenDecided(shard, this.mayPublishWill(topic), isAllowed => {
+    whenDecided(sessions.turns, this.mayPublishWill(topic), isAllowed => {
       if (isAllowed) proceed();
       else this.refuseFor(isAllowed, 'publish', topic, qos, retain);
     });
@@ -156,10 +158,10 @@ export class SessionOpener implements Claimant {
   }
 
   private claimId(): void {
-    const { shard } = this.connection;
+    const { sessions } = this;
     if (this.handshake.isOver) return;
     this.claimed = this.isAwaitingReply = true;
-    shard.clientIds.claim(this.ownership, this);
+    sessions.clientIds.claim(this.ownership, this);
   }
 
   onClaimed(isGranted: boolean): void {
@@ -181,7 +183,7 @@ export class SessionOpener implements Claimant {
   }
 
   private writeOrigin(writer: ByteWriter, will: Will): void {
-    writeWillOrigin(writer, originOf(this.connection, this.identity, will));
+    writeWillOrigin(writer, this.sessions.willRights.originOf(this.connection, this.identity, will));
     if (this.stamp !== null) writeConnectionStamp(writer, this.stamp);
   }
 
@@ -199,25 +201,27 @@ export class SessionOpener implements Claimant {
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
   private get expirySeconds(): number {
-    const { policy, socket } = this.connection;
-    // The session of a bridge or a queue stays until the operator ends it.
-    if (socket.bridge !== undefined) return SESSION_EXPIRY_NEVER;
+    const { policy } = this.connection;
+    if (!policy.rules.expires) return SESSION_EXPIRY_NEVER;
     return clampExpiry(this.packet.sessionExpirySeconds, policy.limits.sessionExpirySecondsMax);
   }
 
   private attachInbox(): void {
     const { connection, packet, identity } = this;
-    const { shard } = connection;
+    const { sessions } = this;
     if (this.handshake.isOver) return this.releaseClaim();
     // The claim has ended any older connection of the client, which therefore does not count against the quota.
-    if (!shard.tenants.admit(connection, shard.tenants.accountOf(identity.tenant))) {
+    if (!sessions.tenants.admit(connection, sessions.tenants.accountOf(identity.tenant))) {
       this.isAwaitingReply = false;
       return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
     }
-    const store = shard.router.stores.forClient(shard.router.tenant(identity.tenant), identity.clientId);
+    const store = sessions.router.stores.forClient(
+      sessions.router.tenant(identity.tenant),
+      identity.clientId,
+    );
     const { will, cleanStart } = packet;
     const expiry = this.expirySeconds;
-    if (expiry === 0 && shard.stored?.mayHave(identity.clientId) === false)
+    if (expiry === 0 && sessions.stored?.mayHave(identity.clientId) === false)
       return this.onAttached(store, NOT_ATTACHED);
     const call = callback(
       (status, body) => {
@@ -229,10 +233,10 @@ export class SessionOpener implements Claimant {
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
-    if (hasWill) this.will = { ...will, deduplicationId: shard.dispatcher.deduplicationIds.next() };
+    if (hasWill) this.will = { ...will, deduplicationId: sessions.dispatcher.deduplicationIds.next() };
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
-    const nowMs = this.stamp?.connectedMs ?? shard.wallMs();
-    const writer = shard.caller.begin(OP.INBOX_ATTACH, call);
+    const nowMs = this.stamp?.connectedMs ?? sessions.turns.wallMs();
+    const writer = sessions.router.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       tenant: identity.tenant,
       clientId: identity.clientId,
@@ -245,15 +249,15 @@ export class SessionOpener implements Claimant {
       writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
       this.writeOrigin(writer, will);
     }
-    shard.caller.send(store);
+    sessions.router.caller.send(store);
   }
 
   private onRefused(status: Status): void {
     const reason = 'the session cannot be stored now';
-    const { shard } = this.connection;
-    shard.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
+    const { sessions } = this;
+    sessions.io.counters.values[UNSERVED_CLIENTS + UNSERVED.REFUSED]! += 1;
     if (status === STATUS.NO_QUORUM)
-      stateOfTenant(shard.router.tenant(this.identity.tenant)).noQuorumMs = shard.monotonicMs();
+      stateOfTenant(sessions.router.tenant(this.identity.tenant)).noQuorumMs = sessions.turns.monotonicMs();
     this.onStoreLost(status === STATUS.NO_QUORUM ? `${reason}: ${STORE_LOSS.NO_QUORUM}` : reason);
   }
 
@@ -266,25 +270,19 @@ export class SessionOpener implements Claimant {
 
   private onAttached(store: number, attached: AttachReply): void {
     const { connection, packet, identity } = this;
-    const { shard } = connection;
-    const {
-      attachment,
-      sessionPresent: present,
-      subscriptions,
-      received,
-      sentSeq,
-      pendingPubrels,
-    } = attached;
+    const { sessions } = this;
+    const { attachment, sessionPresent: present, subscriptions, received, pendingPubrels } = attached;
     for (const stored of subscriptions) {
-      const filter = parseFilter(stored.filter, shard.topicLimits);
+      const filter = parseFilter(stored.filter, sessions.io.topicLimits);
       if (filter.kind !== 'invalid') this.stored.push({ ...stored, parsed: filter });
     }
 
-    const tenant = shard.router.tenant(identity.tenant);
+    const tenant = sessions.router.tenant(identity.tenant);
     const { bridge } = connection.socket;
     const Kind =
       bridge === undefined ? Session : bridge.receiver === undefined ? BridgeSession : DirectSession;
-    const session = new Kind(shard, connection, tenant, identity, packet.receiveMax);
+    const inbox = attachment === 0 ? null : { store, reply: attached };
+    const session = new Kind(sessions, connection, tenant, identity, packet.receiveMax, inbox);
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? packet.will;
     session.stamp = this.stamp;
@@ -292,27 +290,25 @@ export class SessionOpener implements Claimant {
     session.isRemoteBridge = packet.isRemoteBridge;
     session.hasAssignedId = packet.clientId === '';
     restoreReceived(session, received);
-    if (attachment !== 0) {
-      session.inboxConsumer = new InboxConsumer(session, store, attachment, sentSeq, session.inflightOutMax);
-      session.inboxConsumer.resumedSeq = attached.lastQueuedSeq;
-    }
+
     // The rules, the user or the listener may have changed since the messages were queued.
     const { permitsAll } = connection.access;
     if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);
     session.mayHaveOrphans = (present && permitsAll) || this.stored.length < subscriptions.length;
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
-    const needsCapacity = attachment !== 0 && !present && connection.socket.bridge === undefined;
+    const needsCapacity = attachment !== 0 && !present && connection.policy.rules.hasQuotas;
     if (needsCapacity && !this.handshake.isOver && !this.admitNewSession()) {
       this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
       return this.undoAttach(store, attachment, false, 0);
     }
     if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
-    if (attached.hasQueueLimits || ownQueueLimits(session) !== undefined) storeQueueLimits(session);
+    if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined)
+      session.storedQueue?.storeLimits();
     this.isAwaitingReply = false;
     this.session = session;
     if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
-    const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & 3 }));
-    whenDecided(shard, decideFilters(connection, identity, requests, 'existing'), decided => {
+    const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & OPTION.QOS }));
+    whenDecided(sessions.turns, decideFilters(connection, identity, requests, 'existing'), decided => {
       if (this.handshake.isOver) return;
       // A stored subscription must not be dropped because a server is down.
       const open = requests[decided.lastIndexOf(null)];
@@ -336,7 +332,7 @@ export class SessionOpener implements Claimant {
       this.handshake.onSessionReady(session, present, pendingPubrels);
     });
     for (const { parsed, options } of this.stored)
-      addShardRoute(change, parsed, true, wantsOf(session.inboxConsumer !== null, options & 3));
+      addShardRoute(change, parsed, true, wantsOf(session.queue.isStored, options & OPTION.QOS));
     change.commit();
   }
 
@@ -358,33 +354,34 @@ export class SessionOpener implements Claimant {
    */
   private undoAttach(store: number, attachment: number, wasPresent: boolean, expiry: number): void {
     if (attachment === 0) return this.releaseClaim();
-    const { shard } = this.connection;
+    const { sessions } = this;
     const releaseClaim = () => this.releaseClaim();
     const call = callback(releaseClaim, releaseClaim);
-    const writer = shard.caller.begin(OP.INBOX_DETACH, call);
+    const writer = sessions.router.caller.begin(OP.INBOX_DETACH, call);
     writeDetach(writer, {
       attachment,
       expirySeconds: expiry,
-      nowMs: shard.wallMs(),
+      nowMs: sessions.turns.wallMs(),
       will: wasPresent ? WILL.KEEP : WILL.DISCARD,
       sentSeq: 0,
     });
-    shard.caller.send(store);
+    sessions.router.caller.send(store);
   }
 
   private releaseClaim(): void {
-    releaseClientId(this.connection.shard, this.ownership);
+    this.sessions.releaseClientId(this.ownership);
   }
 
   /** Undoes the steps taken, because the connection ended. A pending step releases the client id when its reply arrives. */
   abandon(): void {
-    const { shard, id } = this.connection;
+    const { sessions } = this;
+    const { id } = this.connection;
     const { session } = this;
     if (session !== null) {
       this.attachStored(session);
       endSession(session, 'drop-will');
     } else if (this.claimed) {
-      shard.closingSessions.begin(id);
+      sessions.closing.begin(id);
       if (!this.isAwaitingReply) this.releaseClaim();
     }
   }

@@ -4,8 +4,7 @@ import { Session } from './session.js';
 export class BridgeSession extends Session {
   /** One message may always be in flight, because only an acknowledgement makes the session look again. */
   override canWrite(): boolean {
-    const mustWait =
-      (this.inboxConsumer?.inflight.count ?? 0) > 0 && this.connection.socket.bridge!.isFull?.() === true;
+    const mustWait = this.queue.inflightCount > 0 && this.connection.socket.bridge!.isFull?.() === true;
     return !mustWait && super.canWrite();
   }
 }

@@ -1,14 +1,14 @@
 /** A session as the `Subscriber` to which messages are dispatched. message/subscriber.ts describes the functions. */
 
-import { burstCapacity, deliverOrQueue, deliverQos0, sendBurst } from '../delivery/memory-queue.js';
+import { deliverQos0 } from '../delivery/qos0.js';
 import { countDenied } from '../delivery/read-acl.js';
 import type { Publication } from '../message/publication.js';
 import type { SharedDelivery } from '../message/subscriber.js';
 import { type Subscription, withoutNoLocal } from '../message/subscription.js';
-import type { Session } from './session.js';
+import type { OrderedSession } from '../retained/output-order.js';
 
 export function deliverTo(
-  session: Session,
+  session: OrderedSession,
   publication: Publication,
   matched: Subscription,
   isOwn: boolean,
@@ -19,32 +19,32 @@ export function deliverTo(
     if (retain) session.retainedFeed?.seen.noteOwn(publication);
     if (subscription.noLocal) return true; // [MQTT-3.8.3-3]
     if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
-  } else if (qos > 0 && session.handover?.take(publication, subscription)) return true;
+  } else if (qos > 0 && session.storedQueue?.handover?.take(publication, subscription)) return true;
   const effective = qos < subscription.qos ? qos : subscription.qos;
   // A persistent session gets QoS 1 and 2 from its inbox.
-  if (effective > 0 && session.inboxConsumer !== null) return true;
+  if (effective > 0 && session.queue.isStored) return true;
   if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
   if (session.outputOrder?.held.take(publication, subscription, effective)) return true;
-  if (effective > 0) return deliverOrQueue(session, publication, subscription, effective);
+  if (effective > 0) return session.queue.offer(publication, subscription, effective);
   deliverQos0(session, publication, subscription);
   return true;
 }
 
 export function deliverBurstTo(
-  session: Session,
+  session: OrderedSession & { writeBurst(burst: Publication, ids: readonly number[] | null): boolean },
   burst: Publication,
   subscription: Subscription,
   isOwn: boolean,
 ): boolean {
-  if (burst.qos === 0)
-    return !isOwn && session.outputOrder === null && session.writeBurst(burst, subscription.ids);
-  if (burstCapacity(session, burst, subscription) < burst.count || isOwn) return false;
-  sendBurst(session, burst);
-  return true;
+  if (isOwn || session.outputOrder !== null) return false;
+  if (burst.qos === 0) return session.writeBurst(burst, subscription.ids);
+  return (
+    burst.qos === 1 && subscription.qos > 0 && subscription.ids === null && session.queue.offerBurst(burst)
+  );
 }
 
 export function deliverSharedTo(
-  session: Session,
+  session: OrderedSession,
   publication: Publication,
   member: Subscription,
 ): SharedDelivery {
@@ -54,7 +54,7 @@ export function deliverSharedTo(
   if (readAcl?.extentOf(member.filter) === 'some' && !readAcl.allows(member, publication.topic!.name))
     countDenied(session, publication);
   else if (effective === 0) deliverQos0(session, publication, member);
-  else if (session.inboxConsumer !== null) return 'store';
-  else if (!deliverOrQueue(session, publication, member, effective)) return 'full';
+  else if (session.queue.isStored) return 'store';
+  else if (!session.queue.offer(publication, member, effective)) return 'full';
   return 'done';
 }

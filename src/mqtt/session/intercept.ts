@@ -9,21 +9,23 @@ import { checkTopicName } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { finalTopicOf } from '../tenants/delayed-publish.js';
+import type { Sessions } from './sessions.js';
 
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
 export class Stopped {
   readonly reason: Extract<DropReason, 'plugin_refused' | 'plugin_failed'>;
   readonly detail: string;
 
-  constructor({ shard }: Connection, reason: Stopped['reason'], detail: string) {
+  constructor({ io }: Connection, reason: Stopped['reason'], detail: string) {
     this.reason = reason;
     this.detail = detail;
-    shard.drops.count(reason);
+    io.drops.count(reason);
   }
 }
 
 /** Returns `view` if the message is unchanged, and otherwise a packet in memory of its own. */
 export function interceptPublish(
+  sessions: Sessions,
   connection: Connection,
   identity: Identity,
   view: PublishView,
@@ -32,7 +34,7 @@ export function interceptPublish(
   const { buffer, payloadStart, payloadEnd, qos } = view;
   const payload = buffer.subarray(payloadStart, payloadEnd);
   const message = { topic, payload, qos, retain: view.retain === 1, isWill: false };
-  const change = changeOf(connection, identity, message, view.payloadFormat);
+  const change = changeOf(sessions, connection, identity, message, view.payloadFormat);
   if (change === undefined || change instanceof Stopped) return change ?? view;
   const topicBytes = Buffer.from(change.topic);
   const packet = Object.assign(new OutgoingPublish(), {
@@ -52,7 +54,7 @@ export function interceptPublish(
   });
   const length = publishLength(packet);
   if (length > connection.policy.limits.packetBytesMax)
-    return invalid(connection, 'it exceeds limits.packetBytesMax');
+    return invalid(sessions, connection, 'it exceeds limits.packetBytesMax');
   const bytes = Buffer.allocUnsafe(length);
   writePublish(packet, bytes, 0);
   let bodyStart = 2;
@@ -63,35 +65,39 @@ export function interceptPublish(
 }
 
 export function interceptWill(
+  sessions: Sessions,
   connection: Connection,
   identity: Identity,
   will: WillMessage,
 ): WillMessage | Stopped {
   const { topic, payload, qos, retain } = will;
   const change = changeOf(
+    sessions,
     connection,
     identity,
     { topic, payload, qos, retain, isWill: true },
     will.payloadFormat,
   );
   if (change === undefined || change instanceof Stopped) return change ?? will;
-  return change.payload.length > connection.shard.tenants.policyOf(identity.tenant).limits.willBytesMax
-    ? invalid(connection, 'it exceeds limits.willBytesMax')
+  return change.payload.length > sessions.tenants.policyOf(identity.tenant).limits.willBytesMax
+    ? invalid(sessions, connection, 'it exceeds limits.willBytesMax')
     : { ...will, ...change };
 }
 
 function changeOf(
+  sessions: Sessions,
   connection: Connection,
   identity: Identity,
   message: InterceptedMessage,
   payloadFormat: number,
 ): { readonly topic: string; readonly payload: Buffer } | Stopped | undefined {
-  const { intercept, tenants } = connection.shard;
+  const { intercept } = sessions.hooks;
+  const { tenants } = sessions;
   // The hook sees a delayed message under its final topic, so that no client can get around it. The delay stays.
-  const seen = finalTopicOf(connection.shard, identity.tenant, message.topic);
+  const seen = finalTopicOf(sessions.tenants, identity.tenant, message.topic);
   const delayPrefix = message.topic.slice(0, -seen.length);
   // A bridge keeps its own state under `$`.
-  if (connection.socket.bridge !== undefined && (message.isWill || seen.startsWith('$'))) return undefined;
+  if (!connection.policy.rules.hasLogin && (message.isWill || seen.startsWith('$'))) return undefined;
   const response = intercept!(identity, { ...message, topic: seen, payload: Buffer.from(message.payload) });
   if (response === undefined) return undefined;
   if (response instanceof Error)
@@ -100,14 +106,14 @@ function changeOf(
   const topic = delayPrefix + (response.topic ?? seen);
   const payload = Buffer.from(response.payload ?? message.payload);
   if (checkTopicName(topic, tenants.policyOf(identity.tenant).topicLimits).kind === 'invalid')
-    return invalid(connection, 'its topic is not valid, or exceeds limits.topic*');
+    return invalid(sessions, connection, 'its topic is not valid, or exceeds limits.topic*');
   if (payloadFormat === 1 && !isUtf8Payload({ buffer: payload, payloadStart: 0, payloadEnd: payload.length }))
-    return invalid(connection, 'its payload is declared as UTF-8, and is not');
+    return invalid(sessions, connection, 'its payload is declared as UTF-8, and is not');
   return { topic, payload };
 }
 
-function invalid(connection: Connection, error: string): Stopped {
+function invalid(sessions: Sessions, connection: Connection, error: string): Stopped {
   const detail = `the hook has changed the message so that ${error}`;
-  connection.shard.intercept!.report(new Error(detail));
+  sessions.hooks.intercept!.report(new Error(detail));
   return new Stopped(connection, 'plugin_failed', detail);
 }

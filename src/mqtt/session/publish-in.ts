@@ -1,13 +1,12 @@
 /** The broker as the receiver of a client's messages: PUBLISH and PUBREL come in, and PUBACK, PUBREC and PUBCOMP go out. */
 
-import { ACL_DENIALS } from '../../base/metrics.js';
-import { PUBACK, PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
-import { encodeExplainedAck } from '../../codec/encoder.js';
+import { ACL_DENIAL, ACL_DENIALS } from '../../base/metrics.js';
+import { PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import type { DropReason } from '../../contract/drops.js';
-import { type Decision, decide, failUndecided, notifyPublished, whenDecided } from '../auth/async-acl.js';
+import { type Decision, decide, failUndecided, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
-import { originOf } from '../auth/will-rights.js';
+import { releaseReceived } from '../delivery/inbox-requests.js';
 import { allowsBursts } from '../message/burst.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
@@ -22,10 +21,15 @@ import type { Session } from './session.js';
 
 /**
  * Checks a client's PUBLISH and submits it for routing. Reading pauses if too much is pending afterwards. `mayBurst` is
- * false if the authorizer must see the next message too.
+ * false if the authorizer must see the next message too, and `isRefused` is true if `Authorizer.decide` has refused this one.
  */
-export function receivePublish(session: Session, view: PublishView, mayBurst: boolean): void {
-  const { connection, shard } = session;
+export function receivePublish(
+  session: Session,
+  view: PublishView,
+  mayBurst: boolean,
+  isRefused = false,
+): void {
+  const { connection, io, hooks } = session;
   const { limits, features } = connection.policy;
   if (view.qos > limits.qosMax)
     return connection.fail(REASON.qosNotSupported, 'MQTT-3.2.2-11', 'this QoS is not supported');
@@ -33,33 +37,36 @@ export function receivePublish(session: Session, view: PublishView, mayBurst: bo
     return connection.fail(REASON.retainNotSupported, 'MQTT-3.2.2-14', 'retained messages are not supported');
   const topic = session.topics.of(view);
   if (topic === null && !session.topics.beyondLimits) return;
-  count(view, shard.counters);
+  count(view, io.counters);
   const isTraced =
-    shard.monitor !== null && topic !== null && shard.monitor.publishReceived(session, view, topic);
+    hooks.monitor !== null && topic !== null && hooks.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
   if (topic === null) {
     dropReceived(session, view, topic, 'topic_limit');
     return refusePublish(session, view, REASON.topicNameInvalid);
   }
   if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
-  if (!connection.access.permitsAll && !mayPublish(session, topic, view.qos, view.retain === 1))
+  if (
+    !connection.access.permitsAll &&
+    (isRefused || !mayPublish(session, topic, view.qos, view.retain === 1))
+  )
     return deny(session, view, topic);
   if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
     dropReceived(session, view, topic, 'payload_format');
     return refusePublish(session, view, REASON.payloadFormatInvalid);
   }
-  if (shard.intercept === null) route(session, view, topic, mayBurst && !isTraced);
+  if (hooks.intercept === null) route(session, view, topic, mayBurst && !isTraced);
   else intercept(session, view, topic);
 }
 
 /** Refuses a PUBLISH whose topic is reserved or has an invalid delay, and returns whether it has. */
 function refusesSpecial(session: Session, view: PublishView, topic: Topic): boolean {
-  const { shard, tenant } = session;
+  const { sessions, tenant } = session;
   if (topic.isReserved) {
     deny(session, view, topic);
     return true;
   }
-  const delay = delayOf(shard, tenant.name, topic.name);
+  const delay = delayOf(sessions.tenants, tenant.name, topic.name);
   if (delay?.kind !== 'invalid') return false;
   dropReceived(session, view, topic, 'delay_invalid', () => delay.why);
   refusePublish(session, view, REASON.topicNameInvalid);
@@ -67,40 +74,41 @@ function refusesSpecial(session: Session, view: PublishView, topic: Topic): bool
 }
 
 /** Returns the topic name for which the client needs the right to publish. */
-function finalNameOf({ shard, tenant }: Session, { isSpecial, name }: Topic): string {
-  return isSpecial ? finalTopicOf(shard, tenant.name, name) : name;
+function finalNameOf({ sessions, tenant }: Session, { isSpecial, name }: Topic): string {
+  return isSpecial ? finalTopicOf(sessions.tenants, tenant.name, name) : name;
 }
 
-function wrapDelayed({ shard, tenant, connection, identity }: Session, publication: Publication): void {
+function wrapDelayed({ sessions, tenant, connection, identity }: Session, publication: Publication): void {
   const { topic, qos, retain } = publication;
-  wrapIfDelayed(shard, tenant.name, publication, () =>
-    originOf(connection, identity, { topic: topic!.name, qos, retain }),
+  wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
+    sessions.willRights.originOf(connection, identity, { topic: topic!.name, qos, retain }),
   );
 }
 
 function route(session: Session, view: PublishView, topic: Topic, mayBurst: boolean): void {
-  const { connection, shard } = session;
-  const { limits } = connection.policy;
-  const isTraced = shard.monitor?.publishAccepted(session, view, topic) === true;
-  if (shard.observer !== null) notifyPublished(session, view, topic);
-  const publication = shard.reusablePublication;
-  fill(publication, view, topic, shard.wallMs());
+  const { connection, turns, io, hooks, sessions } = session;
+  const isTraced = hooks.monitor?.publishAccepted(session, view, topic) === true;
+  if (hooks.observer !== null) notifyPublished(session, view, topic);
+  const publication = sessions.reusablePublication;
+  fill(publication, view, topic, turns.wallMs());
   if (topic.isSpecial) wrapDelayed(session, publication);
   else if (view.packetEnd < view.burstLimit && mayBurst && !isTraced) beginBurst(session, publication, view);
-  if (view.qos === 2 && session.inboxConsumer !== null)
-    publication.markAttachment = session.inboxConsumer.attachment;
-  if (session.submit(publication)) shard.replaceReusable();
-  if (session.pendingCount > limits.pendingPublishMax || session.pendingBytes > limits.pendingPublishBytesMax)
+  if (view.qos === 2) publication.markAttachment = session.attachment;
+  if (session.submit(publication)) sessions.replaceReusable();
+  if (
+    session.pendingCount > io.limits.pendingPublishMax ||
+    session.pendingBytes > io.limits.pendingPublishBytesMax
+  )
     connection.pausePublishing();
-  else if (shard.congested) shard.pauseForBackpressure(connection);
+  else if (io.pressure.congested) io.pressure.pause(connection);
 }
 
 /** Lets the plugin change or refuse a message. Reading pauses while a server decides on a changed topic. */
 function intercept(session: Session, received: PublishView, receivedTopic: Topic): void {
-  const { connection, shard, identity } = session;
-  const view = interceptPublish(connection, identity, received, receivedTopic.name);
+  const { connection, turns, hooks, sessions, identity } = session;
+  const view = interceptPublish(sessions, connection, identity, received, receivedTopic.name);
   if (view instanceof Stopped) {
-    shard.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.detail);
+    hooks.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.detail);
     return refusePublish(session, received, REASON.implementationSpecificError);
   }
   if (view === received) return route(session, view, receivedTopic, false);
@@ -114,7 +122,7 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
     connection.memory.keep();
     connection.pauseForChangedTopic();
   }
-  whenDecided(shard, response, isAllowed => {
+  whenDecided(turns, response, isAllowed => {
     if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
     if (isAllowed) route(session, view, topic, false);
     else deny(session, view, topic);
@@ -134,8 +142,10 @@ function closesUndecided(session: Session, view: PublishView, topic: Topic, deci
  * Extends a publication into a burst, within the client's limits. No burst is formed if a plugin must see each message.
  */
 function beginBurst(session: Session, publication: Publication, view: PublishView): void {
-  const { observer, counters, router, dispatcher } = session.shard;
-  const { throttle, policy } = session.connection;
+  const { observer } = session.hooks;
+  const { counters } = session.io;
+  const { router, dispatcher } = session;
+  const { throttle, policy, io } = session.connection;
   const { limits } = policy;
   const topic = publication.topic!;
   if (observer !== null || !session.dispatchesAtOnce(topic) || dispatcher.taps.matches(topic)) return;
@@ -144,7 +154,7 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
   const inbound = view.qos > 0 ? session.inflightIn : null;
   const { packetStart, packetEnd } = view;
   let capacity = Math.min(
-    limits.pendingPublishMax - session.pendingCount,
+    io.limits.pendingPublishMax - session.pendingCount,
     limits.inflightInboundMax - (inbound?.open ?? 0),
   );
   if (throttle !== null) capacity = Math.min(capacity, throttle.inputCapacity(packetEnd - packetStart));
@@ -184,16 +194,14 @@ function awaitDecision(
   topic: Topic,
   response: Decision | Promise<Decision>,
 ): void {
-  const { connection, shard } = session;
+  const { connection, turns } = session;
   if (response instanceof Promise) {
     connection.memory.keep();
     connection.pauseForAuthorizer();
   }
-  whenDecided(shard, response, isAllowed => {
+  whenDecided(turns, response, isAllowed => {
     if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
-    session.isRefused = !isAllowed;
-    receivePublish(session, view, false);
-    session.isRefused = false;
+    receivePublish(session, view, false, !isAllowed);
     connection.resumeAfterAuthorizer();
   });
 }
@@ -215,7 +223,7 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
       topic !== null &&
       finalNameOf(session, topic) === topic.name &&
       inflightIn.isRestored(packetId) &&
-      session.shard.intercept === null
+      session.hooks.intercept === null
     )
       retainAgain(session, view, topic);
     else sendAckInOrder(session, PUBREC, packetId, 0);
@@ -238,15 +246,14 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
  * it.
  */
 function retainAgain(session: Session, view: PublishView, topic: Topic): void {
-  const { shard } = session;
-  const publication = shard.reusablePublication;
-  fill(publication, view, topic, shard.wallMs());
+  const { turns, sessions } = session;
+  const publication = sessions.reusablePublication;
+  fill(publication, view, topic, turns.wallMs());
   publication.target = TARGET.RETAINED;
-  if (session.submit(publication)) shard.replaceReusable();
+  if (session.submit(publication)) sessions.replaceReusable();
 }
 
 function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean): boolean {
-  if (session.isRefused) return false;
   session.publishAcl ??= new PublishAcl();
   return session.publishAcl.mayPublish(
     session.connection.access.authorizer,
@@ -258,8 +265,8 @@ function mayPublish(session: Session, topic: Topic, qos: number, retain: boolean
 }
 
 function logDenial(session: Session, view: PublishView, topic: Topic): void {
-  const { shard, connection, tenant } = session;
-  shard.clientLog.denied(connection, tenant.name, 'publish', topic.name, () => ruleOf(session, view, topic));
+  const { io, connection, tenant } = session;
+  io.clientLog.denied(connection, tenant.name, 'publish', topic.name, () => ruleOf(session, view, topic));
 }
 
 /** Names the rule that denies a PUBLISH. */
@@ -277,7 +284,7 @@ function ruleOf(session: Session, { qos, retain }: PublishView, topic: Topic): s
 
 function deny(session: Session, view: PublishView, topic: Topic): void {
   logDenial(session, view, topic);
-  session.shard.counters.values[ACL_DENIALS]! += 1;
+  session.io.counters.values[ACL_DENIALS + ACL_DENIAL.PUBLISH]! += 1;
   dropReceived(session, view, topic, 'not_authorized', () => ruleOf(session, view, topic));
   refusePublish(session, view, REASON.notAuthorized);
 }
@@ -291,7 +298,7 @@ export function dropReceived(
   causeOf?: () => string | undefined,
 ): void {
   session.drops.count(reason);
-  session.shard.monitor?.publishRefused(session, view, topic, reason, causeOf);
+  session.hooks.monitor?.publishRefused(session, view, topic, reason, causeOf);
 }
 
 /**
@@ -303,61 +310,30 @@ function refusePublish(session: Session, view: PublishView, reasonCode: number):
   if (view.qos === 0) return;
   // An earlier attempt may have reached some sessions. Without the release they would miss the next message with this
   // id.
-  if (view.qos === 2 && view.dup === 1) session.inboxConsumer?.release(view.packetId, () => undefined);
-  const publication = session.shard.reusablePublication;
+  const { storedQueue } = session;
+  if (view.qos === 2 && view.dup === 1 && storedQueue !== null)
+    releaseReceived(storedQueue, view.packetId, () => undefined);
+  const publication = session.sessions.reusablePublication;
   fillRefused(publication, view, reasonCode);
-  if (session.submitRefused(publication)) session.shard.replaceReusable();
-}
-
-/** Sends PUBACK or PUBREC for a finished publication, or closes the connection if a store failed to take it. */
-export function acknowledgePublish(session: Session, publication: Publication): void {
-  const { failure } = publication;
-  if (publication.mustBeResent) {
-    session.connection.fail(REASON.implementationSpecificError, '4.13', 'the message could not be stored');
-    return;
-  }
-  const isV5 = session.connection.version === 5;
-  let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
-  if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
-  const lacking = isV5 ? publication.queueFullIndexes : null;
-  if (publication.count > 1 && reasonCode === 0 && lacking === null && session.shard.monitor === null) {
-    session.inflightIn!.close(publication.count);
-    return session.connection.acknowledgeBurst(publication);
-  }
-  for (let at = 0; at < publication.count; at++) {
-    const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
-    respond(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
-  }
-}
-
-function respond(session: Session, publication: Publication, packetId: number, reasonCode: number): void {
-  const { qos } = publication;
-  const { connection } = session;
-  const type = qos === 1 ? PUBACK : PUBREC;
-  session.inflightIn!.respond(qos, packetId, reasonCode);
-  const reasonString = publication.failure?.reasonString ?? null;
-  if (reasonCode !== REASON.quotaExceeded || reasonString === null || !connection.wantsProblems)
-    return session.sendAck(type, packetId, reasonCode);
-  const explanation = { reasonCode, reasonString };
-  connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
+  if (session.submitRefused(publication)) session.sessions.replaceReusable();
 }
 
 /** Sends an acknowledgement that does not wait for the client's earlier messages, but for retained and resumed ones. */
 function sendAckInOrder(session: Session, type: number, packetId: number, reasonCode: number): void {
-  if (session.outputOrder === null) session.sendAck(type, packetId, reasonCode);
-  else respondInOrder(session, () => session.sendAck(type, packetId, reasonCode));
+  if (session.outputOrder === null) session.connection.sendAck(type, packetId, reasonCode);
+  else respondInOrder(session, () => session.connection.sendAck(type, packetId, reasonCode));
 }
 
 export function receivePubrel(session: Session, packetId: number): void {
-  const { inflightIn } = session;
+  const { inflightIn, storedQueue } = session;
   if (!inflightIn?.hasReceived(packetId))
     return sendAckInOrder(session, PUBCOMP, packetId, REASON.packetIdentifierNotFound);
-  if (session.inboxConsumer === null) {
+  if (storedQueue === null) {
     inflightIn.release(packetId);
     return sendAckInOrder(session, PUBCOMP, packetId, 0);
   }
   // If PUBCOMP were sent before the release is durable, the client could reuse the id, and that message could be lost.
-  session.inboxConsumer.release(packetId, loss => {
+  releaseReceived(storedQueue, packetId, loss => {
     if (session.ended) return;
     if (loss !== undefined) return session.onStoreLost(loss);
     inflightIn.release(packetId);
@@ -370,4 +346,10 @@ export function restoreReceived(session: Session, packetIds: readonly number[]):
   if (packetIds.length === 0) return;
   session.inflightIn = new InflightIn();
   session.inflightIn.restore(packetIds);
+}
+
+function notifyPublished({ hooks, identity }: Session, view: PublishView, topic: Topic): void {
+  const { buffer, payloadStart, payloadEnd, qos, retain } = view;
+  const payload = buffer.subarray(payloadStart, payloadEnd);
+  hooks.observer!.published?.(identity, topic.name, payload, qos, retain === 1);
 }

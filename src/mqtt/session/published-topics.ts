@@ -5,6 +5,13 @@ import type { Connection } from '../connection/connection.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
 import { BY_LIMIT, topicViolation } from '../publish/publish-checks.js';
+import type { Router } from '../routing/router.js';
+
+interface Publishing {
+  readonly connection: Connection;
+  readonly tenant: Tenant;
+  readonly router: Router;
+}
 
 /**
  * Finds the `Topic` for each PUBLISH of one client: by its alias, by comparison with the previous topic, or from the
@@ -13,14 +20,12 @@ import { BY_LIMIT, topicViolation } from '../publish/publish-checks.js';
 export class PublishedTopics {
   /** True if the last topic was refused by the configured limits rather than by the protocol. */
   beyondLimits = false;
-  private readonly connection: Connection;
-  private readonly tenant: Tenant;
+  private readonly session: Publishing;
   private incomingAliases: (Topic | undefined)[] | null = null;
   private lastTopic: Topic | null = null;
 
-  constructor(connection: Connection, tenant: Tenant) {
-    this.connection = connection;
-    this.tenant = tenant;
+  constructor(session: Publishing) {
+    this.session = session;
   }
 
   /** Returns the packet's topic. Returns null if the topic has closed the connection, or if `beyondLimits` is set. */
@@ -30,19 +35,19 @@ export class PublishedTopics {
     if (topicStart === topicEnd) {
       const known = this.incomingAliases?.[topicAlias];
       if (known !== undefined) return known;
-      this.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
+      this.session.connection.fail(REASON.protocolError, 'MQTT-3.3.2-7', 'the topic alias is not set');
       return null;
     }
     let topic = this.lastTopic;
-    if (topic === null || !isNameOf(topic, this.connection.memory, buffer, topicStart, topicEnd)) {
+    if (topic === null || !isNameOf(topic, this.session.connection.memory, buffer, topicStart, topicEnd)) {
       topic = this.lookUp(buffer, topicStart, topicEnd);
       if (topic === null) return null;
       this.lastTopic = topic;
     }
     if (topicAlias !== 0) {
-      if (topicAlias > this.connection.policy.limits.topicAliasMax) {
+      if (topicAlias > this.session.connection.policy.limits.topicAliasMax) {
         const reason = 'the topic alias is above the maximum';
-        this.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', reason);
+        this.session.connection.fail(REASON.topicAliasInvalid, 'MQTT-3.3.2-9', reason);
         return null;
       }
       this.incomingAliases ??= [];
@@ -62,8 +67,9 @@ export class PublishedTopics {
   }
 
   private lookUp(buffer: Buffer, start: number, end: number): Topic | null {
-    const { shard, policy } = this.connection;
-    const topic = shard.router.topicOf(this.tenant, buffer, start, end);
+    const { router, connection } = this.session;
+    const { policy } = connection;
+    const topic = router.topicOf(this.session.tenant, buffer, start, end);
     if (topic.validWithin === policy.topicLimits) return topic;
     const violation = topicViolation(buffer, start, end, policy.topicLimits);
     if (violation === null) {
@@ -71,16 +77,15 @@ export class PublishedTopics {
       return topic;
     }
     this.beyondLimits = violation.clause === BY_LIMIT;
-    if (!this.beyondLimits) this.connection.fail(violation.reasonCode, violation.clause, violation.reason);
+    if (!this.beyondLimits)
+      this.session.connection.fail(violation.reasonCode, violation.clause, violation.reason);
     return null;
   }
 }
 
 /**
  * Returns whether the bytes are the topic's name. A client often sends many messages to one topic together, so the name
- * is compared word by word with its earlier occurrence in the receive memory. That takes a third of the time of a loop
- * over bytes, and saves a tenth of the CPU of a QoS 0 message (0.19 instead of 0.22 µs for 200 publishers to one
- * subscriber, in alternating runs).
+ * is compared word by word with its earlier occurrence in the receive memory. That is faster than a loop over bytes.
  */
 function isNameOf(topic: Topic, memory: ReceiveMemory, buffer: Buffer, start: number, end: number): boolean {
   const length = end - start;

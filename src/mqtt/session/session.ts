@@ -2,46 +2,53 @@ import { assert } from '../../base/assert.js';
 import { REASON } from '../../codec/codec.js';
 import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
+import type { AttachReply } from '../../contract/inbox.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
+import type { Io } from '../connection/connection-output.js';
 import type { AuthVersions } from '../connection/listener-access.js';
-import type { Handover } from '../delivery/handover.js';
-import type { InboxConsumer } from '../delivery/inbox-queue.js';
-import { InflightOut } from '../delivery/inflight-out.js';
-import { canDeliverNow, hasSpareCapacity, resumeSending } from '../delivery/memory-queue.js';
+import { InboxQueue } from '../delivery/inbox-queue.js';
+import { releaseReceived } from '../delivery/inbox-requests.js';
+import { MemoryQueue } from '../delivery/memory-queue.js';
 import type { ReadAcl } from '../delivery/read-acl.js';
-import type { SendQueue, SharedInFlight } from '../delivery/send-queue.js';
+import type { SessionQueue } from '../delivery/session-queue.js';
 import { SubscriptionSet } from '../delivery/subscription-set.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Publication } from '../message/publication.js';
-import { StoreRoute } from '../message/source.js';
-import type { SharedDelivery, StoredQueue, Subscriber } from '../message/subscriber.js';
+import type { StoreRoute } from '../message/source.js';
+import type { SharedDelivery } from '../message/subscriber.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { StoreLoss } from '../peers/store-loss.js';
-import { haveSameQueueLimits, type Policy } from '../policy/policy.js';
+import { haveSameQueueLimits, type Policy, tenantPolicyOf } from '../policy/policy.js';
+import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
-import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
+import { type OrderedSession, type OrderedStep, OutputOrder } from '../retained/output-order.js';
 import type { RetainedFeed } from '../retained/retained-feed.js';
-import type { Shard } from '../shard.js';
-import { recheckRights } from '../subscriptions/recheck.js';
-import { storeQueueLimits } from '../subscriptions/subscribe.js';
+import type { Turns } from '../thread/turns.js';
 import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
-import { acknowledgePublish } from './publish-in.js';
+import { acknowledgePublish } from './publish-ack.js';
 import { PublishedTopics } from './published-topics.js';
+import type { Sessions } from './sessions.js';
 import type { Will } from './will.js';
 
+/** The session in the store to which a connection is attached. */
+export interface InboxAttachment {
+  readonly store: number;
+  readonly reply: AttachReply;
+}
+
 /**
- * The state of an accepted client: its subscriptions and its messages in both directions. The functions of
- * publish-in.ts and memory-queue.ts operate on it. As a `Publisher` it keeps the client's messages in order. The object
- * lasts as long as the connection; a persistent session also has an `inboxConsumer`, and its durable state is in the
- * inbox.
+ * The state of an accepted client: its subscriptions and its messages in both directions. As a `Publisher` it keeps the
+ * client's messages in order (publish-in.ts), and as a `Subscriber` it takes messages for the client (deliver.ts). The
+ * object lasts as long as the connection. The durable state of a persistent session is in its inbox.
  */
-export class Session extends Publisher implements Subscriber {
-  readonly shard: Shard;
+export class Session extends Publisher implements OrderedSession {
+  readonly sessions: Sessions;
   readonly tenant: Tenant;
   readonly connection: Connection;
   identity: Identity;
@@ -56,9 +63,6 @@ export class Session extends Publisher implements Subscriber {
   stamp: ConnectionStamp | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
-  inboxConsumer: InboxConsumer | null = null;
-  /** Set while a change of subscriptions moves topics between the live path and the inbox. */
-  handover: Handover | null = null;
   /** The number of SUBSCRIBE packets whose step has begun and not ended. */
   pendingSubscribes = 0;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
@@ -71,19 +75,13 @@ export class Session extends Publisher implements Subscriber {
   ended = false;
   /** True after `skipGates`. */
   skipsGates = false;
-  /** The most QoS 1 and 2 messages that may be in flight to the client [MQTT-3.3.4-9]. */
-  inflightOutMax: number;
   readonly subscriptions = new SubscriptionSet();
-  readonly inflightOut = new InflightOut();
-  lastPacketId = 0;
-  sendQueue: SendQueue | null = null;
+  readonly queue: SessionQueue;
   /** The client's unfinished QoS 1 and 2 messages. Null until it publishes the first. */
   inflightIn: InflightIn | null = null;
   /** Null until the client publishes. */
   published: PublishedTopics | null = null;
   publishAcl: PublishAcl | null = null;
-  /** True while a PUBLISH that `Authorizer.decide` has refused is being handled. */
-  isRefused = false;
   /** The versions of rules and users against which the session was last checked. */
   authVersions: AuthVersions;
   /** The number of times that the client's rights may have changed since its CONNECT. */
@@ -92,35 +90,72 @@ export class Session extends Publisher implements Subscriber {
   mayHaveOrphans = false;
   /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
-  /** The shared-group messages in flight. They go to another member if this one disconnects. */
-  sharedInFlight: SharedInFlight | null = null;
-  private route: StoreRoute | null = null;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
-  constructor(shard: Shard, connection: Connection, tenant: Tenant, identity: Identity, receiveMax: number) {
+  constructor(
+    sessions: Sessions,
+    connection: Connection,
+    tenant: Tenant,
+    identity: Identity,
+    receiveMax: number,
+    inbox: InboxAttachment | null,
+  ) {
     super(
-      shard.dispatcher,
+      sessions.dispatcher,
       identity.clientId,
       connection.version === 5,
-      shard.sourceKeyOf(identity.clientId),
+      sessions.sourceKeyOf(identity.clientId),
     );
-    this.shard = shard;
+    this.sessions = sessions;
     this.connection = connection;
     this.tenant = tenant;
     this.identity = identity;
     this.authVersions = connection.access.versions;
-    this.inflightOutMax = Math.min(receiveMax, connection.policy.limits.inflightOutboundMax);
+    const inflightMax = this.inflightMaxFor(receiveMax);
+    this.queue =
+      inbox === null
+        ? new MemoryQueue(this, inflightMax, sessions.memoryQueues)
+        : new InboxQueue(this, inflightMax, sessions.inboxQueues, inbox.store, inbox.reply);
+  }
+
+  /** Returns the queue if the session is persistent, and otherwise null. */
+  get storedQueue(): InboxQueue | null {
+    return this.queue instanceof InboxQueue ? this.queue : null;
+  }
+
+  get io(): Io {
+    return this.connection.io;
+  }
+
+  get turns(): Turns {
+    return this.connection.turns;
+  }
+
+  get hooks(): ThreadHooks {
+    return this.sessions.hooks;
+  }
+
+  get flusher(): Flusher {
+    return this.sessions.flusher;
+  }
+
+  /** Applies new settings of the tenant. */
+  setPolicy(policy: Policy): void {
+    const before = tenantPolicyOf(this.connection.policy);
+    this.connection.setPolicy(policy);
+    this.published?.forgetLast();
+    if (!haveSameQueueLimits(before, policy)) this.storedQueue?.storeLimits();
   }
 
   // -- messages from the client ------------------------------------------------------------------------------
 
-  /** Queues a step in order with the client's messages. The answers to a bridge, a sink or a queue need no order. */
+  /** Queues a step in order with the client's messages. */
   onControl(step: OrderedStep): void {
-    if (this.connection.socket.bridge === undefined) (this.outputOrder ??= new OutputOrder(this)).add(step);
+    if (this.connection.policy.rules.ordersOutput) (this.outputOrder ??= new OutputOrder(this)).add(step);
     this.submitStep(step);
     this.outputOrder?.watch();
-    if (this.pendingBytes > this.shard.limits.pendingPublishBytesMax) this.connection.pausePublishing();
+    if (this.pendingBytes > this.io.limits.pendingPublishBytesMax) this.connection.pausePublishing();
   }
 
   /**
@@ -141,7 +176,7 @@ export class Session extends Publisher implements Subscriber {
    */
   whenPublished(done: () => void): void {
     assert(this.ended && this.finalMessage === null, 'a session is detached once, after its end');
-    const publication = this.inboxConsumer === null ? undefined : this.lastUnacknowledged;
+    const publication = this.queue.isStored ? this.lastUnacknowledged : undefined;
     if (publication === undefined) done();
     else this.finalMessage = { publication, done };
   }
@@ -152,7 +187,7 @@ export class Session extends Publisher implements Subscriber {
    */
   whenDelivered(done: () => void): void {
     if (this.published === null && this.finalMessage === null) done();
-    else this.whenDispatched(() => this.shard.flusher.thread(done));
+    else this.whenDispatched(() => this.flusher.thread(done));
   }
 
   override get origin(): Identity {
@@ -170,39 +205,20 @@ export class Session extends Publisher implements Subscriber {
   }
 
   override beginSteps(): void {
-    this.handover?.cutShort();
+    this.storedQueue?.handover?.cutShort();
     super.beginSteps();
   }
 
   get topics(): PublishedTopics {
-    return (this.published ??= new PublishedTopics(this.connection, this.tenant));
-  }
-
-  /** Applies new settings of the tenant. */
-  setPolicy(policy: Policy): void {
-    const before = this.connection.policy;
-    this.connection.setPolicy(policy);
-    this.published?.forgetLast();
-    if (!haveSameQueueLimits(before, policy)) storeQueueLimits(this);
-  }
-
-  onRightsChanged(): void {
-    recheckRights(this);
-  }
-
-  /** Continues with the queued message about which the authorizer was asked. */
-  onReadDecided(): void {
-    resumeSending(this);
+    return (this.published ??= new PublishedTopics(this));
   }
 
   override get attachment(): number {
-    return this.inboxConsumer?.attachment ?? 0;
+    return this.storedQueue?.attachment ?? 0;
   }
 
   override get storeRoute(): StoreRoute {
-    const { inboxConsumer } = this;
-    return (this.route ??=
-      inboxConsumer === null ? new StoreRoute() : StoreRoute.fixedAt(inboxConsumer.store));
+    return this.queue.storeRoute;
   }
 
   override get canWait(): boolean {
@@ -219,7 +235,7 @@ export class Session extends Publisher implements Subscriber {
   }
 
   override drains(clientId: string): boolean {
-    return this.shard.queueMembers?.isMember(this, clientId) === true;
+    return this.sessions.queueMembers?.isMember(this, clientId) === true;
   }
 
   /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */
@@ -232,7 +248,7 @@ export class Session extends Publisher implements Subscriber {
   override get closesOnRefusal(): boolean {
     // A bridge would take a refusal for final, but resends the message after a reconnect.
     if (this.isRemoteBridge && this.supportsReasonCodes) return true;
-    return this.inboxConsumer !== null && (this.ended || this.hasUnstored);
+    return this.queue.isStored && (this.ended || this.hasUnstored);
   }
 
   /**
@@ -252,7 +268,7 @@ export class Session extends Publisher implements Subscriber {
     )
       return super.settle(publication);
     publication.markAttachment = 0;
-    this.inboxConsumer!.release(publication.packetId, loss => {
+    releaseReceived(this.storedQueue!, publication.packetId, loss => {
       if (loss !== undefined) this.onStoreLost(loss);
       super.settle(publication);
     });
@@ -273,7 +289,7 @@ export class Session extends Publisher implements Subscriber {
   }
 
   protected override onPendingDecreased(): void {
-    const { limits } = this.shard;
+    const { limits } = this.io;
     if (
       this.pendingCount * 2 <= limits.pendingPublishMax &&
       this.pendingBytes * 2 <= limits.pendingPublishBytesMax
@@ -286,18 +302,15 @@ export class Session extends Publisher implements Subscriber {
    * and resends.
    */
   override onStoreLost(reason: StoreLoss): void {
-    if (this.inboxConsumer !== null) this.failUnstored();
+    const { isStored } = this.queue;
+    if (isStored) this.failUnstored();
     // The client is not at fault, so a stored will is put off.
-    const willPolicy = this.inboxConsumer === null ? 'keep-will' : 'defer-will';
+    const willPolicy = isStored ? 'defer-will' : 'keep-will';
     if (!this.ended)
       this.connection.fail(REASON.serverBusy, '4.13', `${reason}; reconnect and resend`, willPolicy);
   }
 
   // -- messages to the client --------------------------------------------------------------------------------
-
-  get storedQueue(): StoredQueue | null {
-    return this.inboxConsumer;
-  }
 
   deliver(publication: Publication, subscription: Subscription, isOwn: boolean): boolean {
     return deliverTo(this, publication, subscription, isOwn);
@@ -312,15 +325,16 @@ export class Session extends Publisher implements Subscriber {
   }
 
   hasCapacity(qos: number): boolean {
-    return canDeliverNow(this, qos) && (qos === 0 || (this.inboxConsumer?.hasCapacityForShared ?? true));
+    return this.queue.canSendNow(qos) && (qos === 0 || (this.storedQueue?.hasCapacityForShared ?? true));
   }
 
   hasSpareCapacity(costBytes: number): boolean {
-    return hasSpareCapacity(this, costBytes);
+    return this.queue.hasSpareCapacity(costBytes, 0);
   }
 
   hasShortQueue(bytesMax: number): boolean {
-    return this.queuedCount === 0 || (this.sendQueue!.bytes < bytesMax && hasSpareCapacity(this, 0));
+    const { queue } = this;
+    return queue.queuedCount === 0 || (queue.queuedBytes < bytesMax && queue.hasSpareCapacity(0, 0));
   }
 
   /** Continues with the retained messages, and with the output that waits for them or for a resumed queue. */
@@ -329,13 +343,9 @@ export class Session extends Publisher implements Subscriber {
     else if (this.outputOrder !== null) this.outputOrder.advance();
   }
 
-  sendAck(type: number, packetId: number, reasonCode: number): void {
-    this.connection.sendAck(type, packetId, reasonCode);
-  }
-
   /**
    * Returns whether the client is still there, and its output buffer is below its limit. If the buffer is full,
-   * `resumeSending` is called when it has drained.
+   * the queue is resumed when it has drained.
    */
   canWrite(): boolean {
     const { connection } = this;
@@ -345,19 +355,18 @@ export class Session extends Publisher implements Subscriber {
     return false;
   }
 
+  /** Returns the size of the window for a client with this Receive Maximum. */
+  protected inflightMaxFor(receiveMax: number): number {
+    return Math.min(receiveMax, this.connection.policy.limits.inflightOutboundMax);
+  }
+
+  get takesAnyPacketId(): boolean {
+    return false;
+  }
+
   /** The most messages that are requested from the inbox at once, unless the in-flight limit is lower. */
   get prefetchMax(): number {
     return Number.POSITIVE_INFINITY;
-  }
-
-  /** The time of the oldest message that waits to be sent, if there is one. */
-  get nextPublishedAtMs(): number | undefined {
-    const { inboxConsumer, sendQueue } = this;
-    return (inboxConsumer?.nextToSend?.entry.message ?? sendQueue?.at(0)?.publication)?.publishedAtMs;
-  }
-
-  get queuedCount(): number {
-    return this.sendQueue === null ? 0 : this.sendQueue.count;
   }
 
   /**
@@ -372,11 +381,16 @@ export class Session extends Publisher implements Subscriber {
     retain: number,
     ids: readonly number[] | null,
   ): boolean {
-    return this.shard.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
+    return this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
   }
 
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */
   writeBurst(burst: Publication, ids: readonly number[] | null): boolean {
     return this.connection.sendBurst(burst, ids);
   }
+}
+
+/** Returns the session of a subscription. Routing knows it only as a `Subscriber`. */
+export function sessionOf({ subscriber }: Subscription): Session {
+  return subscriber as Session;
 }

@@ -2,28 +2,12 @@
  * The part of queues (queue/queue.ts) that a session needs. A member of a queue is a member of the shared group of its
  * name, and `$queue/NAME` is short for `$share/NAME/FILTER`, so it is stored, listed and checked like any other.
  */
+
 import { covers } from '../../auth/acl.js';
 import type { SubscriptionRequest } from '../../codec/codec.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
-
-/** The filter of each queue, by tenant and name. */
-export type QueueFilters = ReadonlyMap<string, ReadonlyMap<string, string>>;
-
-/** Follows the sessions of a shard that has queues. queue/members.ts implements it. */
-export interface QueueMembers {
-  onConnected(session: Session): void;
-  /** Called when a SUBSCRIBE arrives, which may have to wait for earlier messages. */
-  onSubscribing(session: Session, requests: readonly SubscriptionRequest[]): void;
-  onSubscribed(subscription: Subscription): void;
-  onUnsubscribed(subscription: Subscription): void;
-  onEnded(session: Session): void;
-  /** Returns true if the session takes jobs, or is about to, from the queue whose own session has that client id. */
-  isMember(session: Session, clientId: string): boolean;
-  /** Returns false if the packet id does not belong to a job. */
-  onPuback(session: Session, packetId: number, reasonCode: number): boolean;
-}
 
 const PREFIX = '$queue/';
 export const NO_SUCH_QUEUE = 'there is no queue of this name';
@@ -34,8 +18,8 @@ export function isForQueue(filter: string): boolean {
   return filter.startsWith(PREFIX);
 }
 
-export function queueFilterOf({ shard, tenant }: Session, name: string): string | undefined {
-  return shard.queues?.get(tenant.name)?.get(name);
+export function queueFilterOf({ sessions, tenant }: Session, name: string): string | undefined {
+  return sessions.queues?.get(tenant.name)?.get(name);
 }
 
 /** Returns the shared subscription for which `$queue/NAME` or `$queue/NAME/FILTER` stands, or the reason why there is none. */
@@ -67,7 +51,7 @@ export function resolveRequest(session: Session, request: SubscriptionRequest): 
 /** Returns the subscription that an UNSUBSCRIBE means, also if its queue has since been changed or deleted. */
 export function subscribedText(session: Session, text: string): string {
   if (
-    session.shard.queueMembers === null ||
+    session.sessions.queueMembers === null ||
     !isForQueue(text) ||
     session.subscriptions.get(text) !== undefined
   )

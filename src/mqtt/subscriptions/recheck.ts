@@ -6,8 +6,8 @@ import type { AuthVersions } from '../connection/listener-access.js';
 import { ReadAcl } from '../delivery/read-acl.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
+import { drop } from './attach.js';
 import { readsWholeQueue } from './queue-subscriptions.js';
-import { drop } from './subscribe.js';
 
 /**
  * Checks a session again after its listener's rules, users or hooks have changed. The client is disconnected if its
@@ -46,14 +46,14 @@ function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): b
  * new authorizer has refused it, as at the CONNECT of a resumed session.
  */
 export function recheckRights(session: Session, policy?: 'drop-refused'): void {
-  const { shard, connection, identity, subscriptions } = session;
+  const { turns, connection, identity, subscriptions } = session;
   const round = ++session.rightsChanges;
   if (connection.access.permitsAll && session.readAcl === null) return;
   (session.readAcl ??= new ReadAcl(session)).forget();
   for (const text of subscriptions.filters()) {
     const subscription = subscriptions.get(text)!;
     const response = confirm(connection, identity, subscription.group?.filter ?? text, subscription.qos);
-    whenDecided(shard, response, decision => {
+    whenDecided(turns, response, decision => {
       if (session.rightsChanges !== round || subscriptions.get(text) !== subscription) return;
       // A subscription must not be dropped because a server is down, and cannot stay unchecked.
       if (decision === null) failUndecided(connection);
@@ -70,7 +70,7 @@ export function recheckRights(session: Session, policy?: 'drop-refused'): void {
  * keeps them, so its member stays.
  */
 export function restrict(session: Session, { filter, group, qos }: Subscription, isDecided: boolean): void {
-  const { shard, connection, identity, tenant } = session;
+  const { io, connection, identity, tenant } = session;
   const { authorizer } = connection.access;
   const isWhole = isDecided && authorizer.maySubscribe(identity, group?.filter ?? filter, qos);
   if (isWhole && (session.readAcl?.extentOf(filter) ?? 'all') === 'all') return;
@@ -81,15 +81,15 @@ export function restrict(session: Session, { filter, group, qos }: Subscription,
   }
   if (isWhole || (isDecided && readsWholeQueue(session, group)))
     return readAcl.setExtent(filter, isWhole ? 'all' : 'some');
-  shard.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
+  io.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
     authorizer.explain?.(identity, group.filter, 'subscribe', qos),
   );
   drop(session, filter);
 }
 
 /** Disconnects a client whose login has expired, and returns whether it has. */
-export function closeIfExpired({ identity: { grant }, shard, connection }: Session): boolean {
-  if (grant?.expiresAtMs === undefined || shard.wallMs() < grant.expiresAtMs) return false;
+export function closeIfExpired({ identity: { grant }, turns, connection }: Session): boolean {
+  if (grant?.expiresAtMs === undefined || turns.wallMs() < grant.expiresAtMs) return false;
   connection.fail(REASON.notAuthorized, 'rights', 'the login has expired');
   return true;
 }

@@ -2,10 +2,11 @@ import { SUBACK, type SubscribePacket, type SubscriptionRequest } from '../../co
 import { encodeSuback } from '../../codec/encoder.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
-import { pruneDecisions } from '../auth/async-acl.js';
 import type { Session } from '../session/session.js';
+import { attach, detach, mayFindRetained } from './attach.js';
+import { respond } from './control.js';
+import { flagsOf, pruneDecisions, unsupported } from './grant.js';
 import { isForQueue } from './queue-subscriptions.js';
-import { attach, detach, flagsOf, mayFindRetained, respond, unsupported } from './subscribe.js';
 
 const NOT_AT_ONCE = -1;
 
@@ -16,7 +17,7 @@ const NOT_AT_ONCE = -1;
  */
 export function subscribeAtOnce(session: Session, packet: SubscribePacket): boolean {
   if (!needsNoStep(session, packet)) return false;
-  const { shard, connection } = session;
+  const { turns, connection } = session;
   const { subscriptions, subscriptionId, packetId } = packet;
   const codes = new Array<number>(subscriptions.length);
   pruneDecisions(session);
@@ -27,21 +28,21 @@ export function subscribeAtOnce(session: Session, packet: SubscribePacket): bool
     return false;
   }
   respond(session, SUBACK, encodeSuback(connection.version, packetId, codes, connection.packetBytesMax));
-  shard.endTurn();
+  turns.endTurn();
   return true;
 }
 
 function needsNoStep(session: Session, { subscriptions, subscriptionId }: SubscribePacket): boolean {
-  const { shard, connection } = session;
+  const { io, hooks, connection } = session;
   const { limits, features } = connection.policy;
   const isIdle = session.pendingCount === 0 && session.outputOrder === null && session.retainedFeed === null;
-  const isWatched = shard.observer?.subscribed !== undefined || shard.monitor !== null;
+  const isWatched = hooks.observer?.subscribed !== undefined || hooks.monitor !== null;
   return (
     isIdle &&
     !isWatched &&
-    session.inboxConsumer === null &&
+    !session.queue.isStored &&
     !connection.access.hasAsyncAcl &&
-    subscriptions.length <= limits.filtersPerSubscribeMax &&
+    subscriptions.length <= io.limits.filtersPerSubscribeMax &&
     subscriptions.length + session.subscriptions.size <= limits.subscriptionsPerSessionMax &&
     (subscriptionId === 0 || features.subscriptionIdentifiers)
   );

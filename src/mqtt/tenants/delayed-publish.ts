@@ -1,4 +1,5 @@
 /** Turns a message for `$delayed/SECONDS/TOPIC` into the request that stores it (contract/delayed.ts). */
+
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { writeEnvelope } from '../../contract/delayed.js';
 import { Message } from '../../contract/message.js';
@@ -6,17 +7,21 @@ import type { WillOrigin } from '../../contract/will.js';
 import { type Delay, type InvalidDelay, parseDelay } from '../../topic/delay.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
-import type { Shard } from '../shard.js';
+import type { ShardTenants } from './shard-tenants.js';
 
 /** Returns undefined unless the tenant has delayed messages, and the topic name asks for a delay. */
-export function delayOf(shard: Shard, tenant: string, name: string): Delay | InvalidDelay | undefined {
-  const delay = parseDelay(name, shard.wallMs());
-  return delay && shard.tenants.policyOf(tenant).features.delayedMessages ? delay : undefined;
+export function delayOf(
+  tenants: ShardTenants,
+  tenant: string,
+  name: string,
+): Delay | InvalidDelay | undefined {
+  const delay = parseDelay(name, tenants.nowMs());
+  return delay && tenants.policyOf(tenant).features.delayedMessages ? delay : undefined;
 }
 
 /** Returns the topic on which a message finally appears. Rights and plugins concern that one. */
-export function finalTopicOf(shard: Shard, tenant: string, name: string): string {
-  const delay = delayOf(shard, tenant, name);
+export function finalTopicOf(tenants: ShardTenants, tenant: string, name: string): string {
+  const delay = delayOf(tenants, tenant, name);
   return delay?.kind === 'valid' ? delay.topic : name;
 }
 
@@ -25,22 +30,22 @@ export function finalTopicOf(shard: Shard, tenant: string, name: string): string
  * describes the client whose rights are checked when the message is due.
  */
 export function wrapIfDelayed(
-  shard: Shard,
+  tenants: ShardTenants,
   tenant: string,
   publication: Publication,
   originOf: () => WillOrigin | undefined,
 ): void {
-  const delay = delayOf(shard, tenant, publication.topicBytes.toString());
+  const delay = delayOf(tenants, tenant, publication.topicBytes.toString());
   if (delay?.kind !== 'valid') return;
   publication.origin = null;
   const message = Object.assign(publication.toMessage(new Message()), { topic: Buffer.from(delay.topic) });
   const delayed = {
     dueMs: delay.dueMs,
-    deduplicationId: shard.dispatcher.deduplicationIds.next(),
+    deduplicationId: tenants.dispatcher.deduplicationIds.next(),
     message,
     origin: originOf(),
   };
-  const { limits } = shard.tenants.policyOf(tenant);
+  const { limits } = tenants.policyOf(tenant);
   const envelope = writeEnvelope(new ByteWriter(publication.costBytes), limits, delayed);
   publication.target = TARGET.DELAYED;
   publication.retain = false;

@@ -1,5 +1,6 @@
 import { LimitedLog } from '../../base/limited-log.js';
 import { REASON } from '../../codec/codec.js';
+import type { Features, Limits } from '../../config/limits.js';
 import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';
@@ -17,11 +18,19 @@ import {
 } from '../../tenants/tenants.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { Connection } from '../connection/connection.js';
+import type { Io } from '../connection/connection-output.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { type AccountOwner, TenantAccount } from '../policy/account.js';
-import { type Policy, policyOver, revokesAgreement } from '../policy/policy.js';
+import {
+  type NodeSettings,
+  nodePolicyOf,
+  type Policy,
+  policyOver,
+  revokesAgreement,
+  tenantPolicyOf,
+} from '../policy/policy.js';
 import { Throttle } from '../policy/throttle.js';
-import type { Session } from '../session/session.js';
-import type { Shard } from '../shard.js';
+import type { Router } from '../routing/router.js';
 import { findIdleTenants, IDLE_SEARCH_MS } from './idle-tenants.js';
 
 export type TenantHooks = Pick<Hooks, 'tenants' | 'balancer'>;
@@ -32,6 +41,12 @@ export interface TenantOptions {
   readonly memory?: SharedArrayBuffer;
   /** Hands the shard's usage to the main thread. */
   readonly report?: (report: UsageReport) => void;
+}
+
+interface TenantSession {
+  readonly connection: Connection;
+  readonly identity: Identity;
+  setPolicy(policy: Policy): void;
 }
 
 const PREFIX = prefixOf(TENANT);
@@ -56,7 +71,10 @@ export class ShardTenants implements AccountOwner {
   nodePolicy: Policy;
   readonly active = new Set<TenantAccount>();
   readonly tables: AdmissionTables;
-  private readonly shard: Shard;
+  readonly dispatcher: Dispatcher;
+  private readonly router: Router;
+  private readonly io: Io;
+  private readonly node: NodeSettings;
   report: TenantOptions['report'];
   private hooks: TenantHooks;
   private readonly errors: LimitedLog;
@@ -75,27 +93,33 @@ export class ShardTenants implements AccountOwner {
   private hasReported = false;
 
   constructor(
-    shard: Shard,
+    io: Io,
+    dispatcher: Dispatcher,
+    node: NodeSettings,
     keys: HashKeys,
     { hooks = {}, memory = admissionTablesMemory(1), report }: TenantOptions = {},
   ) {
-    this.shard = shard;
-    this.tables = new AdmissionTables(memory, shard.links.shard, keys);
+    const { router } = dispatcher;
+    this.io = io;
+    this.dispatcher = dispatcher;
+    this.router = router;
+    this.node = node;
+    this.tables = new AdmissionTables(memory, router.links.shard, keys);
     this.hooks = hooks;
     this.report = report;
     this.errors = new LimitedLog(
-      (fields, message) => shard.log.error(fields, message),
+      (fields, message) => io.log.error(fields, message),
       1,
-      () => shard.monotonicMs(),
+      () => io.turns.monotonicMs(),
     );
-    this.nodePolicy = nodePolicyOf(shard);
+    this.nodePolicy = nodePolicyOf(node);
     this.settingsVersion = hooks.tenants?.version;
     this.balancerVersion = hooks.balancer?.version;
-    this.periodStartMs = this.idleSearchAtMs = shard.monotonicMs();
+    this.periodStartMs = this.idleSearchAtMs = io.turns.monotonicMs();
   }
 
   nowMs(): number {
-    return this.shard.wallMs();
+    return this.io.turns.wallMs();
   }
 
   // -- Settings ----------------------------------------------------------------------------------------------
@@ -108,7 +132,7 @@ export class ShardTenants implements AccountOwner {
   accountOf(name: string): TenantAccount {
     let account = this.accounts.get(name);
     if (account === undefined) {
-      account = this.shard.router.tenant(name).account = new TenantAccount(name, this);
+      account = this.router.tenant(name).account = new TenantAccount(name, this);
       this.accounts.set(name, account);
       account.setOthers(this.unclaimed.get(name) ?? []);
       this.unclaimed.delete(name);
@@ -142,14 +166,16 @@ export class ShardTenants implements AccountOwner {
     }
   }
 
-  /** Takes the hooks of a reload, and the shard's new limits and features. */
-  reconfigure(hooks: TenantHooks = {}): void {
+  /** Takes the values of a reload. They are copied in place, so that they apply to open connections too. */
+  reconfigure(limits: Limits, features: Features, hooks: TenantHooks = {}): void {
+    Object.assign(this.node.limits, limits);
+    Object.assign(this.node.features, features);
     this.hooks = hooks;
     this.refreshAll();
   }
 
   private refreshAll(): void {
-    this.nodePolicy = nodePolicyOf(this.shard);
+    this.nodePolicy = nodePolicyOf(this.node);
     for (const account of this.accounts.values()) this.refresh(account);
   }
 
@@ -161,7 +187,7 @@ export class ShardTenants implements AccountOwner {
     account.provided = base;
     if (record === undefined && base === NO_SETTINGS) return account.setPolicy(this.nodePolicy);
     const settings = changeSettings(base, record ?? {}, true) as Settings;
-    account.setPolicy(policyOver(this.nodePolicy, settings, REFUSALS[record?.state ?? 'active']));
+    account.setPolicy(policyOver(this.node, settings, REFUSALS[record?.state ?? 'active']));
   }
 
   /** Returns the settings that the plugin gives a tenant, or undefined if it fails to. */
@@ -182,16 +208,15 @@ export class ShardTenants implements AccountOwner {
     return undefined;
   }
 
-  /** The local session of a bridge is never redirected, because it cannot follow. */
-  redirectionOf({ socket }: Connection, identity: Identity): Redirection | undefined {
-    return socket.bridge === undefined ? this.hooks.balancer?.redirect(identity) : undefined;
+  redirectionOf({ policy }: Connection, identity: Identity): Redirection | undefined {
+    return policy.rules.isScreened ? this.hooks.balancer?.redirect(identity) : undefined;
   }
 
   // -- Connections -------------------------------------------------------------------------------------------
 
-  /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. A bridge always gets in. */
+  /** Counts a connection for its tenant, unless the tenant has as many as its quota allows. */
   admit(connection: Connection, account: TenantAccount): boolean {
-    if (connection.socket.bridge === undefined && !account.admits(AMOUNT.CONNECTIONS)) return false;
+    if (connection.policy.rules.hasQuotas && !account.admits(AMOUNT.CONNECTIONS)) return false;
     account.add(AMOUNT.CONNECTIONS, 1);
     connection.account = account;
     connection.throttle = Throttle.of(connection, account);
@@ -207,11 +232,11 @@ export class ShardTenants implements AccountOwner {
   }
 
   /** Measures a session's connection, and applies any new settings. Returns whether it was closed. */
-  sweep(session: Session): boolean {
+  sweep(session: TenantSession): boolean {
     const { connection, identity } = session;
     const account = connection.account!;
     meter(connection, account);
-    if (connection.policy !== account.policy) this.renew(session, account);
+    if (tenantPolicyOf(connection.policy) !== account.policy) this.renew(session, account);
     const redirection =
       this.isRebalancing && connection.openSocket !== null && this.redirectionOf(connection, identity);
     if (redirection)
@@ -219,7 +244,7 @@ export class ShardTenants implements AccountOwner {
     return connection.openSocket === null;
   }
 
-  private renew(session: Session, account: TenantAccount): void {
+  private renew(session: TenantSession, account: TenantAccount): void {
     const { connection } = session;
     const { policy } = account;
     const mustReconnect = revokesAgreement(connection.policy, policy, connection.version);
@@ -227,7 +252,7 @@ export class ShardTenants implements AccountOwner {
       policy.refusal ?? (mustReconnect ? "the tenant's settings have changed; reconnect" : undefined);
     if (reason !== undefined) {
       const reasonCode = REASON.administrativeAction;
-      this.shard.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
+      this.io.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
       return connection.disconnect(
         reasonCode,
         reason,
@@ -272,7 +297,7 @@ export class ShardTenants implements AccountOwner {
 
   /** Frees the tenants that have neither a record nor any usage, and adds the resulting changes to `rows`. */
   private releaseIdle(nowMs: number, rows: UsageRow[]): void {
-    const { router } = this.shard;
+    const { router } = this;
     this.idleSearchAtMs = nowMs;
     router.forgetUnused();
     const idle = findIdleTenants(router, ({ name }) => {
@@ -305,17 +330,6 @@ export class ShardTenants implements AccountOwner {
     this.balancerVersion = balancerVersion;
     this.periodStartMs = nowMs;
   }
-}
-
-function nodePolicyOf({ limits, features, topicLimits }: Shard): Policy {
-  return {
-    limits,
-    features,
-    topicLimits,
-    queueLimits: undefined,
-    quotas: NO_SETTINGS.quotas,
-    refusal: undefined,
-  };
 }
 
 /** Counts a connection's traffic since the last call. */

@@ -4,9 +4,9 @@ import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
 import type { Admission } from '../../mqtt/connection/admission.js';
+import type { WillPolicy } from '../../mqtt/connection/connection.js';
 import { ListenerAccess } from '../../mqtt/connection/listener-access.js';
 import { ListenerSlots } from '../../mqtt/connection/listener-slots.js';
-import type { WillPolicy } from '../../mqtt/server/disconnect.js';
 import type { Shard } from '../../mqtt/shard.js';
 import type { TicketSecrets } from '../../transport/io/tls/tls-tickets.js';
 import type { Listener } from '../../transport/transport.js';
@@ -51,17 +51,17 @@ export class ListenerSet {
     const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
     const about = {
       slots,
-      onRejected: shard.notAdmitted,
-      handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.limits),
+      onRejected: shard.server.notAdmitted,
+      handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.io.limits),
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
     };
     try {
-      const listener = await openListener(settings, config, shared, shard.acceptorOf(access), about);
+      const listener = await openListener(settings, config, shared, shard.server.acceptorOf(access), about);
       access.port = listener.port;
       this.entries.set(name, { listener, access, slots, renewal: this.renewalOf(settings, listener) });
       return listener;
     } catch (error) {
-      shard.removeListener(access, 'keep-will');
+      shard.server.removeListener(access, 'keep-will');
       throw error;
     }
   }
@@ -84,7 +84,7 @@ export class ListenerSet {
       const settings = configured.get(name);
       if (settings === undefined) closing.push(this.retire(entry, willPolicy));
       else {
-        this.shard.replaceHooks(entry.access, auth.byListener.get(name)!);
+        this.shard.server.replaceHooks(entry.access, auth.byListener.get(name)!);
         applyLiveKeys(entry, settings);
       }
     }
@@ -95,7 +95,7 @@ export class ListenerSet {
     this.entries.delete(access.name);
     this.retiring.add(listener);
     renewal?.close();
-    this.shard.removeListener(access, willPolicy);
+    this.shard.server.removeListener(access, willPolicy);
     return listener.close();
   }
 

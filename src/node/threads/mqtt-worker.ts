@@ -20,10 +20,10 @@ import {
 } from '../../control/worker.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { Admission } from '../../mqtt/connection/admission.js';
-import type { ReadScope } from '../../mqtt/mqtt.js';
+import type { WillPolicy } from '../../mqtt/connection/connection.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
-import type { WillPolicy } from '../../mqtt/server/disconnect.js';
 import { Shard } from '../../mqtt/shard.js';
+import type { ReadScope } from '../../mqtt/thread/turns.js';
 import { THREAD_FEATURES } from '../../ops/thread-features.js';
 import { AsyncBell } from '../../rings/io/async-bell.js';
 import { TurnLoop } from '../../rings/io/loop.js';
@@ -262,9 +262,13 @@ class MqttWorker implements ThreadContext {
     main.on(PREPARE_RELOAD, config => this.prepareReload(config));
     main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
     main.on(REFUSING, isRefusing => {
-      this.shard.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
+      this.shard.server.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
       if (isRefusing)
-        this.shard.sendAway(REASON.useAnotherServer, 'another node is to serve this client', this.willPolicy);
+        this.shard.server.sendAway(
+          REASON.useAnotherServer,
+          'another node is to serve this client',
+          this.willPolicy,
+        );
     });
     for (const envelope of state) void main.receive(envelope);
     this.port.on('message', this.onControl);
@@ -331,7 +335,7 @@ class MqttWorker implements ThreadContext {
   }
 
   private readonly flushTurn = (): void => {
-    this.shard.monitor?.events?.flush();
+    this.shard.hooks.monitor?.events?.flush();
     this.shard.flushTurn();
     this.links?.linkSet.flush();
     this.shard.sweepAhead();
@@ -340,7 +344,7 @@ class MqttWorker implements ThreadContext {
 
   private readonly tick = (): void => {
     this.shard.tick();
-    this.shard.monitor?.tick();
+    this.shard.hooks.monitor?.tick();
     sampleRings(this.mesh, this.counters);
     const listeners = [...this.listeners.listeners, ...this.listeners.takeRetired()];
     this.watch.sample(listeners, this.counters, performance.now());
@@ -360,7 +364,11 @@ class MqttWorker implements ThreadContext {
       case 'gateway':
         return this.shard.router.setGateway(control.peer);
       case 'evicted':
-        this.shard.sendAway(REASON.serverShuttingDown, 'this node was evicted from its cluster', 'keep-will');
+        this.shard.server.sendAway(
+          REASON.serverShuttingDown,
+          'this node was evicted from its cluster',
+          'keep-will',
+        );
         return;
       case 'drain':
         this.drain().catch(this.fail);
@@ -397,7 +405,7 @@ class MqttWorker implements ThreadContext {
     const { limits, features, log } = config;
     this.config = config;
     this.auth = auth;
-    this.shard.intercept = auth.intercept;
+    this.shard.hooks.intercept = auth.intercept;
     this.shard.reconfigure(limits, features, auth.observer, auth.tenantHooks);
     for (const feature of this.features) feature.reload?.();
     this.admission.setLimits({ ...limits, connectionsMax: admission.connectionsMax });
@@ -413,7 +421,7 @@ class MqttWorker implements ThreadContext {
 
   private async drain(): Promise<void> {
     await this.listeners.stopAccepting();
-    this.shard.drain(this.willPolicy);
+    this.shard.server.drain(this.willPolicy);
     const polling = setInterval(() => {
       if (!this.shard.idle) return;
       clearInterval(polling);
@@ -424,7 +432,7 @@ class MqttWorker implements ThreadContext {
 
   async close(): Promise<void> {
     this.timer.close();
-    this.shard.groupMoves.close();
+    this.shard.sessions.memoryQueues.moves.close();
     this.main.close();
     for (const feature of this.features) await feature.close?.();
     await this.vitals.close();

@@ -130,7 +130,7 @@ export class BridgeRunner {
       openLocal: handler => openLocalStream(ownAcceptor(shard), local, handler),
       openRemote: (url, handler) => new RemoteStream({ name, settings, url }, handler),
       localFilters: () => [...(session()?.subscriptions.filters() ?? [])],
-      isBacklogged: () => session()?.inboxConsumer?.nextToSend !== undefined,
+      isBacklogged: () => session()?.storedQueue?.nextToSend !== undefined,
       readRetained: retainedReader(shard, tenant),
       onStateChanged: this.report,
     });

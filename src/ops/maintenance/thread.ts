@@ -15,9 +15,9 @@ export const maintenanceInThread: ThreadFeature = context => {
     // "Server moved" needs a Server Reference: without one, clients would give up an address that other nodes also serve.
     const hasMoved = isForGood && context.config.shutdown.serverReference !== undefined;
     reason = hasMoved ? REASON.serverMoved : REASON.useAnotherServer;
-    shard.redirectReason = isClosed ? reason : 0;
+    shard.server.redirectReason = isClosed ? reason : 0;
   });
   main.on(MOVE_CLIENTS, count => {
-    shard.sendAway(reason, 'another node is to serve this client', context.willPolicy, count);
+    shard.server.sendAway(reason, 'another node is to serve this client', context.willPolicy, count);
   });
 };

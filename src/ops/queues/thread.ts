@@ -1,7 +1,7 @@
 import { type AssignedQueue, QUEUE_ID_PREFIX, type Queue, type QueueStatus } from '../../contract/queues.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
-import type { QueueFilters } from '../../mqtt/subscriptions/queue-subscriptions.js';
+import type { QueueFilters } from '../../mqtt/session/queue-members.js';
 import type { ThreadQueues } from '../../queue/io/thread-queues.js';
 
 /** All queues that the node knows, each with its runner. */
@@ -14,7 +14,7 @@ export const queuesInThread: ThreadFeature = ({ main, shard, env }) => {
   let loading: Promise<ThreadQueues> | undefined;
   main.on(ASSIGNED_QUEUES, async assigned => {
     const queues = assigned.map(({ queue }) => queue);
-    shard.queues = filtersOf(queues);
+    shard.sessions.queues = filtersOf(queues);
     shard.dispatcher.taps.set('queues', queues.map(tapOf));
     loading ??= import('../../queue/io/thread-queues.js').then(
       loaded => new loaded.ThreadQueues(shard, env, report),

@@ -12,13 +12,13 @@ export const RECORDS_STATUS = threadMessage<RecordsStatus>('records-status');
 export const recordsInThread: ThreadFeature = context => {
   const { main, shard } = context;
   const clock = new SteadyClock(context.origin);
-  if (isClustered(context.config)) shard.recordsGate = new RecordsGate(() => clock.elapsedMs());
-  shard.willRights.hooksOf = listener => context.auth.byListener.get(listener);
-  shard.willRights.permitIssuer = () => context.auth.issuePermit;
+  if (isClustered(context.config)) shard.server.records.gate = new RecordsGate(() => clock.elapsedMs());
+  shard.sessions.willRights.hooksOf = listener => context.auth.byListener.get(listener);
+  shard.sessions.willRights.permitIssuer = () => context.auth.issuePermit;
   main.on(RECORD_CHANGES, changes => {
-    shard.bans.apply(changes);
+    shard.server.records.bans.apply(changes);
     shard.tenants.apply(changes);
     applyAccess(context.auth.stored, changes);
   });
-  main.on(RECORDS_STATUS, status => shard.recordsGate?.setStatus(status));
+  main.on(RECORDS_STATUS, status => shard.server.records.gate?.setStatus(status));
 };

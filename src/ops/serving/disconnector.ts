@@ -39,16 +39,16 @@ export class Disconnector {
 
   reportGap(endedAgoMs: number): void {
     const { shard } = this.context;
-    shard.readWallClock();
-    this.gapEndMs = shard.wallMs() - endedAgoMs;
+    shard.turns.readWallClock();
+    this.gapEndMs = shard.turns.wallMs() - endedAgoMs;
     this.begin();
   }
 
   private begin(): void {
     const { shard } = this.context;
     const share = NODE_CLIENTS_PER_TICK / shard.links.shards.length;
-    this.clientsPerTick = Math.ceil(Math.max(share, shard.connections.size / TICKS_MAX));
-    if (this.cursor === undefined) shard.atNextTick(this.step);
+    this.clientsPerTick = Math.ceil(Math.max(share, shard.server.connections.size / TICKS_MAX));
+    if (this.cursor === undefined) shard.turns.atNextTick(this.step);
     this.cursor = FIRST;
   }
 
@@ -67,24 +67,24 @@ export class Disconnector {
     }
     for (const session of chosen) this.disconnect(session);
     if (this.cursor === undefined) this.gapEndMs = 0;
-    else shard.atNextTick(this.step);
+    else shard.turns.atNextTick(this.step);
   };
 
-  private isUnserved({ connection, subscriptions, inboxConsumer, tenant, clientId }: Session): boolean {
+  private isUnserved({ connection, subscriptions, storedQueue, tenant, clientId }: Session): boolean {
     // A client inside this process has no other node to go to.
     if (connection.socket.bridge !== undefined || connection.socket.isProgram) return false;
     if (subscriptions.where(({ qos }) => qos > 0).length === 0) return false;
-    if (inboxConsumer === null) return connection.connectedAtMs < this.gapEndMs;
+    if (storedQueue === null) return connection.connectedAtMs < this.gapEndMs;
     const key = latin1(this.keys.client(tenant.name, clientId));
     return (
-      this.abandoned.get(inboxConsumer.store)?.some(({ start, end }) => start <= key && key < end) === true
+      this.abandoned.get(storedQueue.store)?.some(({ start, end }) => start <= key && key < end) === true
     );
   }
 
-  private disconnect({ connection, inboxConsumer }: Session): void {
+  private disconnect({ connection, storedQueue }: Session): void {
     const { shard, willPolicy } = this.context;
     const [label, reasonCode, reason] =
-      inboxConsumer === null
+      storedQueue === null
         ? [
             UNSERVED.GAP,
             REASON.serverBusy,

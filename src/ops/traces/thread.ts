@@ -12,9 +12,9 @@ export const tracesInThread: ThreadFeature = ({ main, shard, config }) => {
   });
   main.on(RUNNING_TRACES, traces => monitor.setTraces(traces));
   main.on(CLIENT_EVENTS, events => {
-    shard.beginTurn();
+    shard.turns.beginTurn();
     monitor.events?.publish(events);
-    shard.endTurn();
+    shard.turns.endTurn();
   });
   return { reload: () => monitor.attach() };
 };

@@ -46,17 +46,17 @@ export class ThreadQueues {
     this.report = report;
     this.self = shard.links.shards[shard.links.shard]!;
     this.members = new Members(shard, env, (queue, member, body) => this.toRunner(queue, member, body));
-    shard.queueMembers = this.members;
-    shard.onQueueFrame = (peer, reader) => {
+    shard.sessions.queueMembers = this.members;
+    shard.frames.onQueueFrame = (peer, reader) => {
       this.onFrame(peer, readQueueFrame(reader));
-      shard.endTurn();
+      shard.turns.endTurn();
     };
   }
 
   /** Replaces the list of all queues. A runner whose settings are the same as before continues. */
   assign(queues: readonly AssignedQueue[]): void {
     const { shard, runners } = this;
-    shard.beginTurn();
+    shard.turns.beginTurn();
     this.assigned = new Map(queues.map(one => [queueKey(one.queue), one]));
     const own = new Map([...this.assigned].filter(([, one]) => this.peerOf(one) === this.self));
     for (const [key, runner] of runners) {
@@ -84,10 +84,10 @@ export class ThreadQueues {
   }
 
   private readonly tick = (): void => {
-    this.shard.beginTurn();
+    this.shard.turns.beginTurn();
     for (const runner of this.runners.values()) runner.tick();
     this.members.tick();
-    this.shard.endTurn();
+    this.shard.turns.endTurn();
     if (++this.ticks % TICKS_PER_REPORT === 0 && this.runners.size > 0) this.reportAll();
   };
 
@@ -119,9 +119,9 @@ export class ThreadQueues {
   private readonly receiveLooped = (): void => {
     const reader = new ByteReader(this.looped.view());
     this.looped = new ByteWriter();
-    this.shard.beginTurn();
+    this.shard.turns.beginTurn();
     while (reader.remaining > 0) this.onFrame(this.self, readQueueFrame(reader));
-    this.shard.endTurn();
+    this.shard.turns.endTurn();
   };
 
   private onFrame(peer: number, frame: QueueFrame | undefined): void {

@@ -39,7 +39,7 @@ export async function startRig(settings: object) {
     authorizer: auth.authorizer,
     ...(auth.observer && { observer: auth.observer }),
   });
-  broker.shards[0]!.willRights.permitIssuer = () => auth.issuePermit;
+  broker.shards[0]!.sessions.willRights.permitIssuer = () => auth.issuePermit;
   onTestFinished(async () => {
     broker.close();
     await auth.close();

@@ -47,7 +47,7 @@ it('does not time out a queued client, and keeps the packets that it sends meanw
   await login('a', 'wrong');
   const queued = await login('b', 'right');
   sweep(broker.limits.connectTimeoutMs + 1);
-  expect(broker.shards[0]!.connections.size).toBe(1);
+  expect(broker.shards[0]!.server.connections.size).toBe(1);
   expect(queued.socket.paused).toBe(false);
   queued.send({ cmd: 'pingreq' });
   sweep(broker.limits.connectTimeoutMs + 1);

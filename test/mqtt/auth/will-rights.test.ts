@@ -16,7 +16,7 @@ const DENIED = DROPS + DROP.NOT_AUTHORIZED;
 
 function ban(rig: Rig, target: BanTarget): void {
   const text = JSON.stringify({ ...target, reason: '', by: '', atMs: 0 });
-  rig.broker.shards[0]!.bans.apply([[prefixOf(BAN) + banId(target), text]]);
+  rig.broker.shards[0]!.server.records.bans.apply([[prefixOf(BAN) + banId(target), text]]);
 }
 
 /** Lets the delay pass, and waits until the will has been published or dropped. */

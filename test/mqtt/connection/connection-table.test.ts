@@ -6,7 +6,7 @@ describe('the checks of many connections', () => {
     const broker = new Broker();
     const shard = broker.shards[0]!;
     const clients = Array.from({ length: 800 }, () => broker.socket());
-    const timedOut = () => clients.length - shard.connections.size;
+    const timedOut = () => clients.length - shard.server.connections.size;
     broker.monotonicMs += broker.limits.connectTimeoutMs + 1;
     shard.sweepAhead();
     expect(timedOut()).toBe(32);
@@ -19,7 +19,7 @@ describe('the checks of many connections', () => {
       expect(timedOut()).toBe(80 * tick + 64);
       shard.tick();
     }
-    expect(shard.connections.size).toBe(0);
+    expect(shard.server.connections.size).toBe(0);
     broker.close();
   });
 });

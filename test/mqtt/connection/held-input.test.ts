@@ -18,6 +18,9 @@ function heldFor({ broker, socket }: TestClient): number {
     shard.router,
     shard.router.tenant('default'),
     shard.tenants,
+    shard.io,
+    shard.sessions,
+    shard.server,
   );
 }
 

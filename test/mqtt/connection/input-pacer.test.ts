@@ -38,9 +38,9 @@ describe('a node that is short of memory', () => {
     press(PRESSURE.NO_READ_AHEAD);
     sendInParts(broker.connect(), 'a'.repeat(100_000));
     broker.pump();
-    expect([broker.shards[0]!.mayReadAhead, reader.payloads().length]).toEqual([false, 1]);
+    expect([broker.shards[0]!.io.pressure.mayReadAhead, reader.payloads().length]).toEqual([false, 1]);
     press(PRESSURE.NONE);
-    expect(broker.shards[0]!.mayReadAhead).toBe(true);
+    expect(broker.shards[0]!.io.pressure.mayReadAhead).toBe(true);
   });
 
   it('reads large messages in turns, each to its end', () => {

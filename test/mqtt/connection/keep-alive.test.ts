@@ -1,5 +1,5 @@
 import { afterEach, expect, it, vi } from 'vitest';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 
 let broker: Broker;
@@ -18,7 +18,7 @@ it.each([
     const client = broker.connect({ keepalive });
     const probe = vi.fn();
     Object.assign(client.socket, { probe });
-    Object.assign((client.socket.handler as Connection).access, { probesAllClients });
+    Object.assign((client.socket.handler as ClientConnection).access, { probesAllClients });
     broker.advance(4000);
     expect(probe).not.toHaveBeenCalled();
     broker.advance(2000);

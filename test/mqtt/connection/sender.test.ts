@@ -33,14 +33,15 @@ class Client extends Sink implements Receiver {
 }
 
 let outbox: Outbox;
+let nowMs: number;
 let sender: Sender;
 let counters: CounterBlock;
 
 beforeEach(() => {
   outbox = new Outbox(() => {});
   counters = new CounterBlock();
-  sender = new Sender(outbox, counters, new Drops(counters));
-  sender.nowMs = NOW_MS;
+  sender = new Sender(outbox, counters, new Drops(counters), { wallMs: () => nowMs });
+  nowMs = NOW_MS;
 });
 
 function message(topic: string, payload: string): Publication {
@@ -202,9 +203,9 @@ describe('sender', () => {
     const publication = message('t', 'x');
     publication.expirySeconds = 10;
     const client = new Client(5);
-    sender.nowMs = NOW_MS + 3999;
+    nowMs = NOW_MS + 3999;
     expect(sender.send(publication, client, 1, 1, 0, 0, null)).toBe(true);
-    sender.nowMs = NOW_MS + 10_000;
+    nowMs = NOW_MS + 10_000;
     expect(sender.send(publication, client, 1, 2, 0, 0, null)).toBe(false);
     expect(sender.send(publication, client, 1, 1, 1, 0, null)).toBe(true);
     outbox.flush();

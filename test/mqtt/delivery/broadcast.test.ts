@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, it } from 'vitest';
 import { QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { intern } from '../../../src/mqtt/retained/interned-bytes.js';
+import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { heldBytes } from '../../base/held-bytes.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
@@ -17,8 +17,8 @@ function fleet(count: number, options: Parameters<Broker['connect']>[0] = {}): T
 
 /** Returns the memory of the buffers in the devices' backlogs. */
 function backlogBytes(devices: readonly TestClient[]): number {
-  const backlogs = devices.map(({ socket }) => (socket.handler as Connection).backlog);
-  return heldBytes(backlogs, broker.shards[0]!.outbox.memory, ...devices.map(({ socket }) => socket));
+  const backlogs = devices.map(({ socket }) => (socket.handler as ClientConnection).backlog);
+  return heldBytes(backlogs, broker.shards[0]!.io.outbox.memory, ...devices.map(({ socket }) => socket));
 }
 
 function expectFirmware(devices: readonly TestClient[], count = 1): void {
@@ -88,7 +88,7 @@ describe('a fleet', () => {
       busy!.receive();
     }
     broker.advance(100);
-    const queue = (stalled!.socket.handler as Connection).session!.sendQueue!;
+    const queue = (stalled!.socket.handler as ClientConnection).session!.queue.waiting!;
     const held = heldBytes(Array.from({ length: 9 }, (_, at) => queue.at(at)!.publication));
     expect(broker.counter(QUEUE_BUDGET_BYTES)).toBeGreaterThan(held);
   });

@@ -30,7 +30,7 @@ describe('InflightOut', () => {
             window.release(id);
             model.delete(id);
           }
-          expect(window.count).toBe(model.size);
+          expect(window.inflightCount).toBe(model.size);
         }
         for (let id = 1; id <= 65_535; id += 97) expect(window.stateOf(id)).toBe(model.get(id) ?? 0);
         for (const [id, state] of model) expect(window.stateOf(id)).toBe(state);
@@ -52,7 +52,7 @@ describe('InflightOut', () => {
     expect(seen.has(stuck)).toBe(false);
     expect(last).toBeGreaterThan(0);
     expect(seen.size).toBeGreaterThan(50_000);
-    expect(window.count).toBe(1);
+    expect(window.inflightCount).toBe(1);
   });
 
   it('does not grow for one message that is never answered', () => {
@@ -69,7 +69,7 @@ describe('InflightOut', () => {
     const window = new InflightOut();
     let last = 0;
     for (let i = 0; i < 65_535; i++) last = window.takeNext(last, AWAITING.PUBREC);
-    expect(window.count).toBe(65_535);
+    expect(window.inflightCount).toBe(65_535);
     expect(() => window.takeNext(last, AWAITING.PUBREC)).toThrow('a packet id is free');
     expect(() => window.release(0)).toThrow();
   });

@@ -25,20 +25,22 @@ describe('the stored messages of a thread', () => {
     const texts = publish(broker, 't', 4, 20_000, qos);
     devices.push(broker.connect({ clientId: 'late', expiry: 1000, clean: false }));
     for (const one of devices) expect(one.receive()).toEqual(texts);
-    expect([broker.asked.get(OP.INBOX_READ), broker.shards[0].inboxConsumers.cache.bytes]).toEqual([4, 0]);
+    expect([broker.asked.get(OP.INBOX_READ), broker.shards[0].sessions.inboxQueues.cache.bytes]).toEqual([
+      4, 0,
+    ]);
     broker.close();
   });
 
   it('leave the memory near its limit, and still arrive in order', () => {
     const broker = new Broker();
     const [shard] = broker.shards;
-    const { cache } = shard.inboxConsumers;
+    const { cache } = shard.sessions.inboxQueues;
     const devices = [...'abcdefgh'].map(
       id => [device(broker, id, id, 1), publish(broker, id, 7, 60_000)] as const,
     );
     expect(heldBytes(cache, shard)).toBeGreaterThan(1.5 * 2 ** 20);
-    shard.mayReadAhead = false;
-    shard.inboxConsumers.tick();
+    shard.io.pressure.mayReadAhead = false;
+    shard.sessions.inboxQueues.tick();
     expect(heldBytes(cache.cached)).toBeLessThan(2 ** 20);
     devices.pop()![0].cut();
     for (const [one, texts] of devices) expect(one.receive()).toEqual(texts);

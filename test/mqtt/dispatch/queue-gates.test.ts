@@ -140,9 +140,9 @@ function openFullQueue(
 ): Members {
   broker = new Broker({ limits: { pendingPublishBytesMax: 1024, ...limits } });
   const [shard] = broker.shards;
-  shard.queues = new Map([['default', new Map([['crew', 't']])]]);
+  shard.sessions.queues = new Map([['default', new Map([['crew', 't']])]]);
   const members = new Members(shard, { random: randomFor('members') }, report);
-  shard.queueMembers = members;
+  shard.sessions.queueMembers = members;
   openWaitingOwner(broker, '$bridge/queue/crew', 'crew');
   send(broker.connect(), 'abc');
   return members;

@@ -258,7 +258,7 @@ describe('the backlog of a clean member', () => {
   it('keeps a stopping thread busy until it has moved', () => {
     const { a, there, receiveAll } = openBehind(3);
     there.isFull = true;
-    a.shards[0]!.drain('drop-will');
+    a.shards[0]!.server.drain('drop-will');
     a.advance(2000);
     expect(a.shards[0]!.idle).toBe(false);
     there.isFull = false;

@@ -190,7 +190,7 @@ it.each([
   subscriber.messages();
   const port = broker.mesh.mesh(1).port(2)!;
   const { framesOut, framesIn } = port;
-  const write = vi.spyOn(broker.shards[1]!.sender, 'send');
+  const write = vi.spyOn(broker.shards[1]!.io.sender, 'send');
   publisher.socket.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3])));
   broker.pump();
   expect([port.framesOut - framesOut, port.framesIn - framesIn]).toEqual(frames);

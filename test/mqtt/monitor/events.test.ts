@@ -28,7 +28,7 @@ const WEBHOOK = { webhook: { url: 'unused' } };
 
 it('is not attached to the shard by default', () => {
   open({});
-  expect(broker.shards[0].monitor).toBeNull();
+  expect(broker.shards[0].hooks.monitor).toBeNull();
 });
 
 it("reports a client's connection and subscriptions with the fields of EMQX", () => {

@@ -203,7 +203,7 @@ describe('a trace of a topic', () => {
     }
     monitor.setTraces([]);
     const [shard] = broker.shards;
-    expect([shard.monitor, shard.drops.monitor, shard.sender.monitor]).toEqual([null, null, null]);
+    expect([shard.hooks.monitor, shard.drops.monitor, shard.io.sender.monitor]).toEqual([null, null, null]);
   });
 
   it('matches as a subscription does', () => {

@@ -64,7 +64,7 @@ describe('the end of a publisher’s connection', () => {
   it('delays the stop of its node no longer than that', () => {
     const { a } = open();
     a.connect({ will: WILL });
-    a.shards[0].drain('keep-will');
+    a.shards[0].server.drain('keep-will');
     a.pump();
     expect(a.shards[0].idle).toBe(false);
     a.advance(800);
@@ -91,7 +91,7 @@ it('flushes the cluster through every thread of another node', { tags: 'long' },
   const { a, b, there, carry } = open();
   there.peers = [B];
   let isFlushed = false;
-  a.shards[0].flusher.cluster(() => (isFlushed = true));
+  a.shards[0].sessions.flusher.cluster(() => (isFlushed = true));
   b.hold(2);
   carry();
   expect(isFlushed).toBe(false);

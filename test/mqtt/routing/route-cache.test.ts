@@ -114,7 +114,7 @@ describe('the match thread', () => {
     broker.pump();
     broker.hold(broker.matchPeer);
     broker.monotonicMs += 2000;
-    broker.shards[0].beginTurn();
+    broker.shards[0].turns.beginTurn();
     broker.release(mqttPeer);
     broker.pump();
     expect([router().cache.size, reader.payloads()]).toEqual([1, []]);

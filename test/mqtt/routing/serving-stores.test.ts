@@ -35,7 +35,7 @@ function open() {
   };
   const tell = (writer: ByteWriter) => {
     onFrame(SIBLING, writer.bytes, 0, writer.length);
-    shard.endTurn();
+    shard.turns.endTurn();
     broker.pump();
   };
   const report = (...spans: Boundary[]) => {
@@ -47,7 +47,7 @@ function open() {
       const frame = held.shift()!;
       callIds.add(frame.readUInt32LE(1));
       send(broker.storePeer, frame, 0, frame.length);
-      shard.endTurn();
+      shard.turns.endTurn();
       broker.pump();
     }
   };

@@ -5,7 +5,7 @@ import { generate } from 'mqtt-packet';
 import { afterEach, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../../src/base/memory-pressure.js';
 import { DROP } from '../../../src/base/metrics.js';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import type { AnyPacket, Version } from '../fake-socket.js';
@@ -91,7 +91,7 @@ function open({ options, begin }: Pause, version: Version = 4, keepalive = 2) {
   device.publish('reading', 'first');
   watcher.publish('command', 'first');
   for (const client of [device, watcher]) expect(client.payloads()).toEqual(['first']);
-  const connection = device.socket.handler as Connection;
+  const connection = device.socket.handler as ClientConnection;
   const end = begin(device);
   broker.pump();
   expect(connection.isPaused).toBe(true);
@@ -140,7 +140,7 @@ describe.each(STALLING)('a client that waits for %s', (name, pause) => {
       expect(pings(device, 4)).toBe(4);
       // An MQTT 5 client gets the second command when it has acknowledged the first.
       expect(device.payloads()).toEqual(version === 5 ? ['b'] : []);
-      expect(connection.session!.inflightOut.countUnconfirmed()).toBe(version === 5 ? 1 : 0);
+      expect(connection.session!.queue.countUnconfirmed()).toBe(version === 5 ? 1 : 0);
       expect(connection.readAhead!.bytes).toBeLessThanOrEqual(KEPT_BYTES_MAX);
       if (ending === 'disconnects') device.disconnect();
       if (ending === 'closes' || ending === 'disconnects') device.cut();
@@ -243,7 +243,7 @@ describe('readings beyond the bound, behind a message for a full queue,', () => 
     flood(device);
     broker.advance(kind === 'a ping' ? 12_000 : 3000);
     if (kind === 'a ping') device.take('pingresp');
-    expect(connection.session!.inflightOut.count).toBe(0);
+    expect(connection.session!.queue.inflightCount).toBe(0);
     await finish(end);
     expect(outcome(watcher)).toEqual([3 + COUNT, COUNT - 3]);
   });
@@ -327,7 +327,7 @@ describe('a client that waits for a rate for longer than its keep-alive', () => 
     device.sendPublish('reading', 'a');
     device.disconnect();
     broker.advance(4000);
-    broker.shards[0].memoryPressure = PRESSURE.NO_BUFFERING;
+    broker.shards[0].io.pressure.memoryPressure = PRESSURE.NO_BUFFERING;
     broker.advance(1000);
     expect([connection.session, broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([null, 1]);
   });

@@ -263,7 +263,7 @@ describe('an orderly stop', () => {
     open();
     const device = broker.connect(options);
     device.publish('status', 'online', { qos: 1, retain: true });
-    broker.shards[0]!.drain('defer-will');
+    broker.shards[0]!.server.drain('defer-will');
     broker.pump();
     broker = broker.crashed();
     broker.pump();
@@ -282,8 +282,8 @@ describe('an orderly stop', () => {
     const [shard] = broker.shards;
     watcher.disconnect();
     broker.connect({ clientId, will: WILL });
-    const release = vi.spyOn(shard.clientIds, 'release');
-    shard.drain('defer-any-will');
+    const release = vi.spyOn(shard.sessions.clientIds, 'release');
+    shard.server.drain('defer-any-will');
     broker.pump();
     expect(release.mock.calls).toMatchObject([[{ defersWill }]]);
     expect(broker.counter(WILLS)).toBe(0);

@@ -2,15 +2,15 @@
 import { generate } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import { recipientOf } from '../../../src/contract/inbox-push.js';
-import type { Connection } from '../../../src/mqtt/connection/connection.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import { stateOfTenant } from '../../../src/mqtt/retained/tenant-state.js';
+import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 const ASSERTION = 'a message and its receiver have the same tenant';
-const sessionOf = ({ socket }: TestClient) => (socket.handler as Connection).session!;
+const sessionOf = ({ socket }: TestClient) => (socket.handler as ClientConnection).session!;
 
 function moveToOtherTenant(client: TestClient): void {
   const session = sessionOf(client);
@@ -23,7 +23,7 @@ function expectStopped(broker: Broker, reader: TestClient, act: () => unknown): 
     act();
     broker.pump();
   }).toThrow(ASSERTION);
-  for (const shard of broker.shards) shard.outbox.flush();
+  for (const shard of broker.shards) shard.io.outbox.flush();
   expect(reader.payloads()).toEqual([]);
 }
 
@@ -93,7 +93,7 @@ describe('a receiver of another tenant gets no message', () => {
     const broker = new Broker();
     const [publisher, reader] = [broker.connect(), broker.connect({ expiry: 100 })];
     reader.subscribe('t', { qos: 1 });
-    Object.assign(sessionOf(reader).inboxConsumer!, { recipient: recipientOf('other', reader.clientId) });
+    Object.assign(sessionOf(reader).storedQueue!, { recipient: recipientOf('other', reader.clientId) });
     publisher.publish('t', 'x', { qos: 1 });
     expect([reader.payloads(), reader.closed, publisher.closed]).toEqual([[], true, false]);
     expect(broker.errors.splice(0)).toHaveLength(1);

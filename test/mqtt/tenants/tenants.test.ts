@@ -253,7 +253,7 @@ describe('rates', () => {
     const publisher = broker.connect();
     broker.connect().subscribe('a/b');
     flood(publisher, 1);
-    const { sender } = broker.shards[0];
+    const { sender } = broker.shards[0].io;
     const { passThrough } = sender;
     const counts: number[] = [];
     sender.passThrough = (...args) => counts.push(args[0].count) > 0 && passThrough.apply(sender, args);
@@ -267,7 +267,7 @@ describe('rates', () => {
     for (const publisher of publishers) flood(publisher, 1_000);
     broker.advance(2_000);
     const read = () =>
-      broker.shards.flatMap(({ connections }) =>
+      broker.shards.flatMap(({ server: { connections } }) =>
         [1, 2].flatMap(id => connections.get(id)?.receivedQos0 ?? []),
       );
     const before = read();
@@ -459,7 +459,8 @@ describe('the local session of a bridge', () => {
   ])('is banned only by a ban for all tenants: %s', (tenant, reasonCode) => {
     start({});
     const ban = { kind: 'clientId', who: '$bridge/cloud', tenant, reason: '', by: 'key', atMs: 0 } as const;
-    for (const shard of broker.shards) shard.bans.apply([[prefixOf(BAN) + banId(ban), JSON.stringify(ban)]]);
+    for (const shard of broker.shards)
+      shard.server.records.bans.apply([[prefixOf(BAN) + banId(ban), JSON.stringify(ban)]]);
     expect(openBridge().connack.reasonCode).toBe(reasonCode);
   });
 });

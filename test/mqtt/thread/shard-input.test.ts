@@ -1,6 +1,7 @@
 import { generate, type Packet } from 'mqtt-packet';
 import { describe, expect, it } from 'vitest';
 import type { Connection } from '../../../src/mqtt/connection/connection.js';
+import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -9,7 +10,7 @@ const encode = (...packets: Packet[]) =>
 const message = (topic: string, payload: string): Packet => {
   return { cmd: 'publish', topic, payload, qos: 0, retain: false, dup: false };
 };
-const connectionOf = ({ socket }: TestClient) => socket.handler as Connection;
+const connectionOf = ({ socket }: TestClient) => socket.handler as ClientConnection;
 
 /** Opens a broker that calls `during` once, in the middle of the handling of the message "first". */
 function scene() {

@@ -110,7 +110,7 @@ export class StoreThread {
       isLone: false,
       tuning: { commitDelayMs: 0 },
       nowMs: env.clock.wallMs,
-      limits: { inbox: shard.limits, retain: { messagesMax: 1000, bytesMax: 1 << 26 } },
+      limits: { inbox: shard.io.limits, retain: { messagesMax: 1000, bytesMax: 1 << 26 } },
       hashKeys: keys,
       mqttPeers: [PEER.MQTT],
       matchPeer: PEER.MATCH,

@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
+import type { Limits } from '../../../src/config/limits.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { KIND_TOPIC, SERVICE } from '../../../src/kv/keys.js';
-import type { Limits } from '../../../src/mqtt/mqtt.js';
 import { keyOf } from '../../../src/ops/storage/ranges.js';
 import type { Authenticator } from '../../../src/plugin/plugin.js';
 import { topicKey } from '../../../src/retain/topic-key.js';

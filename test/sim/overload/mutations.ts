@@ -11,9 +11,9 @@ export const MUTATIONS: readonly Mutation[] = [
         'this.byPeer[peer]?.moveBacklog();',
         'this.byPeer[peer]?.moveBacklog(); this.byPeer[peer]?.reportDrain();',
       ),
-      edit('src/mqtt/connection/connection', 'this.shard.input.markResumed(this)', 'this.handleKeptInput()'),
+      edit('src/mqtt/connection/connection', 'this.turns.input.markResumed(this)', 'this.handleKeptInput()'),
       // Without the assertions, the clients themselves have to notice the fault.
-      edit('src/mqtt/connection/connection', 'this.shard.input.source === this', 'true'),
+      edit('src/mqtt/connection/connection', 'this.turns.input.source === this', 'true'),
     ],
   },
   {
@@ -21,7 +21,11 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'an UNSUBSCRIBE takes effect before the SUBSCRIBE that precedes it',
     scenario: 'overload-node',
     edits: [
-      edit('src/mqtt/subscriptions/subscribe', 'return this.session.pendingSubscribes > 0;', 'return false;'),
+      edit(
+        'src/mqtt/subscriptions/unsubscribe',
+        'return this.session.pendingSubscribes > 0;',
+        'return false;',
+      ),
     ],
   },
 ];

@@ -121,7 +121,7 @@ export class Front {
 
   #answer(from: number, frame: Buffer): void {
     this.#later.push(() => {
-      this.#shard.beginTurn();
+      this.#shard.turns.beginTurn();
       this.#shard.onFrame(from, frame, 0, frame.length);
     });
   }

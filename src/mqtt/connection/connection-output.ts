@@ -1,0 +1,195 @@
+import type { Log } from '../../base/env.js';
+import { PRESSURE } from '../../base/memory-pressure.js';
+import { BYTES_SENT, type CounterBlock, PACKETS_SENT } from '../../base/metrics.js';
+import { PINGRESP, type ProtocolVersion, PUBACK, REASON } from '../../codec/codec.js';
+import { ACK_BYTES_MAX, ACK_BYTES_MIN, encodeAck, PINGRESP_BYTES } from '../../codec/encoder.js';
+import type { NodeLimits } from '../../config/limits.js';
+import type { TopicLimits } from '../../topic/topic.js';
+import type { ClientSocket } from '../../transport/transport.js';
+import type { Drops } from '../message/drops.js';
+import type { Publication } from '../message/publication.js';
+import type { Backlog } from '../output/backlog.js';
+import type { Extent } from '../output/extent.js';
+import type { Outbox } from '../output/outbox.js';
+import type { Policy } from '../policy/policy.js';
+import type { Turns } from '../thread/turns.js';
+import type { Backpressure } from './backpressure.js';
+import type { ClientLog } from './client-log.js';
+import type { ConnectionSocket } from './connection-socket.js';
+import { ConnectionStats } from './connection-stats.js';
+import type { Receiver, Sender } from './sender.js';
+
+/** A plain acknowledgement has the bytes of this version in all versions. */
+const WITHOUT_REASON_CODES = 4;
+
+/** The parts that the connections of one thread share. */
+export interface Io {
+  readonly turns: Turns;
+  readonly outbox: Outbox;
+  readonly sender: Sender;
+  readonly pressure: Backpressure;
+  readonly limits: NodeLimits;
+  /** The node's bounds of a topic. A tenant may have lower ones. */
+  readonly topicLimits: TopicLimits;
+  readonly counters: CounterBlock;
+  readonly drops: Drops;
+  readonly log: Log;
+  readonly clientLog: ClientLog;
+}
+
+/** The output of one connection: what the client accepts, how much waits for it, and the writing of small packets. */
+export abstract class ConnectionOutput extends ConnectionStats implements Receiver {
+  readonly io: Io;
+  /** The same as `socket` while the connection is open, and null once it is closed. */
+  openSocket: ClientSocket | null;
+  readonly socket: ConnectionSocket;
+  tail: Extent | null = null;
+  lastPatch = 0;
+  backlog: Backlog | null = null;
+  version: ProtocolVersion = 4;
+  packetBytesMax = 0xffff_ffff;
+  aliases: Map<string, number> | null = null;
+  aliasMax = 0;
+  /** The settings in force: those of the node until the login, and then those of the tenant. */
+  policy: Policy;
+  /** True if a sender waits for this connection's output to drain. */
+  starved = false;
+
+  constructor(io: Io, socket: ConnectionSocket, policy: Policy) {
+    super();
+    this.io = io;
+    this.openSocket = this.socket = socket;
+    this.policy = policy;
+  }
+
+  abstract onWritable(): void;
+
+  get turns(): Turns {
+    return this.io.turns;
+  }
+
+  protected sendPingresp(): void {
+    this.countSent(PINGRESP, PINGRESP_BYTES.length);
+    this.io.outbox.append(this, PINGRESP_BYTES, 0, PINGRESP_BYTES.length);
+  }
+
+  private countSent(type: number, bytes: number, packets = 1): void {
+    const { values } = this.io.counters;
+    values[PACKETS_SENT + type]! += packets;
+    values[BYTES_SENT + type]! += bytes;
+    this.sentControl += packets;
+    this.sentBytes += bytes;
+  }
+
+  /** True if the connection is closed, its buffered output has reached the limit, or its tenant is over a rate. */
+  get isFull(): boolean {
+    return (
+      this.openSocket === null ||
+      this.waitingBytes >= this.bufferBytesMax ||
+      this.throttle?.holdsOutput === true
+    );
+  }
+
+  /**
+   * Sends a burst in its received bytes. Returns false if this client needs another encoding or lacks buffer space for
+   * all of it.
+   */
+  sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
+    const { sender } = this.io;
+    const waitingMax = this.bufferBytesMax - (burst.passEnd - burst.passStart);
+    if (this.backlog !== null && this.waitingBytes > waitingMax) this.io.outbox.hurry(this);
+    const hasCapacity = this.openSocket !== null && this.waitingBytes <= waitingMax;
+    // The rates of a QoS 1 burst were checked before it got its packet ids.
+    if (
+      this.throttle !== null &&
+      burst.qos === 0 &&
+      this.throttle.outputCapacity(burst.passEnd - burst.passStart) < burst.count
+    )
+      return false;
+    return hasCapacity && sender.passThrough(burst, this, this.version === 5, 0, ids);
+  }
+
+  /** Returns whether `sendBurst` would accept `bytes` bytes of packets like the given one. */
+  acceptsBurst({ passIsV5 }: Publication, bytes: number): boolean {
+    const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
+    return (
+      this.openSocket !== null &&
+      bytes <= capacity &&
+      passIsV5 === (this.version === 5) &&
+      this.aliases === null
+    );
+  }
+
+  /** Returns the bytes of output at which deliveries stop. */
+  private get bufferBytesMax(): number {
+    if (this.backlog?.isStopped && this.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) return 0;
+    return this.policy.limits.connectionBufferBytesMax;
+  }
+
+  /** Returns the memory that the unwritten output holds. */
+  protected get waitingBytes(): number {
+    return (this.backlog === null ? 0 : this.backlog.heldBytes) + (this.tail === null ? 0 : this.tail.total);
+  }
+
+  /** The bytes of earlier turns that the kernel has not taken. */
+  get unsentBytes(): number {
+    return this.backlog === null ? 0 : this.backlog.bytes + this.socket.pendingBytes;
+  }
+
+  /** The bytes that the kernel has taken, before any encryption and framing. */
+  get writtenBytes(): number {
+    return this.sentBytes - this.unsentBytes - (this.tail === null ? 0 : this.tail.total);
+  }
+
+  onBlocked(): void {
+    this.blockedAtMs = this.turns.wallMs();
+  }
+
+  onDrain(): void {
+    this.io.outbox.onDrain(this);
+  }
+
+  onCaughtUp(): void {
+    this.io.outbox.unsuspend(this);
+  }
+
+  sendAck(type: number, packetId: number, reasonCode: number): void {
+    if (this.openSocket === null) return;
+    const { acks } = this.io.sender;
+    const { version } = this;
+    const at = acks.reserve(ACK_BYTES_MAX);
+    const length = encodeAck(type, packetId, version === 5 ? reasonCode : 0, version, acks.buffer, at);
+    this.io.outbox.append(this, acks.buffer, at, at + length);
+    acks.giveBack(ACK_BYTES_MAX - length);
+    this.countSent(type, length);
+    this.io.sender.monitor?.ack(this, 'out', type, packetId, version === 5 ? reasonCode : 0);
+  }
+
+  /** Sends a PUBACK without a reason code for each message of a burst. */
+  acknowledgeBurst({ count, packetId, laterPacketIds }: Publication): void {
+    if (this.openSocket === null) return;
+    const { acks } = this.io.sender;
+    const start = acks.reserve(count * ACK_BYTES_MIN);
+    const { buffer } = acks;
+    let end = start;
+    for (let at = 0; at < count; at++)
+      end += encodeAck(
+        PUBACK,
+        at === 0 ? packetId : laterPacketIds![at - 1]!,
+        REASON.success,
+        WITHOUT_REASON_CODES,
+        buffer,
+        end,
+      );
+    this.io.outbox.append(this, buffer, start, end);
+    this.countSent(PUBACK, end - start, count);
+  }
+
+  /** Sends an encoded packet. Null, which stands for a packet too large for the client, sends nothing. */
+  sendPacket(type: number, bytes: Buffer | null): void {
+    if (bytes === null || this.openSocket === null) return;
+    this.io.outbox.append(this, bytes, 0, bytes.length);
+    this.countSent(type, bytes.length);
+    this.io.sender.monitor?.packetSent(this, type, bytes);
+  }
+}

@@ -1,0 +1,105 @@
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { OP, type Op, STATUS } from '../../contract/contract.js';
+import {
+  hasStoredFlags,
+  queueFlagsOf,
+  readNextSeq,
+  writeAttachment,
+  writeFindQueueEnd,
+  writeSetLimits,
+} from '../../contract/inbox.js';
+import { writeReleased } from '../../contract/inbox-messages.js';
+import { type StoredSubscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
+import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
+import { type Call, callback } from '../peers/caller.js';
+import { lossOf, type StoreLoss } from '../peers/store-loss.js';
+import type { QueueOwner } from './session-queue.js';
+
+/** The requests about a persistent session that concern no queued message (contract/inbox.ts). */
+
+/** A connection's hold on its stored session. */
+export interface Attachment {
+  readonly session: QueueOwner;
+  readonly store: number;
+  readonly attachment: number;
+}
+
+/** The end of the inbox's queue at one moment. */
+export interface QueueMark {
+  /** It is -1 if the inbox has not said where its queue ends. */
+  readonly lastSeq: number;
+  /** From this monotonic time on, a missing message is taken to have expired. Stores up to release 0.6.0 do not say so. */
+  readonly dueMs: number;
+}
+
+/**
+ * Stores subscriptions. `done` receives the sequence number of the first message that is queued under them, or infinity
+ * if the inbox does not say.
+ */
+export function storeSubscriptions(
+  to: Attachment,
+  subscriptions: readonly StoredSubscription[],
+  done: (firstSeq: number) => void,
+): void {
+  const call = orDisconnect(to, body => done((body && readNextSeq(body)) ?? Number.POSITIVE_INFINITY));
+  send(to, OP.INBOX_SUBSCRIBE, call, frame =>
+    writeSubscriptions(writeAttachment(frame, to.attachment), subscriptions),
+  );
+}
+
+/** Deletes subscriptions, and calls `done` when they are no longer in effect. */
+export function deleteSubscriptions(to: Attachment, filters: readonly string[], done: () => void): void {
+  send(to, OP.INBOX_UNSUBSCRIBE, orDisconnect(to, done), frame =>
+    writeFilters(writeAttachment(frame, to.attachment), filters),
+  );
+}
+
+/**
+ * Gives the session the queue limits of its policy, or takes them away if it has none. `onFlagsIgnored` is called if
+ * the range is too old for a part of them.
+ */
+export function setQueueLimits(to: Attachment, isStalled: boolean, onFlagsIgnored: () => void): void {
+  const limits = to.session.connection.policy.queueLimits;
+  const flags = queueFlagsOf(limits);
+  const call = orDisconnect(to, body => {
+    if (flags !== 0 && body !== undefined && !hasStoredFlags(body)) onFlagsIgnored();
+  });
+  send(to, OP.INBOX_SUBSCRIBE, call, frame => writeSetLimits(frame, to.attachment, limits, isStalled));
+}
+
+/** Asks where the queue ends. After a failure, the mark is already reached. */
+export function markQueueEnd(to: Attachment, done: (mark: QueueMark) => void): void {
+  const mark = (nextSeq = 0) =>
+    done({ lastSeq: nextSeq - 1, dueMs: to.session.turns.monotonicMs() + REPLY_TIMEOUT_MS });
+  const call = callback(
+    (status, body) => mark(status === STATUS.OK ? readNextSeq(body) : undefined),
+    () => mark(),
+  );
+  send(to, OP.INBOX_SUBSCRIBE, call, frame => writeFindQueueEnd(frame, to.attachment));
+}
+
+/** Deletes the store's record that the client has published a QoS 2 message with this id. */
+export function releaseReceived(
+  { session, store, attachment }: Attachment,
+  packetId: number,
+  done: (loss: StoreLoss | undefined) => void,
+): void {
+  const { caller } = session.router;
+  const call = callback(status => done(status === STATUS.OK ? undefined : lossOf(status)), done);
+  writeReleased(caller.begin(OP.INBOX_RELEASED, call), attachment, packetId);
+  caller.send(store);
+}
+
+function send({ session, store }: Attachment, op: Op, call: Call, write: (frame: ByteWriter) => void): void {
+  write(session.router.caller.begin(op, call));
+  session.router.caller.send(store);
+}
+
+/** Returns a call that runs `done` when the inbox has replied. If the inbox fails, the client is disconnected first. */
+function orDisconnect({ session }: Attachment, done: (body?: ByteReader) => void): Call {
+  const lost = (reason: StoreLoss) => {
+    session.onStoreLost(reason);
+    done();
+  };
+  return callback((status, body) => (status === STATUS.OK ? done(body) : lost(lossOf(status))), lost);
+}

@@ -1,0 +1,213 @@
+import { PUBACK, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
+import type { Identity } from '../../plugin/plugin.js';
+import type { Connection } from '../connection/connection.js';
+import type { Io } from '../connection/connection-output.js';
+import type { Dispatcher } from '../dispatch/dispatcher.js';
+import type { Drops } from '../message/drops.js';
+import type { LocalGroup } from '../message/local-group.js';
+import type { Publication } from '../message/publication.js';
+import type { StoreRoute } from '../message/source.js';
+import type { Subscriber } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
+import type { StoreLoss } from '../peers/store-loss.js';
+import type { Flusher } from '../publish/flusher.js';
+import { hasConnectedMember } from '../publish/group-probes.js';
+import type { Router } from '../routing/router.js';
+import type { Turns } from '../thread/turns.js';
+import { AWAITING, InflightOut } from './inflight-out.js';
+import type { ReadAcl } from './read-acl.js';
+import type { StoredDelivery, Verdict } from './stored-delivery.js';
+import type { SubscriptionSet } from './subscription-set.js';
+
+/** The session whose messages a queue sends. */
+export interface QueueOwner extends Subscriber {
+  readonly identity: Identity;
+  readonly connection: Connection;
+  readonly turns: Turns;
+  readonly io: Io;
+  readonly hooks: ThreadHooks;
+  readonly router: Router;
+  readonly dispatcher: Dispatcher;
+  readonly drops: Drops;
+  readonly flusher: Flusher;
+  readonly ended: boolean;
+  readonly queue: SessionQueue;
+  readonly subscriptions: SubscriptionSet;
+  readonly readAcl: ReadAcl | null;
+  readonly mayHaveOrphans: boolean;
+  readonly retainedFeed: RetainedFilter | null;
+  readonly outputOrder: OutputGate | null;
+  readonly prefetchMax: number;
+  /** True if a message may have another packet id at each delivery, which no client allows. */
+  readonly takesAnyPacketId: boolean;
+  canWrite(): boolean;
+  write(
+    publication: Publication,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+    ids: readonly number[] | null,
+  ): boolean;
+  resumeOrdered(): void;
+  onStoreLost(reason: StoreLoss): void;
+}
+
+/** Keeps a retained message from repeating or undoing a live one (retained/retained-feed.ts). */
+interface RetainedFilter {
+  readonly seen: { note(publication: Publication, ids: readonly number[] | null): void };
+  shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean;
+  shouldSendStored(
+    publication: Publication,
+    retain: number,
+    ids: readonly number[] | null,
+    seq: number,
+  ): boolean;
+}
+
+/** Holds live messages back until retained ones are sent (retained/output-order.ts). */
+interface OutputGate {
+  readonly held: {
+    readonly lastSeq: number;
+    take(publication: Publication, subscription: Subscription, qos: number): boolean;
+  };
+  judgeStored(delivery: StoredDelivery, publication: Publication): Verdict;
+}
+
+export function ownerOf({ subscriber }: Subscription): QueueOwner {
+  return subscriber as QueueOwner;
+}
+
+/**
+ * The QoS 1 and 2 messages on their way to a client. `MemoryQueue` keeps those of a transient session, and `InboxQueue`
+ * fetches those of a persistent one from the store. This class has what they share: the window of packet ids, and the
+ * state machine of the acknowledgements.
+ *
+ * | the id awaits | PUBACK | PUBREC | PUBCOMP |
+ * | --- | --- | --- | --- |
+ * | PUBACK | finished | error | error |
+ * | PUBREC | error | received, or finished if it has an error code | error |
+ * | STORED_PUBREC | error | ignored | error |
+ * | PUBCOMP | error | PUBREL again | finished |
+ * | NOTHING | ignored | PUBREL with an error code | ignored |
+ *
+ * A queue inherits its table of ids, so that an idle session needs no further object.
+ */
+export abstract class SessionQueue extends InflightOut {
+  readonly session: QueueOwner;
+  /** The most messages that may be in flight to the client [MQTT-3.3.4-9]. */
+  readonly inflightMax: number;
+  /** The id after which a queue in memory looks for a free one. A stored message brings its own id. */
+  lastPacketId = 0;
+  protected route: StoreRoute | null = null;
+
+  constructor(session: QueueOwner, inflightMax: number) {
+    super();
+    this.session = session;
+    this.inflightMax = inflightMax;
+  }
+
+  /** True if the queue is in the store, and so the session is persistent. */
+  abstract get isStored(): boolean;
+  /** The route that the session's own messages take to the store. */
+  abstract get storeRoute(): StoreRoute;
+  /** The number and the size of the messages that only this thread has. */
+  abstract get queuedCount(): number;
+  abstract get queuedBytes(): number;
+  /** The time of the oldest message that waits to be sent, if there is one. */
+  abstract get nextPublishedAtMs(): number | undefined;
+  protected abstract get isEmpty(): boolean;
+
+  /** True if the next QoS 1 or 2 message must wait for an acknowledgement. */
+  get isWindowFull(): boolean {
+    return this.inflightCount >= this.inflightMax;
+  }
+
+  /** Returns whether a message of this QoS could be sent to the client without waiting. */
+  canSendNow(qos: number): boolean {
+    const { session } = this;
+    return !session.ended && session.canWrite() && (qos === 0 || (!this.isWindowFull && this.isEmpty));
+  }
+
+  /** Returns whether a message could wait behind `heldCount` others, and leave half of the limits to new messages. */
+  abstract hasSpareCapacity(costBytes: number, heldCount: number): boolean;
+
+  // -- messages ----------------------------------------------------------------------------------------------
+
+  /**
+   * Sends a live message at QoS 1 or 2, or queues it. Returns false if a full queue has dropped it. A stored queue
+   * ignores the call, because the store gives it the same message.
+   */
+  abstract offer(publication: Publication, subscription: Subscription, qos: number): boolean;
+  /** Sends a QoS 1 burst in one piece. Returns false if its messages must be offered one by one. */
+  abstract offerBurst(burst: Publication): boolean;
+  /** Sends waiting messages as far as the window and the socket allow. */
+  abstract pump(): void;
+
+  /** Continues all output after a packet id has become free, or the socket has drained. */
+  resume(): void {
+    if (this.session.ended) return;
+    this.pump();
+    this.session.resumeOrdered();
+  }
+
+  /** Takes a packet id for a QoS 1 message that bypasses the queue. `draw` gives a number that varies the id. */
+  abstract takeSpareId(draw: () => number): number;
+
+  /** Gives up the messages of a session that has ended. */
+  abstract close(): void;
+
+  // -- acknowledgements --------------------------------------------------------------------------------------
+
+  /** Handles PUBACK, PUBREC and PUBCOMP. */
+  onAck(type: number, packetId: number, reasonCode: number): void {
+    const state = this.stateOf(packetId);
+    const awaited = type === PUBACK ? AWAITING.PUBACK : type === PUBREC ? AWAITING.PUBREC : AWAITING.PUBCOMP;
+    if (state !== awaited) this.onUnexpected(type, packetId, reasonCode, state);
+    else if (type === PUBREC && reasonCode < 0x80) this.onReceived(packetId);
+    else this.onFinished(packetId, type);
+  }
+
+  private onUnexpected(type: number, packetId: number, reasonCode: number, state: number): void {
+    const { connection } = this.session;
+    if (state === AWAITING.NOTHING) {
+      if (type === PUBREC && reasonCode < 0x80)
+        connection.sendAck(PUBREL, packetId, REASON.packetIdentifierNotFound);
+    } else if (type !== PUBREC || state === AWAITING.PUBACK) {
+      const reason = 'the acknowledgement has the wrong type for its packet identifier';
+      connection.fail(REASON.protocolError, 'MQTT-4.13.1-1', reason);
+    } else if (state === AWAITING.PUBCOMP) connection.sendAck(PUBREL, packetId, REASON.success);
+  }
+
+  /** Records that the client has received a QoS 2 message, and then calls `sendPubrel`. */
+  protected abstract onReceived(packetId: number): void;
+  /** Frees the id of a message for which the last acknowledgement, of this type, has arrived. */
+  protected abstract onFinished(packetId: number, type: number): void;
+
+  protected sendPubrel(packetId: number): void {
+    this.advance(packetId, AWAITING.PUBCOMP);
+    this.session.connection.sendAck(PUBREL, packetId, REASON.success);
+  }
+
+  // -- shared groups -----------------------------------------------------------------------------------------
+
+  /**
+   * Gives the unsent messages of a shared group that the session has left to the other members. If none is connected,
+   * the session still gets them (MQTT 5, 3.10.4), so a last member can drain its queue.
+   */
+  leaveGroup(group: LocalGroup): void {
+    const { session } = this;
+    if (session.ended || (!this.isStored && this.isEmpty)) return;
+    hasConnectedMember(session.router, session.tenant, group.key, has => {
+      if (has && !session.ended && session.subscriptions.get(group.key) === undefined)
+        this.returnUnsent(group);
+    });
+  }
+
+  protected abstract returnUnsent(group: LocalGroup): void;
+  /** Offers the oldest unsent messages of the group `key` to its idle members. */
+  abstract yieldToIdle(key: string, done: () => void): void;
+  /** Gives the QoS 1 messages in flight back to their groups, because the client has left. The store does so by itself. */
+  abstract returnInFlight(): void;
+}

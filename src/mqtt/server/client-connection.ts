@@ -1,0 +1,259 @@
+import { DISCONNECTS, ENDED_BY, VIOLATION, VIOLATIONS } from '../../base/metrics.js';
+import {
+  AUTH,
+  CONNECT,
+  type ControlPacket,
+  DISCONNECT,
+  PINGREQ,
+  PUBACK,
+  PUBLISH,
+  PUBREL,
+  pointsElsewhere,
+  REASON,
+  SUBSCRIBE,
+  UNSUBSCRIBE,
+  type Violation,
+} from '../../codec/codec.js';
+import { encodeDisconnect } from '../../codec/encoder.js';
+import type { PublishView } from '../../codec/publish-view.js';
+import type { Identity } from '../../plugin/plugin.js';
+import type { ClientSocket, CloseCause } from '../../transport/transport.js';
+import { continueAuthentication } from '../auth/authentication.js';
+import type { ClientName } from '../connection/client-log.js';
+import { Connection, PAUSE, type WillPolicy } from '../connection/connection.js';
+import type { ListenerAccess } from '../connection/listener-access.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
+import { respondInOrder } from '../retained/output-order.js';
+import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
+import type { Session } from '../session/session.js';
+import type { Sessions } from '../session/sessions.js';
+import { Subscribing } from '../subscriptions/subscribe.js';
+import { subscribeAtOnce } from '../subscriptions/subscribe-at-once.js';
+import { Unsubscribing } from '../subscriptions/unsubscribe.js';
+import { Connect } from './connect.js';
+import { endSession, onDisconnect } from './disconnect.js';
+import { ReadAhead } from './read-ahead.js';
+import { reauthenticate } from './reauthentication.js';
+import type { Server } from './server.js';
+
+const STRANGER: ClientName = { tenant: undefined, clientId: undefined, user: undefined };
+
+const PACKET_TYPE = {
+  connect: CONNECT,
+  'unsupported-version': CONNECT,
+  subscribe: SUBSCRIBE,
+  unsubscribe: UNSUBSCRIBE,
+  disconnect: DISCONNECT,
+  auth: AUTH,
+} as const;
+
+function violationOf(reasonCode: number): number {
+  return VIOLATION_BY_REASON.get(reasonCode) ?? VIOLATION.PROTOCOL_ERROR;
+}
+
+const VIOLATION_BY_REASON = new Map<number, number>([
+  [REASON.malformedPacket, VIOLATION.MALFORMED],
+  [REASON.packetTooLarge, VIOLATION.PACKET_TOO_LARGE],
+  [REASON.receiveMaximumExceeded, VIOLATION.RECEIVE_MAXIMUM],
+  [REASON.topicNameInvalid, VIOLATION.TOPIC_INVALID],
+  [REASON.topicAliasInvalid, VIOLATION.TOPIC_ALIAS],
+  [REASON.keepAliveTimeout, VIOLATION.KEEP_ALIVE],
+  [REASON.unsupportedProtocolVersion, VIOLATION.UNSUPPORTED_VERSION],
+  [REASON.qosNotSupported, VIOLATION.QOS_NOT_SUPPORTED],
+  [REASON.retainNotSupported, VIOLATION.RETAIN_NOT_SUPPORTED],
+]);
+
+/** The protocol of one connection. It enforces that CONNECT comes first, and hands each packet to its handler. */
+export class ClientConnection extends Connection {
+  declare readAhead: ReadAhead | null;
+  readonly server: Server;
+  /** The handshake until CONNACK, and the session from then on. Both are null once the connection is closed. */
+  connect: Connect | null = null;
+  session: Session | null = null;
+
+  constructor(server: Server, socket: ClientSocket, id: number, access: ListenerAccess) {
+    super(server.sessions.io, socket, id, access, server.sessions.tenants.nodePolicy);
+    this.server = server;
+  }
+
+  get sessions(): Sessions {
+    return this.server.sessions;
+  }
+
+  get hooks(): ThreadHooks {
+    return this.sessions.hooks;
+  }
+
+  get identity(): Identity | null {
+    return this.session === null ? null : this.session.identity;
+  }
+
+  get client(): ClientName {
+    return this.session?.identity ?? this.connect?.client ?? STRANGER;
+  }
+
+  // -- packets -----------------------------------------------------------------------------------------------
+
+  onPublish(view: PublishView): void {
+    this.countReceived(PUBLISH);
+    this.countMessagesReceived(view.qos, 1);
+    if (this.session === null) return this.failAsEarly();
+    if (this.throttle !== null) this.throttle.received(1, this.decoder.packetBytes);
+    if (this.access.hasAsyncAcl) decidePublish(this.session, view);
+    else receivePublish(this.session, view, true);
+  }
+
+  onAck(type: number, packetId: number, reasonCode: number): void {
+    this.countReceived(type);
+    this.hooks.monitor?.ack(this, 'in', type, packetId, reasonCode);
+    if (this.session === null) return this.failAsEarly();
+    if (type === PUBREL) receivePubrel(this.session, packetId);
+    else if (type !== PUBACK || !this.sessions.queueMembers?.onPuback(this.session, packetId, reasonCode))
+      this.session.queue.onAck(type, packetId, reasonCode);
+  }
+
+  onPingreq(): void {
+    this.countReceived(PINGREQ);
+    if (this.session === null) return this.failAsEarly();
+    this.hooks.monitor?.ping(this);
+    if (this.session.outputOrder === null) this.sendPingresp();
+    else respondInOrder(this.session, () => this.sendPingresp());
+  }
+
+  onPacket(packet: ControlPacket): void {
+    const { session } = this;
+    this.countReceived(PACKET_TYPE[packet.kind]);
+    this.hooks.monitor?.packetReceived(this, packet);
+    if (packet.kind === 'connect' || packet.kind === 'unsupported-version') {
+      this.connect = new Connect(this);
+      this.pauseForConnect();
+      this.connect.begin(packet);
+    } else if (session === null) {
+      if (packet.kind === 'auth' && this.connect !== null) continueAuthentication(this.connect, packet);
+      else if (packet.kind === 'disconnect') this.close();
+      else this.failAsEarly();
+    } else if (packet.kind === 'subscribe') {
+      this.sessions.queueMembers?.onSubscribing(session, packet.subscriptions);
+      if (!subscribeAtOnce(session, packet))
+        session.onControl(new Subscribing(session, packet, this.decoder.packetBytes));
+    } else if (packet.kind === 'unsubscribe')
+      session.onControl(new Unsubscribing(session, packet, this.decoder.packetBytes));
+    else if (packet.kind === 'disconnect') onDisconnect(session, packet, this.server.disconnects);
+    else reauthenticate(session, packet);
+  }
+
+  private failAsEarly(): void {
+    this.fail(REASON.protocolError, 'MQTT-3.1.0-1', 'the session is not open yet');
+  }
+
+  onViolation(violation: Violation): void {
+    const { version } = this.decoder;
+    if (this.session === null && this.connect === null && version !== 0) {
+      // The decoder has read enough of a CONNECT to know the version, so the refusal can be a CONNACK.
+      this.version = version;
+      this.connect = new Connect(this);
+    }
+    this.fail(violation.reasonCode, violation.clause, violation.reason);
+  }
+
+  /** Hears a client whose socket has not been read for a while. Call it about once a second. */
+  checkPause(session: Session, nowMs: number): void {
+    // The pacer's turns never stop, and reading ahead would take the memory that it protects.
+    if ((this.pauseReasons & PAUSE.MEMORY) === 0) {
+      this.readAhead ??= new ReadAhead(session, this.decoder);
+      // A closed socket reports no drain.
+      if (this.readAhead.isClosed) this.resume(PAUSE.OUTPUT);
+      this.readAhead?.check(nowMs);
+      this.afterInput();
+    }
+    this.lastReceivedMs = nowMs;
+  }
+
+  resumeSending(): void {
+    this.session?.queue.resume();
+  }
+
+  // -- closing -----------------------------------------------------------------------------------------------
+
+  fail(reasonCode: number, clause: string, reason: string, willPolicy: WillPolicy = 'keep-will'): void {
+    if (this.openSocket === null) return;
+    this.io.counters.values[VIOLATIONS + violationOf(reasonCode)]! += 1;
+    if (this.session === null && this.connect !== null)
+      return this.connect.refuse(reasonCode, reason, clause);
+    this.io.clientLog.rejected(this, { reasonCode, clause }, reason);
+    this.disconnect(reasonCode, reason, willPolicy);
+  }
+
+  disconnect(
+    reasonCode: number,
+    reason: string,
+    willPolicy: WillPolicy,
+    by: number = ENDED_BY.SERVER,
+    otherServer = this.server.serverReference,
+  ): void {
+    if (this.openSocket === null) return;
+    this.server.disconnects.ended(this, by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, reason);
+    if (this.version === 5 && this.session !== null) {
+      const reasonString = this.wantsProblems ? reason : undefined;
+      const serverReference = pointsElsewhere(reasonCode) ? otherServer : undefined;
+      const disconnect = { reasonCode, reasonString, serverReference };
+      this.sendPacket(DISCONNECT, encodeDisconnect(5, disconnect, this.packetBytesMax));
+    }
+    this.io.counters.values[DISCONNECTS + by]! += 1;
+    this.close(willPolicy);
+  }
+
+  close(willPolicy: WillPolicy = 'keep-will', afterDetach = false): void {
+    const { openSocket: socket } = this;
+    if (socket === null) return;
+    const { outbox } = this.io;
+    const { closing: closingSessions } = this.sessions;
+    outbox.flushOne(this);
+    this.onClosed(willPolicy);
+    if (afterDetach) closingSessions.whenGone(this.id, () => outbox.end(this, socket, this.sentDisconnect));
+    else outbox.end(this, socket, this.sentDisconnect);
+  }
+
+  onClose(cause: CloseCause | undefined): void {
+    this.io.outbox.discard(this);
+    if (this.openSocket === null) return;
+    // A failed write reports the close of a socket that is not being read.
+    if (this.waitsOnlyForRate && this.decoder.holds)
+      this.readAhead ??= new ReadAhead(this.session!, this.decoder);
+    if (this.readAhead !== null) return this.readAhead.onClose(cause);
+    this.server.disconnects.closed(this, cause);
+    this.io.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
+    this.onClosed('keep-will');
+    this.turns.endTurn();
+  }
+
+  private onClosed(willPolicy: WillPolicy): void {
+    this.openSocket = null;
+    this.stopped = true;
+    this.decoder.close();
+    const discardsWill = this.readAhead?.discardsWill === true;
+    this.readAhead?.discard();
+    this.hooks.monitor?.closed(this);
+    const { session, connect } = this;
+    if (session !== null) this.io.clientLog.lifecycle(this, 'a client is disconnected');
+    this.session = null;
+    this.connect = null;
+    this.server.connections.remove(this);
+    this.sessions.tenants.release(this);
+    if (session !== null) {
+      // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
+      if (session.queue.isStored) session.beginSteps();
+      endSession(session, discardsWill ? 'drop-will' : willPolicy);
+      this.hooks.observer?.disconnected?.(session.identity, this.ending);
+    } else connect?.abandon();
+  }
+
+  /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */
+  onConnectTimeout(): void {
+    this.io.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
+    const reason = 'no session was opened within limits.connectTimeoutMs';
+    this.io.clientLog.rejected(this, {}, reason);
+    this.server.disconnects.ended(this, 'server', undefined, reason);
+    this.close();
+  }
+}

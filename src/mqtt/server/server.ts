@@ -1,0 +1,180 @@
+import type { Access } from '../../auth/auth.js';
+import type { Env } from '../../base/env.js';
+import { REASON } from '../../codec/codec.js';
+import type { Limits } from '../../config/limits.js';
+import type { Accept, OnRejected } from '../../transport/transport.js';
+import type { LoginRecords } from '../auth/ban-check.js';
+import type { WillPolicy } from '../connection/connection.js';
+import type { Io } from '../connection/connection-output.js';
+import { ConnectionTable, type Sweeper } from '../connection/connection-table.js';
+import { DisconnectLog } from '../connection/disconnect-log.js';
+import { KeepAlive } from '../connection/keep-alive.js';
+import type { ListenerAccess } from '../connection/listener-access.js';
+import type { Sessions } from '../session/sessions.js';
+import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
+import type { Turns } from '../thread/turns.js';
+import { ClientConnection } from './client-connection.js';
+
+/** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
+const SLOW_CONNECT_MS = 500;
+
+/** A paused connection reads ahead once its socket has not been read for this long. */
+const LONG_PAUSE_MS = 500;
+
+export interface ServerOptions {
+  readonly env: Env;
+  readonly limits: Limits;
+  /** The Server Reference given to clients that are redirected (MQTT 5, 3.14.2.2.5). */
+  readonly serverReference?: string | undefined;
+  /** Counts a CONNECT against the node's rate limit. Returns false if the limit is reached. */
+  readonly takeConnect: () => boolean;
+}
+
+/** Accepts the connections of one thread, checks their time-outs and their rights, and ends them. */
+export class Server implements Sweeper<ClientConnection> {
+  /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
+  redirectReason = 0;
+  draining = false;
+  readonly serverReference: string | undefined;
+  readonly takeConnect: () => boolean;
+  readonly sessions: Sessions;
+  readonly records: LoginRecords;
+  readonly connections: ConnectionTable<ClientConnection>;
+  readonly disconnects: DisconnectLog;
+  private readonly io: Io;
+  private readonly turns: Turns;
+  private readonly random: Env['random'];
+  private readonly listeners = new Set<ListenerAccess>();
+  private readonly keepAlive = new KeepAlive();
+  private checksBans = false;
+
+  constructor(options: ServerOptions, sessions: Sessions, records: LoginRecords) {
+    this.serverReference = options.serverReference;
+    this.takeConnect = options.takeConnect;
+    this.random = options.env.random;
+    this.sessions = sessions;
+    this.records = records;
+    this.io = sessions.io;
+    this.turns = sessions.turns;
+    this.connections = new ConnectionTable(this.io.counters, this);
+    this.disconnects = new DisconnectLog(options.limits);
+  }
+
+  /** Returns the function that accepts the connections of a listener. */
+  acceptorOf(access: ListenerAccess): Accept {
+    this.listeners.add(access);
+    return socket => {
+      const connection = new ClientConnection(this, socket, this.connections.nextId(), access);
+      this.connections.add(connection);
+      // A TLS or WebSocket handshake may end after its listener has closed.
+      if (this.draining || !this.listeners.has(access)) connection.close();
+      return connection;
+    };
+  }
+
+  /** Gives a listener the hooks of a reload. Its clients are checked at once, so that none acts without a valid login. */
+  replaceHooks(access: ListenerAccess, hooks: Access): void {
+    if (access.versions.hooks === hooks) return;
+    access.use(hooks);
+    this.turns.beginTurn();
+    for (const { session } of this.connections.of(access))
+      if (session !== null && !session.ended) recheck(session, access.versions);
+    this.turns.endTurn();
+  }
+
+  /** Disconnects the clients of a listener that a reload has removed. */
+  removeListener(access: ListenerAccess, willPolicy: WillPolicy): void {
+    this.listeners.delete(access);
+    this.turns.beginTurn();
+    for (const connection of this.connections.of(access))
+      connection.disconnect(REASON.serverShuttingDown, 'the listener is closed', willPolicy);
+    this.turns.endTurn();
+  }
+
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {
+    this.io.clientLog.notAdmitted(remoteAddress, remotePort, reason);
+    this.sessions.hooks.monitor?.notAdmitted(remoteAddress ?? '', reason);
+  };
+
+  assignClientId(): string {
+    let id = 'shoal-';
+    for (let i = 0; i < 4; i++) id += this.random.u32().toString(36).padStart(7, '0');
+    return id;
+  }
+
+  /**
+   * Closes all connections. MQTT 5 clients get reason code 0x8B, or a redirection if a Server Reference is configured.
+   */
+  drain(willPolicy: WillPolicy): void {
+    if (this.draining) return;
+    this.draining = true;
+    const isPointed = this.serverReference !== undefined;
+    const reason = isPointed ? REASON.useAnotherServer : REASON.serverShuttingDown;
+    this.sendAway(reason, 'the server shuts down', willPolicy);
+  }
+
+  /** Disconnects the `countMax` oldest clients that have a session, or every connection if `countMax` is left out. */
+  sendAway(reasonCode: number, reason: string, willPolicy: WillPolicy, countMax?: number): void {
+    this.connections.disconnectOldest(reasonCode, reason, willPolicy, countMax);
+    this.turns.endTurn();
+  }
+
+  // -- checks ------------------------------------------------------------------------------------------------
+
+  /** Checks a tenth of the connections, and returns the number of that part. */
+  tick(nowMs: number): number {
+    for (const access of this.listeners) access.refresh();
+    return this.connections.finishPart(nowMs);
+  }
+
+  beginPart(): void {
+    this.checksBans = this.records.bans.takeSweep();
+  }
+
+  /** Checks a connection's time-outs and permissions. */
+  check(connection: ClientConnection, nowMs: number): void {
+    const { limits } = this.io;
+    const { tenants } = this.sessions;
+    if (this.checksBans && this.closeIfBanned(connection)) return;
+    const silentMs = nowMs - connection.lastReceivedMs;
+    const { session } = connection;
+    if (session !== null && (closeIfExpired(session) || tenants.sweep(session))) return;
+    session?.retainedFeed?.pump();
+    session?.compactPending();
+    const { versions } = connection.access;
+    if (session !== null && session.authVersions !== versions) recheck(session, versions);
+    if (session === null) {
+      const isQueued = connection.connect?.waiter.cancel !== undefined;
+      if (connection.stopped && (isQueued || silentMs > SLOW_CONNECT_MS)) connection.watchForClose();
+      // The wait for a password check does not count against the client.
+      if (isQueued) connection.lastReceivedMs = nowMs;
+      else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
+    } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
+      this.turns.input.handle(connection, () => connection.checkPause(session, nowMs));
+    else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
+      connection.onKeepAliveTimeout();
+  }
+
+  /** Refuses or disconnects a client if it is banned, and returns whether it was. A banned client's will is dropped. */
+  closeIfBanned(connection: ClientConnection): boolean {
+    const { bans } = this.records;
+    if (bans.isEmpty) return false;
+    const { socket, policy, session, connect } = connection;
+    const client = session?.identity ?? connect?.banCandidate;
+    if (client === undefined) return false;
+    const tenant = policy.rules.hasTenantBans ? client.tenant : undefined;
+    const reason = bans.reasonAgainst(
+      { ...client, tenant, address: socket.remoteAddress },
+      this.turns.wallMs(),
+    );
+    if (reason === undefined) return false;
+    if (session === null) connect?.refuse(REASON.banned, reason);
+    else {
+      // DISCONNECT has no reason code for a ban (3.14.2.1).
+      const reasonCode = REASON.administrativeAction;
+      this.io.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
+      connection.disconnect(reasonCode, reason, 'drop-will');
+    }
+    return true;
+  }
+}

@@ -1,0 +1,52 @@
+import { PUBACK, PUBREC, REASON } from '../../codec/codec.js';
+import { encodeExplainedAck } from '../../codec/encoder.js';
+import type { Connection } from '../connection/connection.js';
+import type { Publication } from '../message/publication.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
+import type { InflightIn } from './inflight-in.js';
+
+/** Acknowledges a client's messages when they are finished. */
+
+interface Acknowledging {
+  readonly connection: Connection;
+  readonly hooks: ThreadHooks;
+  readonly inflightIn: InflightIn | null;
+}
+
+/** Sends PUBACK or PUBREC for a finished publication, or closes the connection if a store failed to take it. */
+export function acknowledgePublish(session: Acknowledging, publication: Publication): void {
+  const { failure } = publication;
+  if (publication.mustBeResent) {
+    session.connection.fail(REASON.implementationSpecificError, '4.13', 'the message could not be stored');
+    return;
+  }
+  const isV5 = session.connection.version === 5;
+  let reasonCode = isV5 && failure !== null ? failure.reasonCode! : 0;
+  if (isV5 && failure === null && publication.receivers === 0) reasonCode = REASON.noMatchingSubscribers;
+  const lacking = isV5 ? publication.queueFullIndexes : null;
+  if (publication.count > 1 && reasonCode === 0 && lacking === null && session.hooks.monitor === null) {
+    session.inflightIn!.close(publication.count);
+    return session.connection.acknowledgeBurst(publication);
+  }
+  for (let at = 0; at < publication.count; at++) {
+    const packetId = at === 0 ? publication.packetId : publication.laterPacketIds![at - 1]!;
+    respond(session, publication, packetId, lacking?.has(at) ? REASON.quotaExceeded : reasonCode);
+  }
+}
+
+function respond(
+  session: Acknowledging,
+  publication: Publication,
+  packetId: number,
+  reasonCode: number,
+): void {
+  const { qos } = publication;
+  const { connection } = session;
+  const type = qos === 1 ? PUBACK : PUBREC;
+  session.inflightIn!.respond(qos, packetId, reasonCode);
+  const reasonString = publication.failure?.reasonString ?? null;
+  if (reasonCode !== REASON.quotaExceeded || reasonString === null || !connection.wantsProblems)
+    return session.connection.sendAck(type, packetId, reasonCode);
+  const explanation = { reasonCode, reasonString };
+  connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
+}

@@ -1,0 +1,85 @@
+import { SUBSCRIPTIONS } from '../../base/metrics.js';
+import { AMOUNT } from '../../tenants/tenants.js';
+import { groupKey, parseFilter } from '../../topic/topic.js';
+import { deleteSubscriptions } from '../delivery/inbox-requests.js';
+import { LocalGroup } from '../message/local-group.js';
+import { Subscription } from '../message/subscription.js';
+import { stateOfTenant } from '../retained/tenant-state.js';
+import { type Filter, groupOf, isOrdered } from '../routing/local-routes.js';
+import type { Session } from '../session/session.js';
+import { isForQueue } from './queue-subscriptions.js';
+
+/** Enters a session's subscriptions into this shard's index, and removes them. */
+
+/** Puts a subscription into this shard's index, in place of one with the same filter [MQTT-3.8.4-3]. */
+export function attach(
+  session: Session,
+  text: string,
+  filter: Filter,
+  options: number,
+  id: number,
+): Subscription {
+  const { tenant } = session;
+  const old = session.subscriptions.get(text);
+  if (old !== undefined) unlink(session, old);
+  else countSubscription(session, 1);
+  let group: LocalGroup | null = null;
+  if (filter.kind === 'shared') {
+    const key = groupKey(filter.group, filter.ordered, filter.filter);
+    group = tenant.groups.get(key) ?? new LocalGroup(key, filter.filter, filter.group, filter.ordered);
+    tenant.groups.set(key, group);
+  } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
+  const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
+  session.subscriptions.set(subscription);
+  if (old !== undefined) session.retainedFeed?.prune(old);
+  if (group !== null) group.add(subscription);
+  else if (old !== undefined) session.router.subscribers.replace(old, subscription);
+  else session.router.subscribers.add(subscription);
+  return subscription;
+}
+
+/** Removes a subscription from the shard's index, and removes its route. Returns false if there was none. */
+export function detach(session: Session, text: string): boolean {
+  const { tenant, io, sessions } = session;
+  const old = session.subscriptions.get(text);
+  if (old === undefined) return false;
+  session.subscriptions.delete(text);
+  session.retainedFeed?.prune(old);
+  countSubscription(session, -1);
+  const filter = parseFilter(text, io.topicLimits) as Filter;
+  unlink(session, old);
+  if (old.group === null) session.router.subscribers.remove(old);
+  session.router.routes.removeSubscription(tenant, filter.filter, groupOf(filter), isOrdered(filter));
+  if (old.group === null) return true;
+  session.queue.leaveGroup(old.group);
+  sessions.queueMembers?.onUnsubscribed(old);
+  return true;
+}
+
+/** Removes a subscription on the broker's initiative, also from the inbox. */
+export function drop(session: Session, text: string): void {
+  detach(session, text);
+  const { storedQueue } = session;
+  if (storedQueue !== null) deleteSubscriptions(storedQueue, [text], () => {});
+}
+
+/** Ends a subscription that is replaced or removed. The caller takes an ordinary one out of the shard's index. */
+function unlink(session: Session, subscription: Subscription): void {
+  const { tenant } = session;
+  const { group } = subscription;
+  session.mayHaveOrphans = true;
+  session.readAcl?.setExtent(subscription.filter, 'all');
+  if (group === null) return;
+  group.remove(session);
+  if (group.size === 0) tenant.groups.delete(group.key);
+}
+
+function countSubscription({ io, queue, connection }: Session, change: number): void {
+  io.counters.values[SUBSCRIPTIONS]! += change;
+  if (!queue.isStored) connection.account!.add(AMOUNT.SUBSCRIPTIONS, change);
+}
+
+/** Only a subscription that is in effect may rely on this, because it gets all later messages live. */
+export function mayFindRetained({ router, tenant }: Session, filter: string): boolean {
+  return router.retainedPrefixes?.mayMatch(tenant.name, filter) ?? true;
+}

@@ -1,0 +1,78 @@
+import { ACL_DENIAL, ACL_DENIALS } from '../../base/metrics.js';
+import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
+import type { Features } from '../../config/limits.js';
+import { OPTION } from '../../contract/subscription.js';
+import { AMOUNT } from '../../tenants/tenants.js';
+import { type ParsedFilter, parseFilter } from '../../topic/topic.js';
+import type { Decision } from '../auth/async-acl.js';
+import type { Filter } from '../routing/local-routes.js';
+import type { Session } from '../session/session.js';
+import { mayJoin, readsWholeQueue } from './queue-subscriptions.js';
+
+/** Decides whether a session may have a filter, and with which options. */
+
+/** Returns the options of a granted subscription, apart from its QoS. */
+export function flagsOf(
+  { isRemoteBridge, connection }: Session,
+  request: SubscriptionRequest,
+  filter: Filter,
+  id: number,
+): number {
+  const isOrdinary = filter.kind !== 'shared';
+  return (
+    (request.noLocal || (isRemoteBridge && isOrdinary) ? OPTION.NO_LOCAL : 0) |
+    (request.retainAsPublished || isRemoteBridge ? OPTION.RETAIN_AS_PUBLISHED : 0) |
+    (id !== 0 && isOrdinary && connection.policy.features.copyPerSubscription ? OPTION.OWN_COPY : 0)
+  );
+}
+
+/** Returns the reason code for a filter that no session may have, or 0. */
+export function unsupported(features: Features, filter: ParsedFilter): number {
+  if (filter.kind === 'invalid') return REASON.topicFilterInvalid;
+  if (filter.kind === 'shared' && !features.sharedSubscriptions)
+    return REASON.sharedSubscriptionsNotSupported;
+  return !features.wildcards && /[+#]/.test(filter.filter) ? REASON.wildcardSubscriptionsNotSupported : 0;
+}
+
+/** Returns the reason code that refuses a filter, or 0 if the filter is granted. */
+export function refusal(
+  session: Session,
+  request: SubscriptionRequest,
+  filter: ParsedFilter,
+  id: number,
+  isDecided: Decision = true,
+): number {
+  const { counters } = session.io;
+  const { features, limits } = session.connection.policy;
+  const { authorizer } = session.connection.access;
+  const code = unsupported(features, filter);
+  if (code !== 0 || filter.kind === 'invalid') return code;
+  if (id !== 0 && !features.subscriptionIdentifiers) return REASON.subscriptionIdentifiersNotSupported;
+  const isNew = session.subscriptions.get(request.filter) === undefined;
+  if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
+  const qos = Math.min(request.qos, limits.qosMax);
+  const takesWider =
+    filter.kind === 'shared'
+      ? readsWholeQueue(session, filter) && mayJoin(session, filter.group, qos)
+      : authorizer.takesWider;
+  if (isDecided && (takesWider || authorizer.maySubscribe(session.identity, filter.filter, qos))) return 0;
+  counters.values[ACL_DENIALS + ACL_DENIAL.SUBSCRIBE]! += 1;
+  session.io.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
+    authorizer.explain?.(session.identity, filter.filter, 'subscribe', qos),
+  );
+  return REASON.notAuthorized;
+}
+
+/** Returns whether the tenant's quota of subscriptions allows a filter. The store counts those of stored sessions. */
+export function isWithinQuota({ subscriptions, queue, connection }: Session, text: string): boolean {
+  if (subscriptions.get(text) !== undefined || !connection.policy.rules.hasQuotas) return true;
+  const account = connection.account!;
+  return queue.isStored ? account.admitStored(AMOUNT.SUBSCRIPTIONS) : account.admits(AMOUNT.SUBSCRIPTIONS);
+}
+
+/** Lets the authorizer forget its decisions on filters that the session no longer has. */
+export function pruneDecisions({ io, connection, identity, subscriptions }: Session): void {
+  connection.access.authorizer.prune?.(identity, subscriptions.size, () =>
+    Array.from(subscriptions.filters(), text => (parseFilter(text, io.topicLimits) as Filter).filter),
+  );
+}

@@ -1,0 +1,106 @@
+import type { Env } from '../../base/env.js';
+import type { Gatherer } from '../../transport/transport.js';
+import { ShardInput } from './shard-input.js';
+
+/** Lets a read for which the event loop has called end its turn. */
+export interface ReadScope {
+  /** Calls `flushTurn` at once. */
+  flush(): void;
+  /** `begin` and `end` enclose the handling of a short read, and then either call `flushTurn` at once or schedule it. */
+  begin(): void;
+  /** `beganMs` is the monotonic time at which the read's bytes were handed over. */
+  end(beganMs: number): void;
+}
+
+interface TurnOptions {
+  readonly clock: Env['clock'];
+  /** Asks the thread for the end of the turn. It may be called many times in a turn. */
+  readonly schedule: () => void;
+  readonly reads: ReadScope | undefined;
+  /** Is given the monotonic time before each input, and returns it. */
+  readonly onBegin: (nowMs: number) => number;
+}
+
+/** The clocks of an mqtt thread, and the work that waits for the end of its turn or for its next tick. */
+export class Turns {
+  readonly input = new ShardInput(() => this.endTurn());
+  readonly reads: ReadScope | undefined;
+  readonly schedule: () => void;
+  private readonly clock: Env['clock'];
+  private readonly onBegin: TurnOptions['onBegin'];
+  private nowMs = 0;
+  /** True if the wall clock was read in this turn. */
+  private hasReadClock = false;
+  private isTurnEnding = false;
+  private gatherers: Gatherer[] = [];
+  private readonly dueAtTick: (() => void)[] = [];
+
+  constructor({ clock, schedule, reads, onBegin }: TurnOptions) {
+    this.clock = clock;
+    this.schedule = schedule;
+    this.reads = reads;
+    this.onBegin = onBegin;
+    this.nowMs = clock.wallMs();
+  }
+
+  monotonicMs(): number {
+    return this.clock.monotonicMs();
+  }
+
+  /**
+   * Returns the wall clock at the start of the current work. Reading the clock per message would cost as much as
+   * decoding it.
+   */
+  wallMs(): number {
+    return this.nowMs;
+  }
+
+  /** Updates `wallMs`. */
+  readWallClock(): void {
+    this.hasReadClock = true;
+    this.nowMs = this.clock.wallMs();
+  }
+
+  readWallClockOnce(): void {
+    if (!this.hasReadClock) this.readWallClock();
+  }
+
+  /** Reads the clocks before bytes, frames or a tick are handled. Returns the monotonic time in milliseconds. */
+  beginTurn(): number {
+    this.readWallClock();
+    return this.onBegin(this.clock.monotonicMs());
+  }
+
+  /** Schedules the flush that writes this turn's output. */
+  endTurn(): void {
+    if (!this.isTurnEnding) this.schedule();
+  }
+
+  /** Registers a transport that hands over its gathered input at the end of this turn. */
+  awaitGathered(gatherer: Gatherer): void {
+    this.gatherers.push(gatherer);
+    this.schedule();
+  }
+
+  deliverGathered(): void {
+    const { gatherers } = this;
+    if (gatherers.length === 0) return;
+    this.gatherers = [];
+    this.isTurnEnding = true;
+    for (const gatherer of gatherers) gatherer.deliverGathered();
+    this.isTurnEnding = false;
+  }
+
+  /** Notes that the turn's output is written. */
+  onFlushed(): void {
+    this.hasReadClock = false;
+  }
+
+  atNextTick(run: () => void): void {
+    this.dueAtTick.push(run);
+  }
+
+  tick(): void {
+    for (const run of this.dueAtTick.splice(0)) run();
+  }
+}

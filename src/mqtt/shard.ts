@@ -184,11 +184,8 @@ export class Shard {
 
   /** Makes this thread keep its socket buffers within a container that has `limitBytes` now. `gauge` is that of `limitMemory`. */
   guardSockets(gauge: MemoryGauge, limitBytes: number, readSockets: () => SocketTable): void {
-    const {
-      io,
-      links,
-      server: { connections },
-    } = this;
+    const { io, links } = this;
+    const { connections } = this.server;
     this.socketGuard = new SocketGuard({
       io,
       connections,

@@ -1,6 +1,6 @@
 import type { CopyState, CopyStatus } from '../../records/lease.js';
 
-/** The main thread's word on the records that it has sent to this thread so far. */
+/** Says how current the records are that the main thread has sent to this thread. */
 export interface RecordsStatus extends CopyStatus {
   /** The names of the listeners that refuse clients while the copy is stale. */
   readonly strictListeners: readonly string[];

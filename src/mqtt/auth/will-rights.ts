@@ -57,7 +57,7 @@ export class WillRights {
   ): WillOrigin {
     const { tenant, clientId, user } = identity;
     const due = { topic: finalTopicOf(this.tenants, tenant, topic), qos, retain };
-    // No rules apply to a bridge, not even those of a listener that has the name of its access.
+    // No rules apply to an internal session, even if a listener has the same name as its `access`.
     const listener = policy.rules.hasLogin ? access.name : '';
     const permit = policy.rules.hasLogin ? this.permitIssuer()?.(identity, due) : undefined;
     const login = saveLogin(identity, due, permit);

@@ -1,7 +1,7 @@
 import type { Throttle } from '../policy/throttle.js';
 
 /**
- * The figures of one connection that operators can see. `Connection` inherits them, so that counting a message touches
+ * The statistics of one connection that operators can see. `Connection` inherits them, so that counting a message touches
  * no further object.
  */
 export class ConnectionStats {

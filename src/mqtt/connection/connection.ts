@@ -15,7 +15,7 @@ import { ConnectionOutput, type Io } from './connection-output.js';
 import type { ConnectionSocket } from './connection-socket.js';
 import type { ListenerAccess } from './listener-access.js';
 
-/** The reasons for which a client's packets are not handled. After a long pause, `ReadAhead` hears the client. */
+/** The reasons for which a client's packets are not handled. After a long pause, its socket is read again (`KeptInput`). */
 export const PAUSE = {
   PUBLISHING: 1,
   RING: 2,

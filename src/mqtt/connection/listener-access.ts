@@ -31,7 +31,7 @@ export class ListenerAccess {
     this.use(hooks);
   }
 
-  /** Puts other hooks in force. `Shard.replaceHooks` also checks the connected clients against them. */
+  /** Puts other hooks in force. `Server.replaceHooks` also checks the connected clients against them. */
   use(hooks: Access): void {
     const { authenticator, authorizer } = hooks;
     this.authenticator = authenticator;

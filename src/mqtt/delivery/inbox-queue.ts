@@ -62,7 +62,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private pushedSeq = 0;
   /** The size of the waiting deliveries in units of credit. */
   private waitingCredit = 0;
-  /** True while the consumer waits for the content of a message (message-reader.ts). */
+  /** True while the queue waits for the content of a message (message-reader.ts). */
   isReading = false;
   private credit = 0;
   /** The shared-group messages for this session whose INBOX_INSERT is still unanswered. */

@@ -4,8 +4,8 @@
  * Any queue may grow while the budget has room. The last quarter is kept for queues that do not lag. When that is used
  * up too, a queue takes room from those that lag more than itself, and refuses the message if there are none.
  *
- * A thread may use what the other threads leave, and always its equal share. Because it cannot reach their queues, each
- * thread that is above its own limit gives up lagging queues at its next tick.
+ * A thread may use what the other threads leave, and always its equal share. No thread can reach another's queues,
+ * so each one that is above its limit drops messages of its own lagging queues at its next tick.
  */
 
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';

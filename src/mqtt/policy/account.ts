@@ -23,7 +23,7 @@ const NO_RATES = RATES.map(() => null);
 
 /** The shard as an account sees it. */
 export interface AccountOwner {
-  /** The accounts that need ticks, because their figures change or their clients wait. */
+  /** The accounts that need ticks, because their statistics change or their clients wait. */
   readonly active: Set<TenantAccount>;
   readonly tables: AdmissionTables;
   nowMs(): number;
@@ -41,9 +41,9 @@ export class TenantAccount {
   rates: readonly (SharedRate | null)[] = NO_RATES;
   /** The clients that wait to be read, and those that wait to be written to, longest first. */
   waiting: { readonly readers: Set<Throttle>; readonly writers: Set<Throttle> } | null = null;
-  /** The sum of the figures of all other threads, stores and nodes, without the amounts that `admissions` has. */
+  /** The sum of the statistics of all other threads, stores and nodes, without the amounts that `admissions` has. */
   others = NO_STATISTICS;
-  /** The figures of this shard's last report. */
+  /** The statistics of this shard's last report. */
   reported = NO_STATISTICS;
   private readonly owner: AccountOwner;
   private readonly own: number[] = new Array(STATISTICS_LENGTH).fill(0);
@@ -78,7 +78,7 @@ export class TenantAccount {
     this.admissions = null;
   }
 
-  /** Takes the sum of the figures of all other threads, stores and nodes. */
+  /** Takes the sum of the statistics of all other threads, stores and nodes. */
   setOthers(others: Statistics): void {
     this.others = others;
     for (const [rate, bucket] of this.rates.entries())
@@ -168,7 +168,7 @@ export class TenantAccount {
     return true;
   }
 
-  /** Counts usage for the figures. It spends no tokens. */
+  /** Counts usage for the statistics. It spends no tokens. */
   count(rate: number, amount: number): void {
     this.used[rate]! += amount;
     this.owner.active.add(this);
@@ -223,7 +223,7 @@ export class TenantAccount {
     this.isUrgent = true;
   }
 
-  /** Returns the figures if they are due and have changed. */
+  /** Returns the statistics if they are due and have changed. */
   takeReport(): Statistics | undefined {
     const { own, rates } = this;
     const isNewlyThrottled = rates.some(

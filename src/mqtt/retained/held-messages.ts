@@ -18,7 +18,7 @@ interface Held {
   readonly request: RetainedRequest | undefined;
   readonly qos: number;
   readonly bytes: number;
-  /** Null for a message from the inbox, which its consumer keeps. */
+  /** Null for a message from the inbox, which its `InboxQueue` keeps. */
   readonly copy: { readonly publication: Publication; readonly subscription: Subscription } | null;
 }
 

@@ -145,7 +145,7 @@ export class OutputOrder {
     this.waitMs = silenceMsMax > 0 ? Math.min(WAIT_MS_MAX, silenceMsMax / 3) : WAIT_MS_MAX;
   }
 
-  /** Starts the time-outs. Most steps end at once, and the tick would keep their order from dying young. */
+  /** Starts the time-outs. Most steps end at once, and a pending tick would keep this object alive needlessly. */
   watch(): void {
     if (!this.isWatched) this.session.turns.atNextTick(this.tick);
     this.isWatched = true;

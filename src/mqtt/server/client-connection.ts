@@ -156,7 +156,7 @@ export class ClientConnection extends Connection {
     this.fail(violation.reasonCode, violation.clause, violation.reason);
   }
 
-  /** Hears a client whose socket has not been read for a while. Call it about once a second. */
+  /** Reads ahead for a client whose socket has been paused for a while. Call it about once a second. */
   checkPause(session: Session, nowMs: number): void {
     // The pacer's turns never stop, and reading ahead would take the memory that it protects.
     if ((this.pauseReasons & PAUSE.MEMORY) === 0) {
@@ -207,10 +207,10 @@ export class ClientConnection extends Connection {
     const { openSocket: socket } = this;
     if (socket === null) return;
     const { outbox } = this.io;
-    const { closing: closingSessions } = this.sessions;
+    const { closing } = this.sessions;
     outbox.flushOne(this);
     this.onClosed(willPolicy);
-    if (afterDetach) closingSessions.whenGone(this.id, () => outbox.end(this, socket, this.sentDisconnect));
+    if (afterDetach) closing.whenGone(this.id, () => outbox.end(this, socket, this.sentDisconnect));
     else outbox.end(this, socket, this.sentDisconnect);
   }
 

@@ -1,5 +1,5 @@
 /**
- * Hears a client whose packets are not handled, because its connection has been paused for long: for a full queue, a rate,
+ * Reads ahead for a client whose connection has been paused for long: for a full queue, a rate,
  * an authorizer or a store. The socket is read again. Acknowledgements and pings take effect at once, and all other packets
  * are kept in order until the pause ends.
  *

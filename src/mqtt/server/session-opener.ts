@@ -53,7 +53,7 @@ export interface OpeningHandshake {
   readonly isOver: boolean;
   /** The cluster time at which the CONNECT arrived. */
   readonly connectedMs: number;
-  /** Takes the session when its routes are in effect. `owed` lists the sequence numbers whose PUBREL must be resent. */
+  /** Takes the session when its routes are in effect. `pendingPubrels` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
 }
@@ -290,7 +290,6 @@ export class SessionOpener implements Claimant {
     session.isRemoteBridge = packet.isRemoteBridge;
     session.hasAssignedId = packet.clientId === '';
     restoreReceived(session, received);
-
     // The rules, the user or the listener may have changed since the messages were queued.
     const { permitsAll } = connection.access;
     if (present && !permitsAll) session.readAcl = new ReadAcl(session, attached.nextSeq);

@@ -68,6 +68,34 @@ const RANKS: Readonly<Record<string, number>> = {
 };
 const ENTRY_RANK = 14;
 
+/** The folders and files of `src/mqtt`, lowest first. Each imports only from those before it, even types. */
+const MQTT_ORDER = [
+  'thread',
+  'output',
+  'policy',
+  'peers',
+  'message',
+  'routing',
+  'dispatch',
+  'publish',
+  'connection',
+  'monitor',
+  'tenants',
+  'auth',
+  'delivery',
+  'retained',
+  'session',
+  'subscriptions',
+  'server',
+  'frame-dispatcher.ts',
+  'mqtt.ts',
+  'shard.ts',
+  'operator',
+];
+
+/** The most files of `src/mqtt` that may all reach each other through imports, with those of types. */
+const MQTT_CIRCLE_FILES_MAX = 6;
+
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/',
@@ -230,6 +258,39 @@ describe('layers', () => {
     for (const { path } of product) if (isEntry(path)) reach(path);
     const unreached = product.map(({ path }) => path).filter(path => !reached.has(path));
     expect(unreached).toEqual([]);
+  });
+});
+
+describe('the inside of mqtt', () => {
+  const isInside = (path: string | undefined): path is string => path?.startsWith('src/mqtt/') === true;
+  const files = product.filter(({ path }) => isInside(path));
+  const importsOf = (path: string) =>
+    byPath
+      .get(path)!
+      .imports.map(({ file }) => file)
+      .filter(isInside);
+  const placeOf = (path: string) => MQTT_ORDER.indexOf(path.split('/')[2]!);
+
+  it('lets imports go one way between its folders', () => {
+    const faults = offenders(files, function* ({ path }) {
+      if (placeOf(path) < 0) yield 'has no place in the order';
+      for (const file of importsOf(path)) if (placeOf(file) > placeOf(path)) yield `imports ${file}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it(`has no circle of more than ${MQTT_CIRCLE_FILES_MAX} files`, () => {
+    const reachedFrom = (path: string) => {
+      const reached = new Set([path]);
+      for (const one of reached) for (const file of importsOf(one)) reached.add(file);
+      return reached;
+    };
+    const reach = new Map(files.map(({ path }) => [path, reachedFrom(path)]));
+    const faults = offenders(files, function* ({ path }) {
+      const circle = [...reach.get(path)!].filter(other => reach.get(other)!.has(path));
+      if (circle.length > MQTT_CIRCLE_FILES_MAX) yield `is in a circle of ${circle.length} files`;
+    });
+    expect(faults).toEqual([]);
   });
 });
 

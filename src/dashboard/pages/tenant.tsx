@@ -182,7 +182,12 @@ function Setting({ row, section, name, label, edit, onEdit }: SettingProps): VNo
   const resource = section === 'quotas' ? RESOURCES.find(one => name === `${one}Max`) : undefined;
   const used = resource && row.usage[resource];
   const quota = row.quotas[name];
-  const example = { count: '', bytes: ' (kB, MB, GiB…)', seconds: ' (s, min, h, d)' }[unit];
+  const example = {
+    count: '',
+    bytes: ' (kB, MB, GiB…)',
+    seconds: ' (s, min, h, d)',
+    milliseconds: ' (ms, s, min)',
+  }[unit];
   return (
     <div class="field">
       <label for={id}>{label}</label>

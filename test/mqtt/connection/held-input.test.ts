@@ -16,6 +16,7 @@ function heldFor({ broker, socket }: TestClient): number {
     socket,
     shard,
     shard.router,
+    shard.dispatcher,
     shard.router.tenant('default'),
     shard.tenants,
     shard.io,

@@ -39,14 +39,14 @@ function open(version: 4 | 5, limits: BrokerOptions['limits'] = {}) {
         if (broker === a) client.subscribe(`${shard === 0 ? 'one' : 'other'}/${at}`, { qos: 1 });
         clients.push(client);
       }
-  const { router } = a.shards[0]!;
+  const { dispatcher } = a.shards[0]!;
   for (const name of TOPICS) {
     publisher.publish(name, 'known here');
     if (name !== 'crew/a') setReceivers(a, name, { hosts: [new HostTarget(B, WANTS.LIVE | WANTS.QUEUED)] });
     publisher.publish(name, 'known there');
   }
   carry();
-  return { ...pair, publisher, clients, router };
+  return { ...pair, publisher, clients, dispatcher };
 }
 
 function packetsOf(version: 4 | 5, topic: string, qos: 0 | 1, sizes: readonly number[], more = {}): Buffer[] {
@@ -125,7 +125,7 @@ it.each([
   const publisher = broker.connect({ version: 4 });
   for (const _ of members) publisher.publish('job/a', 'known');
   for (const member of members) member.messages();
-  const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
+  const dispatch = vi.spyOn(broker.shards[0]!.dispatcher, 'dispatch');
   publisher.socket.send(Buffer.concat(packetsOf(4, 'job/a', 0, [1, 2, 130, 200])));
   broker.pump();
   expect(dispatch).toHaveBeenCalledTimes(dispatches);
@@ -141,10 +141,10 @@ it.each([0, 1] as const)(
   'a burst of QoS %i for another node is routed once, and arrives whole',
   { tags: 'long' },
   qos => {
-    const { a, publisher, clients, router, carry } = open(5);
+    const { a, publisher, clients, dispatcher, carry } = open(5);
     const far = clients.filter(({ broker }) => broker !== a);
     for (const client of far) client.messages();
-    const dispatch = vi.spyOn(router, 'dispatch');
+    const dispatch = vi.spyOn(dispatcher, 'dispatch');
     publisher.socket.send(Buffer.concat(packetsOf(5, 'far/a', qos, [1, 0, 130, 2])));
     a.pump();
     expect(dispatch).toHaveBeenCalledOnce();
@@ -165,7 +165,7 @@ it.each([4, 5] as const)(
     const [publisher, subscriber] = [broker.connect({ version }), broker.connect({ version })];
     subscriber.subscribe('one', { qos: 1 });
     publisher.publish('one', 'known', { qos: 1 });
-    const dispatch = vi.spyOn(broker.shards[0]!.router, 'dispatch');
+    const dispatch = vi.spyOn(broker.shards[0]!.dispatcher, 'dispatch');
     publisher.socket.send(Buffer.concat(packetsOf(version, 'one', 1, [1, 130, 3, 4])));
     broker.pump();
     expect(dispatch).toHaveBeenCalledOnce();

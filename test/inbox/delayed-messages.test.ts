@@ -81,8 +81,8 @@ describe('a delayed message', () => {
     const receiver = listen(broker);
     const texts = Array.from({ length: 20 }, (_, at) => `${at}`);
     for (const text of texts) publisher.publish('$delayed/1/t', text, { qos: 1, retain: true });
-    const { router } = broker.shards[0]!;
-    const [retain, dispatch] = [vi.spyOn(router, 'sendRetained'), vi.spyOn(router, 'dispatch')];
+    const { dispatcher } = broker.shards[0]!;
+    const [retain, dispatch] = [vi.spyOn(dispatcher.retains, 'send'), vi.spyOn(dispatcher, 'dispatch')];
     broker.advance(3000);
     expect(retain.mock.invocationCallOrder.at(-1)).toBeLessThan(dispatch.mock.invocationCallOrder[0]!);
     expect([receiver.receive(), listen(broker).receive()]).toEqual([texts, ['19']]);

@@ -107,7 +107,7 @@ it.each(ROWS)('a %s session: %s (%s)', (kind, remedy, bound, { limits = {}, free
   broker = new Broker({ limits, freeDiskBytes: () => freeBytes });
   if (tenant !== undefined) setTenant(tenant);
   const given: string[] = [];
-  broker.shards[0].router.dropLog!.report = queue => given.push(queue.remedy);
+  broker.shards[0].dispatcher.dropLog.report = queue => given.push(queue.remedy);
   const client = kind === 'clean' ? broker.connect({ clientId: 'c' }) : resume();
   client.subscribe('t', { qos: 1 });
   if (kind === 'away') client.cut();
@@ -182,7 +182,7 @@ it.each(OWN_ROWS)("the broker's own session %s: %s", async (clientId, remedy, be
   };
   const add = () => settled(append(shard, session, message('t', PAYLOAD), []));
   const given: string[] = [];
-  shard.router.dropLog!.report = queue => given.push(queue.remedy);
+  shard.dispatcher.dropLog.report = queue => given.push(queue.remedy);
   await configure(before);
   for (let sent = 0; (await add()) === 'queued'; sent++) expect(sent).toBeLessThan(50);
   countFull(shard, session);

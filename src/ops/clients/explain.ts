@@ -194,7 +194,9 @@ async function inGroup(
   client: Client,
   { forecast, shared }: CopyForecast,
 ): Promise<Forecast> {
-  if (shared === undefined || forecast.verdict === 'no') return forecast;
+  // The message may wait in the queue of another absent member, and move to this one when it has returned.
+  const mayMove = !client.connected && forecast.reason === 'queue-full';
+  if (shared === undefined || (forecast.verdict === 'no' && !mayMove)) return forecast;
   const { items, cursor } = await listSubscriptions(context, {
     tenant: client.tenant,
     filter: shared.filter,

@@ -42,6 +42,11 @@ export function banIdPrefix(tenant = ''): string {
   return `${tenant.length}/${tenant}/`;
 }
 
+/** Returns the part of a ban's id that `banIdPrefix` has made. */
+export function banIdPrefixOf(id: string): string {
+  return id.slice(0, id.indexOf('/') + Number.parseInt(id, 10) + 2);
+}
+
 export function isInForce({ untilMs }: Ban, nowMs: number): boolean {
   return untilMs === undefined || untilMs > nowMs;
 }

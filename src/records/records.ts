@@ -6,6 +6,7 @@
  * | --- | --- |
  * | records.ts | `Records`: the node's copy, and atomic updates |
  * | replication.ts | keeps the copy equal to the cluster's map |
+ * | sorted-keys.ts | the order of the keys, for pages and prefixes |
  * | budgets.ts | the limits on the number and size of records |
  * | lease.ts | decides whether the copy is current |
  * | announcements.ts | detects announcements of changes that have not arrived |
@@ -29,8 +30,9 @@
  */
 import type { Log } from '../base/env.js';
 import { MAP_VALUE_BYTES_MAX, mapKeyError } from '../kv/map/map-codec.js';
-import { Budgets } from './budgets.js';
+import { Budgets, bytesOf } from './budgets.js';
 import type { CopyState } from './lease.js';
+import { SortedKeys } from './sorted-keys.js';
 
 export const RECORD_PREFIX = '$records/';
 
@@ -95,6 +97,11 @@ export function readRecord<Value>(kind: RecordKind<Value>, text: string | undefi
   }
 }
 
+interface RecordUsage {
+  count: number;
+  bytes: number;
+}
+
 export class Records {
   /** Receives every change of the copy. */
   onChange: (change: RecordChange) => void = () => undefined;
@@ -105,19 +112,23 @@ export class Records {
     commit: (key, update) => this.commitLocally(key, update),
   };
   private readonly copy: Map<string, StoredRecord>;
+  private readonly order: SortedKeys;
   private readonly journal: Journal | undefined;
   private readonly log: Log;
   private lastCommit: Promise<unknown> = Promise.resolve();
   private hasSaveFailed = false;
   private readonly watchers: ((change: RecordChange) => void)[] = [];
   readonly budgets = new Budgets();
+  /** The records by their key up to the id's first slash, which for users and rules is `$records/KIND/TENANT/`. */
+  readonly usageByPrefix = new Map<string, RecordUsage>();
 
   /** Without a journal, the copy is kept in memory only. */
   constructor(journal: Journal | undefined, log: Log) {
     this.journal = journal;
     this.log = log;
+    this.order = new SortedKeys(journal?.initial.keys() ?? []);
     this.copy = new Map(journal?.initial);
-    for (const [key, { text }] of this.copy) this.budgets.count(key, undefined, text);
+    for (const [key, { text }] of this.copy) this.count(key, undefined, text);
   }
 
   /** All records of all kinds, by key. */
@@ -136,7 +147,7 @@ export class Records {
       if (key.startsWith(prefix)) listen(key, readRecord(kind, text));
     };
     this.watchers.push(watcher);
-    for (const [key, { text }] of this.copy) watcher([key, text]);
+    for (const key of this.keys(prefix)) watcher([key, this.copy.get(key)!.text]);
   }
 
   /** Reads a record from the authority instead of the copy. @throws RecordsError. */
@@ -144,10 +155,15 @@ export class Records {
     return readRecord(kind, await this.authority.read(prefixOf(kind) + id));
   }
 
+  /** Yields the keys that begin with `prefix` and come after `after`, in order. Records may change meanwhile. */
+  *keys(prefix: string, after = ''): Generator<string> {
+    let key = this.order.firstFrom(after < prefix ? prefix : `${after}\0`);
+    for (; key?.startsWith(prefix); key = this.order.firstFrom(`${key}\0`)) yield key;
+  }
+
   /** Yields the records of a kind whose ids begin with `idPrefix` and come after `afterId`, sorted by id. */
   *list<Value>(kind: RecordKind<Value>, idPrefix = '', afterId = ''): Generator<Value> {
-    const [start, after] = [prefixOf(kind) + idPrefix, prefixOf(kind) + afterId];
-    for (const key of [...this.copy.keys()].filter(one => one.startsWith(start) && one > after).sort()) {
+    for (const key of this.keys(prefixOf(kind) + idPrefix, prefixOf(kind) + afterId)) {
       const value = readRecord(kind, this.copy.get(key)?.text);
       if (value !== undefined) yield value;
     }
@@ -239,8 +255,23 @@ export class Records {
     );
   }
 
+  private count(key: string, previous: string | undefined, next: string | undefined): void {
+    this.budgets.count(key, previous, next);
+    const end = key.indexOf('/', key.indexOf('/', RECORD_PREFIX.length) + 1);
+    if (end < 0) return;
+    const prefix = key.slice(0, end + 1);
+    const usage = this.usageByPrefix.get(prefix) ?? { count: 0, bytes: 0 };
+    usage.count += Number(next !== undefined) - Number(previous !== undefined);
+    usage.bytes += bytesOf(key, next) - bytesOf(key, previous);
+    if (usage.count === 0) this.usageByPrefix.delete(prefix);
+    else this.usageByPrefix.set(prefix, usage);
+  }
+
   private apply(key: string, record: StoredRecord | undefined): void {
-    this.budgets.count(key, this.copy.get(key)?.text, record?.text);
+    const previous = this.copy.get(key);
+    this.count(key, previous?.text, record?.text);
+    if (previous === undefined && record !== undefined) this.order.add(key);
+    else if (previous !== undefined && record === undefined) this.order.delete(key);
     if (record === undefined) this.copy.delete(key);
     else this.copy.set(key, record);
     for (const listen of [this.onChange, ...this.watchers]) listen([key, record?.text]);

@@ -177,7 +177,8 @@ golden.format(
 golden.codes('kind of a record of a backup', { ...RECORD, ...FILE_RECORD });
 
 golden.lines('exported entry of the map', async () => {
-  const records = new Map([['entry key', { text: 'value', isLocal: true }]]);
+  const records = new Records(undefined, NO_LOG);
+  records.cache('entry key', 'value');
   const answer = await readState({} as never, records, {
     service: 'map',
     reader: 0,

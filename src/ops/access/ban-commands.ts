@@ -6,10 +6,11 @@ import {
   type BanTarget,
   banId,
   banIdPrefix,
+  banIdPrefixOf,
   canonicalRange,
   isInForce,
 } from '../../records/bans.js';
-import type { Records } from '../../records/records.js';
+import { prefixOf, type Records } from '../../records/records.js';
 
 /** Lists, adds and removes bans for the routes under /api/v1 and /api/v5. */
 
@@ -31,6 +32,28 @@ export function* listBans({ records, env }: BanSources, idPrefix: string, afterI
   for (const ban of records.list(BAN, idPrefix, afterId)) if (isInForce(ban, nowMs)) yield ban;
 }
 
+/** The time at which each ban ends, by `banIdPrefix` and then by id. */
+type BanEnds = Map<string, Map<string, number>>;
+const ENDS = new WeakMap<Records, BanEnds>();
+
+/** Follows the bans from the first call on, so that a new ban does not parse all others of its tenant. */
+function endsOf(records: Records): BanEnds {
+  const known = ENDS.get(records);
+  if (known !== undefined) return known;
+  const byTenant: BanEnds = new Map();
+  records.watch(BAN, (key, ban) => {
+    const id = key.slice(prefixOf(BAN).length);
+    const prefix = banIdPrefixOf(id);
+    const ends = byTenant.get(prefix) ?? new Map<string, number>();
+    if (ban === undefined) ends.delete(id);
+    else ends.set(id, ban.untilMs ?? Number.POSITIVE_INFINITY);
+    if (ends.size === 0) byTenant.delete(prefix);
+    else byTenant.set(prefix, ends);
+  });
+  ENDS.set(records, byTenant);
+  return byTenant;
+}
+
 /** Stores a ban, unless its target is banned already. @throws RecordsError. */
 export async function addBan({ records, env }: BanSources, wanted: Ban): Promise<Response<Ban>> {
   const ban = canonical(wanted);
@@ -39,11 +62,12 @@ export async function addBan({ records, env }: BanSources, wanted: Ban): Promise
   if (!isInForce(ban, nowMs)) return refusal(400, 'the end of the ban is in the past');
   const unlessExpired = (one: Ban | undefined) =>
     one !== undefined && isInForce(one, nowMs) ? one : undefined;
-  const all = [...records.list(BAN, banIdPrefix(ban.tenant))];
-  if (all.filter(one => isInForce(one, nowMs)).length >= BANS_MAX)
+  const ends = endsOf(records).get(banIdPrefix(ban.tenant)) ?? new Map<string, number>();
+  const expired: string[] = [];
+  for (const [id, untilMs] of ends) if (untilMs <= nowMs) expired.push(id);
+  if (ends.size - expired.length >= BANS_MAX)
     return refusal(409, `there are ${BANS_MAX} bans already: remove some, or ban a range of addresses`);
-  const expired = all.filter(one => !isInForce(one, nowMs)).slice(0, PURGED_MAX);
-  await Promise.all(expired.map(one => records.update(BAN, banId(one), unlessExpired)));
+  await Promise.all(expired.slice(0, PURGED_MAX).map(id => records.update(BAN, id, unlessExpired)));
   const previous = await records.update(BAN, banId(ban), present => unlessExpired(present) ?? ban);
   if (unlessExpired(previous) === undefined) return ok(ban);
   return {

@@ -24,9 +24,9 @@ export function unusedLink(config: Config, link: StoredLink): Finding | undefine
 }
 
 /** Returns the findings about the stored users and rules that exist, and that no listener consults. */
-export function accessFindings(config: Config, { stored }: Pick<Records, 'stored'>): Finding[] {
+export function accessFindings(config: Config, records: Pick<Records, 'keys'>): Finding[] {
   return (['users', 'rules'] as const).flatMap(link => {
     const [finding, prefix] = [unusedLink(config, link), prefixOf(LINKS[link].kind as typeof USER)];
-    return finding !== undefined && [...stored.keys()].some(key => key.startsWith(prefix)) ? [finding] : [];
+    return finding !== undefined && !records.keys(prefix).next().done ? [finding] : [];
   });
 }

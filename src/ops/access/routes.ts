@@ -315,19 +315,17 @@ function invalid(error: string | undefined): Refusal | undefined {
 }
 
 function overLimit(
-  { stored }: Records,
+  { stored, usageByPrefix }: Records,
   kind: RecordKind<unknown>,
   id: string,
   { caller }: ApiRequest,
 ): Refusal | undefined {
   if (caller?.tenant === undefined) return undefined;
-  const prefix = `${prefixOf(kind)}${caller.tenant}/`;
-  let [count, length] = [0, 0];
-  for (const [key, { text }] of stored) {
-    if (!key.startsWith(prefix) || key === prefixOf(kind) + id) continue;
-    count++;
-    length += bytesOf(key, text);
-  }
+  const usage = usageByPrefix.get(`${prefixOf(kind)}${caller.tenant}/`) ?? { count: 0, bytes: 0 };
+  const key = prefixOf(kind) + id;
+  const replaced = stored.get(key)?.text;
+  const count = usage.count - Number(replaced !== undefined);
+  const length = usage.bytes - bytesOf(key, replaced);
   if (count < TENANT_RECORDS_MAX && length < TENANT_MEBIBYTES_MAX * 2 ** 20) return undefined;
   const limit = `${TENANT_RECORDS_MAX} of these or ${TENANT_MEBIBYTES_MAX} MiB`;
   return refusal(409, `the tenant has reached ${limit}, and its own keys can add no more`);

@@ -90,7 +90,7 @@ const MAP_MS = 5_000;
 
 export async function readState(
   kv: StateSource,
-  records: Records['stored'],
+  records: Pick<Records, 'stored' | 'keys'>,
   { service, store, reader, after, partial }: ReadRequest,
 ): Promise<Response<StateRead>> {
   if (service === 'map') {
@@ -136,13 +136,15 @@ function holeAt(kv: StateSource, service: number, key: Uint8Array) {
 }
 
 /** Reads one page of a standalone node's records, as the entries that a cluster has for them in its map. */
-function readRecords(records: Records['stored'], after: string): Response<StateRead> {
-  const keys = [...records.keys()].filter(key => key > after).sort();
+function readRecords(records: Pick<Records, 'stored' | 'keys'>, after: string): Response<StateRead> {
   const piece = new ByteWriter();
-  let count = 0;
-  for (; count < keys.length && piece.length < LIST_BYTES_MAX; count++)
-    writeEntry(piece, keys[count]!, Buffer.from(records.get(keys[count]!)!.text));
-  const position = { store: 0, reader: 0, after: keys[count - 1] ?? '', last: count === keys.length };
+  const position = { store: 0, reader: 0, after: '', last: true };
+  for (const key of records.keys('', after)) {
+    position.last = piece.length < LIST_BYTES_MAX;
+    if (!position.last) break;
+    writeEntry(piece, key, Buffer.from(records.stored.get(key)!.text));
+    position.after = key;
+  }
   return ok<StateRead>({ state: 'page', ...position, piece: piece.view().toString('base64') });
 }
 

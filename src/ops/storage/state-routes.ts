@@ -17,7 +17,7 @@ export const STATE_ROUTES = [
     isReadOnly: true,
     body: readRequestSchema,
     response: readSchema,
-    handle: ({ kv, records }, body) => readState(kv, records.stored, body),
+    handle: ({ kv, records }, body) => readState(kv, records, body),
   }),
   storeRoute({
     method: 'POST',

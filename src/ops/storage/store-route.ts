@@ -9,7 +9,7 @@ import type { KvContext, KvSource, Timers } from './ranges-commands.js';
 export interface StoreSources {
   readonly env: { readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'> };
   readonly timers: Timers;
-  readonly records: Pick<Records, 'stored'>;
+  readonly records: Pick<Records, 'stored' | 'keys'>;
   readonly groups: ReadonlyMap<string, KvSource>;
 }
 

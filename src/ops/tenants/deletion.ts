@@ -51,7 +51,7 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   const prefixes = [prefixOf(BAN) + banIdPrefix(tenant)];
   if (tenantError(tenant) === undefined)
     prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));
-  const found = [...records.stored.keys()].filter(key => prefixes.some(prefix => key.startsWith(prefix)));
+  const found = prefixes.flatMap(prefix => [...records.keys(prefix)]);
   for (let at = 0; at < found.length; at += BATCH)
     await Promise.all(found.slice(at, at + BATCH).map(key => records.updateText(key, () => undefined)));
 }

@@ -169,10 +169,10 @@ function deletionRoute(sources: TenantSources) {
 /** Returns the tenants that have a record, stored users or rules, a connection or stored data. */
 function knownTenants({ records, usage }: TenantSources): Set<string> {
   const names = new Set([...usage.tenants].filter(name => holdsAnything(usage.ofCluster(name))));
-  const [tenants, users, rules] = [prefixOf(TENANT), prefixOf(USER), prefixOf(RULE_LIST)];
-  for (const key of records.stored.keys())
-    if (key.startsWith(tenants)) names.add(key.slice(tenants.length));
-    else if (key.startsWith(users) || key.startsWith(rules)) names.add(key.split('/', 3)[2]!);
+  for (const key of records.keys(prefixOf(TENANT))) names.add(key.slice(prefixOf(TENANT).length));
+  const [users, rules] = [prefixOf(USER), prefixOf(RULE_LIST)];
+  for (const prefix of records.usageByPrefix.keys())
+    if (prefix.startsWith(users) || prefix.startsWith(rules)) names.add(prefix.split('/', 3)[2]!);
   return names;
 }
 

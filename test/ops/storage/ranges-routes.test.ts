@@ -80,7 +80,7 @@ beforeEach(() => {
     groups: new Map([['', kv]]),
     env: { clock },
     timers: TIMERS,
-    records: { stored: new Map() },
+    records: { stored: new Map(), keys: () => [] },
   });
 });
 

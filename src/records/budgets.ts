@@ -2,6 +2,9 @@
 export const RECORDS_MAX = 200_000;
 /** The limit on the size of the records of one budget, with their keys. */
 export const RECORDS_BYTES_MAX = 128 * 2 ** 20;
+/** One request of a restore has at most this many records, and this size. */
+export const IMPORT_RECORDS_MAX = 256;
+export const IMPORT_BYTES_MAX = 2 ** 20;
 
 /** Only the operator writes API keys, tenants and the bans for all tenants, whose ids have an empty tenant (bans.ts). */
 const OPERATOR_KEY = /^\$records\/(key\/|tenant\/|ban\/0\/\/)/;

@@ -29,6 +29,7 @@
  * - A record that its kind cannot read counts as absent.
  */
 import type { Log } from '../base/env.js';
+import { Fifo } from '../base/fifo.js';
 import { MAP_VALUE_BYTES_MAX, mapKeyError } from '../kv/map/map-codec.js';
 import { Budgets, bytesOf } from './budgets.js';
 import type { CopyState } from './lease.js';
@@ -97,6 +98,19 @@ export function readRecord<Value>(kind: RecordKind<Value>, text: string | undefi
   }
 }
 
+interface LocalUpdate {
+  readonly key: string;
+  readonly update: TextUpdate;
+  readonly resolve: (previous: string | undefined) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+/** An update that has been decided, and is not durable yet. */
+interface LocalChange extends LocalUpdate {
+  readonly previous: string | undefined;
+  readonly text: string | undefined;
+}
+
 interface RecordUsage {
   count: number;
   bytes: number;
@@ -115,7 +129,9 @@ export class Records {
   private readonly order: SortedKeys;
   private readonly journal: Journal | undefined;
   private readonly log: Log;
-  private lastCommit: Promise<unknown> = Promise.resolve();
+  /** The updates of a standalone node that wait for the running flush. Each has a caller that awaits it. */
+  private readonly waiting = new Fifo<LocalUpdate>();
+  private isCommitting = false;
   private hasSaveFailed = false;
   private readonly watchers: ((change: RecordChange) => void)[] = [];
   readonly budgets = new Budgets();
@@ -219,22 +235,49 @@ export class Records {
   }
 
   private commitLocally(key: string, update: TextUpdate): Promise<string | undefined> {
-    const committed = this.lastCommit.then(async () => {
-      const previous = this.copy.get(key)?.text;
-      const text = update(previous);
-      if (text === previous) return previous;
-      const record = text === undefined ? undefined : { text, isLocal: true };
-      await this.journal?.save(key, record).catch(({ message }: Error) => {
-        throw new RecordsError(
-          'unavailable',
-          `the change cannot be written to the data directory: ${message}`,
-        );
-      });
-      this.apply(key, record);
-      return previous;
+    return new Promise((resolve, reject) => {
+      this.waiting.push({ key, update, resolve, reject });
+      if (this.isCommitting) return;
+      this.isCommitting = true;
+      queueMicrotask(() => void this.commitWaiting());
     });
-    this.lastCommit = committed.catch(() => undefined);
-    return committed;
+  }
+
+  /** Commits the updates in their order. Those that wait together share a flush of the journal. */
+  private async commitWaiting(): Promise<void> {
+    while (this.waiting.length > 0)
+      await Promise.all(this.decideBatch().map(change => this.save(change).catch(change.reject)));
+    this.isCommitting = false;
+  }
+
+  /** Decides the waiting updates up to the second one of any key, which must see whether the first was saved. */
+  private decideBatch(): LocalChange[] {
+    const { waiting, budgets } = this;
+    const changes = new Map<string, LocalChange>();
+    while (waiting.length > 0 && !changes.has(waiting.at(0)!.key)) {
+      const next = waiting.shift()!;
+      const previous = this.copy.get(next.key)?.text;
+      try {
+        const text = next.update(previous);
+        // The later updates of the batch must find this room taken.
+        budgets.count(next.key, previous, text);
+        if (text === previous) next.resolve(previous);
+        else changes.set(next.key, { ...next, previous, text });
+      } catch (error) {
+        next.reject(error);
+      }
+    }
+    for (const { key, previous, text } of changes.values()) budgets.count(key, text, previous);
+    return [...changes.values()];
+  }
+
+  private async save({ key, previous, text, resolve }: LocalChange): Promise<void> {
+    const record = text === undefined ? undefined : { text, isLocal: true };
+    await this.journal?.save(key, record).catch(({ message }: Error) => {
+      throw new RecordsError('unavailable', `the change cannot be written to the data directory: ${message}`);
+    });
+    this.apply(key, record);
+    resolve(previous);
   }
 
   /** Sets the copy of a record to the text that the cluster's map has. */

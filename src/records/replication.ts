@@ -25,8 +25,10 @@ export interface ReplicationOptions {
   readonly pause: () => Promise<void>;
 }
 
-/** Beyond this number of stale keys, one listing is cheaper than a read for each. */
-const STALE_KEYS_MAX = 256;
+/** This many stale keys are read at once. */
+const READS_MAX = 256; // @tiny 1 2
+/** If more keys are stale, and more than this share of all, one listing is cheaper than a read for each. */
+const STALE_SHARE_MAX = 1 / 8;
 const UPDATE_ATTEMPTS_MAX = 16;
 /** A node with a current copy probes the map this often. Other nodes probe it at each tick. */
 const PROBE_MS = 900;
@@ -139,8 +141,8 @@ export class Replication {
       const isAdding = !this.isAllStale && this.stale.size === 0;
       try {
         if (isAdding) await this.addNextLocalRecord();
-        else if (this.isAllStale || this.stale.size > STALE_KEYS_MAX) await this.readAll();
-        else await this.readOne(this.stale.values().next().value!);
+        else if (this.isAllStale || this.isListingCheaper) await this.readAll();
+        else await this.readSome();
       } catch (error) {
         if (!(error instanceof RecordsError)) throw error;
         // The node may miss messages while it cannot reach the map, so it reads everything afterwards.
@@ -152,10 +154,18 @@ export class Replication {
     this.isReading = false;
   }
 
-  private async readOne(key: string): Promise<void> {
-    this.stale.delete(key);
+  private get isListingCheaper(): boolean {
+    return this.stale.size > Math.max(READS_MAX, this.options.records.stored.size * STALE_SHARE_MAX);
+  }
+
+  private async readSome(): Promise<void> {
+    const keys: string[] = [];
+    for (const key of this.stale) if (keys.push(key) === READS_MAX) break;
+    for (const key of keys) this.stale.delete(key);
     this.changed.clear();
-    this.take(key, (await this.options.map.get(key)).text);
+    // If one read fails, no answer is taken, because a late one could replace what the next listing has found.
+    const answers = await Promise.all(keys.map(key => this.options.map.get(key)));
+    for (const [at, key] of keys.entries()) this.take(key, answers[at]!.text);
   }
 
   private async readAll(): Promise<void> {

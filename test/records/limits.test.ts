@@ -48,6 +48,14 @@ describe('the size of records', () => {
     await write('new', '12');
   });
 
+  it('is limited for records that are written together', async () => {
+    const records = filled('$records/x/', RECORDS_BYTES_MAX / MIB - 1);
+    const write = (_: unknown, at: number) =>
+      records.updateText(`$records/y/${at}`, () => 'x'.repeat(60_000));
+    const results = await Promise.allSettled(Array.from({ length: 20 }, write));
+    expect(results.filter(({ status }) => status === 'fulfilled')).toHaveLength(17);
+  });
+
   it("is limited for a tenant's own keys, but not for other tenants and for the operator", async () => {
     const records = filled('$records/rules/acme/user/', 8);
     const routes = ruleRoutes({ records, unusedLink: () => undefined, env: { clock: { wallMs: () => 0 } } });

@@ -9,7 +9,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, vi } from 'vitest';
 import { FileJournal } from '../../src/records/io/journal.js';
 import { type RecordKind, Records, RecordsError } from '../../src/records/records.js';
 import { type RecordMap, Replication } from '../../src/records/replication.js';
@@ -39,6 +39,14 @@ describe('the records of a standalone node', () => {
     expect(await records.update(COUNT, 'b', () => undefined)).toBe(1);
     expect([...(await open()).list(COUNT)]).toEqual([3, 1]);
     if (IS_POSIX) expect(statSync(file).mode & 0o777).toBe(0o600);
+  });
+
+  it('share a flush if they are written together', async () => {
+    const journal = await FileJournal.open(directory);
+    const flush = vi.spyOn(journal as never, 'flush');
+    const records = new Records(journal, SILENT);
+    await Promise.all(Array.from({ length: 64 }, (_, at) => records.update(COUNT, `${at}`, increment)));
+    expect([flush.mock.calls.length, (await open()).stored.size]).toEqual([1, 64]);
   });
 
   it('lose only the unfinished change in a crash, and refuse other damage', async () => {
@@ -166,6 +174,21 @@ describe('the records of a cluster', () => {
     await Promise.all([...nodes, ...nodes].map(records => records.update(COUNT, 'a', increment)));
     await world.settled();
     expect(nodes.map(records => records.get(COUNT, 'a'))).toEqual([6, 6, 6]);
+  });
+
+  it('are not all listed again because a small part of them has changed', async () => {
+    const world = new World();
+    const keys = Array.from({ length: 3_000 }, (_, at) => `$records/count/${at}`);
+    for (const key of keys) world.entries.set(key, { text: '1', revision: 1 });
+    const records = world.join();
+    await world.settled();
+    const pages = vi.spyOn(world.map, 'pages');
+    for (const key of keys.slice(0, 300)) {
+      world.entries.delete(key);
+      world.replications[0].refresh(key);
+    }
+    await world.settled();
+    expect([records.stored.size, pages.mock.calls.length]).toEqual([2_700, 0]);
   });
 
   it('become equal to the map on all nodes, although answers are lost', async () => {

@@ -12,6 +12,7 @@ import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
 import { ofGroup } from '../node-requests.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
+import { type ImportedRecord, RecordImport } from './record-import.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
 
@@ -213,15 +214,17 @@ export function count(counts: Counts, kind: number): void {
 class Entries {
   private readonly port: AdminPort;
   private readonly remark: Remark;
+  private readonly records: RecordImport;
   private readonly underWay: Promise<void>[] = [];
   /** The records of queues, which wait for `finish`. A cluster has at most a thousand. */
-  private readonly queues: { readonly key: string; readonly value: string }[] = [];
+  private readonly queues: ImportedRecord[] = [];
   /** True once the node has refused an entry, as it does without a cluster. Further entries are skipped. */
   private isRefused = false;
 
   constructor(port: AdminPort, remark: Remark) {
     this.port = port;
     this.remark = remark;
+    this.records = new RecordImport(port);
   }
 
   async put(body: Uint8Array): Promise<void> {
@@ -230,8 +233,7 @@ class Entries {
     const value = Buffer.from(reader.blob()).toString('base64');
     if (this.underWay.length >= ENTRIES_AT_ONCE) await Promise.all(this.underWay.splice(0));
     if (key.startsWith(prefixOf(QUEUE))) this.queues.push({ key, value });
-    else if (key.startsWith(RECORD_PREFIX))
-      await call(this.port, 'POST /api/v1/records/import', { body: { key, value } });
+    else if (key.startsWith(RECORD_PREFIX)) await this.records.add({ key, value });
     else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
   }
 
@@ -256,7 +258,9 @@ class Entries {
 
   async finish(): Promise<void> {
     await Promise.all(this.underWay);
-    for (const body of this.queues) await call(this.port, 'POST /api/v1/records/import', { body });
+    await this.records.flush();
+    for (const queue of this.queues) await this.records.add(queue);
+    await this.records.flush();
   }
 }
 

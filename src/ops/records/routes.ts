@@ -1,22 +1,37 @@
 import { z } from 'zod';
 import { NO_CONTENT, route } from '../../control/route.js';
+import { IMPORT_BYTES_MAX, IMPORT_RECORDS_MAX } from '../../records/budgets.js';
 import type { Records } from '../../records/records.js';
 
-/** Returns the route through which `shoalmq restore` and `import` add the records of a backup. */
+const record = z.object({
+  key: z.string(),
+  value: z.string().describe('The record as the backup has it, in Base64.'),
+});
+
+/** Returns the routes through which `shoalmq restore` and `import` add the records of a backup. */
 export function recordRoutes(records: Records) {
+  const access = { method: 'POST', role: 'administrator', scope: 'cluster' } as const;
+  const add = ({ key, value }: z.infer<typeof record>) =>
+    records.updateText(key, present => present ?? Buffer.from(value, 'base64').toString());
   return [
     route({
-      method: 'POST',
+      ...access,
       path: '/api/v1/records/import',
       summary: 'Add a record of a backup, such as a key or a ban, unless it exists',
-      role: 'administrator',
-      scope: 'cluster',
-      body: z.object({
-        key: z.string(),
-        value: z.string().describe('The record as the backup has it, in Base64.'),
-      }),
-      handle: async ({ body: { key, value } }) => {
-        await records.updateText(key, present => present ?? Buffer.from(value, 'base64').toString());
+      body: record,
+      handle: async ({ body }) => {
+        await add(body);
+        return NO_CONTENT;
+      },
+    }),
+    route({
+      ...access,
+      path: '/api/v1/records/import-batch',
+      summary: 'Add several records of a backup, except those that exist; a failure may leave some added',
+      bodyBytesMax: IMPORT_BYTES_MAX,
+      body: z.object({ records: z.array(record).max(IMPORT_RECORDS_MAX) }),
+      handle: async ({ body }) => {
+        await Promise.all(body.records.map(add));
         return NO_CONTENT;
       },
     }),

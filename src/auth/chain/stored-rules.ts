@@ -13,19 +13,29 @@ export interface Subject {
 }
 
 interface Compiled {
-  readonly version: number;
+  /** The latest version at which these rules were found to be current. */
+  version: number;
   readonly rules: ClientRules;
   /** These rules count only where they deny. An allowing rule among them is an exception from the later ones. */
   readonly denials: ClientRules | undefined;
 }
 
+interface List {
+  readonly rules: readonly TopicRule[];
+  readonly version: number;
+}
+
+/** The versions of this many deletions are kept. All clients that were last checked before those are checked again. */
+const DELETIONS_MAX = 4096; // @tiny 1 2
+
 /** One thread's copy of the rules that are stored in the cluster. */
 export class StoredRules implements RightsSource {
   version = 0;
-  private readonly tenants = new Map<
-    string,
-    { changedAt: number; readonly lists: Map<string, readonly TopicRule[]> }
-  >();
+  private readonly tenants = new Map<string, Map<string, List>>();
+  /** The version at which each list was deleted, by `TENANT/KEY`, oldest first. */
+  private readonly deletions = new Map<string, number>();
+  /** The version of the latest deletion that is no longer kept. */
+  private forgottenVersion = 0;
   private readonly compiled = new WeakMap<Identity, Compiled>();
 
   /**
@@ -42,11 +52,15 @@ export class StoredRules implements RightsSource {
     const key = `denials/${tenant}/${name}`;
     for (const other of [tenant, DEFAULT_TENANT])
       if (other === wholeNameTenant) this.setList(other, key, rules);
-      else if (this.tenants.get(other)?.lists.has(key)) this.setList(other, key, undefined);
+      else this.setList(other, key, undefined);
   }
 
-  changedFor({ tenant }: Identity, since: number): boolean {
-    return (this.tenants.get(tenant)?.changedAt ?? this.version) > since;
+  changedFor(identity: Identity, since: number): boolean {
+    const { tenant } = identity;
+    const lists = this.tenants.get(tenant);
+    const versionOf = (key: string) =>
+      lists?.get(key)?.version ?? this.deletions.get(`${tenant}/${key}`) ?? this.forgottenVersion;
+    return keysOf(identity).some(key => versionOf(key) > since);
   }
 
   check(request: RightsRequest): Verdict {
@@ -62,12 +76,21 @@ export class StoredRules implements RightsSource {
   }
 
   private setList(tenant: string, key: string, rules: readonly TopicRule[] | undefined): void {
-    const state = this.tenants.get(tenant) ?? { changedAt: 0, lists: new Map() };
-    state.changedAt = ++this.version;
-    if (rules === undefined) state.lists.delete(key);
-    else state.lists.set(key, rules);
-    if (state.lists.size === 0) this.tenants.delete(tenant);
-    else this.tenants.set(tenant, state);
+    const lists = this.tenants.get(tenant) ?? new Map<string, List>();
+    if (rules !== undefined) lists.set(key, { rules, version: ++this.version });
+    else if (lists.delete(key)) this.addDeletion(`${tenant}/${key}`);
+    if (lists.size === 0) this.tenants.delete(tenant);
+    else this.tenants.set(tenant, lists);
+  }
+
+  private addDeletion(name: string): void {
+    const { deletions } = this;
+    deletions.delete(name);
+    deletions.set(name, ++this.version);
+    if (deletions.size <= DELETIONS_MAX) return;
+    const [oldest, version] = deletions.entries().next().value!;
+    deletions.delete(oldest);
+    this.forgottenVersion = version;
   }
 
   private find(request: RightsRequest): TopicRule | undefined {
@@ -77,22 +100,26 @@ export class StoredRules implements RightsSource {
   }
 
   private compile(identity: Identity): Compiled | undefined {
-    const state = this.tenants.get(identity.tenant);
-    if (state === undefined) return undefined;
-    let found = this.compiled.get(identity);
-    if (found?.version !== state.changedAt) {
-      const { lists, changedAt } = state;
-      const own = [`client/${identity.clientId}`, `user/${identity.user}`].flatMap(
-        key => lists.get(key) ?? [],
-      );
-      const denials = lists.get(`denials/${identity.user}`);
-      found = {
-        version: changedAt,
-        rules: new ClientRules([...own, ...(lists.get('all/') ?? [])], identity),
-        denials: denials && new ClientRules([...own, ...denials], identity),
-      };
-      this.compiled.set(identity, found);
+    const lists = this.tenants.get(identity.tenant);
+    if (lists === undefined) return undefined;
+    const { version } = this;
+    const found = this.compiled.get(identity);
+    if (found !== undefined && (found.version === version || !this.changedFor(identity, found.version))) {
+      found.version = version;
+      return found;
     }
-    return found;
+    const [client = [], user = [], all = [], denials] = keysOf(identity).map(key => lists.get(key)?.rules);
+    const compiled = {
+      version,
+      rules: new ClientRules([...client, ...user, ...all], identity),
+      denials: denials && new ClientRules([...client, ...user, ...denials], identity),
+    };
+    this.compiled.set(identity, compiled);
+    return compiled;
   }
+}
+
+/** Returns the keys of the lists that apply to a client: those of its id, its user and all clients, and its denials. */
+function keysOf({ clientId, user }: Identity): string[] {
+  return [`client/${clientId}`, `user/${user}`, 'all/', `denials/${user}`];
 }

@@ -275,6 +275,10 @@ export const LED_QUEUED_BYTES = gauge(
   'leader_queued_bytes',
   'Bytes of messages that wait in the ranges that this store leads.',
 );
+export const UNDELETED_ENTRIES = gauge(
+  'undeleted_entries',
+  'Queued messages of ended sessions that this store has not deleted yet; an estimate.',
+);
 export const DELAYED = gauge(
   'delayed_messages',
   'Delayed messages that wait in the ranges that this store leads.',

@@ -15,7 +15,7 @@ import { compareKeys, copyOf } from './keys.js';
  *   io/            `LmdbEngine` with its redo log, and the data directory with its lock
  *   raft/          Raft as a pure state machine
  *   replicated/    `RaftStore`, which runs the replicas of many ranges on one engine (start at replicated/raft-store.ts)
- *   propose/       a store's ordered, exactly-once proposals and its reads, to local and remote replicas
+ *   propose/       a store's ordered, exactly-once proposals and its reads, to local and remote replicas; its background jobs
  *   coprocessor/   building blocks that the coprocessors of several services share
  *   balance/       balancers that create, place, split and merge ranges
  *   client/        the client and server that carry commands from any node to any range

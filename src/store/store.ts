@@ -19,6 +19,7 @@ import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { SERVICE, TENANT_SERVICES } from '../kv/keys.js';
 import { type Coprocessor, wholeService } from '../kv/kv.js';
 import { MapCoprocessor } from '../kv/map/map.js';
+import { DueWork } from '../kv/propose/due-work.js';
 import { GatewayWire } from '../kv/propose/gateway-wire.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
 import { RangeReads } from '../kv/propose/range-reads.js';
@@ -141,6 +142,7 @@ export class StoreRanges {
   readonly reads: RangeReads;
   readonly survey: Survey;
   private readonly wire: GatewayWire;
+  private readonly dueWork: DueWork;
   /** The number of requests received from mqtt threads. */
   requests = 0;
   private readonly options: StoreRangesOptions;
@@ -162,12 +164,14 @@ export class StoreRanges {
     this.writeBarrier = new WriteBarrier(options.rings, options.writeBarrierWire, this, () =>
       env.clock.monotonicMs(),
     );
+    this.dueWork = new DueWork(env.clock, () => this.isBehind);
     const seed = env.random.u32();
     this.conversionSession = randomU53(env.random) || 1;
     // The inbox must exist before the store opens and loads its ranges.
     this.inbox = new InboxService({
       ...options,
       journal: this.journal,
+      dueWork: this.dueWork,
       isOnlyStore: options.isLone && options.hasSiblings !== true,
       seed,
       log: env.log,
@@ -366,6 +370,7 @@ export class StoreRanges {
     return (
       raft.pacer.pending ||
       this.wire.pending ||
+      this.dueWork.pending ||
       inbox.behind ||
       inbox.memory.tallies.hasWork ||
       retain.behind ||
@@ -378,6 +383,7 @@ export class StoreRanges {
     writeBarrier.polled();
     this.reads.flush();
     this.wire.deliver();
+    this.dueWork.turn();
     raft.pacer.turn();
     for (const proposer of proposers) proposer.flush();
     this.readBarrier.flush();
@@ -399,6 +405,7 @@ export class StoreRanges {
   /** Handles retries and time-outs. Call it ten times a second. */
   tick(): void {
     for (const proposer of this.proposers) proposer.tick();
+    this.dueWork.tick();
     this.reads.tick();
     this.inbox.tick();
     this.readBarrier.tick();

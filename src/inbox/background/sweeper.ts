@@ -2,40 +2,31 @@ import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { KvReader } from '../../kv/engine/engine.js';
+import type { DueWork } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
-import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import type { CommandKind } from '../format/commands.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { SessionInstance } from '../format/keys.js';
-import { type Client, InboxKeys, type KeyKind, KIND, nameOf } from '../format/keys.js';
-import { detachStoreCommand, dueCommand, rekeyCommand, writeWillDone } from '../format/session-commands.js';
+import { type Client, InboxKeys, KIND, nameOf } from '../format/keys.js';
+import { detachStoreCommand, rekeyCommand, writeWillDone } from '../format/session-commands.js';
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
+import { DEADLINE_KINDS, DeadlineWalk, type WalkContext } from './deadline-walk.js';
 import type { ThreadCalls } from './thread-calls.js';
 
-export interface SweeperContext {
-  readonly proposer: RangeProposer<InboxCoprocessor>;
+export interface SweeperContext extends WalkContext {
+  readonly dueWork: DueWork;
   readonly threads: ThreadCalls;
   isGone(store: number): boolean;
   readonly clusterView?: () => ClusterView | undefined;
   monotonicMs(): number;
 }
 
-const TENANTS_PER_TICK = 512;
-const DUE_PER_TICK = 1000;
-const DUE_PER_COMMAND = 20; // @tiny 1 2
 const REKEYS_PER_TICK = 16;
-/** Each kind of deadline entry, with the command that handles it when it is due. */
-const DEADLINE_COMMANDS = [
-  [KIND.EXPIRY, INBOX_COMMAND.EXPIRE],
-  [KIND.WILL_DUE, INBOX_COMMAND.WILLS_DUE],
-  [KIND.GARBAGE, INBOX_COMMAND.COLLECT],
-] as const;
 /** A will that could not be published is retried after this many ticks. */
 const RETRY_TICKS = 1;
 /**
@@ -46,9 +37,9 @@ const UNKNOWN_TICKS_MAX = 10;
 const VISITS_PER_TURN = 512; // @tiny 1 2
 
 /**
- * Runs the background work of the ranges that this store leads, about once a second. It expires sessions, deletes their
- * entries, detaches those of gateways that are gone, and has an mqtt thread publish their wills, on the same node if
- * possible.
+ * Looks for background work in the ranges that this store leads, about once a second. It starts the jobs that expire
+ * sessions, fire delayed wills and delete the entries of ended sessions (deadline-walk.ts). It also detaches the sessions
+ * of gateways that are gone, and has an mqtt thread publish the wills that have fired, on the same node if possible.
  *
  * Receivers drop a will that a previous leader has already published (contract/will.ts), but shared groups of clean
  * sessions cannot. For their sake a new leader gives its predecessor time to report the wills that it has published.
@@ -57,8 +48,6 @@ export class Sweeper {
   private readonly context: SweeperContext;
   /** The wills that were handed to a thread, by {@link idOf}, each with the tick from which it may be retried. */
   private readonly retryTicks = new Map<string, number>();
-  /** The position of the round-robin iteration over the tenants. */
-  private round: Iterator<TenantState> | undefined;
   /** The fired wills that `publish` has yet to visit. */
   private unvisited: Iterator<ReadonlyMap<number, FiredWill>> | undefined;
   private ticks = 0;
@@ -87,20 +76,11 @@ export class Sweeper {
     const { directory } = proposer;
     this.ticks++;
     if (!directory.replicas.some(replica => this.sweeps(replica))) return this.absentTicks.clear();
-    let work = 0;
     let rekeys = REKEYS_PER_TICK;
-    for (
-      let left = Math.min(TENANTS_PER_TICK, sessions.tenantStates.size);
-      left > 0 && work < DUE_PER_TICK;
-      left--
-    ) {
-      const { tenant, span, deadlines, byInstance } = this.nextOf(sessions);
-      for (const [kind, command] of DEADLINE_COMMANDS) {
-        const due = deadlines.get(kind)?.due(nowMs, DUE_PER_TICK, key => this.isOwn(key, tenant, kind)) ?? [];
-        this.proposeDue(command, tenant, due, nowMs);
-        work += due.length;
-      }
-      if (byInstance === 0 || !this.isOwn(span.start, tenant, KIND.SESSION)) continue;
+    for (const tenantState of sessions.tenantStates.values()) {
+      const { tenant, span, byInstance } = tenantState;
+      this.addJobs(tenantState, nowMs);
+      if (byInstance === 0 || !this.converts(tenantState)) continue;
       for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
         proposer.submitTo(span.start, rekeyCommand(tenant));
     }
@@ -110,13 +90,21 @@ export class Sweeper {
         proposer.submitIn(replica.heldBoundary!, Uint8Array.of(INBOX_COMMAND.UNPIN));
   }
 
-  /** Returns true if this store takes care of an entry. Only garbage is deleted after its tenant has moved out. */
-  private isOwn(key: Uint8Array, tenant: string, kind: KeyKind): boolean {
-    const replica = this.context.proposer.directory.replicaAt(key);
+  private addJobs({ tenant, deadlines: byKind }: TenantState, nowMs: number): void {
+    const { context } = this;
+    for (const kind of DEADLINE_KINDS) {
+      const deadlines = byKind.get(kind);
+      if (!deadlines?.hasCurrent(nowMs)) continue;
+      const { step } = new DeadlineWalk(context, tenant, kind, deadlines);
+      context.dueWork.add(kind === KIND.GARBAGE ? 'cleanup' : 'deadline', deadlines, step);
+    }
+  }
+
+  /** Returns true if this store converts a tenant's sessions that are keyed by instance. */
+  private converts({ tenant, span }: TenantState): boolean {
+    const replica = this.context.proposer.directory.replicaAt(span.start);
     if (replica === undefined || !this.sweeps(replica)) return false;
-    return (
-      kind === KIND.GARBAGE || !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant)
-    );
+    return !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant);
   }
 
   private detachGone({ attached }: Sessions, nowMs: number): void {
@@ -147,27 +135,6 @@ export class Sweeper {
       if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) gone.add(store);
     }
     return gone;
-  }
-
-  private nextOf(sessions: Sessions): TenantState {
-    const next = this.round?.next();
-    if (next?.done === false) return next.value;
-    this.round = sessions.tenantStates.values();
-    return this.nextOf(sessions);
-  }
-
-  private proposeDue(command: CommandKind, tenant: string, due: readonly Uint8Array[], nowMs: number): void {
-    const { proposer } = this.context;
-    const byReplica = new Map<Replica, Uint8Array[]>();
-    for (const key of due) {
-      const replica = proposer.directory.replicaAt(key)!;
-      if (byReplica.get(replica)?.push(key) === undefined) byReplica.set(replica, [key]);
-    }
-    for (const [{ heldBoundary }, keys] of byReplica)
-      for (let i = 0; i < keys.length; i += DUE_PER_COMMAND) {
-        const entries = keys.slice(i, i + DUE_PER_COMMAND).map(key => ({ tenant, key }));
-        proposer.submitIn(heldBoundary!, dueCommand(command, { nowMs, entries }));
-      }
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { onlyKey } from '../../kv/kv.js';
+import type { DueStep } from '../../kv/propose/due-work.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { InboxKeys } from '../format/keys.js';
@@ -8,10 +9,13 @@ import { forgetCommand, releaseCommand } from '../format/message-commands.js';
 import { readProgress } from '../format/progress.js';
 import { READ } from '../format/read-kinds.js';
 import type { InboxCoprocessor } from '../inbox.js';
+import { SWEPT_MAX } from '../state/publisher-dedup.js';
 import type { Sessions } from '../state/sessions.js';
 
 /** A READ that times out is repeated when a later sweep reaches the same note. */
 const RESPONSE_MS = 1000;
+/** The units of a step (kv/propose/due-work.ts) for each obsolete entry. */
+const ENTRY_UNITS = 1 / 4;
 const KEYS = new InboxKeys();
 
 export interface SweepContext {
@@ -28,12 +32,19 @@ export interface SweepContext {
  *
  * An earlier connection may still have a part of the message under way, which only the note would stop. So the note is
  * released under the stamp of the publisher's latest connection.
+ *
+ * Returns true if most entries have expired, so that the sweep goes on at once.
  */
-export function sweepPublishers(context: SweepContext, { publishers, meta }: InboxCoprocessor): void {
+export function sweepPublishers(
+  context: SweepContext,
+  { publishers, meta }: InboxCoprocessor,
+  step: DueStep,
+): boolean {
   const { proposer, reads, engine, nowMs } = context;
   const { expired, notes } = publishers.sweep(engine, nowMs());
   const key = meta.boundary.start;
-  if (expired.length > 0) proposer.submitTo(key, forgetCommand(expired));
+  step.left -= (expired.length + notes.length) * ENTRY_UNITS;
+  if (expired.length > 0) step.propose(proposer, onlyKey(key), forgetCommand(expired));
   for (const note of notes) {
     const { tenant, clientId, instance, packetId, number } = note;
     const body = new ByteWriter(64).text(tenant).text(clientId).u53(instance).u16(packetId).u53(number);
@@ -44,6 +55,7 @@ export function sweepPublishers(context: SweepContext, { publishers, meta }: Inb
       proposer.submitTo(key, number === 0 ? forgetCommand([note]) : releaseCommand(stamp, packetId, number));
     });
   }
+  return expired.length > SWEPT_MAX / 2;
 }
 
 /**

@@ -7,6 +7,7 @@ import { STEP_END } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
+import type { DueJob, DueWork } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
@@ -227,10 +228,14 @@ export class RangeRouter {
   }
 
   /** Proposes to delete obsolete publisher entries of the swept ranges. Call it about once a second. */
-  sweep(): void {
+  sweep(dueWork: DueWork): void {
     const { proposer, context } = this;
-    for (const replica of proposer.directory.replicas)
-      if (context.sweeps(replica))
-        sweepPublishers({ ...context, proposer }, replica.state!.coprocessor as InboxCoprocessor);
+    for (const replica of proposer.directory.replicas) {
+      const job: DueJob = step =>
+        proposer.directory.replicas.includes(replica) &&
+        context.sweeps(replica) &&
+        sweepPublishers({ ...context, proposer }, replica.state!.coprocessor as InboxCoprocessor, step);
+      if (context.sweeps(replica)) dueWork.add('cleanup', replica, job);
+    }
   }
 }

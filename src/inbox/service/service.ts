@@ -1,7 +1,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import { type CounterBlock, DROP, DROPS, type Drop } from '../../base/metrics.js';
+import { type CounterBlock, DROP, DROPS, type Drop, UNDELETED_ENTRIES } from '../../base/metrics.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
@@ -14,6 +14,7 @@ import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
 import type { Placements } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
+import type { DueWork } from '../../kv/propose/due-work.js';
 import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
 import type { RangeProposer } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
@@ -59,6 +60,7 @@ export interface InboxServiceOptions
   /** The storage engine that holds the local replicas. */
   readonly engine: SnapshotEngine;
   readonly journal: QueueJournal;
+  readonly dueWork: DueWork;
   /** Returns the id of the local store, which is known once the store is open. */
   readonly store: () => number;
   readonly limits: QueueSettings;
@@ -190,7 +192,7 @@ export class InboxService implements ApplyListener {
     this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
     this.restart = new Restart({ ...options, proposer, reads, sessions });
     const { threads } = this;
-    this.sweeper = new Sweeper({ ...options, proposer, threads });
+    this.sweeper = new Sweeper({ ...options, proposer, threads, sessions });
     const publishesFor = (client: Client) => this.sweeper.publishesFor(client);
     this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
@@ -261,6 +263,7 @@ export class InboxService implements ApplyListener {
   measure(counters: CounterBlock): void {
     measureSessions(this.proposer.directory.replicas, counters);
     measureDelayed(this.ledDelayed, counters);
+    counters.values[UNDELETED_ENTRIES] = this.memory.undeleted.total(this.options.engine);
     for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
     this.drops.fill(0);
   }
@@ -418,7 +421,7 @@ export class InboxService implements ApplyListener {
     this.sweeper.tick(this.localSessions, nowMs);
     this.groupReturns.tick();
     this.dueMessages.retry();
-    this.requests.router.sweep();
+    this.requests.router.sweep(options.dueWork);
   }
 
   /** Detaches the sessions and drops the pending requests of an mqtt thread that has died. */

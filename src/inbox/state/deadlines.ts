@@ -29,15 +29,20 @@ export class Deadlines {
     if (keys.size === 0) this.later.delete(second);
   }
 
-  /** Returns up to `countMax` wanted keys whose deadlines have passed. They stay in the index until they are removed. */
-  due(nowMs: number, countMax: number, isWanted: (key: Uint8Array) => boolean = () => true): Uint8Array[] {
+  /** Returns true if a key is due in the current second, or is overdue. */
+  hasCurrent(nowMs: number): boolean {
     this.advanceTo(secondOf(nowMs));
-    const due: Uint8Array[] = [];
+    return this.current.size > 0;
+  }
+
+  /** Yields those keys. The index may change meanwhile, and the walk ends after as many keys as it had at first. */
+  *walk(nowMs: number): Generator<Uint8Array> {
+    this.advanceTo(secondOf(nowMs));
+    let left = this.current.size;
     for (const name of this.current) {
-      const key = Buffer.from(name, 'latin1');
-      if (dueMsOf(key) <= nowMs && isWanted(key) && due.push(key) === countMax) break;
+      if (left-- === 0) return;
+      yield Buffer.from(name, 'latin1');
     }
-    return due;
   }
 
   private advanceTo(now: number): void {

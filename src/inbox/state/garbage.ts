@@ -18,11 +18,16 @@ import type { Sessions } from './sessions.js';
 /** The command that ends a session deletes at most this many of its entries. */
 export const COLLECT_MAX = 64; // @tiny 4 16
 /** From range version 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
-const BACKLOG_COLLECT_MAX = 8192;
+export const BACKLOG_COLLECT_MAX = 8192;
 const FEW_SESSIONS = 8;
 /** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
-const RETURN_ENTRIES_MAX = 2048; // @tiny 2 8
+export const RETURN_ENTRIES_MAX = 2048; // @tiny 2 8
 const RETURN_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096
+
+/** Returns how many entries a COLLECT of `count` sessions deletes of each, from range version 9 on. */
+export function collectedMaxOf(count: number): number {
+  return count <= FEW_SESSIONS ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
+}
 
 /** Deletes the entries of ended sessions in steps. It returns their group messages, and reports all others as dropped. */
 export class Garbage {
@@ -44,14 +49,14 @@ export class Garbage {
     if (!mayReturn && messages > 0) this.onDropped(session, DROP.SESSION_GONE, messages);
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     const value = garbageValue(mayReturn ? session : undefined);
-    if (!this.step(key, value, COLLECT_MAX, writer)) this.sessions.putDue(key, value, writer);
+    this.sessions.undeleted.set(key, queueMessages);
+    if (this.step(key, value, COLLECT_MAX, writer)) this.sessions.undeleted.delete(key);
+    else this.sessions.putDue(key, value, writer);
   }
 
   /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
   collect({ entries }: DueEntries, writer: KvWriter): void {
-    const count = entries.length;
-    const isFast = count <= FEW_SESSIONS && this.meta.version >= CAPACITY_VERSION;
-    const entriesMax = isFast ? Math.floor(BACKLOG_COLLECT_MAX / count) : COLLECT_MAX;
+    const entriesMax = this.meta.version >= CAPACITY_VERSION ? collectedMaxOf(entries.length) : COLLECT_MAX;
     for (const { key } of entries) {
       if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, writer))
         this.sessions.removeDue(key, writer);
@@ -62,8 +67,10 @@ export class Garbage {
   private step(key: Uint8Array, value: Uint8Array, entriesMax: number, writer: KvWriter): boolean {
     const member = readGarbageValue(value);
     if (member !== undefined) return this.stepWithGroups(key, member, writer);
-    const { keys, journal } = this.sessions;
-    return removeSome(writer, keys.dataBeside(key), entriesMax, journal.bodies) < entriesMax;
+    const { keys, journal, undeleted } = this.sessions;
+    const deleted = removeSome(writer, keys.dataBeside(key), entriesMax, journal.bodies);
+    undeleted.subtract(key, deleted);
+    return deleted < entriesMax;
   }
 
   private stepWithGroups(garbage: Uint8Array, { clientId, sentSeq }: EndedMember, writer: KvWriter): boolean {
@@ -86,6 +93,7 @@ export class Garbage {
       if (returnableTo(entry, readOrdered53(key, start.length + 1), sentSeq) === '') lost++;
       else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
     }
+    sessions.undeleted.subtract(garbage, found.length);
     if (lost > 0) this.onDropped(client, DROP.SESSION_GONE, lost);
     return isLast;
   }

@@ -34,7 +34,7 @@ const KIND_PUBLISHER = 0x70;
  * unless its process is paused.
  */
 const KNOWN_MS = 3_600_000;
-const SWEPT_MAX = 512;
+export const SWEPT_MAX = 512;
 
 export interface SweptNote extends PublisherEntry, SessionInstance {
   readonly packetId: number;

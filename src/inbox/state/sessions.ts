@@ -7,7 +7,15 @@ import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { prefixEnd, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, overlap } from '../../kv/kv.js';
 import type { HashKeys } from '../../topic/hash.js';
-import { type Client, DATA, InboxKeys, KIND, nameOf, type SessionAddress } from '../format/keys.js';
+import {
+  type Client,
+  DATA,
+  DUE_BYTES,
+  InboxKeys,
+  KIND,
+  nameOf,
+  type SessionAddress,
+} from '../format/keys.js';
 import { readSubscriptionValue } from '../format/values.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
@@ -20,6 +28,7 @@ import { NOT_GROWN, SessionRecord } from './session-record.js';
 import { Subscribers } from './subscribers.js';
 import { Tallies } from './tallies.js';
 import { TenantState } from './tenant-state.js';
+import { UndeletedEntries } from './undeleted-entries.js';
 
 /** Detached sessions are evicted from memory after this many sessions have been loaded. */
 const DETACHED_MAX = 50_000; // @tiny 1 4
@@ -39,6 +48,7 @@ export class Sessions {
   readonly sample = new ClientSample();
   readonly groupMessages = new GroupMessages();
   readonly delayed = new DelayedMessages();
+  readonly undeleted = new UndeletedEntries();
   readonly tenantStates = new Map<string, TenantState>();
   /** The wills that are being published, by {@link nameOf} and then by instance. */
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
@@ -258,6 +268,7 @@ export class Sessions {
   private dropDue(key: Uint8Array): void {
     const tenantState = this.tenantStates.get(tenantOf(key));
     tenantState?.removeDue(key);
+    if (isGarbage(key)) this.undeleted.delete(key);
     if (tenantState?.isEmpty) this.tenantStates.delete(tenantState.tenant);
   }
 
@@ -357,7 +368,10 @@ export class Sessions {
       if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
       for (const subscription of subscriptions) this.subscribed(session, subscription);
     },
-    deadline: key => this.tenantStateOf(tenantOf(key)).addDue(key),
+    deadline: key => {
+      this.tenantStateOf(tenantOf(key)).addDue(key);
+      if (isGarbage(key)) this.undeleted.addUnknown(key);
+    },
     firedWill: will => this.addFiredWill(will),
     returner: client => this.groupMessages.addReturner(client),
     delayedTotals: (tenant, value) => this.delayed.load(tenant, value),
@@ -383,10 +397,15 @@ export class Sessions {
     for (const all of [this.tenantStates, this.firedWills, this.attached, this.deferredWills]) all.clear();
     this.backlogged.clear();
     this.sample.clear();
+    this.undeleted.clear();
     this.groupMessages.clear();
     this.delayed.totals.clear();
     this.stored?.clear();
     this.dirty = [];
     this.count = this.messages = 0;
   }
+}
+
+function isGarbage(deadline: Uint8Array): boolean {
+  return deadline[deadline.length - DUE_BYTES] === KIND.GARBAGE;
 }

@@ -8,8 +8,10 @@ import { dueKey, dueOf, KIND_DUE } from './retain.js';
 
 /** One call of `Expiry.due` examines at most this many tenants, entries and bytes. */
 const TENANTS_MAX = 512;
-const ENTRIES_MAX = 2000;
+const ENTRIES_MAX = 2000; // @tiny 2 16
 const SWEPT_BYTES_MAX = 1024 * 1024;
+/** The scan of all messages goes on at once if at least this share of the entries has expired. */
+const EXPIRED_SHARE_MIN = 1 / 16;
 const ALL = wholeService(SERVICE.RETAINED);
 
 /**
@@ -21,35 +23,53 @@ export class Expiry {
   private readonly message = new Message();
   private nextTenant = ALL.start;
   private nextSwept = ALL.start;
+  /** True if this round over the tenants has left due entries of one of them. */
+  private hasLeftSome = false;
+  private readonly isMovedOut: (tenant: string) => boolean;
+
+  /** The messages of a tenant that has moved out do not expire here. */
+  constructor(isMovedOut: (tenant: string) => boolean) {
+    this.isMovedOut = isMovedOut;
+  }
 
   /**
-   * Returns some expired messages. After a split (`wasSplit`) only a tenant's last range has `x` entries, so all
-   * messages are also scanned gradually.
+   * Returns some expired messages, and says whether another call is likely to find more once they are deleted. After a
+   * split (`wasSplit`) only a tenant's last range has `x` entries, so all messages are also scanned gradually.
    */
-  due(reader: KvReader, nowMs: number, wasSplit: boolean): Due[] {
+  due(reader: KvReader, nowMs: number, wasSplit: boolean): { due: Due[]; hasMore: boolean } {
     const due: Due[] = [];
-    this.listed(reader, nowMs, due);
-    if (wasSplit) this.sweep(reader, nowMs, due);
-    return due;
+    const listsMore = this.listed(reader, nowMs, due);
+    const sweepsMore = wasSplit && this.sweep(reader, nowMs, due);
+    return { due, hasMore: listsMore || sweepsMore };
   }
 
   /** Collects the `x` entries that are due, visiting the tenants round-robin. */
-  private listed(reader: KvReader, nowMs: number, due: Due[]): void {
+  private listed(reader: KvReader, nowMs: number, due: Due[]): boolean {
     for (let left = TENANTS_MAX; left > 0 && due.length < ENTRIES_MAX; left--) {
       const [first] = entriesIn(reader, { start: this.nextTenant, end: ALL.end }, 1);
-      this.nextTenant = ALL.start;
-      if (first === undefined) return;
+      if (first === undefined) return this.endRound();
       const tenant = tenantOf(first[0]);
+      this.nextTenant = tenantKey(this.key, SERVICE.RETAINED, tenant, 0xff).copy();
+      if (this.isMovedOut(tenant)) continue;
       const start = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_DUE).copy();
       const end = ordered53(this.key, Math.floor(nowMs) + 1).copy();
       for (const [key] of entriesIn(reader, { start, end }, ENTRIES_MAX - due.length))
         due.push({ tenant, key });
-      this.nextTenant = tenantKey(this.key, SERVICE.RETAINED, tenant, 0xff).copy();
     }
+    this.hasLeftSome ||= due.length === ENTRIES_MAX;
+    return this.hasLeftSome || due.length > 0;
   }
 
-  private sweep(reader: KvReader, nowMs: number, due: Due[]): void {
-    const from = this.nextSwept;
+  /** Returns true if the next round must begin at once. */
+  private endRound(): boolean {
+    const { hasLeftSome } = this;
+    this.nextTenant = ALL.start;
+    this.hasLeftSome = false;
+    return hasLeftSome;
+  }
+
+  private sweep(reader: KvReader, nowMs: number, due: Due[]): boolean {
+    const [from, listed] = [this.nextSwept, due.length];
     this.nextSwept = ALL.start;
     let entries = 0;
     let bytes = 0;
@@ -66,5 +86,6 @@ export class Expiry {
       due.push({ tenant, key: dueKey(this.key, tenant, dueMs, this.message.topic).copy() });
       return true;
     });
+    return this.nextSwept !== ALL.start && due.length - listed >= entries * EXPIRED_SHARE_MIN;
   }
 }

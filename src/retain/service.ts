@@ -20,6 +20,7 @@ import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
+import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
 import { FENCE_VERSION } from '../kv/replicated/records.js';
@@ -60,12 +61,17 @@ export interface RetainServiceOptions {
   /** Returns whether frames for that thread wait outside its ring or link. */
   readonly congested: (peer: number) => boolean;
   readonly writeBarrier: WriteBarrier;
+  readonly dueWork: DueWork;
+  /** Returns the cluster's time. */
+  readonly nowMs: () => number;
   readonly prefixes?: RetainedPrefixes | undefined;
 }
 
 /** The peer number of a command that the store proposed itself. */
 const SELF = -1;
 const EXPIRED_PER_COMMAND = 50;
+/** The units of a step (kv/propose/due-work.ts) for each expired message. */
+const EXPIRED_UNITS = 1 / 4;
 /** One turn spends at most this long on lookups. */
 const LOOKUP_MS_MAX = 5;
 /**
@@ -84,7 +90,7 @@ const LOOKUP_RETRY_MS = 200;
 export class RetainService implements RangeProposerOwner {
   /** The proposer is set after construction, because it needs this service as its owner. */
   proposer!: RangeProposer<RetainCoprocessor>;
-  private readonly expiry = new Expiry();
+  private readonly expiry = new Expiry(tenant => isMovedOutInAny(this.proposer.coprocessors, tenant));
   private readonly key = new ByteWriter(256);
   private readonly options: RetainServiceOptions;
   private readonly sysEngine = new MemoryEngine();
@@ -233,12 +239,24 @@ export class RetainService implements RangeProposerOwner {
   /** Continues to count the messages of each tenant in ranges that have just opened, which also fills `prefixes`. */
   countTenants(): void {
     const { proposer } = this;
-    const { engine, prefixes } = this.options;
-    for (const { tenants } of proposer.coprocessors) tenants.step(engine);
+    const { prefixes, dueWork } = this.options;
+    if (this.countSome()) dueWork.add('cleanup', this.countJob, this.countJob);
     if (prefixes?.isComplete !== false || !proposer.hasAllRanges) return;
     const isCounted = proposer.coprocessors.every(({ tenants }) => tenants.isComplete);
     if (isCounted && proposer.directory.replicas.every(({ isAloneAndIdle }) => isAloneAndIdle))
       prefixes.complete();
+  }
+
+  private readonly countJob: DueJob = step => {
+    step.left -= STEP_UNITS;
+    return this.countSome();
+  };
+
+  /** Takes a step in each range that is being counted. Returns true if any needs another. */
+  private countSome(): boolean {
+    const { coprocessors } = this.proposer;
+    for (const { tenants } of coprocessors) tenants.step(this.options.engine);
+    return coprocessors.some(({ tenants }) => !tenants.isComplete);
   }
 
   route(rangeRequest: RangeRequest): void {
@@ -391,7 +409,7 @@ export class RetainService implements RangeProposerOwner {
    * Sends overdue refusals and, on the leader of the first range, deletes expired messages. Call it about once a
    * second.
    */
-  tick(nowMs: number): void {
+  tick(): void {
     const { proposer, range, options } = this;
     this.refused.refuseOverdue(options.clock.monotonicMs());
     if (range === undefined) {
@@ -400,13 +418,22 @@ export class RetainService implements RangeProposerOwner {
       this.parked.clear();
       return this.lookups.refuseOverdue(options.clock.monotonicMs());
     }
-    if (!proposer.leadsFirst || proposer.isBehind) return;
-    const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
-    const due = this.expiry.due(options.engine, nowMs, wasSplit);
-    for (let i = 0; i < due.length; i += EXPIRED_PER_COMMAND) {
-      this.submit(command => writeExpire(command, due.slice(i, i + EXPIRED_PER_COMMAND)));
-    }
+    if (proposer.leadsFirst) options.dueWork.add('cleanup', this.expiry, this.expireSome);
   }
+
+  private readonly expireSome: DueJob = step => {
+    const { proposer, options } = this;
+    if (!proposer.leadsFirst) return false;
+    const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
+    const { due, hasMore } = this.expiry.due(options.engine, options.nowMs(), wasSplit);
+    step.left -= due.length * EXPIRED_UNITS;
+    for (let at = 0; at < due.length; at += EXPIRED_PER_COMMAND) {
+      const command = new ByteWriter(1024);
+      writeExpire(command, due.slice(at, at + EXPIRED_PER_COMMAND));
+      step.propose(proposer, wholeService(SERVICE.RETAINED), command.view());
+    }
+    return hasMore;
+  };
 }
 
 /** The offset of the status in a reply frame, after the op code and the call id. */

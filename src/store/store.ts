@@ -157,7 +157,7 @@ export class StoreRanges {
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
-    const { engine, env, limits, send, sendFrame, tuning, matchPeer } = options;
+    const { engine, env, limits, sendFrame, tuning, matchPeer } = options;
     this.options = options;
     this.journal = new QueueJournal(tuning?.journalLimits);
     this.attempts = new Attempts(env.clock, 'lease');
@@ -180,15 +180,7 @@ export class StoreRanges {
       chunkSessions: tuning?.chunkSessions,
       monotonicMs: () => env.clock.monotonicMs(),
     });
-    this.retain = new RetainService({
-      engine,
-      congested: options.congested,
-      send,
-      clock: env.clock,
-      writeBarrier: this.writeBarrier,
-      limits: limits.retain,
-      prefixes: options.retainedPrefixes,
-    });
+    this.retain = this.openRetain(options);
     this.raft = new RaftStore({
       engine,
       env,
@@ -227,6 +219,20 @@ export class StoreRanges {
     this.retain.proposer = retained;
     this.survey = new Survey(this);
     if (options.isLone && !options.isExtra) this.bootstrapAll();
+  }
+
+  private openRetain(options: StoreRangesOptions): RetainService {
+    return new RetainService({
+      engine: options.engine,
+      congested: options.congested,
+      send: options.send,
+      clock: options.env.clock,
+      writeBarrier: this.writeBarrier,
+      dueWork: this.dueWork,
+      nowMs: options.nowMs,
+      limits: options.limits.retain,
+      prefixes: options.retainedPrefixes,
+    });
   }
 
   /** The replicas of sessions that local readers wait for, or undefined while one that they need is missing. */
@@ -423,7 +429,7 @@ export class StoreRanges {
     this.convert();
     this.journal.second();
     this.inbox.second();
-    this.retain.tick(this.options.nowMs());
+    this.retain.tick();
   }
 
   /** Cleans up after the death of a thread that this store serves. */

@@ -3,7 +3,7 @@ import type { Closable } from '../base/scope.js';
 import type { Config } from '../config/config.js';
 import { listenersOf } from '../config/listeners.js';
 import type { Threads, WorkerThread } from '../control/threads.js';
-import { listenerMemory } from '../mqtt/connection/listener-slots.js';
+import { listenerCounts, listenerMemory } from '../mqtt/connection/listener-slots.js';
 import { choosePath, type ListenerPath, OWN_PATH } from './listener-paths.js';
 import { connectionsThatFit } from './process/file-limit.js';
 import { messageBytesFor, type SharedListener, webSocketsOf } from './threads/listeners.js';
@@ -37,6 +37,14 @@ export class NodeListeners implements Closable {
 
   get all(): SharedListener[] {
     return Array.from(this.entries.values(), ({ shared }) => shared);
+  }
+
+  /** Returns the connections of each listener, with its own limit. */
+  usage({ listeners }: Config): { open: number; connectionsMax: number | undefined }[] {
+    return this.all.map(({ name, memory }) => ({
+      open: listenerCounts(memory).open,
+      connectionsMax: listeners[name]?.connectionsMax,
+    }));
   }
 
   /** Divides the descriptors that are free now between listeners and connections. Call it before the mqtt threads start. */

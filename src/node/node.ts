@@ -8,6 +8,7 @@
  * | extra-stores.ts, store-folders.ts | the stores besides `apply-0` that share the sessions (`threads.apply`) |
  * | admin-port.ts, api-sources.ts | the HTTP port for operators; the parts of this node that its routes use |
  * | node-listeners.ts, listener-paths.ts | the sockets of the listeners; their fast and slower paths |
+ * | refusal-watch.ts | tells the strict readiness probe that the node refuses all new clients |
  * | reload.ts | the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
@@ -49,7 +50,14 @@ import { isStorageError, type ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
-import { CONNECTIONS_MAX, KV_ENTRIES, STORE_FULL, THREAD_RESTARTS, total } from '../base/metrics.js';
+import {
+  CONNECTIONS_MAX,
+  KV_ENTRIES,
+  MEMORY_PRESSURE,
+  STORE_FULL,
+  THREAD_RESTARTS,
+  total,
+} from '../base/metrics.js';
 import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
@@ -75,6 +83,7 @@ import { watchDescriptors } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
 import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/memory-watch.js';
 import { PersistentClock } from './process/persistent-clock.js';
+import { RefusalWatch } from './refusal-watch.js';
 import { Reloads } from './reload.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
@@ -180,6 +189,7 @@ class Node {
     thread => this.die(thread),
   );
   private readonly listeners: NodeListeners;
+  private readonly refusals = new RefusalWatch();
   private ready = false;
   private disk: DiskWatch | undefined;
   /** One watch for each store group. */
@@ -489,6 +499,11 @@ class Node {
     const sampling = everyTick(SAMPLE_MS, () => {
       sampleRings(control.mesh, block);
       this.ownMemoryWatch?.report();
+      this.refusals.sample({
+        pressure: block.values[MEMORY_PRESSURE]!,
+        connectionsMax: this.admission.connectionsMax,
+        listeners: this.listeners.usage(this.config),
+      });
     });
     scope.own(sampling);
   }
@@ -526,6 +541,7 @@ class Node {
     if (yielded !== undefined) reasons.push(`${yielded.what} ${yielded.remedy}`);
     reasons.push(...features.reasons('unready'));
     if (isStrict) reasons.push(...features.reasons('unserved'));
+    if (isStrict && this.refusals.reason !== undefined) reasons.push(this.refusals.reason);
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const error of [this.disk?.error(), this.noQuorumReason, ...features.reasons('fault')])

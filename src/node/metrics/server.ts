@@ -16,7 +16,7 @@ export interface MetricsServerOptions {
   readonly port: number;
   /** Returns the current threads. It is called at each scrape, because threads start and stop. */
   threads(): readonly ThreadCounters[];
-  /** With `isStrict`, a node that cannot serve stored sessions is not ready. */
+  /** With `isStrict`, a node that cannot serve stored sessions, or has no room for new clients, is not ready. */
   status(isStrict: boolean): NodeStatus;
   /** Further metric families that are not in any thread's counter block. */
   readonly more?: readonly CollectedMetric[];

@@ -101,6 +101,7 @@ export class Alarms {
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
   private refusals = 0;
+  private wasShortOfMemory = false;
   private limitDrops: LimitDrops = {};
   /** The limits or reasons that the log has named since each of these alarms was raised. */
   private readonly loggedCauses = { limits: new Set<string>(), 'limit-drops': new Set<string>() };
@@ -156,14 +157,26 @@ export class Alarms {
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
-    this.set('connections', refusals > this.refusals ? refusalsProblem(connectionsFitting) : undefined);
+    this.setRefusals(refusals, memoryPressure, connectionsFitting);
     const names = nearlyFullLimits.map(({ name }) => name);
     this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));
     const reasons = CUMULATIVE_DROPS.filter(one => (limitDrops[one] ?? 0) > (this.limitDrops[one] ?? 0));
     this.setWithCauses('limit-drops', reasons, limitDropsProblem(reasons));
     this.limitDrops = limitDrops;
     this.queueDrops = queueDrops;
+  }
+
+  /** A listener also counts the sockets that it closes for lack of memory, which the alarm for memory explains. */
+  private setRefusals(
+    refusals: number,
+    memoryPressure: number,
+    connectionsFitting: number | undefined,
+  ): void {
+    const isShort = memoryPressure >= PRESSURE.NO_CONNECTIONS;
+    const isAtLimit = refusals > this.refusals && !isShort && !this.wasShortOfMemory;
+    this.set('connections', isAtLimit ? refusalsProblem(connectionsFitting) : undefined);
     this.refusals = refusals;
+    this.wasShortOfMemory = isShort;
   }
 
   private setMemory(

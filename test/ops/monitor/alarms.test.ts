@@ -129,3 +129,13 @@ it('logs each further limit once, and clears the alarm of drops after a minute w
     'limit-drops: an alarm is cleared',
   ]);
 });
+
+it('sockets that are closed for lack of memory are not blamed on a limit of connections', () => {
+  const { alarms } = watch();
+  const names = (refusals: number, memoryPressure: number) => {
+    alarms.update({ ...WELL, refusals, memoryPressure, connectionsFitting: 762 });
+    return alarms.list.map(({ name }) => name);
+  };
+  expect([names(5, 4), names(6, 0)]).toEqual([['memory'], ['memory']]);
+  expect(names(7, 0)).toContain('connections');
+});

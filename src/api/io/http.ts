@@ -5,6 +5,7 @@ import type { SecureContextOptions } from 'node:tls';
 import { tlsGroups } from '../../base/io/tls-groups.js';
 import { listenError } from '../../base/listen-error.js';
 import type { Closable } from '../../base/scope.js';
+import { skipProxyHeaders } from './optional-proxy-header.js';
 
 /**
  * The HTTP server behind the metrics and administration ports. It allows few connections, small requests and short
@@ -30,6 +31,8 @@ export interface HttpOptions {
   readonly tls?: SecureContextOptions | undefined;
   readonly connectionsMax?: number;
   readonly headerBytesMax?: number;
+  /** True if a connection may begin with a PROXY header. It applies only without TLS. */
+  readonly skipsProxyHeader?: boolean;
 }
 
 /**
@@ -44,7 +47,12 @@ export async function openHttp(
   host: string,
   port: number,
   respond: Respond,
-  { tls, connectionsMax = CONNECTIONS_MAX, headerBytesMax = HEADER_BYTES_MAX }: HttpOptions = {},
+  {
+    tls,
+    connectionsMax = CONNECTIONS_MAX,
+    headerBytesMax = HEADER_BYTES_MAX,
+    skipsProxyHeader,
+  }: HttpOptions = {},
 ): Promise<HttpListener> {
   const limits = {
     maxHeaderSize: headerBytesMax,
@@ -62,6 +70,7 @@ export async function openHttp(
           ecdhCurve: tlsGroups(),
           handshakeTimeout: REQUEST_TIMEOUT_MS,
         });
+  if (skipsProxyHeader && tls === undefined) skipProxyHeaders(server, REQUEST_TIMEOUT_MS);
   server.on('request', (request, response) => {
     connections.onRequest(request.socket, response);
     respond(request, response).catch(error => {
@@ -76,7 +85,7 @@ export async function openHttp(
     host,
     port: (server.address() as AddressInfo).port,
     renewTls: renewed => (server as HttpsServer).setSecureContext({ ...renewed, ecdhCurve: tlsGroups() }),
-    close: () => close(server),
+    close: () => close(server, connections),
   };
 }
 
@@ -108,6 +117,11 @@ class Connections {
     )!;
     byEndpoint.delete(idleEndpoint);
     idle.socket.destroy();
+  }
+
+  /** Also closes the connections that the HTTP server has not been given yet. */
+  destroyAll(): void {
+    for (const { socket } of this.byEndpoint.values()) socket.destroy();
   }
 
   /** Protects a connection from being replaced until the response has been written. */
@@ -146,9 +160,10 @@ function listen(server: Server, what: string, host: string, port: number): Promi
   });
 }
 
-function close(server: Server): Promise<void> {
+function close(server: Server, connections: Connections): Promise<void> {
   return new Promise(resolve => {
     server.close(() => resolve());
     server.closeAllConnections();
+    connections.destroyAll();
   });
 }

@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client';
-import { type HttpListener, openHttp, sendBody } from '../../api/io/http.js';
+import { type HttpListener, openHttp, type Respond, sendBody } from '../../api/io/http.js';
 import { packageVersion } from '../../base/io/version.js';
 import type { NodeStatus } from '../../control/control.js';
 import {
@@ -56,9 +56,9 @@ export async function openMetricsServer(options: MetricsServerOptions): Promise<
   };
 
   const { host, port } = options;
-  return openHttp('metrics', host, port, (request, response) =>
-    respond(request, response, options, render, registry.contentType),
-  );
+  const serve: Respond = (request, response) =>
+    respond(request, response, options, render, registry.contentType);
+  return openHttp('metrics', host, port, serve, { skipsProxyHeader: true });
 }
 
 /**

@@ -1,4 +1,7 @@
 import { request } from 'node:http';
+import { connect } from 'node:net';
+import { text } from 'node:stream/consumers';
+import { setImmediate as turn } from 'node:timers/promises';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type { HttpListener } from '../../../src/api/io/http.js';
 import {
@@ -96,6 +99,27 @@ describe('/healthz and /readyz', () => {
     expect(JSON.parse(body)).toEqual({ status: 'unavailable', reasons: ['mqtt-1 is being restarted'] });
     status = { healthy: false, ready: true, reasons: ['stuck'] };
     expect([(await get('/healthz')).code, (await get('/readyz')).code]).toEqual([503, 503]);
+  });
+});
+
+describe('a probe', () => {
+  const REQUEST = 'GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n';
+  const LOCAL = '\r\n\r\n\0\r\nQUIT\n\x20\0\0\0';
+
+  it.each([
+    [[`PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n${REQUEST}`], 200],
+    [[LOCAL + REQUEST], 200],
+    [[LOCAL.slice(0, 5), LOCAL.slice(5), REQUEST], 200],
+    [[LOCAL + REQUEST.slice(0, 9), REQUEST.slice(9)], 200],
+    [['P', `UT${REQUEST.slice(3)}`], 405],
+    [[`PROXY nonsense\r\n${REQUEST}`], 400],
+  ])('that may begin with a PROXY header, %j, gets %i', async (pieces, code) => {
+    const socket = connect({ port: server.port, host: '127.0.0.1', noDelay: true });
+    for (const piece of pieces) {
+      await new Promise(resolve => socket.write(piece, resolve));
+      for (const _ of [0, 1]) await turn();
+    }
+    expect(await text(socket)).toMatch(`HTTP/1.1 ${code} `);
   });
 });
 

@@ -7,31 +7,57 @@
  */
 
 import { performance } from 'node:perf_hooks';
-import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 
 export const CHECK_MS = 4000;
 const IDLE_UTILIZATION_MAX = 0.02;
-/** The collection does not proceed in steps, so a larger heap is left alone. */
-const HEAP_BYTES_MAX = 32 * 1024 * 1024;
+const MIB = 2 ** 20;
+/** An idle thread collects again if it holds this much more than after its most successful collection. */
+const GROWN_BYTES_MIN = 8 * MIB;
+/** A collection pauses its thread for about 1 ms for each MiB that survives. The next waits a thousand times as long. */
+const WAIT_MS_PER_MIB = 1000;
+/** The wait doubles, up to this factor, after each collection that frees less than this share. */
+const BACKOFF_MAX = 8;
+const FREED_SHARE_MIN = 1 / 4;
 
 /** Applies to all threads that the process starts afterwards, so only the command calls it, and no embedded broker. */
 export function disableMemoryReducer(): void {
   setFlagsFromString('--no-memory-reducer');
 }
 
-/** Gives the garbage of the calling thread's start back to the system, once, when the thread is first idle. */
+/** Gives the garbage of the calling thread's start, and later that of each peak, back to the system while it is idle. */
 export function releaseGarbageWhenIdle(): void {
   let before = performance.eventLoopUtilization();
+  let leastBytes: number | undefined;
+  let waitMs = 0;
+  let backoff = 1;
+  const release = async (): Promise<void> => {
+    const bytesBefore = heldBytes();
+    if (leastBytes !== undefined && bytesBefore < leastBytes + GROWN_BYTES_MIN) return;
+    waitMs = Number.POSITIVE_INFINITY;
+    await compactHeap();
+    const bytes = heldBytes();
+    const isInVain = leastBytes !== undefined && bytes > bytesBefore * (1 - FREED_SHARE_MIN);
+    backoff = isInVain ? Math.min(2 * backoff, BACKOFF_MAX) : 1;
+    leastBytes = Math.min(leastBytes ?? bytes, bytes);
+    waitMs = (getHeapStatistics().used_heap_size / MIB) * WAIT_MS_PER_MIB * backoff;
+  };
   const timer = setInterval(() => {
     const after = performance.eventLoopUtilization();
     const { utilization } = performance.eventLoopUtilization(after, before);
     before = after;
-    if (utilization > IDLE_UTILIZATION_MAX) return;
-    clearInterval(timer);
-    // The inspector may be missing or forbidden, which costs only a few megabytes.
-    if (getHeapStatistics().used_heap_size <= HEAP_BYTES_MAX) compactHeap().catch(() => undefined);
+    waitMs -= CHECK_MS;
+    // The inspector may be missing or forbidden. The memory then stays with the thread, which reuses it.
+    if (utilization <= IDLE_UTILIZATION_MAX && waitMs <= 0) release().catch(() => clearInterval(timer));
   }, CHECK_MS).unref();
+}
+
+/** Returns the thread's heap and buffers without the young generation, which even a trickle of messages fills again. */
+function heldBytes(): number {
+  const { total_physical_size: heap, external_memory: buffers } = getHeapStatistics();
+  const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space');
+  return heap + buffers - (young?.physical_space_size ?? 0);
 }
 
 /** Only the inspector's collection also returns pages to the system. Its session opens no port. */

@@ -4,37 +4,58 @@ import { setImmediate as turn } from 'node:timers/promises';
 import { afterEach, expect, it, vi } from 'vitest';
 import { CHECK_MS, releaseGarbageWhenIdle } from '../../../src/node/process/garbage.js';
 
-const heap = vi.hoisted(() => ({ used_heap_size: 0 }));
-vi.mock('node:v8', () => ({ getHeapStatistics: () => heap }));
+const heap = vi.hoisted(() => ({ used_heap_size: 0, total_physical_size: 0, external_memory: 0 }));
+vi.mock('node:v8', () => ({ getHeapStatistics: () => heap, getHeapSpaceStatistics: () => [] }));
 
 afterEach(() => {
   vi.restoreAllMocks();
   vi.useRealTimers();
 });
 
-/** Returns the number of collections after each check, at which the thread has the given utilization. */
-async function collections(megabytes: number, utilizations: number[]): Promise<number[]> {
-  heap.used_heap_size = megabytes * 2 ** 20;
+/** The state of a thread at one check. Its heap grows to `heapMib`, and a collection shrinks it to `liveMib`. */
+interface Check {
+  readonly utilization?: number;
+  readonly heapMib?: number;
+  readonly liveMib: number;
+}
+
+/** Returns the indexes of the checks at which the thread collects. */
+async function collections(checks: readonly Check[]): Promise<number[]> {
+  const resize = (mib: number) => (heap.used_heap_size = heap.total_physical_size = mib * 2 ** 20);
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
   const post = vi.spyOn(Session.prototype, 'post');
   const loop = vi.spyOn(performance, 'eventLoopUtilization');
   releaseGarbageWhenIdle();
-  const counts: number[] = [];
-  for (const utilization of utilizations) {
+  const found: number[] = [];
+  for (const [at, { utilization = 0.01, heapMib, liveMib }] of checks.entries()) {
+    if (heapMib !== undefined) resize(heapMib);
+    post.mockImplementation(async () => {
+      resize(liveMib);
+      found.push(at);
+    });
     loop.mockReturnValue({ utilization, idle: 0, active: 0 });
     vi.advanceTimersByTime(CHECK_MS);
     await vi.dynamicImportSettled();
-    await Promise.all(post.mock.results.map(({ value }) => value));
     await turn();
-    counts.push(post.mock.calls.length);
   }
-  return counts;
+  return found;
 }
 
-it('collects once, when the thread is first idle', async () => {
-  expect(await collections(20, [0.9, 0.1, 0.01, 0.01])).toEqual([0, 0, 1, 1]);
+const START = { heapMib: 10, liveMib: 4 };
+
+it('collects once after its start, when the thread is first idle', async () => {
+  const busy = [0.9, 0.1].map(utilization => ({ ...START, utilization }));
+  expect(await collections([...busy, START, START, START])).toEqual([2]);
 });
 
-it('does not pause a thread with a large heap', async () => {
-  expect(await collections(200, [0.01, 0.01])).toEqual([0, 0]);
+it('collects again after a peak', async () => {
+  const peak = { utilization: 0.9, heapMib: 200, liveMib: 150 };
+  expect(await collections([START, peak, { liveMib: 4 }, { liveMib: 4 }])).toEqual([0, 2]);
+});
+
+it('pauses a thread whose data stays ever more rarely, and still notices when the data has gone', async () => {
+  const staying = Array(40).fill({ heapMib: 20, liveMib: 20 });
+  expect(await collections([START, ...staying, ...Array(40).fill({ liveMib: 4 })])).toEqual([
+    0, 1, 11, 31, 71,
+  ]);
 });

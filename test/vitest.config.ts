@@ -48,6 +48,7 @@ const WITH_MOCKS = [
   'test/kv/replicated/versions.test.ts',
   'test/transport/io/tcp/tcp-choice.test.ts',
   'test/node/process/garbage.test.ts',
+  'test/node/process/memory-watch.test.ts',
 ];
 
 /** These tests use real sockets, files and clocks, so they wait more than they compute. */

@@ -56,6 +56,9 @@ const THREADS_MIN = 4;
 /** Under pressure a thread also collects this often, because buffers die without any growth, but for at most this share of its time. */
 const COLLECT_MS = 500;
 const COLLECT_TIME_SHARE = 1 / 20;
+/** All forced collections take at most this share of a thread's time, and this much more in a burst. */
+const FORCED_TIME_SHARE = 1 / 4;
+const FORCED_BURST_MS = 500;
 /** In each second, buffers of this share of the limit stop counting as recent growth. */
 const SETTLING_SHARE = 1 / 100;
 /** Connections are refused only after this long, so that the threads have collected their garbage. */
@@ -117,6 +120,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private settledBytes = 0;
   private measuredMs = 0;
   private collectAtMs = 0;
+  /** The time at which the thread will have earned the duration of all its forced collections. */
+  private earnedAtMs = 0;
   private refuseAtMs = Number.POSITIVE_INFINITY;
 
   /** `peer` is the mesh index of the calling thread, `counters` are its own, and `helpers` are the threads that it starts. */
@@ -237,8 +242,11 @@ export class MemoryWatch implements MemoryGauge, Closable {
     const garbageBytesMax = (this.availableBytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, this.input.threads);
     const hasGrown = this.ownBytes - this.survivingBytes >= garbageBytesMax;
     if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
+    if (this.earnedAtMs - nowMs > FORCED_BURST_MS / FORCED_TIME_SHARE) return;
     collectGarbage();
-    this.collectAtMs = nowMs + Math.max(COLLECT_MS, (monotonicMs() - nowMs) / COLLECT_TIME_SHARE);
+    const tookMs = monotonicMs() - nowMs;
+    this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + tookMs / FORCED_TIME_SHARE;
+    this.collectAtMs = nowMs + Math.max(COLLECT_MS, tookMs / COLLECT_TIME_SHARE);
     this.survivingBytes = this.ownBytes;
     this.publishUsage();
   }

@@ -82,7 +82,7 @@ export class OwnSession {
   /** Continues with the stored messages if `isFull` has turned false without an acknowledgement. */
   resume(): void {
     const { shard, clientId, local } = this.options;
-    shard.sessions.get({ tenant: local.tenant, clientId })?.storedQueue?.pump();
+    shard.sessions.get({ tenant: local.tenant, clientId })?.queue.pump();
   }
 
   /** Closes the connection without calling `onLost`. The next `tick` would open another. */

@@ -1,7 +1,7 @@
 import { Fifo } from '../../base/fifo.js';
 import { PUBACK, PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import type { AttachReply } from '../../contract/inbox.js';
+import { type AttachReply, writeDetach } from '../../contract/inbox.js';
 import { writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { recipientOf, writePull } from '../../contract/inbox-push.js';
 import type { EntryHead } from '../../contract/queue-entry.js';
@@ -10,12 +10,13 @@ import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
 import { StoreRoute } from '../message/source.js';
 import type { StoredQueue } from '../message/subscriber.js';
+import type { Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
 import { lossOf } from '../peers/store-loss.js';
 import type { CopyBalance } from './copy-balance.js';
 import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
-import { type QueueMark, setQueueLimits } from './inbox-requests.js';
+import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
 import { AWAITING } from './inflight-out.js';
 import { countDenied, subscriptionsTo } from './read-acl.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
@@ -38,7 +39,6 @@ const NO_SEQS: number[] = [];
  * crash [MQTT-4.4.0-1]. The inbox keeps each message until it is finished.
  */
 export class InboxQueue extends SessionQueue implements StoredQueue {
-  /** The number by which the inbox identifies this connection. */
   readonly attachment: number;
   /** The mesh peer of the store thread that holds the session. */
   readonly store: number;
@@ -149,8 +149,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     return (this.nextToSend?.seq ?? this.pushedSeq + 1) > this.resumedSeq;
   }
 
-  /** True if an in-flight slot is free even after counting the shared-group messages on their way into the inbox. */
-  get hasCapacityForShared(): boolean {
+  override get hasCapacityForShared(): boolean {
     if (this.pendingNamed > 0 && this.session.turns.monotonicMs() > this.namedUntilMs) this.pendingNamed = 0;
     return this.inflightCount + this.pendingShared + this.pendingNamed < this.inflightMax;
   }
@@ -164,8 +163,23 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.namedUntilMs = this.session.turns.monotonicMs() + NAMED_MS;
   }
 
-  /** Tells the inbox the limits of the queue, and whether the client has stopped reading. */
-  storeLimits(): void {
+  override takeForHandover(publication: Publication, subscription: Subscription): boolean {
+    return this.handover?.take(publication, subscription) === true;
+  }
+
+  override dropSubscription(filter: string): void {
+    deleteSubscriptions(this, [filter], () => {});
+  }
+
+  override detach(will: number, expirySeconds: number, done: () => void): void {
+    const { attachment, sentSeq, session } = this;
+    const { caller } = session.router;
+    const writer = caller.begin(OP.INBOX_DETACH, callback(done, done));
+    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: session.turns.wallMs(), will });
+    caller.send(this.store);
+  }
+
+  override storeLimits(): void {
     setQueueLimits(this, this.isStalled, () => this.all.storeLimitsLater(this));
   }
 
@@ -198,8 +212,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     router.caller.send(this.store);
   }
 
-  /** Reports the last acknowledgements of an ended session. `timesOut` lets its unanswered messages time out. */
-  reportEnd(timesOut: boolean): void {
+  override reportEnd(timesOut: boolean): void {
     this.flushFinished();
     if (!timesOut) return;
     const { caller } = this.session.router;

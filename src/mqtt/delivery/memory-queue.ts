@@ -36,6 +36,10 @@ export class MemoryQueue extends SessionQueue {
     return false;
   }
 
+  get attachment(): number {
+    return 0;
+  }
+
   get storeRoute(): StoreRoute {
     return (this.route ??= new StoreRoute());
   }

@@ -190,7 +190,36 @@ export abstract class SessionQueue extends InflightOut {
     this.session.connection.sendAck(PUBREL, packetId, REASON.success);
   }
 
+  // -- the stored session, which a queue in memory does not have ---------------------------------------------
+
+  /** The number by which the inbox identifies this connection, or 0. */
+  abstract readonly attachment: number;
+
+  /** Returns true if a change of subscriptions has taken over the live copy of a message (handover.ts). */
+  takeForHandover(_publication: Publication, _subscription: Subscription): boolean {
+    return false;
+  }
+
+  /** Tells the inbox the limits of the queue, and whether the client has stopped reading. */
+  storeLimits(): void {}
+
+  /** Deletes a subscription from the inbox. */
+  dropSubscription(_filter: string): void {}
+
+  /** Reports the last acknowledgements of an ended session. `timesOut` lets its unanswered messages time out. */
+  reportEnd(_timesOut: boolean): void {}
+
+  /** Leaves the session to the store. `will` is one of WILL. */
+  detach(_will: number, _expirySeconds: number, done: () => void): void {
+    done();
+  }
+
   // -- shared groups -----------------------------------------------------------------------------------------
+
+  /** False if messages of shared groups that are on their way into the queue will fill the window. */
+  get hasCapacityForShared(): boolean {
+    return true;
+  }
 
   /**
    * Gives the unsent messages of a shared group that the session has left to the other members. If none is connected,

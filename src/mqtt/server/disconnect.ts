@@ -2,11 +2,10 @@ import { assert } from '../../base/assert.js';
 import { DISCONNECTS, ENDED_BY, WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
-import { OP, STATUS } from '../../contract/contract.js';
-import { WILL, writeDetach } from '../../contract/inbox.js';
+import { STATUS } from '../../contract/contract.js';
+import { WILL } from '../../contract/inbox.js';
 import type { WillPolicy } from '../connection/connection.js';
 import type { DisconnectLog } from '../connection/disconnect-log.js';
-import { callback } from '../peers/caller.js';
 import type { Session } from '../session/session.js';
 import { willToPublication } from '../session/will.js';
 import { detach } from '../subscriptions/attach.js';
@@ -69,7 +68,7 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   const [detached, delivered] = [all.add(), all.add()];
   decideWill(session, willPolicy, fate => {
     if (fate === 'publish') publishWill(session, detached);
-    else session.whenPublished(() => detachInbox(session, fate, detached));
+    else session.whenPublished(() => session.queue.detach(fate, session.expirySeconds, detached));
     session.whenDelivered(delivered);
   });
   all.close();
@@ -93,7 +92,7 @@ function removeSession(session: Session): void {
   session.outputOrder?.release();
   assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');
   assert(session.queue.queuedCount === 0, 'an ended session holds none of the queue budget');
-  session.storedQueue?.reportEnd(session.pendingCount > 0 && !session.supportsReasonCodes);
+  queue.reportEnd(session.pendingCount > 0 && !session.supportsReasonCodes);
 }
 
 /** Decides whether the will is published now. Any other fate is one of `WILL`, for the inbox's copy. */
@@ -141,18 +140,10 @@ function publishWill(session: Session, done: () => void): void {
   }
   // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
   session.publishWill(publication, () =>
-    detachInbox(session, publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD, done),
+    session.queue.detach(
+      publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD,
+      session.expirySeconds,
+      done,
+    ),
   );
-}
-
-function detachInbox(
-  { turns, router, storedQueue, expirySeconds }: Session,
-  will: number,
-  done: () => void,
-): void {
-  if (storedQueue === null) return done();
-  const { attachment, sentSeq, store } = storedQueue;
-  const writer = router.caller.begin(OP.INBOX_DETACH, callback(done, done));
-  writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: turns.wallMs(), will });
-  router.caller.send(store);
 }

@@ -301,8 +301,7 @@ export class SessionOpener implements Claimant {
       return this.undoAttach(store, attachment, false, 0);
     }
     if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
-    if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined)
-      session.storedQueue?.storeLimits();
+    if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) session.queue.storeLimits();
     this.isAwaitingReply = false;
     this.session = session;
     if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);

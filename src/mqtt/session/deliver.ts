@@ -19,7 +19,7 @@ export function deliverTo(
     if (retain) session.retainedFeed?.seen.noteOwn(publication);
     if (subscription.noLocal) return true; // [MQTT-3.8.3-3]
     if (subscription.parts !== null) subscription = withoutNoLocal(subscription);
-  } else if (qos > 0 && session.storedQueue?.handover?.take(publication, subscription)) return true;
+  } else if (qos > 0 && session.queue.takeForHandover(publication, subscription)) return true;
   const effective = qos < subscription.qos ? qos : subscription.qos;
   // A persistent session gets QoS 1 and 2 from its inbox.
   if (effective > 0 && session.queue.isStored) return true;

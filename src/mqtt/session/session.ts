@@ -145,7 +145,7 @@ export class Session extends Publisher implements OrderedSession {
     const before = tenantPolicyOf(this.connection.policy);
     this.connection.setPolicy(policy);
     this.published?.forgetLast();
-    if (!haveSameQueueLimits(before, policy)) this.storedQueue?.storeLimits();
+    if (!haveSameQueueLimits(before, policy)) this.queue.storeLimits();
   }
 
   // -- messages from the client ------------------------------------------------------------------------------
@@ -214,7 +214,7 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   override get attachment(): number {
-    return this.storedQueue?.attachment ?? 0;
+    return this.queue.attachment;
   }
 
   override get storeRoute(): StoreRoute {
@@ -325,7 +325,7 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   hasCapacity(qos: number): boolean {
-    return this.queue.canSendNow(qos) && (qos === 0 || (this.storedQueue?.hasCapacityForShared ?? true));
+    return this.queue.canSendNow(qos) && (qos === 0 || this.queue.hasCapacityForShared);
   }
 
   hasSpareCapacity(costBytes: number): boolean {

@@ -1,7 +1,6 @@
 import { SUBSCRIPTIONS } from '../../base/metrics.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
-import { deleteSubscriptions } from '../delivery/inbox-requests.js';
 import { LocalGroup } from '../message/local-group.js';
 import { Subscription } from '../message/subscription.js';
 import { stateOfTenant } from '../retained/tenant-state.js';
@@ -59,8 +58,7 @@ export function detach(session: Session, text: string): boolean {
 /** Removes a subscription on the broker's initiative, also from the inbox. */
 export function drop(session: Session, text: string): void {
   detach(session, text);
-  const { storedQueue } = session;
-  if (storedQueue !== null) deleteSubscriptions(storedQueue, [text], () => {});
+  session.queue.dropSubscription(text);
 }
 
 /** Ends a subscription that is replaced or removed. The caller takes an ordinary one out of the shard's index. */

@@ -18,6 +18,7 @@ function heldFor({ broker, socket }: TestClient): number {
     shard.router,
     shard.dispatcher,
     shard.router.tenant('default'),
+    shard.dispatcher,
     shard.tenants,
     shard.io,
     shard.sessions,

@@ -4,12 +4,12 @@ import { useBroker } from '../e2e/broker.js';
 import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
 import { drawSetup, expectMixedLoads } from '../model/mixed/sockets.js';
 import { brokerOf, expectPrograms } from '../model/model.js';
-import { cases } from '../seed.js';
+import { sized } from '../seed.js';
 
 const SHAPES = CHOSEN_SHAPE ? [CHOSEN_SHAPE] : [8, 4, 2].map(shapeOf);
 
 // Each node draws other sizes.
-describe.for(Array.from({ length: cases(1) + 2 }, (_, at) => at))('node %i with tiny sizes', at => {
+describe.for(Array.from({ length: sized(3, 6) }, (_, at) => at))('node %i with tiny sizes', at => {
   const shape = SHAPES[at % SHAPES.length]!;
   const setup = drawSetup(`node ${at}`);
   const broker = useBroker({ shape, set: setup.set, env: setup.env });
@@ -17,7 +17,7 @@ describe.for(Array.from({ length: cases(1) + 2 }, (_, at) => at))('node %i with 
   it(
     `delivers and answers mixed loads with ${shape.mqtt} mqtt threads`,
     { tags: at === 0 ? 'smoke' : [] },
-    () => expectMixedLoads([broker], setup, Math.min(cases(1), 2)),
+    () => expectMixedLoads([broker], setup, sized(1, 2)),
   );
   // The model knows no full queues.
   if (!setup.mayOverflow) it('behaves like the model', () => expectPrograms(brokerOf(broker), setup.name, 6));

@@ -1,7 +1,7 @@
 /** Runs the nodes of a scene with one build. Each tenant has a listener of its own. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { askAdmin, findAdmin } from '../../../../src/api/io/client.js';
+import { requestAdmin, findAdmin } from '../../../../src/api/io/client.js';
 import { loadConfig } from '../../../../src/config/config.js';
 import { Broker, freePort, get, type Settings } from '../../../e2e/broker.js';
 import { sleep } from '../../../e2e/client/client.js';
@@ -63,7 +63,7 @@ export class Deployment {
     const set = [`node.dataDir=${this.brokers[0].settings()['node.dataDir']}`];
     const admin = findAdmin(loadConfig({ set, env: {} }), {});
     for (const { name, quotas, limits } of this.scene.tenants)
-      await eventually(() => askAdmin(admin, 'PUT', `/api/v1/tenants/${name}`, { quotas, limits }));
+      await eventually(() => requestAdmin(admin, 'PUT', `/api/v1/tenants/${name}`, { quotas, limits }));
     this.container?.setNeighbour(true);
     await sleep(SPREAD_MS);
   }

@@ -330,6 +330,17 @@ const COMMIT_ROWS: readonly Row[] = [
 
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
+function fanOutOverTls(subscribers: number): Row {
+  return {
+    name: `fan-out-tls-${subscribers}`,
+    title: `fan-out 1 → ${subscribers.toLocaleString('en-US')} over TLS, QoS 0, 64 in flight`,
+    load: ['fan-out', '-S', String(subscribers), '--window', '64', '--qos', '0'],
+    transport: 'tls',
+    targets: BROKERS,
+    goals: [cpuOfTarget('flashmq', 1)],
+  };
+}
+
 /** The rows that `npm run perf` measures, in the order of its table. */
 export const ROWS: readonly Row[] = [
   {
@@ -349,6 +360,8 @@ export const ROWS: readonly Row[] = [
     targets: ALL,
     goals: [overMosquitto(15)],
   },
+  fanOutOverTls(1000),
+  fanOutOverTls(5000),
   pairs(200, 0, 20),
   pairs(500, 0, 20),
   pairs(200, 1, 30),

@@ -5,6 +5,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { SMALL_BYTES } from '../../src/transport/io/tls/tls-slices.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { freePort, useBroker } from '../e2e/broker.js';
 import { connect, unique } from '../e2e/client/client.js';
@@ -83,6 +84,14 @@ describe.skipIf(isSkipped)('a device with 2 kB for TLS', () => {
     ])('gets its backlog and its retained messages (%s, negotiates %i)', async (library, negotiates) =>
       expect(await faultOf(library, negotiates)).toBe(''),
     );
+  });
+
+  describe('with small records that share a write, as in a fleet', () => {
+    const faultOf = brokerWith({ 'listeners.tls.tlsRecordBytes': SMALL_BYTES });
+    it.each(Object.keys(LIBRARIES))('gets them too (%s)', async library => {
+      expect(await faultOf(library, 0)).toBe('');
+      expect(await faultOf(library, 1)).toBe('');
+    });
   });
 
   describe('with full records', () => {

@@ -1,3 +1,4 @@
+import { existsSync, readFileSync } from 'node:fs';
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
@@ -11,6 +12,7 @@ import {
   SMALL_BYTES,
   SMALL_SLICES_MAX,
   TlsSlices,
+  TRIALS_MAX,
 } from '../../../src/transport/io/tls/tls-slices.js';
 import { Sink } from '../../mqtt/output/sink.js';
 import { cases } from '../../seed.js';
@@ -70,7 +72,32 @@ it('the ends of packets are found wherever the pieces end', () => {
   fc.assert(holds, { numRuns: cases(50) });
 });
 
+/** Counts the write calls of this thread on Linux. */
+const THREAD_IO = '/proc/thread-self/io';
+const writeCalls = () => Number(/syscw: (\d+)/.exec(readFileSync(THREAD_IO, 'utf8'))![1]);
+
+/** Stops the clock in a period in which other connections have taken all trials. */
+function takeAllTrials() {
+  const clock = vi.spyOn(performance, 'now').mockReturnValue(-FAST_WITHIN_MS);
+  onTestFinished(() => clock.mockRestore());
+  for (let i = 0; i < TRIALS_MAX; i++) new TlsSlices(undefined, undefined).note(publish(SMALL_BYTES));
+  return clock;
+}
+
 describe('the slices of a connection', () => {
+  it('get a trial again in the period after a fleet has taken all', () => {
+    const clock = takeAllTrials();
+    const limitsAfter = (bytes: Buffer) => {
+      const limiter = { setMaxSendFragment: vi.fn() };
+      new TlsSlices(limiter, undefined).note(bytes.subarray(0, SMALL_BYTES));
+      return limiter.setMaxSendFragment.mock.calls.flat();
+    };
+    expect(limitsAfter(publish(SMALL_BYTES))).toEqual([SMALL_BYTES]);
+    expect(limitsAfter(publish(LARGE_PACKET_BYTES))).toEqual([]);
+    clock.mockReturnValue(0);
+    expect(limitsAfter(publish(SMALL_BYTES))).toEqual([]);
+  });
+
   function slicesAfter(bytes: Buffer, msPerSlice: number) {
     let nowMs = 0;
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
@@ -106,6 +133,21 @@ describe.each(IMPLEMENTATIONS.filter(isSecure))('the records of %s', name => {
     expect(await largestFor(publish(LARGE_PACKET_BYTES))).toBeGreaterThan(15_000);
     expect(await largestFor(repeated(publish(100), 5000))).toBeGreaterThan(5000);
   });
+
+  if (isOnNode(name) && existsSync(THREAD_IO))
+    it('of a fleet stay small, and share their system calls from the first burst on', async () => {
+      const pair = await (await open(name)).pair();
+      const largestFor = recordsOf(pair);
+      const burst = repeated(publish(100), 100 * SMALL_BYTES);
+      let records = 0;
+      pair.client.socket.on('data', () => records++);
+      takeAllTrials();
+      const before = writeCalls();
+      expect(await largestFor(burst)).toBeLessThanOrEqual(SMALL_BYTES + 4);
+      const calls = writeCalls() - before;
+      expect(records).toBeGreaterThanOrEqual(100);
+      expect(calls / records, `${calls} calls for ${records} records`).toBeLessThan(0.25);
+    });
 
   if (isOnNode(name))
     it('keep to a fixed size', async () => {

@@ -11,8 +11,9 @@
  * than a radio link carries. Retained messages do not count, because a device would fail at the same one after each reconnect.
  *
  * Each small slice costs a system call. OpenSSL can cut a slice into small records for far less, but Node.js cannot undo that
- * setting, and bulk data then takes up to twice the CPU time. It is therefore used only for a listener's fixed size, and for a
- * connection that has needed many small slices without being fast.
+ * setting, and bulk data then takes up to twice the CPU time. Only a few connections at a time therefore get a trial with small
+ * slices, in which they may turn out to be fast. OpenSSL cuts the slices of all others, such as those of a fleet that gets the
+ * same messages, and also those of a connection whose trial is too long, or whose listener has a fixed size.
  */
 import { PacketBoundaries } from '../packet-boundaries.js';
 
@@ -27,11 +28,23 @@ export const FAST_WITHIN_MS = 10_000;
 export const LARGE_PACKET_BYTES = 64 * 1024;
 /** After so many small slices, OpenSSL keeps the records small instead. */
 export const SMALL_SLICES_MAX = 1000;
+/** So many connections of a thread may begin a trial in each period of FAST_WITHIN_MS. */
+export const TRIALS_MAX = 64;
 /** A connection is busy once it has written this much. */
 const BUSY_BYTES = 2 * 1024 * 1024;
 const WIDE_CONNECTIONS_MAX = 512;
 
 let wideConnections = 0;
+let trialPeriod = 0;
+let trialsInPeriod = 0;
+
+/** Counts a new trial, and returns the number of small slices that it may take. */
+function takeTrialSlices(): number {
+  const period = Math.floor(performance.now() / FAST_WITHIN_MS);
+  if (period !== trialPeriod) trialsInPeriod = 0;
+  trialPeriod = period;
+  return ++trialsInPeriod <= TRIALS_MAX ? SMALL_SLICES_MAX : 0;
+}
 
 /** A connection of OpenSSL. */
 export interface RecordLimiter {
@@ -40,7 +53,7 @@ export interface RecordLimiter {
 
 /** Watches the output of a connection from its first full slice on. */
 class Trial {
-  fullSlices = 0;
+  slicesLeft = takeTrialSlices();
   readonly #packets = new PacketBoundaries();
   #sinceMs = performance.now();
   #liveBytes = 0;
@@ -85,11 +98,11 @@ export class TlsSlices {
   }
 
   #noteSmall(bytes: Buffer): void {
-    if (bytes.length >= this.bytes) (this.#trial ??= new Trial()).fullSlices++;
+    if (bytes.length >= this.bytes) (this.#trial ??= new Trial()).slicesLeft--;
     const trial = this.#trial;
     if (trial === undefined) return;
     if (!trial.isFastWith(bytes)) {
-      if (trial.fullSlices < SMALL_SLICES_MAX || this.#limiter === undefined) return;
+      if (trial.slicesLeft > 0 || this.#limiter === undefined) return;
       this.#limiter.setMaxSendFragment(this.bytes);
     }
     this.#trial = undefined;

@@ -1,5 +1,13 @@
 /** X.509 certificates (RFC 5280) for tests. Node.js can sign but not write them, so the few DER forms are encoded here. */
-import { createPrivateKey, generateKeyPairSync, type KeyObject, sign, X509Certificate } from 'node:crypto';
+import {
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  generateKeyPairSync,
+  type KeyObject,
+  sign,
+  X509Certificate,
+} from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -65,9 +73,14 @@ export interface Issued {
 
 let lastSerial = 0;
 
-/** Creates a P-256 key and a certificate for it. Without an `issuer` the certificate is self-signed. */
-export function issue(name: string, purpose: Buffer, issuer?: Issued): Issued {
-  const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'prime256v1' });
+/** Creates a certificate, by default for a new P-256 key. Without an `issuer` the certificate is self-signed. */
+export function issue(
+  name: string,
+  purpose: Buffer,
+  issuer?: Issued,
+  privateKey = generateKeyPairSync('ec', { namedCurve: 'prime256v1' }).privateKey,
+): Issued {
+  const publicKey = createPublicKey(privateKey);
   const signed = sequence(
     VERSION_3,
     der(0x02, hex((0x1000_0000 + ++lastSerial).toString(16))),
@@ -96,12 +109,16 @@ export function revoke(issuer: Issued, ...revoked: Identity[]): string {
     sequence(der(0x02, hex(new X509Certificate(cert).serialNumber)), since),
   );
   const list = entries.length === 0 ? [] : [sequence(...entries)];
+  const point = createPublicKey(issuer.privateKey).export({ type: 'spki', format: 'der' }).subarray(-65);
+  const authorityKeyId = extension('551d23', sequence(der(0x80, createHash('sha1').update(point).digest())));
   const signed = sequence(
+    der(0x02, hex('01')),
     ECDSA_WITH_SHA256,
     commonName(issuer.name),
     since,
     time(Date.now() + DAY_MS),
     ...list,
+    der(0xa0, sequence(authorityKeyId)),
   );
   return signedPem('X509 CRL', signed, issuer.privateKey);
 }

@@ -46,7 +46,12 @@ it('reads chains, authorities and revocation lists, and reads them again when th
     enabled: true,
     clientCertificate: 'required',
     certFile: write('chain', host.cert, ofIssuer),
-    caFile: write('authorities', ofRoot, ofIssuer, issue('issuer', IS_AUTHORITY, root).identity.cert),
+    caFile: write(
+      'authorities',
+      ofRoot,
+      ofIssuer,
+      issue('issuer', IS_AUTHORITY, root, issuer.privateKey).identity.cert,
+    ),
     crlFile: write('lists', longList),
   });
   Object.assign(config.cluster.tls, { caFile });
@@ -68,6 +73,22 @@ it('reads chains, authorities and revocation lists, and reads them again when th
   expect((await read()).filter(line => line.includes(' list '))).toHaveLength(2);
   expect(authoritiesWithoutList(ofRoot + ofIssuer, longList)).toEqual(['CN=ca']);
   expect(authoritiesWithoutList(ofRoot + ofIssuer, longList + revoke(root))).toEqual([]);
+});
+
+it('watches both keys of an authority that has a new key under its old name', async ({ onTestFinished }) => {
+  const certificates = makeCertificates();
+  onTestFinished(() => removeCertificates(certificates));
+  const { authority: old, caFile, directory } = certificates;
+  const next = issue(old.name, IS_AUTHORITY);
+  const [both, crlFile] = [old.identity.cert + next.identity.cert, join(directory, 'lists')];
+  writeFileSync(caFile, both);
+  writeFileSync(crlFile, revoke(old) + revoke(next) + revoke(next));
+  const config = defaultConfig();
+  Object.assign(config.listeners.tls, { enabled: true, clientCertificate: 'required', caFile, crlFile });
+  const parts = (await probeCertificates(config)).map(({ part }) => part);
+  expect(parts).toEqual(['list', 'list', 'authority', 'authority']);
+  expect(authoritiesWithoutList(both, revoke(next))).toEqual(['CN=ca']);
+  expect(authoritiesWithoutList(both, revoke(next) + revoke(old))).toEqual([]);
 });
 
 it('reads the disk and the memory in bytes', async () => {

@@ -8,6 +8,9 @@ const VERSIONS: ReadonlyMap<string | undefined, string> = new Map([
   ['tlsv1.3', 'TLSv1.3'],
 ]);
 
+/** Unlike ours, mosquitto's default has DHE-PSK and RSA-PSK. */
+const DEFAULT_CIPHERS = 'DEFAULT:!aNULL:!eNULL:!LOW:!EXPORT:!SSLv2:@STRENGTH';
+
 export function takesPsk({ options }: Listener): boolean {
   return lastOf(options, 'psk_hint') !== undefined;
 }
@@ -46,7 +49,11 @@ export function tlsKeysOf(listener: Listener): Record<string, string | undefined
     checksCertificates(listener),
     takesPsk(listener),
   ];
-  const ciphers = ['ciphers_tls1.3', 'ciphers'].flatMap(name => lastOf(options, name)?.value ?? []);
+  // mosquitto turns TLS 1.3 off for pre-shared keys. A device that offers it may be able to use its key only in TLS 1.2.
+  const endsAtTls12 = hasPsk && wordOf(options, 'tls_version') !== 'tlsv1.3';
+  const ciphers = endsAtTls12
+    ? [lastOf(options, 'ciphers')?.value ?? DEFAULT_CIPHERS]
+    : ['ciphers_tls1.3', 'ciphers'].flatMap(name => lastOf(options, name)?.value ?? []);
   const certificateLogin = logsInByCertificate(listener) ? 'always' : 'never';
   return {
     certFile: valueIf(presents, 'certfile'),
@@ -57,6 +64,7 @@ export function tlsKeysOf(listener: Listener): Record<string, string | undefined
     pskFile: hasPsk ? security.pskFile : undefined,
     pskHint: valueIf(hasPsk, 'psk_hint') || undefined,
     tlsVersionMin: hasUnusableVersions(listener) ? undefined : VERSIONS.get(wordOf(options, 'tls_version')),
+    tlsVersionMax: endsAtTls12 ? 'TLSv1.2' : undefined,
     ciphers: ciphers.join(':') || undefined,
     'auth.certificateLogin': checks || hasPsk ? certificateLogin : undefined,
   };

@@ -138,6 +138,16 @@ describe('a mosquitto.conf', () => {
     expect(read(text)).toMatchObject({ open, settings, problems: [] });
   });
 
+  it.each([
+    ['', 'TLSv1.2', 'DEFAULT:!aNULL:!eNULL:!LOW:!EXPORT:!SSLv2:@STRENGTH'],
+    ['; ciphers A; ciphers_tls1.3 TLS_C', 'TLSv1.2', 'A'],
+    ['; tls_version tlsv1.3', undefined, undefined],
+  ])("keeps mosquitto's versions and ciphers for pre-shared keys (%j)", (more, versionMax, ciphers) => {
+    const { settings } = read(`listener 1; psk_hint h; psk_file k; use_identity_as_username true${more}`);
+    expect(settings['listeners.tls.tlsVersionMax']).toBe(versionMax);
+    expect(settings['listeners.tls.ciphers']).toBe(ciphers);
+  });
+
   it('presents no certificate where the user comes from a pre-shared key', () => {
     const { settings } = read(
       `listener 1; ${CERTIFICATE}; psk_hint h; psk_file k; use_identity_as_username true`,

@@ -1,5 +1,5 @@
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, unquoted, writtenLines } from '../base/written-text.js';
 import { isMisspelt } from './acl-words.js';
 
 /**
@@ -65,11 +65,8 @@ export function parseAcl(text: string, file: string): Acl {
   const patterns: Rule[] = [];
   const notes: string[] = [];
   let section = anonymous;
-  const lines = text.split(/\r\n?|\n/);
-  for (let index = 0; index < lines.length; index += 1) {
-    const line = lines[index]!.trim();
-    if (line === '' || line.startsWith('#')) continue;
-    const place = `${file} line ${index + 1}`;
+  for (const { line, number } of writtenLines(text)) {
+    const place = `${file} line ${number}`;
     const outcome = parseLine(line);
     if (typeof outcome === 'string')
       throw new ShoalError('SHOAL_AUTH_FILE', `${place}: ${outcome}`, { remedy: REMEDY });
@@ -107,15 +104,14 @@ function isShared({ levels }: Rule): boolean {
  * accents literally.
  */
 export function nonLiteralLines(text: string): number[] {
-  return text.split(/\r\n?|\n/).flatMap((raw, index) => {
-    const line = raw.trim();
-    const parsed = line === '' || line.startsWith('#') ? '' : parseLine(line);
+  return [...writtenLines(text)].flatMap(({ line, number }) => {
+    const parsed = parseLine(line);
     if (typeof parsed === 'string') return [];
     const isLiteral =
       parsed.kind === 'user'
         ? parsed.names.length === 1
         : parsed.rules.every(rule => line.endsWith(rule.filter));
-    return isLiteral ? [] : [index + 1];
+    return isLiteral ? [] : [number];
   });
 }
 

@@ -1,5 +1,11 @@
 import { ShoalError } from '../base/errors.js';
-import { UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
+import {
+  addPlainNames,
+  UNREADABLE,
+  UNREADABLE_ERROR,
+  withoutComment,
+  writtenLines,
+} from '../base/written-text.js';
 import { DEFAULT_TENANT } from '../plugin/login-name.js';
 
 /**
@@ -88,18 +94,12 @@ export function passwordLine(line: string): PasswordLine | undefined {
  */
 export function parsePasswords(text: string, file: string): Map<string, Credentials> {
   const entries = new Map<string, Credentials>();
-  const lines = text.split(/\r\n?|\n/);
-  for (let index = 0; index < lines.length; index += 1) {
-    const line = lines[index]!.trim();
-    if (line === '' || line.startsWith('#')) continue;
+  for (const { line, number } of writtenLines(text)) {
     const error = addLine(entries, line);
     if (error !== undefined)
-      throw new ShoalError('SHOAL_AUTH_FILE', `${file} line ${index + 1}: ${error}`, { remedy: REMEDY });
+      throw new ShoalError('SHOAL_AUTH_FILE', `${file} line ${number}: ${error}`, { remedy: REMEDY });
   }
-  for (const [login, entry] of [...entries]) {
-    for (const other of [login.normalize('NFC'), unquoted(login).normalize('NFC')])
-      if (!entries.has(other)) entries.set(other, entry);
-  }
+  addPlainNames(entries);
   return entries;
 }
 
@@ -109,7 +109,7 @@ function addLine(entries: Map<string, Credentials>, line: string): string | unde
   const { login, kind } = found;
   const error = login.includes(UNREADABLE) ? UNREADABLE_ERROR : loginError(login);
   if (error !== undefined) return error;
-  const secret = line.slice(login.length + 1).replace(/\s+#.*$/, '');
+  const secret = withoutComment(line.slice(login.length + 1));
   const entry: Credentials = entries.get(login) ?? { hash: undefined, scram: undefined };
   if (entry[kind] !== undefined)
     return `a second ${kind === 'hash' ? 'password' : 'SCRAM'} line for ${JSON.stringify(login)}`;

@@ -80,3 +80,32 @@ export function unquoted(text: string): string {
     ? text.slice(1, -1)
     : text;
 }
+
+/** A line without the blanks around it. The first line of a file has the number 1. */
+export interface WrittenLine {
+  readonly line: string;
+  readonly number: number;
+}
+
+/**
+ * Reads a file of lines, such as one of passwords, rules or keys. Empty lines are left out, and so are lines that begin with
+ * `#`, unless a line may be any text.
+ */
+export function* writtenLines(text: string, hasComments = true): Generator<WrittenLine> {
+  for (const [at, raw] of text.split(/\r\n?|\n/).entries()) {
+    const line = raw.trim();
+    if (line !== '' && !(hasComments && line.startsWith('#'))) yield { line, number: at + 1 };
+  }
+}
+
+/** Removes a comment behind a value that cannot contain blanks, such as a hash. */
+export function withoutComment(text: string): string {
+  return text.replace(/\s+#.*$/s, '');
+}
+
+/** Lets each name in quotes or with decomposed accents also stand for the plain name, unless that has its own entry. */
+export function addPlainNames<Entry>(entries: Map<string, Entry>): void {
+  for (const [name, entry] of [...entries])
+    for (const other of [name.normalize('NFC'), unquoted(name).normalize('NFC')])
+      if (!entries.has(other)) entries.set(other, entry);
+}

@@ -141,7 +141,7 @@ async function checkConfig(options: ConfigOptions & { units?: true }): Promise<v
   readTls(config, 'cluster');
   readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../node/threads/listeners.js');
-  await checkListenerFiles(config);
+  await checkListenerFiles(config, text => process.stderr.write(`warning: ${text}\n`));
   for (const feature of (await import('../ops/ops.js')).FEATURES) await feature.check?.(config);
   const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
   const log = createLog(config.log, 'main');

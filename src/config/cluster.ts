@@ -1,7 +1,7 @@
 import { isIP } from 'node:net';
 import { ShoalError } from '../base/errors.js';
 import { readPemSync, readWrittenSync } from '../base/io/written-file.js';
-import { UNREAD_REMEDY } from '../base/written-text.js';
+import { UNREAD_REMEDY, writtenLines } from '../base/written-text.js';
 import { formatAddress, type HostPort, parseAddress } from '../underlay/io/address.js';
 import { isClusterKey } from '../underlay/io/cluster-key.js';
 import { isSeed } from '../underlay/io/resolve.js';
@@ -188,11 +188,9 @@ function readKeys(
   throw new ShoalError('SHOAL_CLUSTER_KEY', message);
 }
 
+/** A pass phrase may begin with `#`. */
 function linesOf(text: string): string[] {
-  return text
-    .split('\n')
-    .map(line => line.trim())
-    .filter(line => line !== '');
+  return Array.from(writtenLines(text, false), ({ line }) => line);
 }
 
 function readSecret(name: ClusterKeyName, file: string): string {

@@ -1,5 +1,5 @@
 import { ShoalError } from '../base/errors.js';
-import { unquoted } from '../base/written-text.js';
+import { unquoted, writtenLines } from '../base/written-text.js';
 
 /**
  * Parses a mosquitto.conf into the listeners that mosquitto opens, each with the security settings that are in effect
@@ -243,12 +243,10 @@ class Parser {
 }
 
 function directivesOf({ file, text }: ConfFile): Directive[] {
-  return text.split('\n').flatMap((raw, index) => {
-    const line = raw.trim();
-    if (line === '' || line.startsWith('#')) return [];
+  return Array.from(writtenLines(text), ({ line, number }) => {
     const [name] = /^\S+/.exec(line)!;
     const value = unquoted(line.slice(name.length).trim());
-    return [{ name: OLD_NAMES.get(name) ?? name, value, source: `${file} line ${index + 1}` }];
+    return { name: OLD_NAMES.get(name) ?? name, value, source: `${file} line ${number}` };
   });
 }
 

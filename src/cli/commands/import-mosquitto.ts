@@ -5,7 +5,7 @@ import { parsePasswords, passwordLine } from '../../auth/credentials.js';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { withHome } from '../../base/io/written-file.js';
-import { UNREAD_REMEDY, writtenText } from '../../base/written-text.js';
+import { UNREAD_REMEDY, writtenLines, writtenText } from '../../base/written-text.js';
 import { type Config, loadConfig, nest } from '../../config/config.js';
 import { factsOf } from '../../config/keys.js';
 import { authOf, listenersOf } from '../../config/listeners.js';
@@ -161,7 +161,7 @@ function fileErrors(kind: 'password' | 'acl', file: string): string[] {
   try {
     const text = readText(file);
     if (kind === 'acl') return nonLiteralLines(text).map(line => `${file} line ${line}: ${error}`);
-    const literal = new Set(text.split('\n').map(line => passwordLine(line.trim())?.login));
+    const literal = new Set(Array.from(writtenLines(text), ({ line }) => passwordLine(line)?.login));
     const others = [...parsePasswords(text, file).keys()].filter(login => !literal.has(login));
     return others.map(login => `${file} would admit the user ${login}: ${error}`);
   } catch (error) {
@@ -194,7 +194,7 @@ async function checkStart(
         );
   for (const file of filesOf('aclFile')) notes.push(...parseAcl(readText(file), file).notes);
   const { checkListenerFiles } = await import('../../node/threads/listeners.js');
-  await checkListenerFiles(config);
+  await checkListenerFiles(config, warning => notes.push(warning));
 }
 
 function yamlOf(file: string, settings: ReadonlyMap<string, unknown>, findings: Findings): string {

@@ -2,21 +2,18 @@
 
 import { SCRAM_METHOD } from '../../auth/credentials.js';
 import { NO_BYTES } from '../../base/bytes.js';
-import { UNREADABLE, UNREADABLE_ERROR } from '../../base/written-text.js';
+import { UNREADABLE, UNREADABLE_ERROR, writtenLines } from '../../base/written-text.js';
 import type { UserFile, UserRow } from './rows.js';
 
 const LINE = new RegExp(`^(.*?):((?:\\$[a-z\\d]+|${SCRAM_METHOD})\\$\\S*)(?:\\s+#.*)?$`);
 
 /** Returns undefined if the first entry is not of that form. */
 export function readPasswordFile(text: string): UserFile | undefined {
-  const lines = text
-    .split(/\r\n?|\n/)
-    .map((line, at) => ({ line: line.trim(), place: `line ${at + 1}` }))
-    .filter(({ line }) => line !== '' && !line.startsWith('#'));
+  const lines = [...writtenLines(text)];
   if (!LINE.test(lines[0]?.line ?? '')) return undefined;
-  const rows = lines.map(({ line, place }): UserRow => {
+  const rows = lines.map(({ line, number }): UserRow => {
     const [, name = '', secret = ''] = LINE.exec(line) ?? [];
-    const row = { place, name, secret, salt: NO_BYTES, tenant: '', isSuperuser: false };
+    const row = { place: `line ${number}`, name, secret, salt: NO_BYTES, tenant: '', isSuperuser: false };
     if (secret === '') return { ...row, fault: 'the line is not of the form NAME:HASH' };
     if (name.includes(UNREADABLE)) return { ...row, fault: `the name ${UNREADABLE_ERROR}` };
     if (!secret.startsWith(SCRAM_METHOD)) return row;

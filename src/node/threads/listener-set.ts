@@ -54,6 +54,9 @@ export class ListenerSet {
       onRejected: shard.server.notAdmitted,
       handshakeTimeoutMs: () => handshakeTimeoutMsFor(shard.io.limits),
       resumption: { secrets: this.ticketSecrets, listener: name, areSecretsExposed },
+      // All threads would give the same warnings.
+      onWarning:
+        shard.links.shard === 0 ? (text: string) => this.log.warn({ listener: name }, text) : undefined,
     };
     try {
       const listener = await openListener(settings, config, shared, shard.server.acceptorOf(access), about);

@@ -67,11 +67,12 @@ export interface SharedListener extends OpenListener {
 }
 
 /** Checks that the certificates, keys and ciphers of the TLS listeners can be used. Throws SHOAL_TLS_CERTIFICATE. */
-export async function checkListenerFiles(config: Config): Promise<void> {
+export async function checkListenerFiles(config: Config, warn?: (text: string) => void): Promise<void> {
   for (const listener of listenersOf(config).filter(isTls)) {
     const { tls, protocol } = await tlsOptions(listener);
+    const onWarning = warn && ((text: string) => warn(`listeners.${listener.name}: ${text}`));
     await checkTlsFiles(tls);
-    if (tls.pskFile !== undefined) await readPskFile(tls.pskFile);
+    if (tls.pskFile !== undefined) await readPskFile(tls.pskFile, onWarning);
     protocolOptions(protocol, tls.pskFile !== undefined);
   }
 }
@@ -93,7 +94,7 @@ export async function openListener(
   { host, port, fd, batchFds, isBound, library, implementation, reusePort }: SharedListener,
   accept: Accept,
   about: Pick<TcpListenOptions, 'slots' | 'onRejected' | 'handshakeTimeoutMs'> &
-    Pick<TlsOptions, 'resumption'>,
+    Pick<TlsOptions, 'resumption' | 'onWarning'>,
 ): Promise<Listener> {
   const common = {
     host,

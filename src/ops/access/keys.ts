@@ -1,4 +1,5 @@
 import { ShoalError } from '../../base/errors.js';
+import { writtenLines } from '../../base/written-text.js';
 import { type Caller, ROLES, type Role } from '../../control/route.js';
 import type { CopyState } from '../../records/lease.js';
 import type { RecordKind, Records } from '../../records/records.js';
@@ -79,9 +80,8 @@ export function callerOf({ name, role, tenant }: ApiKey): Caller {
  */
 export function parseKeysFile(text: string, file: string): Map<string, ApiKey> {
   const keys = new Map<string, ApiKey>();
-  for (const [at, line] of text.split('\n').entries()) {
-    if (/^\s*(#|$)/.test(line)) continue;
-    const error = (reason: string) => new ShoalError('SHOAL_AUTH_FILE', `${file}, line ${at + 1}: ${reason}`);
+  for (const { line, number } of writtenLines(text)) {
+    const error = (reason: string) => new ShoalError('SHOAL_AUTH_FILE', `${file}, line ${number}: ${reason}`);
     const fields = line.split(':').map(field => field.trim());
     const [name = '', secret = '', roleName = 'administrator', tenant] = fields;
     if (fields.length < 2 || fields.length > 4 || fields.includes(''))

@@ -35,6 +35,8 @@ export interface TlsOptions {
   readonly requestClientCertificate: 'off' | 'optional' | 'required';
   /** Without it, sessions resume only on this listener in this thread. */
   readonly resumption?: Resumption | undefined;
+  /** Is told of each setting or line that has no effect. */
+  readonly onWarning?: ((text: string) => void) | undefined;
 }
 
 export class TlsContext {
@@ -46,6 +48,7 @@ export class TlsContext {
   readonly #mode: string;
   readonly #protocol: SecureContextOptions;
   readonly #resumption: Resumption;
+  readonly #onWarning: TlsOptions['onWarning'];
   /** Set only if this Node.js takes a single ticket key. */
   #singleKey: TicketKeys | undefined;
 
@@ -55,7 +58,9 @@ export class TlsContext {
     pskHint,
     requestClientCertificate: mode,
     resumption,
+    onWarning,
   }: TlsOptions) {
+    this.#onWarning = onWarning;
     this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
     this.#protocol = protocolOptions(protocol, this.preSharedKeys !== undefined);
     this.#mode = mode;
@@ -92,7 +97,7 @@ export class TlsContext {
   async renew(files: TlsFiles): Promise<void> {
     const identity = await checkTlsFiles(files);
     const { preSharedKeys } = this;
-    if (preSharedKeys !== undefined) preSharedKeys.keys = await readPskFile(files.pskFile!);
+    if (preSharedKeys !== undefined) preSharedKeys.keys = await readPskFile(files.pskFile!, this.#onWarning);
     this.server.setSecureContext({
       ...identity,
       ...this.#protocol,

@@ -8,6 +8,13 @@
 import type { TLSSocket } from 'node:tls';
 import { ShoalError } from '../../../base/errors.js';
 import { readWritten } from '../../../base/io/written-file.js';
+import {
+  addPlainNames,
+  UNREADABLE,
+  UNREADABLE_ERROR,
+  withoutComment,
+  writtenLines,
+} from '../../../base/written-text.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
 /** These are the limits of OpenSSL. */
@@ -15,7 +22,7 @@ const IDENTITY_BYTES_MAX = 256;
 const KEY_BYTES_MAX = 512;
 
 /** Returns the keys in hexadecimal by identity. Throws SHOAL_TLS_CERTIFICATE with a line's number, but never its text. */
-export async function readPskFile(file: string): Promise<Map<string, string>> {
+export async function readPskFile(file: string, warn?: (text: string) => void): Promise<Map<string, string>> {
   const fail = (message: string, cause?: unknown) =>
     new ShoalError('SHOAL_TLS_CERTIFICATE', `tls: ${message}`, {
       cause,
@@ -26,16 +33,36 @@ export async function readPskFile(file: string): Promise<Map<string, string>> {
     throw fail(`cannot read the file of pre-shared keys ${file} (${error.code ?? error.message})`, error);
   });
   const keys = new Map<string, string>();
-  for (const [at, raw] of text.split('\n').entries()) {
-    const line = raw.trim();
-    if (line === '' || line.startsWith('#')) continue;
-    const colon = line.lastIndexOf(':');
-    const [identity, key] = [line.slice(0, Math.max(colon, 0)).trimEnd(), line.slice(colon + 1).trimStart()];
+  const unreadable: number[] = [];
+  for (const { line, number } of writtenLines(text)) {
+    const [identity, key] = entryOf(line);
+    if (identity.includes(UNREADABLE)) {
+      unreadable.push(number);
+      continue;
+    }
     const error = keys.has(identity) ? 'repeats an identity' : errorOf(identity, key);
-    if (error !== undefined) throw fail(`${file} line ${at + 1} ${error}`);
+    if (error !== undefined) throw fail(`${file} line ${number} ${error}`);
     keys.set(identity, key.length % 2 === 0 ? key : `0${key}`);
   }
+  const [first, count] = [unreadable[0], unreadable.length];
+  if (count > 0)
+    warn?.(
+      `${file} line ${first}${count > 1 ? `, the first of ${count} such lines,` : ''} is ignored, because it ${UNREADABLE_ERROR}`,
+    );
+  addPlainNames(keys);
   return keys;
+}
+
+/** Both an identity and a comment may contain `#` and `:`. If a line can be read in both ways, the longer key counts. */
+function entryOf(line: string): [identity: string, key: string] {
+  const [whole, bare] = [splitAtKey(line), splitAtKey(withoutComment(line))];
+  const lengthOf = (entry: [string, string]) => (errorOf(...entry) === undefined ? entry[1].length : 0);
+  return lengthOf(bare) >= Math.max(1, lengthOf(whole)) ? bare : whole;
+}
+
+function splitAtKey(line: string): [identity: string, key: string] {
+  const colon = line.lastIndexOf(':');
+  return [line.slice(0, Math.max(colon, 0)).trimEnd(), line.slice(colon + 1).trimStart()];
 }
 
 function errorOf(identity: string, key: string): string | undefined {

@@ -9,7 +9,7 @@ import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from '../listener-r
 const { certificates, files, open } = useListeners();
 const ON_OPENSSL = IMPLEMENTATIONS.filter(isSecure).filter(isOnNode);
 
-function write(name: string, text: string): string {
+function write(name: string, text: string | Buffer): string {
   writeFileSync(join(certificates.directory, name), text);
   return join(certificates.directory, name);
 }
@@ -49,6 +49,26 @@ describe('a file of pre-shared keys', () => {
       ['lamp', '00FF'],
       ['aa:bb:cc', '0abc'],
     ]);
+  });
+
+  it.each([
+    ['lamp:00ff # kitchen', { lamp: '00ff' }],
+    ['lamp:00ff # added at 10:30', { lamp: '00ff' }],
+    ['lamp #2:00ff', { 'lamp #2': '00ff' }],
+    ['aa:bb #2:00ff', { 'aa:bb #2': '00ff' }],
+    ['"a lamp":01', { '"a lamp"': '01', 'a lamp': '01' }],
+    ['"lamp":01\nlamp:02', { '"lamp"': '01', lamp: '02' }],
+    ['ku\u0308che:01', { 'ku\u0308che': '01', 'k\u00fcche': '01' }],
+  ])('reads comments, quotes and accents as a password file does (%j)', async (text, keys) =>
+    expect(Object.fromEntries(await readPskFile(write('written', text)))).toEqual(keys),
+  );
+
+  it('warns of identities that are not UTF-8, and serves the others', async () => {
+    const pskFile = write('latin', Buffer.from('lamp:01 # caf\xe9\nk\xfcche:02\nk\xf6che:03\n', 'latin1'));
+    const warnings: string[] = [];
+    await open('tls net', { tls: { pskFile }, onWarning: text => warnings.push(text) });
+    expect(warnings).toEqual([expect.stringMatching(/line 2, the first of 2 .* save the file as UTF-8$/)]);
+    expect([...(await readPskFile(pskFile)).keys()]).toEqual(['lamp']);
   });
 
   it.each([

@@ -17,7 +17,7 @@ import { listenTcp, type TcpImplementation, type TcpListenOptions } from '../../
 import { listenTls } from '../../transport/io/tls/tls.js';
 import type { TlsOptions } from '../../transport/io/tls/tls-context.js';
 import { checkTlsFiles, type TlsFiles } from '../../transport/io/tls/tls-files.js';
-import { protocolOptions } from '../../transport/io/tls/tls-protocol.js';
+import { cipherWarnings, protocolOptions } from '../../transport/io/tls/tls-protocol.js';
 import { readPskFile } from '../../transport/io/tls/tls-psk.js';
 import { RECORD_BYTES_MAX } from '../../transport/io/tls/tls-slices.js';
 import {
@@ -73,7 +73,8 @@ export async function checkListenerFiles(config: Config, warn?: (text: string) =
     const onWarning = warn && ((text: string) => warn(`listeners.${listener.name}: ${text}`));
     await checkTlsFiles(tls);
     if (tls.pskFile !== undefined) await readPskFile(tls.pskFile, onWarning);
-    protocolOptions(protocol, tls.pskFile !== undefined);
+    protocolOptions(protocol, tls);
+    if (onWarning !== undefined) for (const text of await cipherWarnings(protocol, tls)) onWarning(text);
   }
 }
 

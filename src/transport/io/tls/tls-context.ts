@@ -9,7 +9,7 @@ import {
 import { tlsGroups } from '../../../base/io/tls-groups.js';
 import type { ClientCertificate } from '../../transport.js';
 import { checkTlsFiles, type TlsFiles } from './tls-files.js';
-import { protocolOptions, type TlsProtocol } from './tls-protocol.js';
+import { cipherWarnings, protocolOptions, type TlsProtocol } from './tls-protocol.js';
 import { PreSharedKeys, readPskFile } from './tls-psk.js';
 import { type NativeContext, TICKET_SECONDS, TicketKeys, type TicketSecrets } from './tls-tickets.js';
 
@@ -62,7 +62,7 @@ export class TlsContext {
   }: TlsOptions) {
     this.#onWarning = onWarning;
     this.preSharedKeys = tls.pskFile === undefined ? undefined : new PreSharedKeys();
-    this.#protocol = protocolOptions(protocol, this.preSharedKeys !== undefined);
+    this.#protocol = protocolOptions(protocol, tls);
     this.#mode = mode;
     this.requestsCertificate = mode !== 'off';
     this.requiresCertificate = mode === 'required';
@@ -84,7 +84,9 @@ export class TlsContext {
   /** Throws SHOAL_TLS_CERTIFICATE. */
   static async open(options: TlsOptions): Promise<TlsContext> {
     const context = new TlsContext(options);
-    await context.renew(options.tls);
+    const { tls, protocol = {}, onWarning } = options;
+    await context.renew(tls);
+    if (onWarning !== undefined) for (const text of await cipherWarnings(protocol, tls)) onWarning(text);
     return context;
   }
 

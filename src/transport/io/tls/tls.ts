@@ -8,7 +8,7 @@
  * | file | purpose |
  * | --- | --- |
  * | tls-files.ts, tls-context.ts | the certificates of a listener, and its verdict on a client's certificate |
- * | tls-protocol.ts, tls-psk.ts | its versions and ciphers; its pre-shared keys, which imply `node:tls` |
+ * | tls-protocol.ts, tls-ciphers.ts, tls-psk.ts | its versions and ciphers; its pre-shared keys, which imply `node:tls` |
  * | tls-slices.ts | how much a connection encrypts at once, and thus the size of its records |
  * | tls-tickets.ts | the keys with which sessions resume on every thread and node |
  * | tls-pacer.ts | the queue before the handshake, and the limit on handshakes in progress |

@@ -3,6 +3,8 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TLSSocket } from 'node:tls';
 import { describe, expect, it } from 'vitest';
+import { openSslNameOf } from '../../../../src/transport/io/tls/tls-ciphers.js';
+import { protocolOptions } from '../../../../src/transport/io/tls/tls-protocol.js';
 import { readPskFile } from '../../../../src/transport/io/tls/tls-psk.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from '../listener-rig.js';
 
@@ -13,6 +15,10 @@ function write(name: string, text: string | Buffer): string {
   writeFileSync(join(certificates.directory, name), text);
   return join(certificates.directory, name);
 }
+
+const STANDARD = 'TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384';
+const TRANSLATED = 'ECDHE-ECDSA-AES256-GCM-SHA384';
+const UNLISTED = { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-SHA' };
 
 describe.each(ON_OPENSSL)('the versions and ciphers of %s', name => {
   const OLD = { minVersion: 'TLSv1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT:@SECLEVEL=0' };
@@ -28,6 +34,16 @@ describe.each(ON_OPENSSL)('the versions and ciphers of %s', name => {
     [{ ciphers: CHACHA }, {}, 'TLSv1.3 '],
     [{ ciphers: 'TLS_AES_128_GCM_SHA256' }, {}, 'TLSv1.3 TLS_AES_128_GCM_SHA256'],
     [{ ciphers: 'TLS_AES_128_GCM_SHA256' }, { maxVersion: 'TLSv1.2' }, 'TLSv1.2 '],
+    [{ ciphers: STANDARD }, {}, 'TLSv1.3 '],
+    [{ ciphers: STANDARD }, { maxVersion: 'TLSv1.2' }, `TLSv1.2 ${TRANSLATED}`],
+    [{ ciphers: STANDARD }, UNLISTED, 'no shared cipher'],
+    [{ ciphers: `TLS_AES_128_GCM_SHA256:${STANDARD}` }, UNLISTED, 'TLSv1.2 '],
+    [{ ciphers: STANDARD, versionMax: 'TLSv1.2' }, UNLISTED, 'TLSv1.2 '],
+    [
+      { ciphers: `TLS_AES_128_GCM_SHA256:${STANDARD}:${CHACHA}` },
+      { maxVersion: 'TLSv1.2', ciphers: TRANSLATED },
+      `TLSv1.2 ${TRANSLATED}`,
+    ],
   ] as const)('%j gives the client %j %j', async (protocol, tls, outcome) => {
     const { pair, refusal } = await open(name, { protocol });
     if (!outcome.startsWith('TLS')) return expect(await refusal({ tls })).toContain(outcome);
@@ -39,6 +55,51 @@ describe.each(ON_OPENSSL)('the versions and ciphers of %s', name => {
     await expect(open(name, { protocol: { ciphers: 'NONE' } })).rejects.toThrow(
       'the ciphers "NONE" cannot be used',
     );
+  });
+});
+
+describe('a list of ciphers', () => {
+  it.each([
+    [{ ciphers: `HIGH:!aNULL:TLS_AES_128_GCM_SHA256:${TRANSLATED}:@STRENGTH` }, undefined],
+    [{ ciphers: STANDARD }, undefined],
+    [{ ciphers: 'HIGH:ECDHE-ECDSA-NULL-SHA:@SECLEVEL=0' }, undefined],
+    [{ ciphers: 'HIGH:ECDHE-ECDSA-NULL-SHA' }, /"ECDHE-ECDSA-NULL-SHA" .* append :@SECLEVEL=0/],
+    [{ ciphers: 'HIGH:AES265-SHA' }, /"AES265-SHA" .* no such cipher/],
+    [{ ciphers: 'TLS_AES_128_GCM_SHA256:TLS_AES_265' }, /"TLS_AES_265" .* no such cipher/],
+    [{ ciphers: `TLS_AES_128_GCM_SHA256:!${STANDARD}` }, /cannot be excluded/],
+    [{ ciphers: 'HIGH:PSK-AES128-GCM-SHA256' }, /set pskFile/],
+    [{ ciphers: 'HIGH', versionMin: 'TLSv1.3' }, /lower tlsVersionMin/],
+    [{ ciphers: 'TLS_AES_128_GCM_SHA256', versionMax: 'TLSv1.2' }, /raise tlsVersionMax/],
+    [{ ciphers: `TLS_AES_128_GCM_SHA256:${STANDARD}` }, new RegExp(`restrict nothing.* as ${TRANSLATED}$`)],
+  ] as const)('%j gets the warning %s', async (protocol, warning) => {
+    const warnings: string[] = [];
+    await open('tls handle', { protocol, onWarning: text => warnings.push(text) });
+    expect(warnings).toEqual(warning === undefined ? [] : [expect.stringMatching(warning)]);
+  });
+
+  it.each([
+    ['TLS_RSA_WITH_AES_128_CBC_SHA', 'AES128-SHA'],
+    ['TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256', 'ECDHE-RSA-AES128-SHA256'],
+    ['TLS_DHE_RSA_WITH_CHACHA20_POLY1305_SHA256', 'DHE-RSA-CHACHA20-POLY1305'],
+    ['TLS_RSA_PSK_WITH_AES_256_CBC_SHA384', 'RSA-PSK-AES256-CBC-SHA384'],
+    ['TLS_PSK_WITH_AES_128_CCM_8', 'PSK-AES128-CCM8'],
+    ['TLS_RSA_WITH_ROT13', undefined],
+  ])('may have %s for %s', (standard, name) => expect(openSslNameOf(standard)).toBe(name));
+
+  it('serves CCM8 where only keys are used, but lowers the security level for no certificate', async () => {
+    const protocol = { ciphers: 'PSK-AES128-CCM8:PSK-AES128-CBC-SHA256' };
+    const pskFile = write('small', `lamp:${KEY}`);
+    const { pair } = await open('tls net', { tls: { pskFile }, protocol });
+    const pskCallback = () => ({ identity: 'lamp', psk: Buffer.from(KEY, 'hex') });
+    const tls = {
+      maxVersion: 'TLSv1.2',
+      ciphers: 'PSK-AES128-CCM8:@SECLEVEL=0',
+      pskCallback,
+      checkServerIdentity() {},
+    };
+    expect((await pair({ tls })).server.socket.certificate?.commonName).toBe('lamp');
+    expect(protocolOptions(protocol, { pskFile }).ciphers).toContain('@SECLEVEL=0');
+    expect(protocolOptions(protocol, { ...files, pskFile }).ciphers).not.toContain('@SECLEVEL');
   });
 });
 

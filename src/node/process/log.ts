@@ -16,6 +16,13 @@ function withoutReservedKeys(fields: Record<string, unknown>): Record<string, un
   );
 }
 
+/** JSON escapes only the controls of ASCII. These others could steer a terminal, or reorder the text of a line. */
+const CONTROLS = /[\u007f-\u009f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+
+function escapeControls(line: string, prefix: string): string {
+  return line.replace(CONTROLS, control => prefix + control.charCodeAt(0).toString(16).padStart(4, '0'));
+}
+
 /** Loads pino-pretty only when it is needed, because loading it in every thread would slow down the start. */
 function prettyStream(options: PrettyOptions): NodeJS.WritableStream {
   return createRequire(import.meta.url)('pino-pretty')(options);
@@ -46,12 +53,15 @@ export function createLog(settings: Config['log'], thread: string, stream?: Node
         translateTime: 'SYS:HH:MM:ss.l',
       })
     : sink;
+  // pino-pretty parses the JSON, which would undo a single escape.
+  const escapePrefix = isPretty(settings) ? '\\\\u' : '\\u';
   const logger: Logger = pino(
     {
       level: settings.level,
       base: null,
       mixin: () => ({ thread }),
       formatters: { log: withoutReservedKeys },
+      hooks: { streamWrite: line => escapeControls(line, escapePrefix) },
     },
     target,
   );

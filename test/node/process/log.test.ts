@@ -44,3 +44,13 @@ it('writes no key twice, whatever the fields are called', () => {
     err: { message: 'cause' },
   });
 });
+
+it.each(['json', 'pretty'] as const)("escapes the controls in a client's text (%s)", async format => {
+  const stream = new PassThrough();
+  const reason = 'a\u009b2J\u202eb';
+  createLog({ level: 'info', format }, 'main', stream).warn({ reason }, reason);
+  await new Promise(setImmediate);
+  const line = written(stream);
+  expect(line.split('a\\u009b2J\\u202eb')).toHaveLength(3);
+  if (format === 'json') expect(JSON.parse(line).reason).toBe(reason);
+});

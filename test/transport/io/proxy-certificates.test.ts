@@ -1,9 +1,12 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseRange } from '../../../src/base/address.js';
 import { ProxyHeaderParser } from '../../../src/transport/io/proxy-protocol.js';
 import { u16, u32 } from '../../e2e/client/bytes.js';
 import { cases } from '../../seed.js';
+import { until } from '../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, useListeners } from './listener-rig.js';
 
 const { open, files, certificates } = useListeners();
@@ -98,5 +101,19 @@ it.each(IMPLEMENTATIONS.filter(isOnNode).filter(isSecure))(
       'device-7',
     ]);
     expect(await namesVia('10.0.0.1', [header(ssl(1, 0))])).toEqual(['device-7']);
+  },
+);
+
+it.each(IMPLEMENTATIONS.filter(isSecure).filter(isOnNode))(
+  "a proxy's health check is no failed handshake, but a client that leaves is one (%s)",
+  async name => {
+    const { listener, rejected } = await open(name, { proxyProtocol: true });
+    for (const command of [0x20, 0x21]) {
+      const socket = connect(listener.port, '127.0.0.1').end(header(Buffer.alloc(0), command));
+      await once(socket.resume(), 'close');
+      await until(() => listener.connections === 0, 'the close');
+    }
+    await until(() => rejected.some(line => line.startsWith('192.0.2.7')), 'the refusal');
+    expect(rejected).toHaveLength(1);
   },
 );

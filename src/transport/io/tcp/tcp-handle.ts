@@ -83,8 +83,11 @@ export class HandleListener implements Listener {
     return new HandleSocket(client, this, slot);
   }
 
-  /** Starts to serve a socket. `rest` is the input that was read together with its PROXY header. */
-  protected begin(socket: HandleSocket, rest: Buffer): void {
+  /**
+   * Starts to serve a socket. `rest` is the input that was read together with its PROXY header. A proxy's health
+   * check has a header without a client.
+   */
+  protected begin(socket: HandleSocket, rest: Buffer, _isHealthCheck = false): void {
     socket.start(this.#accept);
     if (rest.length > 0) socket.receiveRest(rest);
   }
@@ -101,7 +104,7 @@ export class HandleListener implements Listener {
     const proxied = proxiedTls(result, socket.remoteAddress, this.#options.proxyCertificatesFrom);
     if (proxied !== undefined) socket.setProxied(proxied);
     if (result.source !== undefined) socket.setRemote(result.source.address, result.source.port);
-    this.begin(socket, result.rest);
+    this.begin(socket, result.rest, result.source === undefined);
   }
 
   close(): Promise<void> {
@@ -118,9 +121,10 @@ export class HandleListener implements Listener {
   forget(socket: HandleSocket): void {
     this.connections--;
     this.#options.slots.release(socket.slot);
-    if (socket.handler === undefined) {
+    const rejection = socket.handler === undefined ? socket.rejection : undefined;
+    if (rejection !== undefined) {
       this.counters.handshakeFailed++;
-      this.#options.onRejected?.(socket.remoteAddress, socket.remotePort, socket.rejection);
+      this.#options.onRejected?.(socket.remoteAddress, socket.remotePort, rejection);
     }
     if (socket.previous === undefined) this.#first = socket.next;
     else socket.previous.next = socket.next;

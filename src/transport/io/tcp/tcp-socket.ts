@@ -101,8 +101,8 @@ export class HandleSocket implements ClientSocket {
     return this.listener.transport;
   }
 
-  /** The reason for the log if the connection ends before it has a handler. */
-  get rejection(): string {
+  /** The reason for the log if the connection ends before it has a handler, or undefined if that is no failure. */
+  get rejection(): string | undefined {
     return 'the connection does not begin with a PROXY header';
   }
 

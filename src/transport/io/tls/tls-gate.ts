@@ -25,23 +25,27 @@ interface Handshake {
 const HAS_LEFT = 'the client has closed the connection';
 const TIMED_OUT = 'it has timed out';
 
+type GateOptions = Pick<TcpListenOptions, 'handshakeTimeoutMs' | 'proxyProtocol'>;
+
 export class TlsGate {
   readonly #context: TlsContext;
   readonly #timeoutMs: () => number;
+  readonly #hasProxyHeaders: boolean;
   readonly #pacer = new TlsPacer();
   /** The handshakes in progress by their addresses, which a TLSSocket shares with its raw socket. */
   readonly #handshakes = new Map<string, Handshake>();
   /** The same by their raw sockets, for the log, because a closed TLSSocket has no address. */
   readonly #byRawSocket = new WeakMap<Socket, Handshake>();
 
-  private constructor(context: TlsContext, timeoutMs: () => number) {
+  private constructor(context: TlsContext, { handshakeTimeoutMs, proxyProtocol }: GateOptions) {
     this.#context = context;
-    this.#timeoutMs = timeoutMs;
+    this.#timeoutMs = handshakeTimeoutMs;
+    this.#hasProxyHeaders = proxyProtocol;
   }
 
   /** Throws SHOAL_TLS_CERTIFICATE. */
-  static async open(options: TlsOptions & Pick<TcpListenOptions, 'handshakeTimeoutMs'>): Promise<TlsGate> {
-    return new TlsGate(await TlsContext.open(options), options.handshakeTimeoutMs);
+  static async open(options: TlsOptions & GateOptions): Promise<TlsGate> {
+    return new TlsGate(await TlsContext.open(options), options);
   }
 
   /** Implements `Listener.renewTls`. */
@@ -103,7 +107,9 @@ export class TlsGate {
       stop();
       failed(reason);
     };
-    const closed = (): void => fail(HAS_LEFT);
+    // A proxy's health check has a header without a client, and may leave without a handshake.
+    const isHealthCheck = this.#hasProxyHeaders && origin.source === undefined;
+    const closed = (): void => (isHealthCheck && bytes === 0 ? stop() : fail(HAS_LEFT));
     const timer = setTimeout(fail, this.#timeoutMs(), TIMED_OUT);
     const start: Step = number => {
       // The client has left, and 'close' follows.

@@ -20,6 +20,8 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
   /** The pacer's number of the handshake, or 0 unless it is in progress. */
   #number = 0;
   #isProxied = false;
+  /** True for a proxy's health check, which may leave without a handshake. */
+  #mayLeave = false;
 
   get sliceBytes(): number | undefined {
     return this.handle.sliceBytes;
@@ -29,7 +31,8 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
     return this.handle.arrivedBytes;
   }
 
-  override get rejection(): string {
+  override get rejection(): string | undefined {
+    if (this.#mayLeave) return undefined;
     if (this.proxyHeader !== undefined) return super.rejection;
     return `the TLS handshake failed: ${this.#failure ?? 'the listener has closed'}`;
   }
@@ -39,7 +42,8 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
     this.#isProxied = true;
   }
 
-  awaitHandshake(rest: Buffer): void {
+  awaitHandshake(rest: Buffer, isHealthCheck: boolean): void {
+    this.#mayLeave = isHealthCheck;
     void this.remoteAddress; // The log needs the address, which a closed socket no longer has.
     this.listener.pacer.accepted();
     this.setTimer(this.listener.handshakeTimeoutMs());
@@ -48,6 +52,7 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
 
   onClientHello(): void {
     const { context, pacer, handshakeTimeoutMs } = this.listener;
+    this.#mayLeave = false;
     this.clearTimer();
     this.#step = number => {
       this.#step = undefined;
@@ -81,6 +86,7 @@ class TlsHandleSocket extends HandleSocket implements TlsStreamOwner {
   }
 
   override timedOut(): void {
+    this.#mayLeave = false;
     this.#failure ??= 'it has timed out';
     super.timedOut();
   }
@@ -126,8 +132,8 @@ class TlsHandleListener extends HandleListener {
     return new TlsHandleSocket(new TlsStream(client, this.#recordBytes), this, slot);
   }
 
-  protected override begin(socket: HandleSocket, rest: Buffer): void {
-    (socket as TlsHandleSocket).awaitHandshake(rest);
+  protected override begin(socket: HandleSocket, rest: Buffer, isHealthCheck = false): void {
+    (socket as TlsHandleSocket).awaitHandshake(rest, isHealthCheck);
   }
 }
 

@@ -77,6 +77,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires soon, or has expired."
           description: GET /api/v1/alarms names the file. The node reads a new one without a restart.
+      - alert: ShoalmqFileNotApplied
+        expr: max by (job, instance) (shoalmq_alarms{name="files"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a changed file of certificates, keys, passwords or rules."
+          description: '"shoalmq status" names the file. Its previous content stays in force.'
       - alert: ShoalmqKeySpacesDiverged
         expr: max by (job, service) (shoalmq_kv_key_spaces) > 1
         for: 5m

@@ -428,6 +428,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'connections',
     'limits',
     'limit-drops',
+    'files',
   ],
 });
 

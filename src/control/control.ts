@@ -24,6 +24,7 @@
 import { assert } from '../base/assert.js';
 import type { Env } from '../base/env.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
+import type { WatchedFile } from '../base/io/watched-file.js';
 import type { MemoryShare } from '../base/memory-share.js';
 import { type Closable, Scope } from '../base/scope.js';
 import type { Config } from '../config/config.js';
@@ -99,6 +100,8 @@ export interface LocalNode {
   /** Returns the main thread's largest event-loop delay of the last ten seconds. */
   loopDelayMs(): number;
   listeners(): readonly BoundListener[];
+  /** The files that the main thread watches. Whoever opens one adds it, so that the monitor reports its faults. */
+  readonly watchedFiles: WatchedFile[];
 }
 
 export interface BoundListener {

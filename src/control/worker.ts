@@ -5,6 +5,7 @@ import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
 import { type ErrorCode, ShoalError } from '../base/errors.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
+import type { FileState } from '../base/io/watched-file.js';
 import type { Config } from '../config/config.js';
 import type { WillPolicy } from '../mqtt/connection/connection.js';
 import type { Shard } from '../mqtt/shard.js';
@@ -57,6 +58,8 @@ export interface ThreadContext {
   /** The secrets from which the listeners derive the keys of TLS session tickets. */
   readonly ticketSecrets: { all: readonly Uint8Array[] };
   readonly openSinkPool: () => Promise<SinkPool>;
+  /** Returns the state of each file that this thread watches. */
+  readonly fileStates: () => FileState[];
 }
 
 /** The main thread, as a worker sees it. */

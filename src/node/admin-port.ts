@@ -43,7 +43,8 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const { dataDir } = config.node;
   const tls = readAdminTls(config);
   const { keys } = use(accessFeature);
-  if (keysFile !== undefined) scope.own(await watchKeys(keysFile, keys, env.log));
+  const { watchedFiles } = node.context.node;
+  if (keysFile !== undefined) watchedFiles.push(scope.own(await watchKeys(keysFile, keys, env.log)));
   const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
   const staleRecords = () => config.auth.staleRecords;
   const gate = new Gate({ env, token, keys, isTls: tls !== undefined, staleRecords });
@@ -70,8 +71,7 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
     server.renewTls(renewed);
     announceCertificate(dataDir, renewed.cert);
   };
-  for (const file of Object.values(files))
-    if (file !== undefined) scope.own(await WatchedFile.open(file, renew, env.log));
+  watchedFiles.push(...(await WatchedFile.openGroup(Object.values(files), renew, env.log, scope)));
   const url = urlOf(certifiedName(files.certFile, reachable(host)));
   return { host, port: server.port, url, loginLink: () => url + gate.newLink() };
 }

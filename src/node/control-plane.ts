@@ -159,6 +159,7 @@ export class ControlPlane implements Closable {
         : undefined,
       evicted: options.evicted,
       setRefusing: options.setRefusing,
+      watchedFiles: options.node.watchedFiles,
     });
   }
 

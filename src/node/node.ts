@@ -258,6 +258,7 @@ class Node {
           sharedMemory: () => this.ownMemoryWatch?.crowded,
           loopDelayMs: () => this.vitals.loopDelayMs(),
           listeners: () => this.listeners.all,
+          watchedFiles: [],
         },
         setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
         evicted: () => {

@@ -1,4 +1,5 @@
 import type { Env } from '../../base/env.js';
+import type { FileState } from '../../base/io/watched-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { GuardedHooks, GuardedIntercept } from '../../plugin/guard.js';
 import type { Hooks, Observer } from '../../plugin/plugin.js';
@@ -23,6 +24,7 @@ export interface Auth extends Access, Closable {
   readonly issuePermit: PermitIssuer | undefined;
   readonly tenantHooks: Pick<Hooks, 'tenants' | 'balancer'>;
   readonly stored: StoredAccess;
+  fileStates(): FileState[];
   /** Checks the files for changes now instead of at the next poll. */
   reload(): Promise<void>;
   /** Opens the hooks of another configuration, which share the unchanged sources with these. Both must be closed. */
@@ -60,6 +62,7 @@ export async function openAuth(
       issuePermit: hooks.issuePermit,
       tenantHooks: hooks,
       stored: sources.stored,
+      fileStates: () => sources.fileStates,
       reload: () => sources.reload(),
       reopen: next => openAuth(next, env, check, sources),
       close: () => sources.close(),

@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import { type Watch, WatchedFile } from '../../base/io/watched-file.js';
+import { type FileState, type Watch, WatchedFile } from '../../base/io/watched-file.js';
 import { withHome } from '../../base/io/written-file.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../../plugin/guard.js';
@@ -84,6 +84,10 @@ export class Sources implements Closable {
     if (!this.used.has(key)) shared.users++;
     this.used.set(key, shared);
     return shared.opened as Promise<T>;
+  }
+
+  get fileStates(): FileState[] {
+    return [...this.used.values()].flatMap(({ files }) => files.map(({ state }) => state));
   }
 
   /** Checks the files for changes now. */

@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import type { Log } from '../env.js';
 import { ShoalError } from '../errors.js';
-import type { Closable } from '../scope.js';
+import type { Closable, Scope } from '../scope.js';
 import { UNREAD_REMEDY } from '../written-text.js';
 import { readWritten } from './written-file.js';
 
@@ -9,6 +9,15 @@ const FILE_BYTES_MAX = 256 * 1024 * 1024;
 
 /** Reads a file, and passes its text to `apply` now and after each change. */
 export type Watch = (path: string, apply: (text: string) => void) => Promise<void>;
+
+/** The state of a watched file in one thread. */
+export interface FileState {
+  readonly file: string;
+  /** The {@link fileVersion} of the content in force. */
+  readonly version: string;
+  /** The reason why the present content is not in force. */
+  readonly fault: string | undefined;
+}
 
 /**
  * A file that may change while it is in use. It is polled every `pollMs`. New content replaces the old only if it parses, so
@@ -23,11 +32,16 @@ export class WatchedFile implements Closable {
   private readonly log: Log;
   private timer: NodeJS.Timeout | undefined;
   private seen: string;
+  private applied: string;
+  private fault: string | undefined;
+  /** The files that `apply` reads, which include this one. */
+  private group: readonly WatchedFile[] = [this];
   private polling: Promise<void> | undefined;
 
   private constructor(path: string, seen: string, apply: (text: string) => void, log: Log) {
     this.path = path;
     this.seen = seen;
+    this.applied = seen;
     this.apply = apply;
     this.log = log;
   }
@@ -46,7 +60,7 @@ export class WatchedFile implements Closable {
     let text: string;
     let seen: string;
     try {
-      seen = await fingerprint(path);
+      seen = await fileVersion(path);
       text = await readWritten(path, FILE_BYTES_MAX);
     } catch (cause) {
       const reason = cause instanceof Error ? cause.message : String(cause);
@@ -62,6 +76,24 @@ export class WatchedFile implements Closable {
     return file;
   }
 
+  /** Watches files that `apply` reads together, such as a certificate and its key, until `scope` closes. */
+  static async openGroup(
+    paths: readonly (string | undefined)[],
+    apply: () => void,
+    log: Log,
+    scope: Scope,
+  ): Promise<WatchedFile[]> {
+    const group: WatchedFile[] = [];
+    for (const path of paths)
+      if (path !== undefined) group.push(scope.own(await WatchedFile.open(path, apply, log)));
+    for (const file of group) file.group = group;
+    return group;
+  }
+
+  get state(): FileState {
+    return { file: this.path, version: this.applied, fault: this.fault };
+  }
+
   /** Checks the file for changes now, without waiting for the next poll. */
   poll(): Promise<void> {
     this.polling ??= this.reread().finally(() => {
@@ -72,20 +104,26 @@ export class WatchedFile implements Closable {
 
   private async reread(): Promise<void> {
     try {
-      const now = await fingerprint(this.path);
+      const now = await fileVersion(this.path);
       if (now === this.seen) return;
       this.seen = now;
       this.apply(await readWritten(this.path, FILE_BYTES_MAX));
+      for (const file of this.group) {
+        file.applied = file.seen;
+        file.fault = undefined;
+      }
       this.log.info({ file: this.path }, 'reread a changed file');
     } catch (error) {
       if (this.onDeleted !== undefined && (error as NodeJS.ErrnoException).code === 'ENOENT') {
         if (this.seen !== DELETED) this.onDeleted();
         this.seen = DELETED;
+        this.fault = undefined;
         return;
       }
+      const reason = error instanceof Error ? error.message : String(error);
+      this.fault = reason.includes(this.path) ? reason : `${this.path}: ${reason}`;
       if (this.seen === UNREADABLE && !(error instanceof ShoalError)) return;
       if (!(error instanceof ShoalError)) this.seen = UNREADABLE;
-      const reason = error instanceof Error ? error.message : String(error);
       this.log.error(
         { file: this.path, reason },
         'a changed file cannot be used; what it said before stays in force',
@@ -103,7 +141,8 @@ export class WatchedFile implements Closable {
 const UNREADABLE = '';
 const DELETED = 'deleted';
 
-async function fingerprint(path: string): Promise<string> {
+/** Returns a text that changes when the file is written or replaced. */
+export async function fileVersion(path: string): Promise<string> {
   const { mtimeNs, size, ino } = await stat(path, { bigint: true });
   return `${mtimeNs}:${size}:${ino}`;
 }

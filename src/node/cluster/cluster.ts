@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Env } from '../../base/env.js';
 import { HybridClock } from '../../base/hlc.js';
 import { packageVersion } from '../../base/io/version.js';
+import type { WatchedFile } from '../../base/io/watched-file.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { readClusterKeys, readTls } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
@@ -65,6 +66,8 @@ export interface ClusterOptions {
   readonly setRefusing: (isRefusing: boolean) => void;
   /** Called when an operator has evicted this node, after its parts have been told. */
   readonly evicted: () => void;
+  /** The files of the cluster's keys and certificates are added to this list. */
+  readonly watchedFiles: WatchedFile[];
 }
 
 interface Prepared extends ClusterOptions {
@@ -98,6 +101,7 @@ export class Cluster implements ClusterState, Closable {
   private readonly conflictWatch: ConflictWatch;
   private readonly files = new Scope();
   /** The cluster keys of the start. */
+  private readonly watchedFiles: WatchedFile[];
   private readonly keys: readonly string[];
   private isStarted = false;
   private handingOver: Promise<void> | undefined;
@@ -117,6 +121,7 @@ export class Cluster implements ClusterState, Closable {
     this.modules = modules;
     this.evicted = evicted;
     this.keys = keys;
+    this.watchedFiles = options.watchedFiles;
     const underlay = makeUnderlay(config, env, options);
     this.underlay = underlay;
     options.membersFile?.follow(() => underlay.addressesToRemember());
@@ -195,8 +200,11 @@ export class Cluster implements ClusterState, Closable {
     const renewed = () => {
       for (const part of this.parts) part.onCredentialsRenewed?.();
     };
-    const { config, driver, keys, files } = this;
-    await watchCredentials({ config, log: this.env.log, driver, services, keys, renewed }, files);
+    const { config, driver, keys, files, watchedFiles } = this;
+    await watchCredentials(
+      { config, log: this.env.log, driver, services, keys, renewed, watchedFiles },
+      files,
+    );
     const { env, seeds } = config.cluster;
     this.aloneWarning = warnWhileAlone(this, seeds, this.env.log);
     this.env.log.info(

@@ -15,14 +15,15 @@ export interface CredentialOptions {
   readonly keys: readonly string[];
   /** Called when the links between the threads of nodes need the new keys or certificates too. */
   readonly renewed: () => void;
+  readonly watchedFiles: WatchedFile[];
 }
 
 /** Watches the files of the cluster's keys and certificates until `scope` closes, and puts their changes in force. */
 export async function watchCredentials(options: CredentialOptions, scope: Scope): Promise<void> {
-  const { config, log, driver, services, renewed } = options;
+  const { config, log, driver, services, renewed, watchedFiles } = options;
   let { keys } = options;
   const watch = async (files: readonly (string | undefined)[], renew: () => void) => {
-    for (const file of files) if (file !== undefined) scope.own(await WatchedFile.open(file, renew, log));
+    watchedFiles.push(...(await WatchedFile.openGroup(files, renew, log, scope)));
   };
   await watch([config.cluster.keyFile, config.cluster.previousKeyFile], () => {
     const read = readClusterKeys(config);

@@ -1,5 +1,6 @@
 import type { Auth } from '../../auth/io/open-auth.js';
 import type { Log } from '../../base/env.js';
+import type { FileState } from '../../base/io/watched-file.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { isTls, type ListenerSettings, listenersOf } from '../../config/listeners.js';
@@ -39,6 +40,10 @@ export class ListenerSet {
 
   get listeners(): Listener[] {
     return Array.from(this.entries.values(), ({ listener }) => listener);
+  }
+
+  get fileStates(): FileState[] {
+    return [...this.entries.values()].flatMap(({ renewal }) => renewal?.states ?? []);
   }
 
   async open(shared: SharedListener, config: Config, auth: Auth): Promise<Listener> {

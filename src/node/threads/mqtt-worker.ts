@@ -182,6 +182,7 @@ class MqttWorker implements ThreadContext {
   private readonly features: readonly ThreadHooks[];
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
+  readonly fileStates = () => [...this.auth.fileStates(), ...this.listeners.fileStates];
   private readonly onUncaught = (error: unknown) => this.fail(error);
 
   constructor(

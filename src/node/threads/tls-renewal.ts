@@ -1,5 +1,5 @@
-import { stat } from 'node:fs/promises';
 import type { Log } from '../../base/env.js';
+import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import type { Closable } from '../../base/scope.js';
 import type { TlsFiles } from '../../transport/io/tls/tls-files.js';
 import type { Listener } from '../../transport/transport.js';
@@ -17,7 +17,10 @@ export class TlsRenewal implements Closable {
   private readonly paths: readonly string[];
   private readonly log: Log;
   private readonly timer: NodeJS.Timeout;
-  private applied: string | undefined;
+  /** The version of each file in force. */
+  private applied: readonly string[] | undefined;
+  private fault: string | undefined;
+  private tried: string | undefined;
   private seen: string | undefined;
   private isChecking = false;
 
@@ -39,49 +42,55 @@ export class TlsRenewal implements Closable {
     void this.check();
   }
 
+  get states(): FileState[] {
+    const { paths, fault } = this;
+    return this.applied?.map((version, at) => ({ file: paths[at]!, version, fault })) ?? [];
+  }
+
   private async check(): Promise<void> {
     if (this.isChecking) return;
     this.isChecking = true;
-    const now = await fingerprint(this.paths);
+    const versions = await Promise.all(this.paths.map(path => fileVersion(path).catch(() => 'unreadable')));
+    const now = versions.join(' ');
     const isStable = now === this.seen;
     this.seen = now;
-    this.applied ??= now;
-    if (isStable && now !== this.applied) await this.renew(now);
+    this.applied ??= versions;
+    this.tried ??= now;
+    if (isStable && now !== this.tried) {
+      this.tried = now;
+      await this.renew(versions);
+    }
     this.isChecking = false;
   }
 
-  private async renew(now: string): Promise<void> {
+  private async renew(versions: readonly string[]): Promise<void> {
     const {
       name,
       listener: { port },
     } = this;
-    this.applied = now;
     try {
       await this.listener.renewTls?.(await this.read());
+      this.applied = versions;
+      this.fault = undefined;
       this.log.info(
         { listener: name, port, files: this.paths },
-        'new connections see the changed certificate',
+        'new connections see the changed certificate or keys',
       );
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
-      this.log.error(
-        { listener: name, port, reason },
-        'a changed certificate cannot be used; the previous one stays in force',
-      );
+      const fault = `listeners.${name}: ${reason.replace(/^tls: /, '')}`;
+      // A file can become readable without a change of its version, for example by chmod.
+      if ((error as { cause?: NodeJS.ErrnoException }).cause?.syscall !== undefined) this.tried = '';
+      if (fault !== this.fault)
+        this.log.error(
+          { listener: name, port, reason },
+          'a changed file cannot be used; what it said before stays in force',
+        );
+      this.fault = fault;
     }
   }
 
   close(): void {
     clearInterval(this.timer);
   }
-}
-
-async function fingerprint(paths: readonly string[]): Promise<string> {
-  const files = paths.map(path =>
-    stat(path, { bigint: true }).then(
-      ({ mtimeNs, size, ino }) => `${mtimeNs}:${size}:${ino}`,
-      () => 'unreadable',
-    ),
-  );
-  return (await Promise.all(files)).join(' ');
 }

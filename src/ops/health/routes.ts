@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Data } from '../../base/data.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import { isClientAlarm } from '../monitor/merge.js';
+import { isMildAlarm } from '../monitor/merge.js';
 import type { Health } from './feature.js';
 
 const VIEWING = { method: 'GET', role: 'viewer', scope: 'cluster' } as const;
@@ -61,8 +61,8 @@ export function healthRoutes(health: Pick<Health, 'status' | 'examine'>) {
       }),
       handle: async () => {
         const { findings, nodes } = await health.status();
-        // Full queues are the doing of clients. They do not make the cluster faulty, but they lose messages.
-        const items = findings.filter(({ severity, name }) => severity === 'wrong' || isClientAlarm(name));
+        // Some alarms, such as that of full queues, need an operator although the cluster is not faulty.
+        const items = findings.filter(({ severity, name }) => severity === 'wrong' || isMildAlarm(name));
         const missing = nodes.filter(({ state }) => state === 'silent' || state === 'lost');
         return ok({
           items: items.sort((one, other) => one.sinceMs - other.sinceMs),

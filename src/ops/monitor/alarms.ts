@@ -2,7 +2,7 @@ import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
-import { list } from '../../control/finding.js';
+import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import {
   CUMULATIVE_DROPS,
@@ -31,6 +31,8 @@ export interface Readings {
   /** The messages that cumulative limits have dropped since the start. */
   readonly limitDrops: LimitDrops;
   readonly certificates: readonly CertificateReading[];
+  /** The reasons why watched files are not in force. */
+  readonly fileFaults: readonly string[];
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
@@ -73,6 +75,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   connections: 60_000,
   limits: 10_000,
   'limit-drops': 60_000,
+  files: 0,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -147,6 +150,7 @@ export class Alarms {
     nearlyFullLimits,
     limitDrops,
     certificates,
+    fileFaults,
     refusals,
     connectionsFitting,
   }: Readings): void {
@@ -155,6 +159,7 @@ export class Alarms {
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
+    this.set('files', filesProblem(fileFaults));
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
     this.setRefusals(refusals, memoryPressure, connectionsFitting);
@@ -234,6 +239,15 @@ function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): P
   return {
     what: `The disk of ${dataDir} has ${inMib(freeBytes)} of ${inMib(totalBytes)} left${effect}.`,
     remedy: 'Enlarge the disk or free space on it, end unused sessions, or delete retained messages.',
+  };
+}
+
+function filesProblem(faults: readonly string[]): Problem | undefined {
+  if (faults.length === 0) return undefined;
+  const reasons = [...new Set(faults)].map(fault => clean(fault)).join('; ');
+  return {
+    what: `A changed file cannot be used, so what it said before stays in force: ${reasons}.`,
+    remedy: 'Correct the file. The node reads it again by itself, but would not start with it.',
   };
 }
 

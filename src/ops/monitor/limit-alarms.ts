@@ -15,10 +15,6 @@ export interface LimitReading {
   readonly max: number;
 }
 
-export function isLimitAlarm(name: string): boolean {
-  return name === 'limits' || name === 'limit-drops';
-}
-
 const USED_SHARE_MAX = 0.8;
 
 /** A limit of 0 turns a feature off, so it cannot fill. */

@@ -1,7 +1,6 @@
 import { clean, type Finding } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
-import { isLimitAlarm } from './limit-alarms.js';
 import { eachStatistic, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
 import type { HistoryReport, StatsReport } from './reports.js';
@@ -84,19 +83,27 @@ export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
   });
 }
 
-/** Long queues, full limits and refusals are the doing of clients, so they do not make a node faulty. */
-export function isClientAlarm(name: string): boolean {
-  return name === 'full-queues' || name === 'backlogs' || name === 'connections' || isLimitAlarm(name);
+/** Returns true for an alarm that nodes up to release 0.6.0 do not know. */
+export function isNewerAlarm(name: string): boolean {
+  return name === 'limits' || name === 'limit-drops' || name === 'files';
+}
+
+/**
+ * Returns true for an alarm that does not make a node faulty. Long queues, full limits and refusals are the doing of
+ * clients, and a node with an unusable file serves as before.
+ */
+export function isMildAlarm(name: string): boolean {
+  return name === 'full-queues' || name === 'backlogs' || name === 'connections' || isNewerAlarm(name);
 }
 
 /** Returns the alarms of all nodes. */
 export function alarmFindings({ responses, missing }: Reports<NodeState>): Finding[] {
   const isLone = responses.length + missing.length === 1;
   return responses
-    .flatMap(({ value }) => [...value.alarms, ...(value.limitAlarms ?? [])])
+    .flatMap(({ value }) => [...value.alarms, ...(value.newerAlarms ?? [])])
     .map(alarm => ({
       ...alarm,
-      severity: isClientAlarm(alarm.name) ? 'note' : 'wrong',
+      severity: isMildAlarm(alarm.name) ? 'note' : 'wrong',
       what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,
     }));
 }

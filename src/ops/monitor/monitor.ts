@@ -34,7 +34,7 @@ export interface NodeState {
   readonly fullDiskHazard?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   readonly alarms: readonly Alarm[];
   /** These alarms have their own field, because nodes up to release 0.6.0 would treat an unknown alarm as a cluster failure. */
-  readonly limitAlarms?: readonly Alarm[];
+  readonly newerAlarms?: readonly Alarm[];
 }
 
 export interface StoreContents {

@@ -1,7 +1,8 @@
 /** Reads the facts for the alarms from the operating system. A fact that cannot be read raises no alarm. */
 
-import { stat, statfs } from 'node:fs/promises';
+import { statfs } from 'node:fs/promises';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
+import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import { readPem } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
@@ -31,12 +32,17 @@ export function probeMemory({ node }: Config): MemoryReading {
 /** `own` is a chain that the node presents. `clients` and `servers` are the authorities by which it checks the other side. */
 type FileRole = 'own' | 'clients' | 'servers' | 'lists';
 
-/** Reads the certificates and revocation lists on which TLS connections depend. */
-export async function probeCertificates(config: Config): Promise<CertificateReading[]> {
+/** Reads the certificates and revocation lists on which TLS connections depend. Of a watched file, the content in force counts. */
+export async function probeCertificates(
+  config: Config,
+  watched: readonly FileState[] = [],
+): Promise<CertificateReading[]> {
   const readings = tlsFilesOf(config).map(async ([key, file, role]) => {
     if (file === undefined) return [];
-    // The port that uses an unreadable file reports the fault.
-    const lifetimes = await readLifetimes(file).catch(() => []);
+    const inForce = watched.filter(state => state.file === file);
+    // The alarm `files` reports an unreadable file, whose last content stays in force.
+    await parseIfInForce(file, inForce).catch(() => undefined);
+    const lifetimes = parsed.get(file)?.lifetimes ?? [];
     return decisive(lifetimes, role).map(({ kind, name, validFromMs, validToMs }, at): CertificateReading => {
       const isOwn = role === 'own' && at === 0;
       const part = kind === 'list' ? 'list' : isOwn ? 'own' : 'authority';
@@ -49,12 +55,10 @@ export async function probeCertificates(config: Config): Promise<CertificateRead
 /** A file is parsed only when it has changed, because a bundle or a long list takes many milliseconds. */
 const parsed = new Map<string, { readonly version: string; readonly lifetimes: readonly Lifetime[] }>();
 
-async function readLifetimes(file: string): Promise<readonly Lifetime[]> {
-  const { ctimeNs, size, ino } = await stat(file, { bigint: true });
-  const version = `${ctimeNs}:${size}:${ino}`;
-  if (parsed.get(file)?.version !== version)
-    parsed.set(file, { version, lifetimes: lifetimesIn(String(await readPem(file))) });
-  return parsed.get(file)!.lifetimes;
+async function parseIfInForce(file: string, inForce: readonly FileState[]): Promise<void> {
+  const version = await fileVersion(file);
+  if (parsed.get(file)?.version === version || inForce.some(state => state.version !== version)) return;
+  parsed.set(file, { version, lifetimes: lifetimesIn(String(await readPem(file))) });
 }
 
 function tlsFilesOf({ listeners, cluster, rpc, admin, bridges }: Config) {

@@ -77,7 +77,8 @@ export interface Alarm {
     | 'backlogs'
     | 'connections'
     | 'limits'
-    | 'limit-drops';
+    | 'limit-drops'
+    | 'files';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

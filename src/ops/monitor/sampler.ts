@@ -1,5 +1,6 @@
 import { getHeapStatistics } from 'node:v8';
 import { packageVersion } from '../../base/io/version.js';
+import type { FileState } from '../../base/io/watched-file.js';
 import {
   ALARMS,
   BYTES_RECEIVED,
@@ -38,16 +39,19 @@ import { AMOUNT, STATISTIC, type Statistics as UsageFigures } from '../../tenant
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { History } from './history.js';
-import { CUMULATIVE_DROPS, isLimitAlarm, type LimitReading } from './limit-alarms.js';
+import { CUMULATIVE_DROPS, type LimitReading } from './limit-alarms.js';
 import { probeLimits } from './limit-probe.js';
 import { describeListener } from './listeners.js';
+import { isNewerAlarm } from './merge.js';
 import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
 import type { Statistics } from './reports.js';
+import { FILE_STATES } from './thread.js';
 
 /** The operating system is probed once in this many samples. */
 const SAMPLES_PER_PROBE = 5;
+const THREAD_TIMEOUT_MS = 2000;
 /** The first two kinds of sessions, transient and persistent, have a connection. The third kind has none. */
 export const CONNECTED_KINDS = 2;
 
@@ -71,6 +75,9 @@ export class Sampler {
   private disk: DiskReading | undefined;
   private memory: readonly MemoryReading[] = [];
   private certificates: readonly CertificateReading[] = [];
+  /** The last answer of each mqtt thread. */
+  private readonly filesOfThreads: (readonly FileState[])[] = [];
+  private fileFaults: readonly string[] = [];
   private nearlyFullLimits: readonly LimitReading[] = [];
 
   constructor(context: FeatureContext, usage: () => UsageFigures) {
@@ -109,6 +116,7 @@ export class Sampler {
         CUMULATIVE_DROPS.map(one => [one, total(blocks, LIMIT_DROPS + LIMIT_DROP[one])]),
       ),
       certificates,
+      fileFaults: this.fileFaults,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
       connectionsFitting:
         connectionsMax < this.context.config.limits.connectionsMax ? connectionsMax : undefined,
@@ -140,8 +148,21 @@ export class Sampler {
     }));
     this.memory = [probeMemory(config), ...heaps];
     this.nearlyFullLimits = probeLimits(this.context);
-    this.certificates = await probeCertificates(config);
+    const files = await this.probeFiles();
+    this.fileFaults = files.flatMap(({ fault }) => fault ?? []);
+    this.certificates = await probeCertificates(config, files);
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
+  }
+
+  /** Returns the state of each watched file in each thread. A thread that does not answer keeps its last states. */
+  private async probeFiles(): Promise<FileState[]> {
+    const { threads, node } = this.context;
+    await Promise.allSettled(
+      threads.mqtt.map(async (thread, at) => {
+        this.filesOfThreads[at] = await threads.request(thread, FILE_STATES, undefined, THREAD_TIMEOUT_MS);
+      }),
+    );
+    return [...node.watchedFiles.map(({ state }) => state), ...this.filesOfThreads.flat()];
   }
 
   /** Reads the free space together with the stores' verdict, so that the alarm never pairs one with an older other. */
@@ -177,8 +198,8 @@ export class Sampler {
         return { group, retainedMessages };
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
-      alarms: this.alarms.list.filter(({ name }) => !isLimitAlarm(name)),
-      limitAlarms: this.alarms.list.filter(({ name }) => isLimitAlarm(name)),
+      alarms: this.alarms.list.filter(({ name }) => !isNewerAlarm(name)),
+      newerAlarms: this.alarms.list.filter(({ name }) => isNewerAlarm(name)),
       fullDiskHazard: this.fullDiskHazard,
       dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },
     };

@@ -1,10 +1,13 @@
+import type { FileState } from '../../base/io/watched-file.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 
 export const FULL_QUEUE = threadMessage<FullQueue>('full-queue');
 /** A store sends this once a second while it has such queues. */
 export const FILLING_QUEUES = threadMessage<readonly FillingQueue[]>('filling-queues');
+export const FILE_STATES = threadMessage<undefined, readonly FileState[]>('file-states');
 
-export const monitorInThread: ThreadFeature = ({ main, shard }) => {
+export const monitorInThread: ThreadFeature = ({ main, shard, fileStates }) => {
+  main.on(FILE_STATES, fileStates);
   shard.dispatcher.dropLog.report = queue => main.report(FULL_QUEUE, queue);
 };

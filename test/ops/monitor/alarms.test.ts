@@ -14,6 +14,7 @@ const WELL: Readings = {
   nearlyFullLimits: [],
   limitDrops: {},
   certificates: [],
+  fileFaults: [],
 };
 
 function watch() {

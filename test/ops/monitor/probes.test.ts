@@ -1,7 +1,8 @@
-import { writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
+import { fileVersion } from '../../../src/base/io/watched-file.js';
 import { defaultConfig } from '../../../src/config/config.js';
 import { probeCertificates, probeDisk, probeMemory } from '../../../src/ops/monitor/probes.js';
 import { authoritiesWithoutList } from '../../../src/transport/io/tls/tls-lifetimes.js';
@@ -89,6 +90,30 @@ it('watches both keys of an authority that has a new key under its old name', as
   expect(parts).toEqual(['list', 'list', 'authority', 'authority']);
   expect(authoritiesWithoutList(both, revoke(next))).toEqual(['CN=ca']);
   expect(authoritiesWithoutList(both, revoke(next) + revoke(old))).toEqual([]);
+});
+
+it('judges a watched certificate by the version that every thread serves', async ({ onTestFinished }) => {
+  const certificates = makeCertificates();
+  onTestFinished(() => removeCertificates(certificates));
+  const { certFile: file } = certificates;
+  const config = defaultConfig();
+  Object.assign(config.listeners.tls, { enabled: true, certFile: file });
+  const nameWith = async (...versions: string[]) => {
+    const states = versions.map(version => ({ file, version, fault: undefined }));
+    return (await probeCertificates(config, states))[0]?.name;
+  };
+  const install = (name: string) => {
+    writeFileSync(file, issue(name, IS_CLIENT).identity.cert);
+    return fileVersion(file);
+  };
+  const old = await install('old');
+  expect(await nameWith(old)).toBe('CN=old');
+  const renewed = await install('renewed');
+  expect(await nameWith(old)).toBe('CN=old');
+  expect(await nameWith(renewed, old)).toBe('CN=old');
+  expect(await nameWith(renewed, renewed)).toBe('CN=renewed');
+  rmSync(file);
+  expect(await nameWith(renewed)).toBe('CN=renewed');
 });
 
 it('reads the disk and the memory in bytes', async () => {

@@ -30,7 +30,7 @@ const repeated = (packet: Buffer, bytes: number) =>
 /** Returns a function that writes one turn's output to a peer as a connection does. */
 function writerOf(server: Recorder): (bytes: Buffer) => void {
   const outbox = new Outbox(() => {});
-  const sink = Object.assign(new Sink(), { peer: server.socket });
+  const sink = Object.assign(new Sink(), { openSocket: server.socket });
   server.onDrained = () => outbox.onDrain(sink);
   return bytes => {
     outbox.append(sink, bytes, 0, bytes.length);

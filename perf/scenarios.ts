@@ -337,7 +337,8 @@ function fanOutOverTls(subscribers: number): Row {
     load: ['fan-out', '-S', String(subscribers), '--window', '64', '--qos', '0'],
     transport: 'tls',
     targets: BROKERS,
-    goals: [cpuOfTarget('flashmq', 1)],
+    goals: [{ ...DELIVERIES, against: { kind: 'target', target: 'flashmq' }, bound: 'at-least', value: 1 }],
+    figures: [CPU],
   };
 }
 

@@ -70,8 +70,6 @@ export interface RetainServiceOptions {
 /** The peer number of a command that the store proposed itself. */
 const SELF = -1;
 const EXPIRED_PER_COMMAND = 50;
-/** The units of a step (kv/propose/due-work.ts) for each expired message. */
-const EXPIRED_UNITS = 1 / 4;
 /** One turn spends at most this long on lookups. */
 const LOOKUP_MS_MAX = 5;
 /**
@@ -426,7 +424,7 @@ export class RetainService implements RangeProposerOwner {
     if (!proposer.leadsFirst) return false;
     const wasSplit = proposer.ranges[0]!.descriptor?.epoch !== 1;
     const { due, hasMore } = this.expiry.due(options.engine, options.nowMs(), wasSplit);
-    step.left -= due.length * EXPIRED_UNITS;
+    step.left -= due.length;
     for (let at = 0; at < due.length; at += EXPIRED_PER_COMMAND) {
       const command = new ByteWriter(1024);
       writeExpire(command, due.slice(at, at + EXPIRED_PER_COMMAND));

@@ -76,7 +76,11 @@ describe('the second in which much is due', () => {
     restarted.settle();
     expect(undeleted(restarted)).toBeGreaterThanOrEqual(left);
     expect(undeleted(restarted)).toBeLessThanOrEqual(left + 12);
-    restarted.pass(1_000);
+    restarted.tick(1_000);
+    // One step deletes thousands of entries, because a slow disk allows only a few steps a second.
+    for (let turns = 0; turns < 5 && undeleted(restarted) >= left; turns++) restarted.turn();
+    expect(undeleted(restarted)).toBeLessThan(left / 2);
+    restarted.settle();
     expect([undeleted(restarted), restarted.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
   });
 
@@ -98,12 +102,12 @@ describe('the second in which much is due', () => {
     expect(stamps()).toBe(0);
   });
 
-  it('takes short steps, and lets tenants take turns', () => {
+  it('takes short steps, and lets tenants take turns', { tags: 'long' }, () => {
     const store = new StoreHarness();
     const { inbox } = store.ranges;
     leave(
       store,
-      attachMany(store, 1_000, () => ({})),
+      attachMany(store, 2_500, () => ({})),
       1,
     );
     detach(store, attach(store, { tenant: 'other', clientId: 'c' }).attachment, { expirySeconds: 1 });
@@ -114,6 +118,6 @@ describe('the second in which much is due', () => {
       counts.push(inbox.storedCount);
     }
     expect(inbox.storedCount).toBeGreaterThan(400);
-    expect(Math.max(...counts.slice(1).map((count, at) => counts[at] - count))).toBe(256);
+    expect(Math.max(...counts.slice(1).map((count, at) => counts[at] - count))).toBe(1_024);
   });
 });

@@ -7,7 +7,7 @@ import { dueMsOf, KIND } from '../format/keys.js';
 import { dueCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Deadlines } from '../state/deadlines.js';
-import { BACKLOG_COLLECT_MAX, collectedMaxOf, RETURN_ENTRIES_MAX } from '../state/garbage.js';
+import { BACKLOG_COLLECT_MAX, collectedMaxOf, FEW_SESSIONS, RETURN_ENTRIES_MAX } from '../state/garbage.js';
 import type { Sessions } from '../state/sessions.js';
 
 export interface WalkContext {
@@ -92,9 +92,11 @@ export class DeadlineWalk {
     const { context, tenant, kind } = this;
     const isGarbage = kind === KIND.GARBAGE;
     this.hasFoundGarbage ||= isGarbage;
+    // A COLLECT that names more sessions deletes far less of a long queue.
+    const count = isGarbage ? Math.min(FEW_SESSIONS, DUE_PER_COMMAND) : DUE_PER_COMMAND;
     // The garbage that does not fit waits for the next walk.
-    for (let at = 0; at < keys.length && !(isGarbage && step.left <= 0); at += DUE_PER_COMMAND) {
-      const some = keys.slice(at, at + DUE_PER_COMMAND);
+    for (let at = 0; at < keys.length && !(isGarbage && step.left <= 0); at += count) {
+      const some = keys.slice(at, at + count);
       const command = dueCommand(COMMANDS[kind], { nowMs, entries: some.map(key => ({ tenant, key })) });
       step.left -= isGarbage ? this.unitsToCollect(some) : some.length;
       step.propose(context.proposer, replica.heldBoundary!, command);

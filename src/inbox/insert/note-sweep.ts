@@ -14,8 +14,6 @@ import type { Sessions } from '../state/sessions.js';
 
 /** A READ that times out is repeated when a later sweep reaches the same note. */
 const RESPONSE_MS = 1000;
-/** The units of a step (kv/propose/due-work.ts) for each obsolete entry. */
-const ENTRY_UNITS = 1 / 4;
 const KEYS = new InboxKeys();
 
 export interface SweepContext {
@@ -43,7 +41,7 @@ export function sweepPublishers(
   const { proposer, reads, engine, nowMs } = context;
   const { expired, notes } = publishers.sweep(engine, nowMs());
   const key = meta.boundary.start;
-  step.left -= (expired.length + notes.length) * ENTRY_UNITS;
+  step.left -= expired.length + notes.length;
   if (expired.length > 0) step.propose(proposer, onlyKey(key), forgetCommand(expired));
   for (const note of notes) {
     const { tenant, clientId, instance, packetId, number } = note;

@@ -19,7 +19,7 @@ import type { Sessions } from './sessions.js';
 export const COLLECT_MAX = 64; // @tiny 4 16
 /** From range version 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
 export const BACKLOG_COLLECT_MAX = 8192;
-const FEW_SESSIONS = 8;
+export const FEW_SESSIONS = 8;
 /** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
 export const RETURN_ENTRIES_MAX = 2048; // @tiny 2 8
 const RETURN_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096

@@ -5,7 +5,7 @@ import { NO_CALLER } from './proposal-queue.js';
 import { type RangeProposer, RangeRequest } from './range-proposer.js';
 
 /** The budget of each kind of job in one step. A unit is the work of ending one session. */
-export const STEP_UNITS = 256; // @tiny 1 8
+export const STEP_UNITS = 1024; // @tiny 1 8
 /** Steps take this much of the 100 ms between two ticks, from their start until their commands are applied. */
 const TICK_SHARE_MS = 50;
 /** A step counts for at most this long, because a longer one has mostly waited for a disk or for other nodes. */

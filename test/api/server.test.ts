@@ -12,13 +12,14 @@ import {
 import { request } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { findAdmin, requestAdmin, streamAdmin } from '../../src/api/io/client.js';
 import type { HttpListener } from '../../src/api/io/http.js';
+import { STREAM_HEARTBEAT_MS } from '../../src/api/io/server.js';
 import { announcedUrl, announceUrl, readToken, renewToken, tokenFile } from '../../src/api/io/token.js';
 import { loadConfig } from '../../src/config/config.js';
 import { freePort } from '../e2e/broker.js';
-import { DEADLINE_MS } from '../e2e/deadline.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { IS_POSIX } from '../requirements.js';
 import { type Handler, serveHandlers } from './calls.js';
 
@@ -160,6 +161,24 @@ describe('a reply', () => {
     for await (const item of streamAdmin(port(), 'GET', '/stream')) if (items.push(item) === 2) break;
     expect(items).toEqual([{ line: 'a\nb' }, { line: 'c' }]);
     await expect.poll(() => streamsEnded, { timeout: DEADLINE_MS }).toBe(1);
+  });
+
+  it('that is a stream tells a proxy not to buffer it, and has empty lines while it is quiet', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+    onTestFinished(() => void vi.useRealTimers());
+    const headers = { Authorization: `Bearer ${TOKEN}` };
+    const [response] = await once(
+      request(`${port().url}/stream`, { headers, agent: false }).end(),
+      'response',
+    );
+    expect(response.headers['x-accel-buffering']).toBe('no');
+    let text = '';
+    response.on('data', (part: Buffer) => (text += part));
+    await eventually(() => expect(text).toMatch(/"c"}\n$/));
+    vi.advanceTimersByTime(2 * STREAM_HEARTBEAT_MS);
+    await eventually(() => expect(text).toMatch(/"c"}\n\n\n$/));
+    response.destroy();
+    await eventually(() => expect(vi.getTimerCount()).toBe(0));
   });
 });
 

@@ -34,6 +34,8 @@ const PARAMETER_LENGTH_MAX = 65_535;
 const METHODS: readonly Method[] = ['GET', 'POST', 'PUT', 'DELETE'];
 /** A stream ends this long after its caller's key was deleted, at the latest. */
 const STREAM_CHECK_MS = 1_000;
+/** A stream has an empty line this often, because proxies cut a response that stays silent. */
+export const STREAM_HEARTBEAT_MS = 15_000;
 
 const HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
@@ -175,12 +177,23 @@ function send(reply: FastifyReply, response: Reply): FastifyReply {
   reply.code(response.status).headers({ ...HEADERS, ...response.headers });
   // The connection is closed so that the node does not read the rest of a refused body.
   if (response.status >= 400 && !request.raw.complete) reply.header('Connection', 'close');
-  if ('items' in response)
-    return reply.type(STREAM_TYPE).send(Readable.from(linesOf(response.items), { objectMode: false }));
+  if ('items' in response) return sendStream(reply, response.items);
   if ('bytes' in response) return reply.type(response.contentType).send(response.bytes);
   if (!('body' in response)) return reply.send();
   const body = isEmqxPath(request.url) ? emqxBody(response.status, response.body) : response.body;
   return reply.type('application/json').send(Buffer.from(`${JSON.stringify(body)}\n`));
+}
+
+function sendStream(reply: FastifyReply, items: AsyncIterable<unknown>): FastifyReply {
+  const { raw } = reply;
+  const lines = Readable.from(linesOf(items), { objectMode: false });
+  // Each write of `lines` ends with a line, so a heartbeat never divides one.
+  const heartbeat = setInterval(() => {
+    if (raw.headersSent && !raw.writableEnded && !raw.writableNeedDrain) raw.write('\n');
+  }, STREAM_HEARTBEAT_MS);
+  lines.once('close', () => clearInterval(heartbeat));
+  // Without this header, nginx holds a response back until its buffer is full.
+  return reply.type(STREAM_TYPE).header('X-Accel-Buffering', 'no').send(lines);
 }
 
 /** The first line is empty. It makes the headers leave at once, so that the caller knows that the stream has begun. */

@@ -69,8 +69,7 @@ export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
       response: z.object({ path: z.string(), validSeconds: z.number() }),
       handle: ({ headers, address }) => {
         // A session could otherwise prolong itself for ever.
-        if (headers.authorization === undefined)
-          return refusal(403, 'only an API key or the token can make a link');
+        if (gate.hasSession(headers)) return refusal(403, 'only an API key or the token can make a link');
         const login = gate.authenticate(headers, address);
         return 'status' in login ? login : ok({ path: gate.newLink(login), validSeconds: LINK_SECONDS });
       },

@@ -14,10 +14,11 @@ import {
 } from '../../src/api/io/gate.js';
 import { openHttp } from '../../src/api/io/http.js';
 import { createApiServer } from '../../src/api/io/server.js';
+import { sessionRoutes } from '../../src/api/session-routes.js';
 import { route } from '../../src/control/route.js';
 import { ApiKeys, parseKeysFile } from '../../src/ops/access/keys.js';
 import { Records, RecordsError } from '../../src/records/records.js';
-import { SILENT } from './calls.js';
+import { call, SILENT } from './calls.js';
 
 const TOKEN = 't'.repeat(43);
 const HERE = '10.0.0.1';
@@ -187,6 +188,44 @@ describe('a session', () => {
       401,
       401,
     ]);
+  });
+
+  describe.each([basic('gate:door'), { authorization: 'Bearer of-the-proxy' }])(
+    'behind a proxy that sends %j',
+    foreign => {
+      it('counts only with its cookie and its token', () => {
+        const own = { ...open(), ...foreign };
+        const requests = [
+          own,
+          { ...own, cookie: undefined },
+          { ...own, 'x-csrf-token': undefined },
+          { ...own, 'x-csrf-token': '' },
+        ];
+        expect(requests.map(headers => outcome(gate.authenticate(headers, HERE)))).toEqual([
+          'reader',
+          401,
+          401,
+          401,
+        ]);
+      });
+
+      it('cannot prolong itself with a link', async () => {
+        const headers = { ...open(), ...foreign };
+        const response = await call(sessionRoutes(gate, { log: SILENT }), 'POST /api/v1/login-links', {
+          headers,
+        });
+        expect(response.status).toBe(403);
+      });
+    },
+  );
+
+  it('that has ended leaves the decision to a key that the proxy adds, and spares no guess its count', () => {
+    const ended = open();
+    gate.closeSession(ended);
+    const outcomeWith = (key: string) => outcome(gate.authenticate({ ...ended, ...basic(key) }, HERE));
+    expect(outcomeWith('root:other')).toBe('root');
+    for (let at = 0; at < FAILURES_MAX; at++) outcomeWith(`root:${at}`);
+    expect(outcomeWith('root:other')).toBe(429);
   });
 
   it.each<[string, (headers: ReturnType<typeof open>) => unknown]>([

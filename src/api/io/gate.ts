@@ -75,10 +75,13 @@ export class Gate {
     this.failures = new ExpiringMap(clock, FAILURE_WINDOW_SECONDS * 1_000, LOGINS_MAX);
   }
 
-  /** Authenticates a request by its Authorization header, or else by its session. */
+  /**
+   * Authenticates a request by its session, or else by its Authorization header. A valid session comes first, because
+   * the header may belong to the login of a proxy.
+   */
   authenticate(headers: Headers, address: string): Login | Denial {
     const { authorization } = headers;
-    if (typeof authorization !== 'string') return this.bySession(headers);
+    if (typeof authorization !== 'string' || this.hasSession(headers)) return this.bySession(headers);
     const [, scheme = '', given = ''] = /^(\w+) +(\S+)$/.exec(authorization) ?? [];
     if (scheme.toLowerCase() === 'basic') {
       const [, name, secret] = /^([^:]*):(.*)$/s.exec(Buffer.from(given, 'base64').toString()) ?? [];
@@ -112,6 +115,11 @@ export class Gate {
       '',
       'the login link was used already or has expired; "shoalmq dashboard" makes a new one',
     );
+  }
+
+  /** Returns whether a request has both the cookie and the CSRF token of a valid session. */
+  hasSession(headers: Headers): boolean {
+    return headers[CSRF_HEADER] !== undefined && !('status' in this.bySession(headers));
   }
 
   private bySession(headers: Headers): Login | Denial {

@@ -39,7 +39,7 @@ export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
         const login =
           'code' in body ? gate.byLink(body.code, address) : gate.byKey(body.key, body.secret, address);
         if ('status' in login) return login;
-        const { cookie, csrfToken } = gate.openSession(login);
+        const { cookie, csrfToken } = gate.openSession(login, headers);
         const { name, role, tenant } = login.caller;
         env.log.info({ audit: true, caller: name, role, tenant, address }, 'audit: Log in');
         return { ...ok({ ...login.caller, csrfToken }), headers: { 'Set-Cookie': cookie } };

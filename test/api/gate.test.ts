@@ -169,10 +169,21 @@ describe('a login link', () => {
 
 describe('a session', () => {
   function open() {
-    const { cookie, csrfToken } = gate.openSession(gate.byKey('reader', 'weak', HERE) as Login);
+    const { cookie, csrfToken } = gate.openSession(gate.byKey('reader', 'weak', HERE) as Login, {});
     expect(cookie).toMatch(/; HttpOnly; SameSite=Strict; Secure$/);
     return { cookie: `other=1; ${cookie.split(';')[0]}`, 'x-csrf-token': csrfToken };
   }
+
+  it.each([
+    ['https://example.com', true],
+    ['http://example.com', false],
+    [undefined, false],
+  ])('on a port without TLS, for a page of %s, has a Secure cookie: %s', (origin, isSecure) => {
+    const env = { clock: { wallMs: () => 0, monotonicMs: () => 0 }, log: SILENT };
+    const plain = new Gate({ env, token: TOKEN, keys, isTls: false, staleRecords: () => 'auto' });
+    const { cookie } = plain.openSession(plain.byKey('reader', 'weak', HERE) as Login, { origin });
+    expect(cookie.endsWith('; Secure')).toBe(isSecure);
+  });
 
   it('needs both its cookie and its own CSRF token', () => {
     const [own, other] = [open(), open()];

@@ -191,10 +191,10 @@ export class Gate {
   }
 
   /** Opens a session, and returns its Set-Cookie header and its CSRF token. */
-  openSession(login: Login): { readonly cookie: string; readonly csrfToken: string } {
+  openSession(login: Login, headers: Headers): { readonly cookie: string; readonly csrfToken: string } {
     const [id, csrfToken] = [newSecret(), newSecret()];
     this.sessions.set(this.register(login, id), { ...login, csrfHash: hashOf(csrfToken) });
-    return { cookie: this.cookie(id, SESSION_SECONDS), csrfToken };
+    return { cookie: this.cookie(id, SESSION_SECONDS, headers), csrfToken };
   }
 
   /** Counts a new link or session against its key's limit, and returns the hash of its secret. */
@@ -211,11 +211,15 @@ export class Gate {
   /** Ends the request's session, and returns the Set-Cookie header that removes its cookie. */
   closeSession(headers: Headers): string {
     this.sessions.delete(this.sessionHash(headers));
-    return this.cookie('', 0);
+    return this.cookie('', 0, headers);
   }
 
-  private cookie(value: string, seconds: number): string {
-    const secure = this.options.isTls ? '; Secure' : '';
+  /**
+   * The browser's Origin shows whether a proxy has ended TLS. The path is `/` also behind a prefix, because proxies
+   * rewrite it from there.
+   */
+  private cookie(value: string, seconds: number, { origin }: Headers): string {
+    const secure = this.options.isTls || String(origin).startsWith('https://') ? '; Secure' : '';
     return `${this.cookieName}=${value}; Max-Age=${seconds}; Path=/; HttpOnly; SameSite=Strict${secure}`;
   }
 

@@ -11,6 +11,9 @@ export interface HandshakeRules {
   readonly origins: readonly string[];
 }
 
+/** Returns all lines of a request's header, joined by commas, or '' if it has none. The name is in lower case. */
+export type HeaderOf = (name: string) => string;
+
 export interface HttpRefusal {
   readonly status: string;
   readonly text: string;
@@ -36,8 +39,20 @@ export function handshakeResponse(
  * Returns the fixed size of a client's TLS records, if it has one. A browser takes any record, and the libraries of some old pages
  * fail at a packet that is divided among messages.
  */
-export function recordBytesFor(fixedBytes: number | undefined, userAgent: string): number | undefined {
-  return fixedBytes ?? (userAgent.startsWith('Mozilla/') ? RECORD_BYTES_MAX : undefined);
+export function recordBytesFor(fixedBytes: number | undefined, header: HeaderOf): number | undefined {
+  return fixedBytes ?? (isBrowser(header) ? RECORD_BYTES_MAX : undefined);
+}
+
+/**
+ * Returns whether a client may be Paho C, which leaves the further packets of a message unread. It does not name itself,
+ * but it sends an Origin although it is no browser, and offers no extension. MQTT.js on Node.js does the opposite.
+ */
+export function needsSinglePackets(header: HeaderOf): boolean {
+  return header('origin') !== '' && !isBrowser(header) && header('sec-websocket-extensions') === '';
+}
+
+function isBrowser(header: HeaderOf): boolean {
+  return header('user-agent').startsWith('Mozilla/');
 }
 
 export const REFUSALS = {

@@ -28,13 +28,16 @@ import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
   forwardedAddress,
+  type HeaderOf,
   type HttpRefusal,
   handshakeResponse,
+  needsSinglePackets,
   REFUSALS,
   recordBytesFor,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
+import type { PacketBatch } from './ws-single-packets.js';
 import { WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const SEND_DONE = 1;
@@ -115,6 +118,15 @@ class NativeWsSocket extends WsSocket {
     const pending = this.#ws!.send(bytes, true, false) === SEND_DONE ? 0 : this.#ws!.getBufferedAmount();
     if (pending > 0 && this.slices === undefined && bytes.length > NARROW_SLICE_BYTES) buffering.add(this);
     return pending;
+  }
+
+  protected sendBatch({ messages }: PacketBatch): void {
+    const ws = this.#ws!;
+    ws.cork(() => {
+      for (const message of messages) ws.send(message, true, false);
+    });
+    const pending = ws.getBufferedAmount();
+    if (pending > NARROW_SLICE_BYTES && this.slices === undefined) buffering.add(this);
   }
 
   protected endFrame(code: number, reason: string): void {
@@ -381,15 +393,16 @@ class NativeListener implements Listener, WsSocketOwner {
     return app;
   }
 
-  #slicesFor(request: HttpRequest): TlsSlices | undefined {
+  #slicesFor(header: HeaderOf): TlsSlices | undefined {
     if (this.transport === 'ws') return undefined;
-    const recordBytes = recordBytesFor(this.options.recordBytes, request.getHeader('user-agent'));
+    const recordBytes = recordBytesFor(this.options.recordBytes, header);
     return new TlsSlices(undefined, recordBytes, SMALL_SLICE_BYTES);
   }
 
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
     const { addressHeader } = this.options;
-    const offer = headerList(request, 'sec-websocket-protocol');
+    const header = headersOf(request);
+    const offer = header('sec-websocket-protocol');
     const result = handshakeResponse(this.options, offer, request.getHeader('origin'));
     if (typeof result !== 'string') {
       this.counters.handshakeFailed++;
@@ -399,9 +412,13 @@ class NativeListener implements Listener, WsSocketOwner {
     }
     this.counters.accepted++;
     this.connections++;
-    const address =
-      addressHeader === undefined ? undefined : forwardedAddress(headerList(request, addressHeader));
-    const socket = new NativeWsSocket(this, this.#takeSocketSlot(false), address, this.#slicesFor(request));
+    const address = addressHeader === undefined ? undefined : forwardedAddress(header(addressHeader));
+    const socket = new NativeWsSocket(this, {
+      slot: this.#takeSocketSlot(false),
+      address,
+      slices: this.#slicesFor(header),
+      needsSinglePackets: needsSinglePackets(header),
+    });
     response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
   }
 }
@@ -412,13 +429,13 @@ function addressOf(socket: Pick<HttpResponse, 'getRemoteAddress'>): string {
   return bytes.length === 16 ? plainAddress(ipv6Text(bytes, 0)) : '';
 }
 
-/** Joins all lines of a header into one list, because `getHeader` returns only the first. */
-function headerList(request: HttpRequest, name: string): string {
-  const lines: string[] = [];
-  request.forEach((key, value) => {
-    if (key === name) lines.push(value);
+/** Reads all headers, because `getHeader` returns only the first line of a name. */
+function headersOf(request: HttpRequest): HeaderOf {
+  const headers = new Map<string, string>();
+  request.forEach((name, value) => {
+    headers.set(name, headers.has(name) ? `${headers.get(name)},${value}` : value);
   });
-  return lines.join(',');
+  return name => headers.get(name) ?? '';
 }
 
 function refuse(response: HttpResponse, refusal: HttpRefusal): void {

@@ -24,7 +24,6 @@ import {
 } from '../../transport.js';
 import { NetListener, type Origin, type TakeSocket } from '../net-listener.js';
 import { probeSocket, queuesOfSocket, resetSocket } from '../net-socket.js';
-import { PacketBoundaries } from '../packet-boundaries.js';
 import type { TlsFiles } from '../tls/tls-files.js';
 import { TlsGate } from '../tls/tls-gate.js';
 import { TlsSlices } from '../tls/tls-slices.js';
@@ -35,12 +34,14 @@ import {
   HEADER_BYTES_MAX,
   type HttpRefusal,
   handshakeResponse,
+  needsSinglePackets,
   REFUSALS,
   recordBytesFor,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
-import { WsSocket, type WsSocketOwner } from './ws-socket.js';
+import type { PacketBatch } from './ws-single-packets.js';
+import { type WsClient, WsSocket, type WsSocketOwner } from './ws-socket.js';
 
 const MESSAGE_OPTIONS = { binary: true, compress: false } as const;
 const FRAGMENT_OPTIONS = { ...MESSAGE_OPTIONS, fin: false } as const;
@@ -66,8 +67,6 @@ class NodeWsSocket extends WsSocket {
   readonly #socket: UpgradeSocket;
   readonly #raw: Socket;
   readonly #certificate: ClientCertificate | undefined;
-  /** Set if each packet gets a message of its own. */
-  readonly #packets: PacketBoundaries | undefined;
   #unwrittenPongs = 0;
   /** The last value of `arrivedBytes`, and the bytes of the socket that it leaves out. */
   #reportedBytes = 0;
@@ -76,20 +75,12 @@ class NodeWsSocket extends WsSocket {
     if (!this.#socket.destroyed && this.#socket.errored === null) this.drained();
   };
 
-  constructor(
-    owner: WsSocketOwner,
-    ws: WebSocket,
-    socket: UpgradeSocket,
-    { origin }: PendingUpgrade,
-    address: string | undefined,
-    slices: TlsSlices | undefined,
-  ) {
-    super(owner, origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL, address ?? origin.source?.address, slices);
+  constructor(owner: WsSocketOwner, ws: WebSocket, socket: UpgradeSocket, origin: Origin, client: WsClient) {
+    super(owner, client);
     this.#ws = ws;
     this.#socket = socket;
     this.#raw = origin.raw;
     this.#certificate = origin.certificate;
-    this.#packets = owner.options.onePacketPerMessage ? new PacketBoundaries() : undefined;
     this.#ws[CLIENT_SOCKET] = this;
     this.#socket[CLIENT_SOCKET] = this;
   }
@@ -131,19 +122,19 @@ class NodeWsSocket extends WsSocket {
   }
 
   protected sendMessage(bytes: Buffer): number {
-    if (this.#packets === undefined) this.#ws.send(bytes, MESSAGE_OPTIONS, this.#onWritten);
-    else this.#sendPackets(bytes, this.#packets);
+    this.#ws.send(bytes, MESSAGE_OPTIONS, this.#onWritten);
     return this.#socket.writableLength;
   }
 
-  /** Sends a message for each packet. A packet that takes several writes becomes several frames of one message. */
-  #sendPackets(bytes: Buffer, packets: PacketBoundaries): void {
+  /**
+   * With `onePacketPerMessage`, a packet that takes several writes becomes several frames of one message. Other clients
+   * get several messages, because some small libraries cannot join frames.
+   */
+  protected sendBatch({ messages, endsPacket }: PacketBatch): void {
+    const isFragment = !endsPacket && this.owner.options.onePacketPerMessage;
     this.#socket.cork();
-    for (let start = 0, end = 0; start < bytes.length; start = end) {
-      end = packets.advance(bytes, start, bytes.length);
-      const options = packets.isAtBoundary ? MESSAGE_OPTIONS : FRAGMENT_OPTIONS;
-      this.#ws.send(bytes.subarray(start, end), options, end === bytes.length ? this.#onWritten : undefined);
-    }
+    for (let at = 0; at < messages.length - 1; at++) this.#ws.send(messages[at]!, MESSAGE_OPTIONS);
+    this.#ws.send(messages.at(-1)!, isFragment ? FRAGMENT_OPTIONS : MESSAGE_OPTIONS, this.#onWritten);
     this.#socket.uncork();
   }
 
@@ -346,14 +337,19 @@ class NodeListener implements Listener, WsSocketOwner {
   }
 
   #onUpgraded(ws: OwnedWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
-    const pending = socket[PENDING_UPGRADE]!;
-    clearTimeout(pending.timer);
-    const { addressHeader } = this.options;
-    const named = addressHeader === undefined ? undefined : headers[addressHeader];
-    const address = named === undefined ? undefined : forwardedAddress(String(named));
-    const recordBytes = recordBytesFor(this.options.recordBytes, headers['user-agent'] ?? '');
+    const { origin, timer } = socket[PENDING_UPGRADE]!;
+    clearTimeout(timer);
+    const { addressHeader, onePacketPerMessage } = this.options;
+    const header = (name: string) => String(headers[name] ?? '');
+    const address = addressHeader === undefined ? undefined : forwardedAddress(header(addressHeader));
+    const recordBytes = recordBytesFor(this.options.recordBytes, header);
     const slices = socket instanceof TLSSocket ? new TlsSlices(socket, recordBytes) : undefined;
-    const clientSocket = new NodeWsSocket(this, ws, socket, pending, address, slices);
+    const clientSocket = new NodeWsSocket(this, ws, socket, origin, {
+      slot: origin.admitted ? SLOT.ADMITTED : SLOT.REFUSAL,
+      address: address ?? origin.source?.address,
+      slices,
+      needsSinglePackets: onePacketPerMessage || needsSinglePackets(header),
+    });
     this.counters.accepted++;
     this.#sockets++;
     ws.on('message', onMessage);

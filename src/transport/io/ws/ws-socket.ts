@@ -16,6 +16,7 @@ import {
 import type { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import type { Gathered, Gathering } from './ws-gathering.js';
+import { type PacketBatch, SinglePackets } from './ws-single-packets.js';
 
 const CLOSE_NORMAL = 1000;
 const CLOSE_NOT_ACCEPTABLE = 1003;
@@ -38,6 +39,16 @@ export interface WsSocketOwner {
   settle(): void;
 }
 
+/** The facts about a client that its handshake has shown. */
+export interface WsClient {
+  readonly slot: Slot;
+  /** The address that a proxy has named. */
+  readonly address: string | undefined;
+  /** Undefined without TLS. */
+  readonly slices: TlsSlices | undefined;
+  readonly needsSinglePackets: boolean;
+}
+
 export abstract class WsSocket implements ClientSocket, Gathered {
   readonly slot: Slot;
   protected readonly owner: WsSocketOwner;
@@ -46,6 +57,8 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   protected closingHere = false;
   /** Undefined without TLS. */
   protected readonly slices: TlsSlices | undefined;
+  /** Undefined if packets may share a message. */
+  readonly #singlePackets: SinglePackets | undefined;
   #handler: SocketHandler | undefined = undefined;
   #address: string | undefined;
   /** True from `start` until `closed`, while the socket may be used. */
@@ -62,7 +75,8 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsSocketOwner, slot: Slot, address: string | undefined, slices: TlsSlices | undefined) {
+  constructor(owner: WsSocketOwner, { slot, address, slices, needsSinglePackets }: WsClient) {
+    this.#singlePackets = needsSinglePackets ? new SinglePackets() : undefined;
     this.slices = slices;
     this.owner = owner;
     this.slot = slot;
@@ -75,6 +89,8 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   protected abstract bufferedBytes(): number;
   /** Sends one binary message and returns `bufferedBytes`. */
   protected abstract sendMessage(bytes: Buffer): number;
+  /** Sends several binary messages in one write. */
+  protected abstract sendBatch(batch: PacketBatch): void;
   /** Sends a close frame and closes the socket. */
   protected abstract endFrame(code: number, reason: string): void;
   protected abstract abort(): void;
@@ -120,9 +136,15 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   write(bytes: Buffer): number {
     if (!this.#live || this.#ending || bytes.length === 0) return this.pendingBytes;
     this.slices?.note(bytes);
-    const pending = this.sendMessage(bytes);
+    const single = this.#singlePackets;
+    const pending = single === undefined ? this.sendMessage(bytes) : this.#sendSingly(bytes, single);
     if (pending > 0) this.#drainAwaited = true;
     return pending;
+  }
+
+  #sendSingly(bytes: Buffer, single: SinglePackets): number {
+    for (const batch of single.split(bytes, this.slices?.bytes)) this.sendBatch(batch);
+    return this.bufferedBytes();
   }
 
   pause(): void {

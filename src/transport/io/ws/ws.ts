@@ -11,6 +11,8 @@
  *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
  *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per
  *   connection and gains nothing on small binary packets.
+ * - Output: the packets of one write share a message. A client whose handshake looks like that of Paho C gets a message
+ *   for each packet instead, still in one write.
  * - Gathering: clients send each packet in its own frame, and many frames are read at a time. Consecutive frames of one
  *   client are delivered in one piece, at the latest when the turn ends and before its output is written. A separate
  *   setImmediate would run after that write and delay input by a turn, which makes the writes smaller. A frame per
@@ -75,7 +77,7 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
   readonly origins: readonly string[];
   /** A header (lower case) by which a trusted proxy names the client, such as `x-forwarded-for`; its last entry counts. */
   readonly addressHeader: string | undefined;
-  /** Sends each packet as a message of its own, for clients that wrongly expect that [MQTT-6.0.0-2]. */
+  /** Sends each packet whole as a message of its own to all clients, some of which wrongly expect that [MQTT-6.0.0-2]. */
   readonly onePacketPerMessage?: boolean;
   /** Refuses a port that is already in use. Only the first of several listeners on one port sets this. */
   readonly exclusive: boolean;

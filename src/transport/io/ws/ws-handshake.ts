@@ -6,6 +6,8 @@ import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 /** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
 export const HEADER_BYTES_MAX = 64 * 1024;
 
+const LOGGED_PATH_LENGTH_MAX = 200;
+
 export interface HandshakeRules {
   /** The allowed origins, compared exactly. An empty list allows all. */
   readonly origins: readonly string[];
@@ -16,7 +18,10 @@ export type HeaderOf = (name: string) => string;
 
 export interface HttpRefusal {
   readonly status: string;
+  /** The sentence for the client. */
   readonly text: string;
+  /** The sentence for the log, if it differs. */
+  readonly reason?: string;
 }
 
 /**
@@ -62,11 +67,24 @@ export const REFUSALS = {
     status: '400 Bad Request',
     text: 'This port is for MQTT over WebSocket, but the request is not HTTP.',
   },
-  plain: { status: '426 Upgrade Required', text: 'This is the address of MQTT over WebSocket.' },
+  plain: {
+    status: '426 Upgrade Required',
+    text: 'This is the address of MQTT over WebSocket.',
+    reason: 'The request is not a valid upgrade. A proxy must pass on the headers Upgrade and Connection.',
+  },
 } as const satisfies Record<string, HttpRefusal>;
 
-export function wrongPath(path: string): HttpRefusal {
-  return { status: '404 Not Found', text: `MQTT over WebSocket is at ${path}.` };
+/** Returns the paths that a listener serves: its own with and without a trailing slash, and `/`. */
+export function servedPaths(path: string): ReadonlySet<string> {
+  const bare = path.replace(/\/$/, '');
+  return new Set([bare || '/', `${bare}/`, '/']);
+}
+
+/** `requested` must come without its query, which may hold a token. */
+export function wrongPath(path: string, requested: string): HttpRefusal {
+  const text = `MQTT over WebSocket is at ${path}.`;
+  const shown = requested.slice(0, LOGGED_PATH_LENGTH_MAX).replace(/[^!-~]/g, '?');
+  return { status: '404 Not Found', text, reason: `The path ${shown} is unknown. ${text}` };
 }
 
 /** The first sub-protocol offered that we speak ([MQTT-6.0.0-3], [MQTT-6.0.0-4]). */
@@ -87,7 +105,7 @@ export function forwardedAddress(header: string): string | undefined {
   return address === '' ? undefined : plainAddress(address);
 }
 
-/** Returns the reason for the log, given the sentence that the client is told. */
-export function upgradeFailure(sentence: string): string {
-  return `the WebSocket handshake failed: ${sentence}`;
+/** Returns the line for the log. A browser hides a refusal from its page, so only the log can explain it. */
+export function upgradeFailure({ text, reason = text }: Omit<HttpRefusal, 'status'>): string {
+  return `the WebSocket handshake failed: ${reason}`;
 }

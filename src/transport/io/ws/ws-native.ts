@@ -34,6 +34,7 @@ import {
   needsSinglePackets,
   REFUSALS,
   recordBytesFor,
+  servedPaths,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
@@ -365,7 +366,7 @@ class NativeListener implements Listener, WsSocketOwner {
     const app = new NativeApp(tls);
     const { routes } = app;
     routes.filter((response, change) => this.#onSocket(app, response, Number(change)));
-    const paths = new Set([options.path, '/']);
+    const paths = servedPaths(options.path);
     for (const path of paths) {
       routes.ws<UserData>(path, {
         compression: uWS.DISABLED,
@@ -388,9 +389,18 @@ class NativeListener implements Listener, WsSocketOwner {
       });
     }
     routes.any('/*', (response, request) => {
-      refuse(response, paths.has(request.getUrl()) ? REFUSALS.plain : wrongPath(options.path));
+      const path = request.getUrl();
+      const refusal = paths.has(path) ? REFUSALS.plain : wrongPath(options.path, path);
+      // A request without a key is a health check or a visitor, and not a failed upgrade.
+      if (request.getHeader('sec-websocket-key') !== '') this.#report(addressOf(response), refusal);
+      refuse(response, refusal);
     });
     return app;
+  }
+
+  #report(address: string, refusal: Omit<HttpRefusal, 'status'>): void {
+    this.counters.handshakeFailed++;
+    this.options.onRejected?.(address, undefined, upgradeFailure(refusal));
   }
 
   #slicesFor(header: HeaderOf): TlsSlices | undefined {
@@ -405,8 +415,7 @@ class NativeListener implements Listener, WsSocketOwner {
     const offer = header('sec-websocket-protocol');
     const result = handshakeResponse(this.options, offer, request.getHeader('origin'));
     if (typeof result !== 'string') {
-      this.counters.handshakeFailed++;
-      this.options.onRejected?.(addressOf(response), undefined, upgradeFailure(result.text));
+      this.#report(addressOf(response), result);
       refuse(response, result);
       return;
     }

@@ -37,6 +37,7 @@ import {
   needsSinglePackets,
   REFUSALS,
   recordBytesFor,
+  servedPaths,
   upgradeFailure,
   wrongPath,
 } from './ws-handshake.js';
@@ -202,6 +203,7 @@ class NodeListener implements Listener, WsSocketOwner {
   readonly #gate: TlsGate | undefined;
   readonly #net: NetListener;
   readonly #http: Server;
+  readonly #paths: ReadonlySet<string>;
   readonly #upgrades: WebSocketServer;
   #sockets = 0;
   #destroyed: Promise<void> | undefined = undefined;
@@ -213,6 +215,7 @@ class NodeListener implements Listener, WsSocketOwner {
     this.options = options;
     this.#accept = accept;
     this.#gate = gate;
+    this.#paths = servedPaths(options.path);
     this.#upgrades = new WebSocketServer({
       noServer: true,
       autoPong: false,
@@ -228,7 +231,11 @@ class NodeListener implements Listener, WsSocketOwner {
     this.#http.on('upgrade', (request, socket, head) =>
       this.#upgrade(request, socket as UpgradeSocket, head),
     );
-    this.#http.on('clientError', (_error, socket) => this.#refuse(socket, REFUSALS.noHttp));
+    this.#http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
+      // Only the parser's errors are refusals. Health checks often end with a reset.
+      if (error.code?.startsWith('HPE_')) this.#refuse(socket, REFUSALS.noHttp);
+      else socket.destroy();
+    });
     const take = gate?.socketHandler(this.#beginHandshake) ?? this.#beginHandshake;
     this.#net = new NetListener(this.transport, options, take);
   }
@@ -294,7 +301,7 @@ class NodeListener implements Listener, WsSocketOwner {
   /** Passes a new connection to the HTTP server, and starts its handshake time-out. */
   readonly #beginHandshake: TakeSocket = (socket, origin) => {
     const timer = setTimeout(
-      () => this.#net.reject(socket, upgradeFailure('It has timed out.'), origin),
+      () => this.#net.reject(socket, upgradeFailure({ text: 'It has timed out.' }), origin),
       this.options.handshakeTimeoutMs(),
     );
     socket.on('close', () => clearTimeout(timer));
@@ -304,7 +311,10 @@ class NodeListener implements Listener, WsSocketOwner {
   };
 
   #request(request: IncomingMessage, response: ServerResponse): void {
-    const { status, text } = this.#serves(request) ? REFUSALS.plain : wrongPath(this.options.path);
+    const refusal = this.#pathRefusal(request) ?? REFUSALS.plain;
+    // A request without a key is a health check or a visitor, and not a failed upgrade.
+    if (request.headers['sec-websocket-key']) this.#report(request.socket, refusal);
+    const { status, text } = refusal;
     const headers = { 'content-type': 'text/plain', connection: 'close' };
     response.writeHead(
       Number.parseInt(status, 10),
@@ -313,21 +323,17 @@ class NodeListener implements Listener, WsSocketOwner {
     response.end(text);
   }
 
-  #serves({ url = '' }: IncomingMessage): boolean {
-    const path = url.split('?', 1)[0];
-    return path === '/' || path === this.options.path;
+  #pathRefusal({ url = '' }: IncomingMessage): HttpRefusal | undefined {
+    const [path = ''] = url.split('?', 1);
+    return this.#paths.has(path) ? undefined : wrongPath(this.options.path, path);
   }
 
   #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {
     const { headers } = request;
-    if (!this.#serves(request)) {
-      this.#refuse(socket, wrongPath(this.options.path));
-      return;
-    }
     const offer = headers['sec-websocket-protocol'] ?? '';
-    const response = handshakeResponse(this.options, offer, headers.origin ?? '');
+    const response =
+      this.#pathRefusal(request) ?? handshakeResponse(this.options, offer, headers.origin ?? '');
     if (typeof response !== 'string') {
-      this.#net.report(upgradeFailure(response.text), socket[PENDING_UPGRADE]!.origin);
       this.#refuse(socket, response);
       return;
     }
@@ -361,11 +367,17 @@ class NodeListener implements Listener, WsSocketOwner {
     clientSocket.start(this.#accept);
   }
 
-  #refuse(socket: Duplex, { status, text }: HttpRefusal): void {
+  #report(socket: Duplex, refusal: HttpRefusal): void {
+    this.#net.report(upgradeFailure(refusal), (socket as UpgradeSocket)[PENDING_UPGRADE]!.origin);
+  }
+
+  #refuse(socket: Duplex, refusal: HttpRefusal): void {
     if (!socket.writable) {
       socket.destroy();
       return;
     }
+    this.#report(socket, refusal);
+    const { status, text } = refusal;
     const lines = [`HTTP/1.1 ${status}`, 'Content-Type: text/plain', `Content-Length: ${text.length}`];
     socket.end(`${lines.join('\r\n')}\r\nConnection: close\r\n\r\n${text}`);
   }

@@ -1,0 +1,87 @@
+/** The contract of both libraries with the requests of real clients and proxies. */
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { pattern, pause, until } from '../../transport.contract.js';
+import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
+import { CLIENTS } from './requests.js';
+
+const { open } = useListeners();
+const KEY = [
+  'Sec-WebSocket-Version: 13',
+  `Sec-WebSocket-Key: ${'A'.repeat(22)}==`,
+  'Sec-WebSocket-Protocol: mqtt',
+];
+const UPGRADE = ['Upgrade: websocket', 'Connection: Upgrade', ...KEY];
+
+/** Sends a request, and returns the status of the response, or 0 if the socket closes without one. */
+async function statusOf(port: number, line: string, headers: readonly string[]): Promise<number> {
+  const socket = connect(port, '127.0.0.1');
+  onTestFinished(() => void socket.destroy());
+  socket.write(`${[line, 'Host: broker', ...headers].join('\r\n')}\r\n\r\n`);
+  const [response] = await Promise.race([once(socket, 'data'), once(socket, 'close')]);
+  return Number(String(response).split(' ')[1] ?? 0);
+}
+
+describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
+  it('admits real browsers and libraries', async () => {
+    const { listener, pair, rejected } = await open(name);
+    for (const headers of Object.values(CLIENTS)) await pair({ headers });
+    expect([listener.counters.accepted, rejected]).toEqual([Object.keys(CLIENTS).length, []]);
+  });
+
+  it.each(['/mqtt', '/mqtt/'])('takes the path %s with and without a trailing slash', async configured => {
+    const { pair, refusal } = await open(name, { path: configured });
+    for (const path of ['/mqtt', '/mqtt/', '/mqtt/?token=x']) await pair({ path });
+    expect(await refusal({ path: '/mqtt//' })).toContain('is unknown');
+  });
+
+  it('counts a wrong path, and logs it without its query', async () => {
+    const { listener, refusal } = await open(name);
+    expect(await refusal({ path: '/services/mqtt?token=secret' })).toBe(
+      '127.0.0.1: the WebSocket handshake failed: The path /services/mqtt is unknown. MQTT over WebSocket is at /mqtt.',
+    );
+    expect((await refusal({ path: `/${'x'.repeat(5000)}` }))!.length).toBeLessThan(400);
+    expect(listener.counters.handshakeFailed).toBe(2);
+  });
+
+  it('is followed by an upload that comes in slow pieces', async () => {
+    const { client, server } = await (await open(name)).pair();
+    const payload = pattern(3000);
+    const frame = Buffer.concat([Buffer.from([0x82, 0xfe, 3000 >> 8, 3000 & 255, 0, 0, 0, 0]), payload]);
+    const ends = [1, 2, 3, 5, 8, 9, 1500, 3007, 3008];
+    for (const [at, end] of ends.entries()) {
+      client.socket.write(frame.subarray(ends[at - 1] ?? 0, end));
+      await pause(2);
+    }
+    await until(() => server.receivedBytes === payload.length, 'the message');
+    expect(server.bytes()).toEqual(payload);
+  });
+});
+
+describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('behind a proxy, %s', name => {
+  it('does not count health checks', async () => {
+    const { listener, rejected } = await open(name);
+    const statuses = [
+      await statusOf(listener.port, 'GET /mqtt HTTP/1.1', []),
+      await statusOf(listener.port, 'GET /health HTTP/1.1', []),
+    ];
+    expect([statuses, rejected, listener.counters.handshakeFailed]).toEqual([[426, 404], [], 0]);
+  });
+
+  // nginx opens the tunnel for any response 101, so such a setup works with uWebSockets.js.
+  it('serves a request that has lost its Upgrade header, or logs the remedy', async () => {
+    const { listener, rejected } = await open(name);
+    const status = await statusOf(listener.port, 'GET /mqtt HTTP/1.1', ['Connection: close', ...KEY]);
+    expect([status, rejected]).toEqual(
+      isOnNode(name) ? [426, [expect.stringContaining('headers Upgrade and Connection')]] : [101, []],
+    );
+  });
+
+  it('counts an upgrade with a malformed key', async () => {
+    const { listener } = await open(name);
+    const headers = UPGRADE.map(line => line.replace('AAAA', ''));
+    expect(await statusOf(listener.port, 'GET /mqtt HTTP/1.1', headers)).toBeGreaterThanOrEqual(400);
+    expect(listener.counters.handshakeFailed).toBe(1);
+  });
+});

@@ -46,6 +46,15 @@ const SEND_DONE = 1;
 const CLOSED_WITHOUT_FRAME = 1006;
 const TOO_BIG = 'Received too big message';
 
+/** uWS closes a socket without a request after 8 to 12 seconds. */
+const REQUEST_TIMEOUT_MS_MIN = 7500;
+const TIMED_OUT = {
+  text: 'It has timed out. uWebSockets.js also ignores a request with "_" or "." in the name of a header; "library: ws" accepts it.',
+};
+const CLOSED_EARLY =
+  'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1")';
+const CLOSED_EARLY_LOG_MS = 3_600_000;
+
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
 interface UserData {
   readonly socket: NativeWsSocket;
@@ -232,6 +241,7 @@ class NativeListener implements Listener, WsSocketOwner {
   #admittedSockets = 0;
   #refusedSockets = 0;
   #shed = 0;
+  #closedEarlyLoggedMs = Number.NEGATIVE_INFINITY;
   #address = '';
   #port = 0;
   #isClosed = false;
@@ -349,8 +359,27 @@ class NativeListener implements Listener, WsSocketOwner {
         this.#shed++;
         response.close();
       }
+      if (slot !== SLOT.NONE) this.#watchHandshake(response);
     }
     if (change < 0) this.#closeEmpty(app);
+  }
+
+  /**
+   * Reports a socket that closes before any handler has answered it. uWS does not tell whether it has refused the request
+   * itself, so an early close may be a health check. That is not counted, and is logged only once an hour.
+   */
+  #watchHandshake(response: HttpResponse): void {
+    const address = addressOf(response);
+    const openedMs = performance.now();
+    response.onAborted(() => {
+      if (this.destroying) return;
+      const nowMs = performance.now();
+      if (nowMs - openedMs >= REQUEST_TIMEOUT_MS_MIN) this.#report(address, TIMED_OUT);
+      else if (nowMs - this.#closedEarlyLoggedMs >= CLOSED_EARLY_LOG_MS) {
+        this.#closedEarlyLoggedMs = nowMs;
+        this.options.onRejected?.(address, undefined, CLOSED_EARLY);
+      }
+    });
   }
 
   /** Takes a slot out of the pool for a socket that is upgraded or closes. */

@@ -42,10 +42,12 @@
  *   `Worker.terminate` and running out of heap run no hook, so the thread must destroy the listener before `terminate`.
  * - uWS makes its own TLS handshakes and has no call for ticket keys. Its handshakes are therefore not paced, and its
  *   sessions resume only on the thread that began them.
- *   A handshake must end within about ten seconds, and its failure is not reported. BoringSSL ignores a client's request
+ *   A handshake must end within about ten seconds, and the cause of its failure is not reported. BoringSSL ignores a client's request
  *   for short records, so the small slices of `tls-slices.ts` are shorter here.
  * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
  * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
+ * - The parser refuses HTTP/1.0, and waits in vain at a header with `_` or `.` in its name. No handler sees such a request,
+ *   and this build cannot adopt a socket whose handshake was read elsewhere, so the log can only name these causes.
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
  * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client

@@ -78,6 +78,26 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     );
   });
 
+  it('serves HTTP/1.0, or logs the remedy once', async () => {
+    const { listener, rejected, pair } = await open(name);
+    const upgrade = () => statusOf(listener.port, 'GET /mqtt HTTP/1.0', UPGRADE);
+    const statuses = [await upgrade(), await upgrade()];
+    await pair();
+    expect([statuses, rejected]).toEqual(
+      isOnNode(name)
+        ? [[101, 101], []]
+        : [[505, 505], [expect.stringMatching(/^127.0.0.1: .*proxy_http_version 1.1/)]],
+    );
+  });
+
+  it('serves a header with an underscore, or logs the remedy', { tags: 'long' }, async () => {
+    const { listener, rejected } = await open(name);
+    const status = await statusOf(listener.port, 'GET /mqtt HTTP/1.1', ['api_key: 1', ...UPGRADE]);
+    expect([status, rejected, listener.counters.handshakeFailed]).toEqual(
+      isOnNode(name) ? [101, [], 0] : [0, [expect.stringMatching(/^127.0.0.1: .*library: ws/)], 1],
+    );
+  });
+
   it('counts an upgrade with a malformed key', async () => {
     const { listener } = await open(name);
     const headers = UPGRADE.map(line => line.replace('AAAA', ''));

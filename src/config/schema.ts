@@ -102,6 +102,7 @@ const web = {
     .default('/mqtt')
     .describe('path of the WebSocket endpoint'),
   onePacketPerMessage: flag(false, 'for clients that need one packet in each WebSocket message'),
+  pingSeconds: whole(0, 0, 86_400, 'time between WebSocket pings to each client; 0 sends none'),
   trustForwardedFor: flag(false, 'take the client address from X-Forwarded-For (only behind your own proxy)'),
   origins: z
     .array(text)

@@ -125,6 +125,7 @@ export async function openListener(
       heldTotalBytesMax: Math.min(WS_HELD_TOTAL_BYTES, memoryBytesOf(node.memoryBytesMax) / 2),
       origins: settings.origins,
       addressHeader: settings.trustForwardedFor ? 'x-forwarded-for' : undefined,
+      pingMs: settings.pingSeconds * 1000,
       exclusive: !isBound,
       onePacketPerMessage: settings.onePacketPerMessage,
     },

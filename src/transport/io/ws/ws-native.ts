@@ -139,6 +139,10 @@ class NativeWsSocket extends WsSocket {
     if (pending > NARROW_SLICE_BYTES && this.slices === undefined) buffering.add(this);
   }
 
+  protected sendPing(): void {
+    this.#ws!.ping();
+  }
+
   protected endFrame(code: number, reason: string): void {
     this.#ws!.end(code, reason);
   }

@@ -139,6 +139,10 @@ class NodeWsSocket extends WsSocket {
     this.#socket.uncork();
   }
 
+  protected sendPing(): void {
+    this.#ws.ping(undefined, false, this.#onWritten);
+  }
+
   protected endFrame(code: number, reason: string): void {
     // The close needs a time limit, because the client may never answer the close frame.
     this.limitEnd();

@@ -74,6 +74,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   #held: Buffer[] | undefined = undefined;
   #heldBytes = 0;
   #timer: NodeJS.Timeout | undefined = undefined;
+  #pingTimer: NodeJS.Timeout | undefined = undefined;
 
   constructor(owner: WsSocketOwner, { slot, address, slices, needsSinglePackets }: WsClient) {
     this.#singlePackets = needsSinglePackets ? new SinglePackets() : undefined;
@@ -91,6 +92,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   protected abstract sendMessage(bytes: Buffer): number;
   /** Sends several binary messages in one write. */
   protected abstract sendBatch(batch: PacketBatch): void;
+  protected abstract sendPing(): void;
   /** Sends a close frame and closes the socket. */
   protected abstract endFrame(code: number, reason: string): void;
   protected abstract abort(): void;
@@ -185,7 +187,14 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
   start(accept: Accept): void {
     this.#live = true;
+    const { pingMs = 0 } = this.owner.options;
+    if (pingMs > 0) this.#pingTimer = setInterval(onPingDue, pingMs, this);
     this.#handler = accept(this);
+  }
+
+  /** The client need not answer. A ping is left out while output waits, so pings cannot pile up. */
+  ping(): void {
+    if (this.acceptsInput && this.bufferedBytes() === 0) this.sendPing();
   }
 
   protected get acceptsInput(): boolean {
@@ -243,6 +252,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   protected closed(): void {
     this.slices?.release();
     this.#live = false;
+    clearInterval(this.#pingTimer);
     clearTimeout(this.#timer);
     this.#timer = undefined;
     const last = this.owner.gathering.takeLast(this);
@@ -332,6 +342,10 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
 function onDeliveryDue(socket: WsSocket): void {
   socket.deliverHeld();
+}
+
+function onPingDue(socket: WsSocket): void {
+  socket.ping();
 }
 
 function onHeldTimeout(socket: WsSocket): void {

@@ -82,6 +82,8 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
   readonly addressHeader: string | undefined;
   /** Sends each packet whole as a message of its own to all clients, some of which wrongly expect that [MQTT-6.0.0-2]. */
   readonly onePacketPerMessage?: boolean;
+  /** The interval of WebSocket pings to each client, which keep a proxy from cutting idle connections. 0 sends none. */
+  readonly pingMs?: number;
   /** Refuses a port that is already in use. Only the first of several listeners on one port sets this. */
   readonly exclusive: boolean;
   /** The certificate files for WSS, or undefined for plain WS. */

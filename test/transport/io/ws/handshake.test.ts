@@ -1,7 +1,7 @@
 /** The contract of both libraries with the requests of real clients and proxies. */
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { describe, expect, it, onTestFinished } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { pattern, pause, until } from '../../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
 import { CLIENTS } from './requests.js';
@@ -43,6 +43,29 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
     );
     expect((await refusal({ path: `/${'x'.repeat(5000)}` }))!.length).toBeLessThan(400);
     expect(listener.counters.handshakeFailed).toBe(2);
+  });
+
+  it('is followed by pings only if the listener has an interval', async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+    onTestFinished(() => void vi.useRealTimers());
+    for (const [settings, pings] of [
+      [{}, ''],
+      [{ pingMs: 30_000 }, '89008900'],
+    ] as const) {
+      const { client, server } = await (await open(name, settings)).pair();
+      let output = '';
+      client.socket.on('data', (chunk: Buffer) => (output += chunk.toString('hex')));
+      for (let round = 1; round <= 2; round++) {
+        vi.advanceTimersByTime(30_000);
+        await until(() => server.socket.pendingBytes === 0, 'the ping to leave');
+      }
+      server.call(socket => socket.write(Buffer.from([0xd0, 0])));
+      await client.untilReceived(2);
+      expect(output).toBe(`${pings}8202d000`);
+      client.socket.destroy();
+      await until(() => server.closes === 1, 'the close');
+      expect(vi.getTimerCount()).toBe(0);
+    }
   });
 
   it('is followed by an upload that comes in slow pieces', async () => {

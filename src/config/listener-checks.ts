@@ -82,11 +82,22 @@ export function checkListeners(config: Config, sourceOf: (key: string) => string
 }
 
 function checkProxies(listener: ListenerSettings, sourceOf: (key: string) => string, errors: string[]): void {
+  if ('trustedProxies' in listener)
+    checkRanges(`listeners.${listener.name}.trustedProxies`, listener.trustedProxies, sourceOf, errors);
   const proxies = proxiesOf(listener);
   if (proxies.length === 0) return;
   const key = `listeners.${listener.name}.proxyCertificatesFrom`;
   if (!listener.proxyProtocol)
     errors.push(`${key} (from ${sourceOf(key)}) needs listeners.${listener.name}.proxyProtocol`);
+  checkRanges(key, proxies, sourceOf, errors);
+}
+
+function checkRanges(
+  key: string,
+  proxies: readonly string[],
+  sourceOf: (key: string) => string,
+  errors: string[],
+): void {
   const range = z.union([z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()]);
   for (const proxy of proxies.filter(text => !range.safeParse(text).success))
     errors.push(

@@ -104,6 +104,11 @@ const web = {
   onePacketPerMessage: flag(false, 'for clients that need one packet in each WebSocket message'),
   pingSeconds: whole(0, 0, 86_400, 'time between WebSocket pings to each client; 0 sends none'),
   trustForwardedFor: flag(false, 'take the client address from X-Forwarded-For (only behind your own proxy)'),
+  trustedProxies: z
+    .array(text)
+    .max(256)
+    .default([])
+    .describe('addresses or ranges of proxies whose entries in X-Forwarded-For are trusted'),
   origins: z
     .array(text)
     .max(1000)

@@ -161,3 +161,12 @@ it.each([
   expect(wss).toEqual({ library: 'ws', reason: expect.stringContaining(key) });
   expect(ws?.reason ?? '').not.toContain(key);
 });
+
+it('trustedProxies takes only addresses and ranges', () => {
+  expect(load('~ws.trustedProxies=10.0.0.0/8,::1').listeners.ws).toMatchObject({
+    trustedProxies: ['10.0.0.0/8', '::1'],
+  });
+  expect(() => load('~ws.trustedProxies=proxy.example')).toThrow(
+    'listeners.ws.trustedProxies has "proxy.example"',
+  );
+});

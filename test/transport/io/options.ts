@@ -30,7 +30,6 @@ export function wsOptions(settings: Partial<TransportSettings> = {}) {
     heldBytesMax: 512 * 1024,
     heldTotalBytesMax: 1024 * 1024,
     origins: [],
-    addressHeader: undefined,
     exclusive: true,
     tls: undefined,
     requestClientCertificate: 'off' as const,

@@ -1,3 +1,4 @@
+import { type AddressRange, parseAddress, rangeContains } from '../../../base/address.js';
 import { plainAddress } from '../../../base/ip.js';
 import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 
@@ -7,6 +8,8 @@ import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 export const HEADER_BYTES_MAX = 64 * 1024;
 
 const LOGGED_PATH_LENGTH_MAX = 200;
+/** A longer chain of proxies is followed only this far. */
+const PROXIES_MAX = 16;
 
 export interface HandshakeRules {
   /** The allowed origins, compared exactly. An empty list allows all. */
@@ -95,14 +98,40 @@ function chosenProtocol(offer: string): string | undefined {
     .find(name => name === 'mqtt' || name === 'mqttv3.1');
 }
 
+export interface ProxyTrust {
+  /** Trusts the peer, whatever its address, to name the client in the last entry of X-Forwarded-For. */
+  readonly trustForwardedFor?: boolean;
+  /** The proxies whose entries in X-Forwarded-For are trusted. */
+  readonly trustedProxies?: readonly AddressRange[];
+}
+
 /**
- * Returns the client's address from the last entry of a forwarding header, without any port. The nearest proxy appended
- * that entry; earlier entries are unverified.
+ * Returns the client's address if a trusted proxy has named it. Each proxy appends the address of its own peer, so the
+ * entries are read from the end, for as long as their writer is trusted. The client may have invented earlier ones.
  */
-export function forwardedAddress(header: string): string | undefined {
-  const entry = header.slice(header.lastIndexOf(',') + 1).trim();
-  const address = /^\[([^\]]+)\](?::\d+)?$/.exec(entry)?.[1] ?? /^([^:]+):\d+$/.exec(entry)?.[1] ?? entry;
-  return address === '' ? undefined : plainAddress(address);
+export function forwardedAddress(
+  { trustForwardedFor = false, trustedProxies = [] }: ProxyTrust,
+  peerAddress: () => string,
+  header: HeaderOf,
+): string | undefined {
+  if (!trustForwardedFor && trustedProxies.length === 0) return undefined;
+  const isListed = (address: string) => trustedProxies.some(range => rangeContains(range, address));
+  const entries = header('x-forwarded-for').split(',').slice(-PROXIES_MAX);
+  let address = trustForwardedFor ? addressIn(entries.pop()!) : undefined;
+  while (entries.length > 0 && isListed(address ?? peerAddress())) {
+    const next = addressIn(entries.pop()!);
+    if (parseAddress(next) === undefined) break;
+    address = next;
+  }
+  return address || undefined;
+}
+
+/** Returns an entry of X-Forwarded-For without any port. */
+function addressIn(text: string): string {
+  const entry = text.trim();
+  return plainAddress(
+    /^\[([^\]]+)\](?::\d+)?$/.exec(entry)?.[1] ?? /^([^:]+):\d+$/.exec(entry)?.[1] ?? entry,
+  );
 }
 
 /** Returns the line for the log. A browser hides a refusal from its page, so only the log can explain it. */

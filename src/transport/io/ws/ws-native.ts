@@ -443,7 +443,6 @@ class NativeListener implements Listener, WsSocketOwner {
   }
 
   #upgrade(response: HttpResponse, request: HttpRequest, context: us_socket_context_t): void {
-    const { addressHeader } = this.options;
     const header = headersOf(request);
     const offer = header('sec-websocket-protocol');
     const result = handshakeResponse(this.options, offer, request.getHeader('origin'));
@@ -454,7 +453,7 @@ class NativeListener implements Listener, WsSocketOwner {
     }
     this.counters.accepted++;
     this.connections++;
-    const address = addressHeader === undefined ? undefined : forwardedAddress(header(addressHeader));
+    const address = forwardedAddress(this.options, () => addressOf(response), header);
     const socket = new NativeWsSocket(this, {
       slot: this.#takeSocketSlot(false),
       address,

@@ -349,9 +349,10 @@ class NodeListener implements Listener, WsSocketOwner {
   #onUpgraded(ws: OwnedWebSocket, socket: UpgradeSocket, headers: IncomingHttpHeaders): void {
     const { origin, timer } = socket[PENDING_UPGRADE]!;
     clearTimeout(timer);
-    const { addressHeader, onePacketPerMessage } = this.options;
+    const { onePacketPerMessage } = this.options;
     const header = (name: string) => String(headers[name] ?? '');
-    const address = addressHeader === undefined ? undefined : forwardedAddress(header(addressHeader));
+    const peerAddress = () => origin.source?.address ?? origin.raw.remoteAddress ?? '';
+    const address = forwardedAddress(this.options, peerAddress, header);
     const recordBytes = recordBytesFor(this.options.recordBytes, header);
     const slices = socket instanceof TLSSocket ? new TlsSlices(socket, recordBytes) : undefined;
     const clientSocket = new NodeWsSocket(this, ws, socket, origin, {

@@ -62,9 +62,9 @@ import type { Accept, Listener } from '../../transport.js';
 import type { TcpListenOptions } from '../tcp/tcp.js';
 import type { TlsOptions } from '../tls/tls-context.js';
 import type { TlsFiles } from '../tls/tls-files.js';
-import { HEADER_BYTES_MAX } from './ws-handshake.js';
+import { HEADER_BYTES_MAX, type ProxyTrust } from './ws-handshake.js';
 
-export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'> {
+export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'>, ProxyTrust {
   /** The URL's path, such as `/mqtt`; literal, without uWS's pattern signs. */
   readonly path: string;
   /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
@@ -78,8 +78,6 @@ export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls
    * passes.
    */
   readonly origins: readonly string[];
-  /** A header (lower case) by which a trusted proxy names the client, such as `x-forwarded-for`; its last entry counts. */
-  readonly addressHeader: string | undefined;
   /** Sends each packet whole as a message of its own to all clients, some of which wrongly expect that [MQTT-6.0.0-2]. */
   readonly onePacketPerMessage?: boolean;
   /** The interval of WebSocket pings to each client, which keep a proxy from cutting idle connections. 0 sends none. */

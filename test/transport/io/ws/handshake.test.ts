@@ -2,6 +2,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { parseRange } from '../../../../src/base/address.js';
 import { pattern, pause, until } from '../../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
 import { CLIENTS } from './requests.js';
@@ -83,6 +84,26 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
 });
 
 describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('behind a proxy, %s', name => {
+  it.each([
+    [['127.0.0.1', '10.0.0.0/8'], false, '192.0.2.6, 203.0.113.9, 10.0.0.2', '203.0.113.9'],
+    [['127.0.0.1', '10.0.0.0/8'], false, '10.0.0.7, [2001:db8::1]:443, 10.0.0.2:80', '2001:db8::1'],
+    [['127.0.0.1', '10.0.0.0/8'], false, '192.0.2.6, unknown, 10.0.0.2', '10.0.0.2'],
+    [['127.0.0.1', '10.0.0.0/8'], false, '10.0.0.3, 10.0.0.2', '10.0.0.3'],
+    [['127.0.0.1'], false, '', '127.0.0.1'],
+    [['10.0.0.0/8'], false, '203.0.113.9, 10.0.0.2', '127.0.0.1'],
+    [['10.0.0.0/8'], true, '192.0.2.6, 203.0.113.9, 10.0.0.2', '203.0.113.9'],
+  ])(
+    'with trustedProxies %j and trustForwardedFor %s takes from %j the address %s',
+    async (ranges, trustForwardedFor, chain, address) => {
+      const { pair } = await open(name, {
+        trustedProxies: ranges.map(text => parseRange(text)!),
+        trustForwardedFor,
+      });
+      const { server } = await pair({ headers: { 'X-Forwarded-For': chain } });
+      expect(server.socket.remoteAddress).toBe(address);
+    },
+  );
+
   it('does not count health checks', async () => {
     const { listener, rejected } = await open(name);
     const statuses = [

@@ -204,7 +204,7 @@ describe.each(available)('ws by %s', library => {
     await until(() => recorders.length === 1, 'the peer');
     expect(recorders[0]!.socket.remoteAddress).toBe('127.0.0.1');
     await listener.destroy();
-    await connect({ port: await open({ addressHeader: 'x-forwarded-for' }), headers });
+    await connect({ port: await open({ trustForwardedFor: true }), headers });
     await until(() => recorders.length === 1, 'the peer');
     expect(recorders[0]!.socket.remoteAddress).toBe('203.0.113.9');
     const lines = [

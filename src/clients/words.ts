@@ -1,4 +1,5 @@
 /** The phrases that errors, explanations and tables share. */
+import { BRIDGE_ID_PREFIX } from '../contract/bridges.js';
 import type { SubscriptionView } from './clients.js';
 
 /** Quotes a name that a client has chosen, so that its ends are clear. */
@@ -8,6 +9,18 @@ export function quote(text: string): string {
 
 export function counted(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
+}
+
+/**
+ * Names the state of a session. The running session of a bridge, sink or queue is internal: it is always connected to
+ * its own node, which says nothing about its target.
+ */
+export function stateName({
+  clientId,
+  connected,
+}: Pick<SubscriptionView, 'clientId' | 'connected'>): 'connected' | 'disconnected' | 'internal' {
+  if (!connected) return 'disconnected';
+  return clientId.startsWith(BRIDGE_ID_PREFIX) ? 'internal' : 'connected';
 }
 
 /** Names the options that a subscription has set. The text is empty if there are none. */

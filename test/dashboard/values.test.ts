@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
+import { connectionsText } from '../../src/dashboard/values/connections.js';
 import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
 import { matches as brokerMatches } from '../../src/topic/topic.js';
@@ -88,4 +89,12 @@ describe('the tree of live topics', () => {
       ),
     );
   });
+});
+
+it("a tenant's internal sessions are counted apart from its clients", () => {
+  expect([connectionsText(34, 3), connectionsText(31, 0), connectionsText(0, 1)]).toEqual([
+    '31 + 3 internal',
+    '31',
+    '0 + 1 internal',
+  ]);
 });

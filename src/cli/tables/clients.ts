@@ -11,7 +11,7 @@ import type {
   SubscriptionView,
   Traffic,
 } from '../../clients/clients.js';
-import { counted, optionsOf } from '../../clients/words.js';
+import { counted, optionsOf, stateName } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';
@@ -28,9 +28,9 @@ function ago(atMs: number): string {
   return duration(Date.now() - atMs);
 }
 
-function stateOf({ connected, connection, disconnectedAtMs }: Client): string {
-  const sinceMs = connection?.connectedAtMs ?? disconnectedAtMs;
-  return `${connected ? 'connected' : 'disconnected'}${sinceMs === undefined ? '' : ` for ${ago(sinceMs)}`}`;
+function stateOf(client: Client): string {
+  const sinceMs = client.connection?.connectedAtMs ?? client.disconnectedAtMs;
+  return `${stateName(client)}${sinceMs === undefined ? '' : ` for ${ago(sinceMs)}`}`;
 }
 
 /** Lists clients. The columns of tenants and of delays appear only if they have something to show. */
@@ -148,7 +148,7 @@ export function receiversText({ items }: Page<SubscriptionView>): string {
   if (items.length === 0) return 'No client would receive the topic.';
   const rows = items.map(one => [
     one.clientId,
-    one.connected ? 'connected' : 'disconnected',
+    stateName(one),
     one.node ?? '-',
     one.filter,
     String(one.qos),

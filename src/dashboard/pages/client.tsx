@@ -48,7 +48,7 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
   const client = loaded.data;
   const title = (
     <>
-      <Name text={id} /> {client && !loaded.error && <ClientState connected={client.connected} />}
+      <Name text={id} /> {client && !loaded.error && <ClientState client={client} />}
     </>
   );
   const about = (

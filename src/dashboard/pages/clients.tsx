@@ -1,9 +1,11 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { useInternalSessions } from '../internal-sessions.js';
 import { NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
 import { linkTo } from '../location.js';
 import { type PageProps, useSession } from '../session.js';
+import { connectionsText } from '../values/connections.js';
 import { count, plural, protocolName, size } from '../values/format.js';
 import { Select, Tabs } from '../widgets/forms.js';
 import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
@@ -46,6 +48,7 @@ function Total(): VNode {
   const { tenant } = useSession();
   const stats = useLoad('GET /api/v1/stats', tenant === undefined ? {} : undefined);
   const one = useLoad('GET /api/v1/tenants/:name', tenant === undefined ? undefined : { name: tenant });
+  const internalOf = useInternalSessions(tenant);
   if (stats.data && !stats.error) {
     const { connections, offlineSessions } = stats.data.total;
     return (
@@ -58,8 +61,9 @@ function Total(): VNode {
   if (!one.data || one.error) return <>Connected clients and stored sessions, on all nodes.</>;
   return (
     <>
-      <strong>{plural(one.data.usage.connections, 'connected client')}</strong> in this tenant, and{' '}
-      {plural(one.data.usage.persistentSessions, 'stored session')} with or without a connection
+      <strong>{connectionsText(one.data.usage.connections, internalOf(one.data.name))} connected</strong> in
+      this tenant, and {plural(one.data.usage.persistentSessions, 'stored session')} with or without a
+      connection
     </>
   );
 }
@@ -80,7 +84,7 @@ function useColumns(): (Column<Client> | false)[] {
       cell: ({ clientId, tenant }) => <ClientLink clientId={clientId} tenant={tenant} />,
     },
     useTenantColumn(),
-    { title: 'State', cell: client => <ClientState connected={client.connected} /> },
+    { title: 'State', cell: client => <ClientState client={client} /> },
     { title: 'Since', cell: since, isOptional: true },
     { title: 'User', cell: connected(({ user }) => user !== '' && <Name text={user} />), isOptional: true },
     { title: 'Address', cell: connected(({ address }) => address), isOptional: true },

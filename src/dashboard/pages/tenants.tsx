@@ -1,7 +1,9 @@
 import type { VNode } from 'preact';
+import { useInternalSessions } from '../internal-sessions.js';
 import { usePages } from '../loading.js';
 import { goTo } from '../location.js';
 import { call } from '../requests.js';
+import { connectionsText } from '../values/connections.js';
 import { count } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
@@ -19,6 +21,7 @@ const LISTED = [
 
 export function TenantsPage(): VNode {
   const paged = usePages('GET /api/v1/tenants', {}, PER_PAGE);
+  const internalOf = useInternalSessions();
   const create = async ({ name = '' }: Values) => {
     await call('PUT /api/v1/tenants/:name', { name, body: {} });
     goTo('tenant', { name });
@@ -30,9 +33,13 @@ export function TenantsPage(): VNode {
   );
   const usageColumns = LISTED.map(([resource, title], at) => ({
     title,
-    cell: ({ usage, quotas }: Tenant) => {
+    cell: ({ name, usage, quotas }: Tenant) => {
+      const used =
+        resource === 'connections'
+          ? connectionsText(usage[resource], internalOf(name))
+          : count(usage[resource]);
       const quota = quotas[`${resource}Max`];
-      return `${count(usage[resource])}${quota === undefined ? '' : ` of ${count(quota)}`}`;
+      return `${used}${quota === undefined ? '' : ` of ${count(quota)}`}`;
     },
     isNumber: true,
     isOptional: at > 0,

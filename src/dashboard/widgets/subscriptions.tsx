@@ -1,13 +1,18 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
-import { optionsOf } from '../../clients/words.js';
+import { optionsOf, stateName } from '../../clients/words.js';
 import { Badge, ClientLink, Name } from './layout.js';
 import type { Column } from './table.js';
 
 export type SubscriptionRow = ItemOf<'GET /api/v1/subscriptions'>;
 
-export function ClientState({ connected }: { readonly connected: boolean }): VNode {
-  return connected ? <Badge tone="good">connected</Badge> : <Badge tone="plain">offline</Badge>;
+export function ClientState({ client }: { readonly client: Parameters<typeof stateName>[0] }): VNode {
+  const state = stateName(client);
+  return (
+    <Badge tone={state === 'connected' ? 'good' : 'plain'}>
+      {state === 'disconnected' ? 'offline' : state}
+    </Badge>
+  );
 }
 
 /** The columns from which the tables of subscriptions choose. */
@@ -18,8 +23,7 @@ export const SUBSCRIPTION = {
   options: { title: 'Options', cell: optionsOf },
   state: {
     title: 'State',
-    cell: ({ denied, connected }) =>
-      denied ? <Badge tone="bad">denied</Badge> : <ClientState connected={connected} />,
+    cell: row => (row.denied ? <Badge tone="bad">denied</Badge> : <ClientState client={row} />),
   },
 } as const satisfies Readonly<Record<string, Column<SubscriptionRow>>>;
 

@@ -2,6 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
 import { connectionsText } from '../../src/dashboard/values/connections.js';
+import { findingsText } from '../../src/dashboard/values/format.js';
 import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
 import { matches as brokerMatches } from '../../src/topic/topic.js';
@@ -96,5 +97,13 @@ it("a tenant's internal sessions are counted apart from its clients", () => {
     '31 + 3 internal',
     '31',
     '0 + 1 internal',
+  ]);
+});
+
+it('the heading of the findings counts each of them', () => {
+  expect([findingsText(1, 2), findingsText(2, 0), findingsText(0, 1)]).toEqual([
+    '1 problem, 2 notes',
+    '2 problems',
+    '1 note',
   ]);
 });

@@ -26,6 +26,12 @@ export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? '' : 's'}`;
 }
 
+/** Counts all findings below a heading, as in "1 problem, 2 notes". */
+export function findingsText(problems: number, notes: number): string {
+  const parts = [problems > 0 && plural(problems, 'problem'), notes > 0 && plural(notes, 'note')];
+  return parts.filter(Boolean).join(', ') || 'Not healthy';
+}
+
 const SIZE_UNITS = ['B', 'kB', 'MB', 'GB', 'TB'];
 
 export function size(bytes: number): string {

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import { messageOf, NO_RESPONSE } from '../requests.js';
 import { useSession } from '../session.js';
-import { plural, visible } from '../values/format.js';
+import { findingsText, visible } from '../values/format.js';
 import { Badge, Link, type Tone } from './layout.js';
 
 interface Finding {
@@ -40,8 +40,9 @@ function useHealth(): Health {
     }),
   );
   const problems = findings.filter(({ tone }) => tone === 'bad').length;
-  if (data.health === 'red') return { tone: 'bad', summary: plural(problems, 'problem'), findings };
-  if (data.health === 'yellow') return { tone: 'warn', summary: plural(findings.length, 'note'), findings };
+  const summary = findingsText(problems, findings.length - problems);
+  if (data.health === 'red') return { tone: 'bad', summary, findings };
+  if (data.health === 'yellow') return { tone: 'warn', summary, findings };
   return { tone: 'good', summary: 'Healthy', findings };
 }
 

@@ -88,7 +88,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     'production: an imported user publishes over TLS through HAProxy, which takes out a node that is cut off',
     async () => {
       const page = 'docs/production.md';
-      const [node, prometheus] = blocks(page, 'yaml');
+      const [node, , prometheus] = blocks(page, 'yaml');
       const [rights, publish] = blocks(page);
       const ours = node!.replaceAll('/etc/shoalmq', directory).replace('/var/lib/shoalmq', 'data');
       writeFileSync(join(directory, 'shoalmq.yaml'), ours);

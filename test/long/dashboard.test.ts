@@ -307,8 +307,9 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await picture('tenant');
     await open('Users');
     await tenant().selectOption('acme');
-    await sees('Stored users have no effect', card('Users'));
-    await sees('Stored rules have no effect', card('Access rules'));
+    await sees('The stored users have no effect', card('Users'));
+    await sees('The stored rules have no effect', card('Access rules'));
+    expect(await page.getByText('have no effect').count()).toBe(2);
     await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
     await sees(MARKUP, card('Users'));
     await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });

@@ -1,9 +1,8 @@
 import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { useLoad } from '../loading.js';
-import { seesCluster, useSession } from '../session.js';
 import { count } from '../values/format.js';
-import { Await, Card, Empty, Heading, Link, Name, Notice } from '../widgets/layout.js';
+import { Await, Card, Empty, Heading, Name } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
 
 type Listener = ResultOf<'GET /api/v1/stats'>['nodes'][number]['listeners'][number];
@@ -67,29 +66,5 @@ export function ListenersPage(): VNode {
         }
       </Await>
     </>
-  );
-}
-
-const LINKS = { users: ['logins', 'auth.login'], rules: ['rights', 'auth.rights'] } as const;
-
-/** Warns if no listener consults the stored users or rules. A key that is bound to a tenant cannot see the listeners. */
-export function UnusedWarning({ link }: { readonly link: keyof typeof LINKS }): VNode | null {
-  const { caller, tenant } = useSession();
-  const { data } = useLoad('GET /api/v1/stats', seesCluster(caller) ? {} : undefined);
-  const [chain, key] = LINKS[link];
-  const mayConsult = ({ details }: Listener) =>
-    details === undefined ||
-    (details[chain].includes(link) && (tenant === undefined || (details.tenant ?? tenant) === tenant));
-  if (
-    data === undefined ||
-    data.missing.length > 0 ||
-    data.nodes.some(node => node.listeners.some(mayConsult))
-  )
-    return null;
-  return (
-    <Notice tone="warn">
-      Stored {link} have no effect, because no <Link to="listeners">listener</Link> consults them. Add the
-      link <code>{`{ kind: ${link} }`}</code> to <code>{key}</code>.
-    </Notice>
   );
 }

@@ -8,7 +8,6 @@ import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.j
 import { Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { UnusedWarning } from './listeners.js';
 
 type RuleList = ItemOf<'GET /api/v1/access-rules'>;
 type Subject = Pick<RuleList, 'tenant' | 'kind' | 'name'>;
@@ -128,7 +127,6 @@ export function Rules(): VNode {
   );
   return (
     <Card title="Access rules" aside={addition}>
-      <UnusedWarning link="rules" />
       <PagedTable<RuleList>
         paged={paged}
         keyOf={list => `${list.tenant}/${list.kind}/${list.name}`}

@@ -7,7 +7,6 @@ import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { UnusedWarning } from './listeners.js';
 import { Rules } from './rules.js';
 
 type User = ItemOf<'GET /api/v1/users'>;
@@ -95,7 +94,6 @@ function Users(): VNode {
   );
   return (
     <Card title="Users" aside={addition}>
-      <UnusedWarning link="users" />
       <PagedTable<User>
         paged={paged}
         keyOf={user => `${user.tenant}/${user.name}`}

@@ -85,6 +85,21 @@ function takeAllTrials() {
 }
 
 describe('the slices of a connection', () => {
+  it('lose their trial when they turn out to belong to a fleet', () => {
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(-2 * FAST_WITHIN_MS);
+    onTestFinished(() => clock.mockRestore());
+    const fleet = Array.from(
+      { length: TRIALS_MAX + 1 },
+      () => new TlsSlices({ setMaxSendFragment() {} }, undefined),
+    );
+    const send = (all: TlsSlices[]) => {
+      for (const slices of all) slices.note(publish(SMALL_BYTES));
+      return all.filter(({ bytes }) => bytes > SMALL_BYTES).length;
+    };
+    expect(send(fleet.slice(1))).toBe(0);
+    expect(send(fleet)).toBe(fleet.length);
+  });
+
   it('get a trial again in the period after a fleet has taken all', () => {
     const clock = takeAllTrials();
     const limitsAfter = (bytes: Buffer) => {

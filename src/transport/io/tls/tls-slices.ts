@@ -11,9 +11,9 @@
  * than a radio link carries. Retained messages do not count, because a device would fail at the same one after each reconnect.
  *
  * Each small slice costs a system call. OpenSSL can cut a slice into small records for far less, but Node.js cannot undo that
- * setting, and bulk data then takes up to twice the CPU time. Only a few connections at a time therefore get a trial with small
- * slices, in which they may turn out to be fast. OpenSSL cuts the slices of all others, such as those of a fleet that gets the
- * same messages, and also those of a connection whose trial is too long, or whose listener has a fixed size.
+ * setting, and bulk data then takes up to twice the CPU time. A connection therefore gets a trial with small slices, in which it
+ * may turn out to be fast. OpenSSL cuts its slices if the trial is too long, if its listener has a fixed size, or if many trials
+ * begin together, as in a fleet that gets the same messages.
  */
 import { PacketBoundaries } from '../packet-boundaries.js';
 
@@ -28,22 +28,21 @@ export const FAST_WITHIN_MS = 10_000;
 export const LARGE_PACKET_BYTES = 64 * 1024;
 /** After so many small slices, OpenSSL keeps the records small instead. */
 export const SMALL_SLICES_MAX = 1000;
-/** So many connections of a thread may begin a trial in each period of FAST_WITHIN_MS. */
-export const TRIALS_MAX = 64;
+/** If a thread begins more trials in one period of FAST_WITHIN_MS, all of them end. The slowest would delay the fleet. */
+export const TRIALS_MAX = 128;
 /** A connection is busy once it has written this much. */
 const BUSY_BYTES = 2 * 1024 * 1024;
 const WIDE_CONNECTIONS_MAX = 512;
 
 let wideConnections = 0;
-let trialPeriod = 0;
-let trialsInPeriod = 0;
+let period = { number: 0, trials: 0 };
 
-/** Counts a new trial, and returns the number of small slices that it may take. */
-function takeTrialSlices(): number {
-  const period = Math.floor(performance.now() / FAST_WITHIN_MS);
-  if (period !== trialPeriod) trialsInPeriod = 0;
-  trialPeriod = period;
-  return ++trialsInPeriod <= TRIALS_MAX ? SMALL_SLICES_MAX : 0;
+/** Counts a new trial, and returns its period. */
+function countTrial(): { readonly trials: number } {
+  const number = Math.floor(performance.now() / FAST_WITHIN_MS);
+  if (number !== period.number) period = { number, trials: 0 };
+  period.trials++;
+  return period;
 }
 
 /** A connection of OpenSSL. */
@@ -53,10 +52,15 @@ export interface RecordLimiter {
 
 /** Watches the output of a connection from its first full slice on. */
 class Trial {
-  slicesLeft = takeTrialSlices();
+  fullSlices = 0;
+  readonly #period = countTrial();
   readonly #packets = new PacketBoundaries();
   #sinceMs = performance.now();
   #liveBytes = 0;
+
+  get isOver(): boolean {
+    return this.fullSlices >= SMALL_SLICES_MAX || this.#period.trials > TRIALS_MAX;
+  }
 
   /** Takes the next write, and returns whether the connection is fast. */
   isFastWith(bytes: Buffer): boolean {
@@ -98,11 +102,11 @@ export class TlsSlices {
   }
 
   #noteSmall(bytes: Buffer): void {
-    if (bytes.length >= this.bytes) (this.#trial ??= new Trial()).slicesLeft--;
+    if (bytes.length >= this.bytes) (this.#trial ??= new Trial()).fullSlices++;
     const trial = this.#trial;
     if (trial === undefined) return;
     if (!trial.isFastWith(bytes)) {
-      if (trial.slicesLeft > 0 || this.#limiter === undefined) return;
+      if (!trial.isOver || this.#limiter === undefined) return;
       this.#limiter.setMaxSendFragment(this.bytes);
     }
     this.#trial = undefined;

@@ -285,7 +285,7 @@ export const SUBJECTS: readonly Subject[] = [
 export const WITHOUT_PROTOCOL: Readonly<Record<string, string>> = {
   'src/base/io/steady-clock.ts': 'the origin of time is one number, of which any recent value is valid',
   'src/base/metrics.ts': 'each counter has one writer, and readers only report it',
-  'src/inbox/service/backlog-usage.ts':
+  'src/inbox/backlog/backlog-usage.ts':
     'each word has one writer, and the sums are estimates that are renewed periodically',
   'src/node/process/memory-watch.ts':
     'each size has one writer, and the sums are estimates; a race for the highest pressure affects only one report of a metric',

@@ -278,6 +278,7 @@ function isOn({ from, to, kind }: Message, link: string): boolean {
   if (link === 'all') return true;
   const [ends, name] = link.split(':');
   const [sender, receiver] = ends!.split('->');
+  assert(name === undefined || name in MESSAGE, `${name} is no kind of message`);
   if (name !== undefined && MESSAGE[name as keyof typeof MESSAGE] !== kind) return false;
   return (sender === '' || Number(sender) === from) && (receiver === '' || Number(receiver) === to);
 }

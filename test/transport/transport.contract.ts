@@ -401,7 +401,7 @@ export function transportContract(name: string, harness: TransportHarness): void
     it("carries an outbox's shared payload and own packet ids to a slow client, and ends after them", async () => {
       const { client, server } = await pair();
       const outbox = new Outbox(() => {});
-      const sink = Object.assign(new Sink(), { peer: server.socket as ClientSocket | null });
+      const sink = Object.assign(new Sink(), { openSocket: server.socket as ClientSocket | null });
       const payload = pattern(100_000);
       const expected = Buffer.concat(Array.from({ length: 80 }, () => payload));
       server.onDrained = () => outbox.onDrain(sink);

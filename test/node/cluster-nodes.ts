@@ -61,6 +61,7 @@ export async function startCluster(
     links: () => ({ links: [], laggards: [] }),
     modules: () => new Map(),
     parts: [noClients(env), nodes],
+    watchedFiles: [],
   });
   const block = new CounterBlock();
   block.values[CONNECTIONS] = 7;

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { PRESSURE } from '../../src/base/memory-pressure.js';
-import { LoadClient } from '../model/loads/load-client.js';
 import { lacksProc } from '../requirements.js';
 import { useBroker } from './broker.js';
+import { connect } from './client/client.js';
 import { until } from './deadline.js';
 
 const MIB = 2 ** 20;
@@ -57,32 +57,36 @@ describe.skipIf(lacksProc())('a node in a control group', () => {
     }
   });
 
-  /** Returns the faults of a client that connects and leaves. */
-  async function attempt(): Promise<string[]> {
-    const faults: string[] = [];
-    const client = new LoadClient('client', {}, why => faults.push(why));
-    await client.connect(broker).catch(error => faults.push(String(error)));
-    const found = [...faults];
-    client.destroy();
-    return found;
-  }
+  /** Returns whether a client is admitted. It leaves at once. */
+  const isAdmitted = () =>
+    connect(broker).then(
+      client => {
+        client.drop();
+        return true;
+      },
+      () => false,
+    );
 
-  it.each([
-    ['its limit', { max: 1024, used: 979 }],
-    ['its limit with socket buffers', { max: 1024, used: 980, sockets: 200 }],
-    ['memory.high', { high: 1024, used: 1030 }],
-  ])('warns, but serves clients, when other processes approach %s', async (_, group) => {
-    setGroup(group);
-    await until('the node has measured the group', async () => (await mibOf('used')) === group.used);
-    await until('the log names the group', () => broker.log().includes(`The control group ${directory} `));
-    await until('there is no pressure', async () => (await pressure()) === PRESSURE.NONE);
-    expect(await attempt()).toEqual([]);
+  // The alarm stays raised from one group to the next, so the log has it only once.
+  it('warns, but serves clients, when other processes approach its limit or memory.high', async () => {
+    const groups = [
+      { max: 1024, used: 979 },
+      { max: 1024, used: 980, sockets: 200 },
+      { high: 1024, used: 1030 },
+    ];
+    for (const group of groups) {
+      setGroup(group);
+      await until('the node has measured the group', async () => (await mibOf('used')) === group.used);
+      await until('the log names the group', () => broker.log().includes(`The control group ${directory} `));
+      await until('there is no pressure', async () => (await pressure()) === PRESSURE.NONE);
+      expect(await isAdmitted(), JSON.stringify(group)).toBe(true);
+    }
   });
 
   it('refuses clients while the kernel is about to kill a process', async () => {
     setGroup({ max: 1024, used: 1022 });
-    await until('a client is refused', async () => (await attempt()).length > 0);
+    await until('a client is refused', async () => !(await isAdmitted()));
     setGroup({ max: 1024, used: 512 });
-    await until('a client is admitted', async () => (await attempt()).length === 0);
+    await until('a client is admitted', isAdmitted);
   });
 });

@@ -1,7 +1,7 @@
 /** Runs the nodes of a scene with one build. Each tenant has a listener of its own. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
-import { requestAdmin, findAdmin } from '../../../../src/api/io/client.js';
+import { findAdmin, requestAdmin } from '../../../../src/api/io/client.js';
 import { loadConfig } from '../../../../src/config/config.js';
 import { Broker, freePort, get, type Settings } from '../../../e2e/broker.js';
 import { sleep } from '../../../e2e/client/client.js';

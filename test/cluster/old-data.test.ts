@@ -30,7 +30,7 @@ for (const [name, tier] of rotate('storage version', ['1', '2', '3', '0.6.0']))
     await expectStored(broker, name, 2);
   });
 
-it('all nodes of a cluster serve the old data that one of them brings', async () => {
+it('all nodes of a cluster serve the old data that one of them brings', { tags: 'long' }, async () => {
   const hosts: ClusterHost[] = [];
   for (const name of ['a', 'b', 'c']) hosts.push(await ClusterHost.make(name, hosts[0], SET));
   brokers.push(...hosts.map(({ broker }) => broker));

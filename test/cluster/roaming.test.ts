@@ -119,6 +119,7 @@ async function causeFaults(): Promise<void> {
 }
 
 it(`through ${FAULTS} faults every acknowledged message arrives in order, and once at QoS 2`, {
+  tags: 'long',
   timeout: HUNG_MS + FAULTS * (BETWEEN_MS * 2 + 20_000),
 }, async () => {
   onTestFinished(() => {

@@ -35,7 +35,7 @@ broker.prepare = () => {
   for (const file of [pskFile, aclFile, passwordFile]) writeFileSync(file, '');
 };
 
-it('a changed file that cannot be used is an alarm until it is in force', async () => {
+it('a changed file that cannot be used is an alarm until it is in force', { tags: 'long' }, async () => {
   const { certFile, keyFile } = broker.certificates;
   const isRaised = () => broker.metric('shoalmq_alarms', /name="files"/);
   const status = () => runCli(['status', ...broker.startArguments().slice(1)]);

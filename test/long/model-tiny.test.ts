@@ -14,11 +14,8 @@ describe.for(Array.from({ length: sized(3, 6) }, (_, at) => at))('node %i with t
   const setup = drawSetup(`node ${at}`);
   const broker = useBroker({ shape, set: setup.set, env: setup.env });
 
-  it(
-    `delivers and answers mixed loads with ${shape.mqtt} mqtt threads`,
-    { tags: at === 0 ? 'smoke' : [] },
-    () => expectMixedLoads([broker], setup, sized(1, 2)),
-  );
+  it(`delivers and answers mixed loads with ${shape.mqtt} mqtt threads`, () =>
+    expectMixedLoads([broker], setup, sized(1, 2)));
   // The model knows no full queues.
   if (!setup.mayOverflow) it('behaves like the model', () => expectPrograms(brokerOf(broker), setup.name, 6));
 });

@@ -12,7 +12,7 @@ import { type ClientCertificate, certificateNaming } from '../transport.js';
  * 65,535, which allows for a proxy that forwards a client's certificate. Input without a header is malformed at the
  * first byte that differs, so a client cannot omit the header to hide its address.
  *
- * Of the TLVs of version 2, only that of TLS is read, for the name of a verified client certificate (2.2.6). LOCAL (the
+ * The parser reads only one TLV of version 2, that of TLS, for the name of a verified client certificate (2.2.6). LOCAL (the
  * balancer's health checks), UNKNOWN, UNSPEC and AF_UNIX keep the socket's own address. As the specification requires,
  * unknown families and protocols are malformed, except with LOCAL, where they are ignored.
  */

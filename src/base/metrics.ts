@@ -123,6 +123,7 @@ export const VIOLATION = {
   MALFORMED: 0,
   PROTOCOL_ERROR: 1,
   PACKET_TOO_LARGE: 2,
+  /** Such a client is only slowed down. The label stays for the queries that name it. */
   RECEIVE_MAXIMUM: 3,
   TOPIC_INVALID: 4,
   TOPIC_ALIAS: 5,
@@ -238,6 +239,10 @@ export const MOVING_MESSAGES = gauge(
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
 export const OWN_SESSIONS = gauge('own_sessions', 'Connected sessions that belong to bridges and queues.');
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');
+export const SHARED_SUBSCRIPTIONS = gauge(
+  'shared_subscriptions',
+  'Subscriptions of the sessions of this thread that are shared.',
+);
 export const ROUTES = gauge('routes', 'Routes in the subscription index.');
 export const MATCH_CACHE_HITS = counter(
   'match_cache_hits_total',

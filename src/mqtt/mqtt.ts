@@ -79,7 +79,8 @@
  *
  * **Deliberate leniency.** MQTT 3.1 limits client ids to 23 bytes (its section 3.1). Here they may have
  * `clientIdBytesMax` in every version, because refusing such a client gains nothing. Bits that MQTT 3.1 calls unused in
- * fixed headers and connect flags are ignored, as it prescribes.
+ * fixed headers and connect flags are ignored, as it prescribes. A client that exceeds the broker's Receive Maximum is
+ * slowed down, although MQTT 5 (3.3.4) provides for DISCONNECT 0x93, because MQTT.js and others ignore that property.
  *
  * **Differences from BifroMQ.** A subscription is in effect by the time of its SUBACK (BifroMQ's caches expire by
  * time). No thread serves a connection for another, and no queue lies between decoding and delivery. One handler serves
@@ -101,6 +102,7 @@ import type { Links } from './peers/thread-peers.js';
 import type { ThreadFiltersMemory } from './routing/thread-filters.js';
 import type { ServerOptions } from './server/server.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
+import type { SetTimer } from './thread/resume-holds.js';
 import type { ReadScope } from './thread/turns.js';
 
 /** The settings and collaborators of a shard. */
@@ -131,4 +133,6 @@ export interface ShardOptions extends ServerOptions {
   readonly schedule: () => void;
   /** Without it, every turn ends through `schedule`. */
   readonly reads?: ReadScope;
+  /** Without it, a resumed queue follows its CONNACK at once. */
+  readonly setTimer?: SetTimer | undefined;
 }

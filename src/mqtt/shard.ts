@@ -71,8 +71,8 @@ export class Shard {
   private socketGuard: SocketGuard | null = null;
 
   constructor(options: ShardOptions) {
-    const { env, limits, features, counters, links, remote, keys, schedule, reads } = options;
-    const turns = new Turns({ clock: env.clock, schedule, reads, onBegin: nowMs => this.onBegin(nowMs) });
+    const { env, limits, features, counters, links, remote, keys, schedule, reads, setTimer } = options;
+    const turns = new Turns({ clock: env.clock, schedule, reads, setTimer, onBegin: ms => this.onBegin(ms) });
     const wallMs = () => turns.wallMs();
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);

@@ -283,14 +283,7 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
     async tenant =>
       expect(await (await tenant.connect(B)).subscribe(['a', 'b'])).toEqual([0, QUOTA_EXCEEDED]),
   ],
-  'limits.inflightInboundMax': [
-    1,
-    async tenant => {
-      const client = await tenant.connect(B);
-      for (let i = 0; i < 2; i++) client.post('t', '', { qos: 2 });
-      await client.expect('disconnect', { reasonCode: 0x93 });
-    },
-  ],
+  'limits.inflightInboundMax': [1, announces({ receiveMaximum: 1 })],
   'limits.inflightOutboundMax': [
     1,
     async tenant => {

@@ -22,6 +22,7 @@ import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
+import type { ShardOptions } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
 import {
@@ -91,6 +92,8 @@ export interface BrokerOptions {
   readonly isWithoutRanges?: boolean;
   /** Without it, the store has no disk into which backlogs could grow. */
   readonly freeDiskBytes?: () => number;
+  /** Without it, resumed queues are not held. */
+  readonly setTimer?: ShardOptions['setTimer'];
   /** The wall clock at the start. */
   readonly wallMs?: number;
   /** The database of an earlier broker, and the state of its store's random generator. */
@@ -279,6 +282,7 @@ export class InlineNode {
         () => BigInt(Math.floor(this.monotonicMs)) * 1_000_000n,
       ).takeConnect,
       schedule: () => this.mesh.schedule(peer),
+      setTimer: this.options.setTimer,
     });
     mesh.onDrained = () => made.onDrained();
     return made;

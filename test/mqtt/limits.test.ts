@@ -5,6 +5,7 @@ import {
   CONNECT_REFUSALS,
   DROP,
   DROPS,
+  SHARED_SUBSCRIPTIONS,
   VIOLATION,
   VIOLATIONS,
 } from '../../src/base/metrics.js';
@@ -299,4 +300,26 @@ describe('what a client sends before its session is open', () => {
       socket.expectNothing();
     }
   });
+});
+
+it.each([
+  [268_435_454, 268_435_454],
+  [268_435_455, undefined],
+  [268_435_460, undefined],
+])('a packet limit of %i is announced as %s, which Paho for Python accepts', (packetBytesMax, announced) => {
+  open({ limits: { packetBytesMax } });
+  expect(broker.connect().connack.properties.maximumPacketSize).toBe(announced);
+});
+
+it('the gauge of shared subscriptions follows new, repeated and ended ones', () => {
+  open();
+  const shared = () => broker.shards[0]!.counters.values[SHARED_SUBSCRIPTIONS];
+  const client = broker.connect();
+  client.subscribe(['$share/g/a', '$share/g/b', 'plain']);
+  client.subscribe('$share/g/a', { qos: 1 });
+  expect(shared()).toBe(2);
+  client.unsubscribe('$share/g/b');
+  expect(shared()).toBe(1);
+  client.cut();
+  expect(shared()).toBe(0);
 });

@@ -18,6 +18,7 @@ export interface OrderedSession extends QueueOwner {
 
 /** Nothing waits longer than this, or than half of the client's keep-alive. */
 export const WAIT_MS_MAX = 2000;
+const NOT_HELD = -1;
 
 /**
  * A packet whose answer is sent in its turn. The client's later messages wait as for any step, which ends when the
@@ -126,6 +127,8 @@ export class Resuming extends OrderedStep {
  *
  * Its remaining messages then follow later. The waiting packets count against `limits.pendingPublishBytesMax`. A session
  * has this object only while something is unfinished.
+ *
+ * A resumed queue is first held for a moment (thread/resume-holds.ts), or until the client sends a packet.
  */
 export class OutputOrder {
   readonly held: HeldMessages;
@@ -137,6 +140,8 @@ export class OutputOrder {
   private isWatched = false;
   private isAdvancing = false;
   private mustAdvance = false;
+  /** The client's number of packets when the hold of its resumed queue began, or `NOT_HELD`. */
+  private heldAtPackets = NOT_HELD;
 
   constructor(session: OrderedSession) {
     const { silenceMsMax } = session.connection;
@@ -162,10 +167,33 @@ export class OutputOrder {
     this.steps.push(step);
   }
 
+  /** Holds the resumed queue. Its messages are fetched meanwhile. */
+  beginHold(): void {
+    const { turns, connection } = this.session;
+    if (turns.resumeHolds === null) return;
+    this.heldAtPackets = connection.receivedPackets;
+    turns.resumeHolds.add(this);
+  }
+
+  /** Ends the hold if the client has sent a packet since its CONNACK. */
+  onInput(): void {
+    if (this.heldAtPackets !== this.session.connection.receivedPackets) this.endHold();
+  }
+
+  endHold(): void {
+    const { session } = this;
+    if (this.heldAtPackets === NOT_HELD) return;
+    this.heldAtPackets = NOT_HELD;
+    if (session.connection.openSocket === null) return;
+    session.storedQueue!.pump();
+    session.resumeOrdered();
+  }
+
   /** Decides on the inbox's next message. */
   judgeStored(delivery: StoredDelivery, publication: Publication): Verdict {
     const { storedQueue, retainedFeed } = this.session;
-    if (delivery.seq <= storedQueue!.resumedSeq) return 'send';
+    if (delivery.seq <= storedQueue!.resumedSeq)
+      return this.heldAtPackets === this.session.connection.receivedPackets ? 'wait' : 'send';
     if (publication.retain || delivery.entry.head.retain === 0)
       return this.held.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.

@@ -54,7 +54,6 @@ function violationOf(reasonCode: number): number {
 const VIOLATION_BY_REASON = new Map<number, number>([
   [REASON.malformedPacket, VIOLATION.MALFORMED],
   [REASON.packetTooLarge, VIOLATION.PACKET_TOO_LARGE],
-  [REASON.receiveMaximumExceeded, VIOLATION.RECEIVE_MAXIMUM],
   [REASON.topicNameInvalid, VIOLATION.TOPIC_INVALID],
   [REASON.topicAliasInvalid, VIOLATION.TOPIC_ALIAS],
   [REASON.keepAliveTimeout, VIOLATION.KEEP_ALIVE],
@@ -140,6 +139,11 @@ export class ClientConnection extends Connection {
       session.onControl(new Unsubscribing(session, packet, this.decoder.packetBytes));
     else if (packet.kind === 'disconnect') onDisconnect(session, packet, this.server.disconnects);
     else reauthenticate(session, packet);
+  }
+
+  protected override afterInput(): void {
+    this.session?.outputOrder?.onInput();
+    super.afterInput();
   }
 
   private failAsEarly(): void {

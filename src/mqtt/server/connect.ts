@@ -240,6 +240,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     connection.sendPacket(CONNACK, connack);
     storedQueue?.start(pendingPubrels);
     if (storedQueue?.resumedSeq) session.onControl(new Resuming(session));
+    session.outputOrder?.beginHold();
     // A reload during the handshake must apply before the packets that wait behind CONNECT.
     if (this.authVersions.hooks !== connection.access.versions.hooks)
       recheck(session, connection.access.versions);

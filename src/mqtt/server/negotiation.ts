@@ -11,6 +11,8 @@ import type { Session } from '../session/session.js';
 
 /** Stands for "no keep-alive". In seconds, it is larger than any value that the 16-bit field can hold. */
 export const KEEP_ALIVE_NEVER = 65_536;
+/** From this size on, no Maximum Packet Size is announced. Paho for Python rejects larger values, although they are legal. */
+const UNLIMITED_PACKET_BYTES = 268_435_455;
 
 /** Returns the reason code and reason string with which a CONNECT must be refused, or null if it is acceptable. */
 export function checkConnect(
@@ -72,7 +74,7 @@ export function successConnack(
       session.expirySeconds === packet.sessionExpirySeconds ? undefined : session.expirySeconds,
     receiveMax: limits.inflightInboundMax === 65_535 ? undefined : limits.inflightInboundMax,
     qosMax: limits.qosMax === 2 ? undefined : limits.qosMax === 1 ? 1 : 0,
-    packetBytesMax: limits.packetBytesMax,
+    packetBytesMax: limits.packetBytesMax < UNLIMITED_PACKET_BYTES ? limits.packetBytesMax : undefined,
     assignedClientId: packet.clientId === '' ? session.clientId : undefined,
     topicAliasMax: limits.topicAliasMax === 0 ? undefined : limits.topicAliasMax,
     retainAvailable: unless(features.retain),

@@ -97,10 +97,24 @@ function route(session: Session, view: PublishView, topic: Topic, mayBurst: bool
   if (session.submit(publication)) sessions.replaceReusable();
   if (
     session.pendingCount > io.limits.pendingPublishMax ||
-    session.pendingBytes > io.limits.pendingPublishBytesMax
+    session.pendingBytes > io.limits.pendingPublishBytesMax ||
+    exceedsReceiveMax(session)
   )
     connection.pausePublishing();
   else if (io.pressure.congested) io.pressure.pause(connection);
+}
+
+/**
+ * Returns whether a client must wait because it ignores the Receive Maximum. It waits only for the broker's own work, since
+ * its PUBRELs lie behind its unread messages. The 65,535 packet ids bound the unreleased ones, as with MQTT 3.
+ */
+function exceedsReceiveMax({ connection, inflightIn, pendingCount }: Session): boolean {
+  const { inflightInboundMax } = connection.policy.limits;
+  return (
+    pendingCount > inflightInboundMax &&
+    connection.version === 5 &&
+    (inflightIn?.open ?? 0) > inflightInboundMax
+  );
 }
 
 /** Lets the plugin change or refuse a message. Reading pauses while a server decides on a changed topic. */
@@ -206,10 +220,7 @@ function awaitDecision(
   });
 }
 
-/**
- * Checks the packet id and the Receive Maximum for a QoS 1 or 2 PUBLISH. Returns false if the message must not be
- * routed.
- */
+/** Checks the packet id of a QoS 1 or 2 PUBLISH. Returns false if the message must not be routed. */
 function admit(session: Session, view: PublishView, topic: Topic | null): boolean {
   const { packetId, qos } = view;
   session.inflightIn ??= new InflightIn();
@@ -227,14 +238,6 @@ function admit(session: Session, view: PublishView, topic: Topic | null): boolea
     )
       retainAgain(session, view, topic);
     else sendAckInOrder(session, PUBREC, packetId, 0);
-    return false;
-  }
-  if (
-    session.connection.version === 5 &&
-    inflightIn.open >= session.connection.policy.limits.inflightInboundMax
-  ) {
-    const reason = 'more unacknowledged messages than the Receive Maximum allows';
-    session.connection.fail(REASON.receiveMaximumExceeded, 'MQTT-3.3.4-9', reason);
     return false;
   }
   inflightIn.begin(qos, packetId);

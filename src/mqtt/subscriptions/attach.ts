@@ -1,4 +1,4 @@
-import { SUBSCRIPTIONS } from '../../base/metrics.js';
+import { SHARED_SUBSCRIPTIONS, SUBSCRIPTIONS } from '../../base/metrics.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
 import { LocalGroup } from '../message/local-group.js';
@@ -27,6 +27,7 @@ export function attach(
     const key = groupKey(filter.group, filter.ordered, filter.filter);
     group = tenant.groups.get(key) ?? new LocalGroup(key, filter.filter, filter.group, filter.ordered);
     tenant.groups.set(key, group);
+    session.io.counters.values[SHARED_SUBSCRIPTIONS]! += 1;
   } else if (isForQueue(text)) stateOfTenant(tenant).hadQueueFilter = true;
   const subscription = new Subscription(session, text, options, id === 0 ? null : [id], group, null);
   session.subscriptions.set(subscription);
@@ -68,6 +69,7 @@ function unlink(session: Session, subscription: Subscription): void {
   session.mayHaveOrphans = true;
   session.readAcl?.setExtent(subscription.filter, 'all');
   if (group === null) return;
+  session.io.counters.values[SHARED_SUBSCRIPTIONS]! -= 1;
   group.remove(session);
   if (group.size === 0) tenant.groups.delete(group.key);
 }

@@ -1,5 +1,6 @@
 import type { Env } from '../../base/env.js';
 import type { Gatherer } from '../../transport/transport.js';
+import { ResumeHolds, type SetTimer } from './resume-holds.js';
 import { ShardInput } from './shard-input.js';
 
 /** Lets a read for which the event loop has called end its turn. */
@@ -17,6 +18,7 @@ interface TurnOptions {
   /** Asks the thread for the end of the turn. It may be called many times in a turn. */
   readonly schedule: () => void;
   readonly reads: ReadScope | undefined;
+  readonly setTimer?: SetTimer | undefined;
   /** Is given the monotonic time before each input, and returns it. */
   readonly onBegin: (nowMs: number) => number;
 }
@@ -26,6 +28,8 @@ export class Turns {
   readonly input = new ShardInput(() => this.endTurn());
   readonly reads: ReadScope | undefined;
   readonly schedule: () => void;
+  /** Null if the thread has no timer. */
+  readonly resumeHolds: ResumeHolds | null;
   private readonly clock: Env['clock'];
   private readonly onBegin: TurnOptions['onBegin'];
   private nowMs = 0;
@@ -35,12 +39,25 @@ export class Turns {
   private gatherers: Gatherer[] = [];
   private readonly dueAtTick: (() => void)[] = [];
 
-  constructor({ clock, schedule, reads, onBegin }: TurnOptions) {
+  constructor({ clock, schedule, reads, setTimer, onBegin }: TurnOptions) {
     this.clock = clock;
     this.schedule = schedule;
     this.reads = reads;
     this.onBegin = onBegin;
     this.nowMs = clock.wallMs();
+    this.resumeHolds =
+      setTimer === undefined
+        ? null
+        : new ResumeHolds(
+            () => clock.monotonicMs(),
+            (ms, run) => setTimer(ms, () => this.runAsTurn(run)),
+          );
+  }
+
+  private runAsTurn(work: () => void): void {
+    this.beginTurn();
+    work();
+    this.endTurn();
   }
 
   monotonicMs(): number {

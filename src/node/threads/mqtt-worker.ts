@@ -237,6 +237,7 @@ class MqttWorker implements ThreadContext {
       sharedUsage: this.admission,
       schedule: () => this.loop.schedule(),
       reads: this.readScope(),
+      setTimer: (ms, run) => setTimeout(run, ms).unref(),
     });
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.mesh.onDrained = () => this.shard.onDrained();

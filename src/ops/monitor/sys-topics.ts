@@ -21,6 +21,7 @@ import {
   RETAINED,
   RETAINED_BYTES,
   SESSIONS,
+  SHARED_SUBSCRIPTIONS,
   SUBSCRIPTIONS,
   TRANSPORT_INDEX,
   total,
@@ -140,6 +141,7 @@ export class SysTopics {
     const connected = total(blocks, CONNECTIONS, TRANSPORTS);
     const disconnected = total(blocks, SESSIONS + 2);
     const retained = total(blocks, RETAINED);
+    const stored = retained + total(blocks, QUEUED);
     const { heapUsed, rss } = process.memoryUsage();
     this.connectedPeak = Math.max(this.connectedPeak, connected);
     this.heapPeak = Math.max(this.heapPeak, heapUsed);
@@ -148,12 +150,16 @@ export class SysTopics {
       ['uptime', `${Math.floor((nowMs - this.startedMs) / 1000)} seconds`],
       ['clients/connected', connected],
       ['clients/disconnected', disconnected],
+      ['clients/active', connected],
+      ['clients/inactive', disconnected],
       ['clients/total', connected + disconnected],
       ['clients/maximum', this.connectedPeak],
       ['sessions/persistent', total(blocks, SESSIONS + 1)],
       ['subscriptions/count', total(blocks, SUBSCRIPTIONS)],
+      ['shared_subscriptions/count', total(blocks, SHARED_SUBSCRIPTIONS)],
       ['retained messages/count', retained],
-      ['store/messages/count', retained + total(blocks, QUEUED)],
+      ['messages/stored', stored],
+      ['store/messages/count', stored],
       ['store/messages/bytes', total(blocks, RETAINED_BYTES) + total(blocks, QUEUED_BYTES)],
       ['heap/current', heapUsed],
       ['heap/maximum', this.heapPeak],

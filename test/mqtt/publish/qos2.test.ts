@@ -1,5 +1,7 @@
 import { afterEach, describe, expect, it } from 'vitest';
+import { PUBLISHES } from '../../../src/base/metrics.js';
 import { Broker, type BrokerOptions } from '../harness.js';
+import type { ConnectOptions } from '../test-client.js';
 
 let broker: Broker;
 const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
@@ -106,39 +108,53 @@ describe('a QoS 2 message', () => {
     broker.pump();
     publisher.take('pubcomp', { messageId: 5 });
   });
+});
 
-  it('counts against Receive Maximum until PUBCOMP, those of an earlier connection do not [MQTT-3.3.4-9]', () => {
-    open({ limits: { inflightInboundMax: 2 } });
-    const first = broker.connect(PUBLISHER);
-    expect(first.connack.properties.receiveMaximum).toBe(2);
-    first.sendPublish('t', '1', { qos: 2, id: 1 });
-    first.sendPublish('t', '2', { qos: 2, id: 2 });
+describe("a client that exceeds the broker's Receive Maximum", () => {
+  const IDS = Array.from({ length: 40 }, (_, at) => at + 1);
+
+  /** Sends a message for each id while the store stands still. */
+  function flood(options: ConnectOptions, qos: 1 | 2, ids = IDS) {
+    open({ limits: { inflightInboundMax: 4 } });
+    const receiver = broker.connect({ expiry: 1000 });
+    receiver.subscribe('t', { qos: 1 });
+    const publisher = broker.connect(options);
+    broker.hold(broker.storePeer);
+    for (const id of ids) publisher.sendPublish('t', `${id}`, { qos, id });
     broker.pump();
-    first.cut();
-    const again = broker.connect(PUBLISHER);
-    again.send({ cmd: 'pubrel', messageId: 1 });
-    again.sendPublish('t', '3', { qos: 2, id: 3 });
-    again.sendPublish('t', '4', { qos: 1, id: 4 });
-    broker.pump();
-    expect(again.closed).toBe(false);
-    expect(again.socket.packets.splice(0).map(({ cmd, messageId }) => [cmd, messageId])).toEqual(
-      expect.arrayContaining([
-        ['pubcomp', 1],
-        ['pubrec', 3],
-        ['puback', 4],
-      ]),
-    );
-    again.sendPublish('t', '5', { qos: 2, id: 5 });
-    again.sendPublish('t', '6', { qos: 2, id: 6 });
-    broker.pump();
-    again.take('disconnect', { reasonCode: 0x93 });
+    const idsOf = (type: string) => {
+      broker.release(broker.storePeer);
+      broker.pump();
+      return publisher.socket.packets.splice(0).map(({ cmd, messageId }) => (cmd === type ? messageId : cmd));
+    };
+    return { receiver, publisher, idsOf };
+  }
+
+  it.each([
+    [1, 'transient', {}],
+    [2, 'transient', {}],
+    [1, 'persistent', PUBLISHER],
+    [2, 'persistent', PUBLISHER],
+  ] as const)('is slowed down and loses nothing, at QoS %i in a %s session', (qos, _, options) => {
+    const { receiver, publisher, idsOf } = flood(options, qos);
+    expect(publisher.socket.paused).toBe(true);
+    expect(broker.shards[0]!.counters.values[PUBLISHES + qos]).toBe(5);
+    expect(idsOf(qos === 1 ? 'puback' : 'pubrec')).toEqual(IDS);
+    expect(receiver.receive()).toEqual(IDS.map(String));
+    if (qos === 1) return;
+    for (const messageId of IDS) publisher.send({ cmd: 'pubrel', messageId });
+    expect(idsOf('pubcomp')).toEqual(IDS);
   });
 
-  it('is not limited so in MQTT 3.1.1', () => {
-    open({ limits: { inflightInboundMax: 2 } });
-    const publisher = broker.connect({ version: 4 });
-    for (let id = 1; id <= 5; id++) publisher.sendPublish('t', 'x', { qos: 2, id });
-    broker.pump();
-    expect(publisher.socket.packets.splice(0)).toHaveLength(5);
+  it('is not slowed down at the limit itself', () => {
+    const { publisher, idsOf } = flood({}, 1, IDS.slice(0, 4));
+    expect(publisher.socket.paused).toBe(false);
+    expect(idsOf('puback')).toHaveLength(4);
+  });
+
+  it('is not slowed down with MQTT 3.1.1, which has no such limit', () => {
+    const { publisher, idsOf } = flood({ version: 4 }, 2);
+    expect(publisher.socket.paused).toBe(false);
+    expect(idsOf('pubrec')).toEqual(IDS);
   });
 });

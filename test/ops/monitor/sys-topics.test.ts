@@ -9,6 +9,7 @@ import {
   QUEUED,
   RETAINED,
   SESSIONS,
+  SHARED_SUBSCRIPTIONS,
 } from '../../../src/base/metrics.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { SysTopics } from '../../../src/ops/monitor/sys-topics.js';
@@ -45,11 +46,14 @@ it('client and message totals include connected and disconnected sessions', () =
   block.values[SESSIONS + 2] = 5;
   block.values[RETAINED] = 10;
   block.values[QUEUED] = 7;
+  block.values[SHARED_SUBSCRIPTIONS] = 4;
   const values = publish(new SysTopics('1', 0), [block], 1000);
   expect(values.get('clients/connected')).toBe('3');
   expect(values.get('clients/disconnected')).toBe('5');
   expect(values.get('clients/total')).toBe('8');
   expect(values.get('store/messages/count')).toBe('17');
+  const others = ['clients/active', 'clients/inactive', 'messages/stored', 'shared_subscriptions/count'];
+  expect(others.map(topic => values.get(topic))).toEqual(['3', '5', '17', '4']);
 });
 
 it('loads are decaying averages per minute', () => {

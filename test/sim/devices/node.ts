@@ -281,6 +281,7 @@ export class WholeNode {
       observer: null,
       takeConnect: () => true,
       schedule: thread.schedule,
+      setTimer: (ms, run) => thread.after(ms, run),
     });
     thread.endTurn = () => {
       shard.flushTurn();

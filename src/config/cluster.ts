@@ -75,7 +75,7 @@ function resolveAdmin(
   sourceOf: (key: string) => string | undefined,
   errors: string[],
 ): void {
-  const isRequested = ['host', 'port', 'keysFile', 'tls.certFile'].some(
+  const isRequested = ['host', 'allowedHosts', 'port', 'keysFile', 'tls.certFile'].some(
     name => sourceOf(`admin.${name}`) !== undefined,
   );
   if (admin.enabled === 'auto') admin.enabled = storage.kind !== 'memory' || isRequested;

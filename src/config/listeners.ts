@@ -106,3 +106,8 @@ export function strictListenersOf(config: Pick<Config, 'auth' | 'listeners'>): s
 export function isAuthenticated({ passwordFile, plugin, login, loginSection }: ListenerAuth): boolean {
   return passwordFile !== undefined || login.length > 0 || (plugin !== undefined && loginSection === 'auth');
 }
+
+/** Returns a path at which clients reach a WebSocket listener with this setting of `path`. */
+export function urlPathOf(path: string): string {
+  return path === '*' ? '/mqtt' : path;
+}

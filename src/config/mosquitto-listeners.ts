@@ -290,7 +290,10 @@ function writeListener(
   if (logsInByCertificate(listener)) set('tenant', DEFAULT_TENANT);
   if (lastOf(options, 'enable_proxy_protocol') !== undefined) set('proxyProtocol', true);
   const origins = options.filter(({ name }) => name === 'websockets_origin').map(firstWord);
-  if (origins.length > 0 && (kind === 'ws' || kind === 'wss')) set('origins', origins);
+  if (kind === 'ws' || kind === 'wss') {
+    set('path', '*');
+    if (origins.length > 0) set('origins', origins);
+  }
   for (const { name, source } of options)
     if (NOTES.has(name)) notes.push(`${source}: ${name} has no match: ${NOTES.get(name)}`);
 }

@@ -98,9 +98,9 @@ const web = {
   ),
   path: z
     .string()
-    .regex(/^\/\S*$/, 'begins with /')
+    .regex(/^(\/\S*|\*)$/, 'begins with /, or is * for any path')
     .default('/mqtt')
-    .describe('path of the WebSocket endpoint'),
+    .describe('path of the WebSocket endpoint; * serves every path'),
   onePacketPerMessage: flag(false, 'for clients that need one packet in each WebSocket message'),
   pingSeconds: whole(0, 0, 86_400, 'time between WebSocket pings to each client; 0 sends none'),
   trustForwardedFor: flag(false, 'take the client address from X-Forwarded-For (only behind your own proxy)'),
@@ -480,6 +480,11 @@ export const configSchema = z.strictObject({
           'serve the HTTP API, the dashboard and the commands; auto is true, but with storage.kind memory only if another admin key is set',
         ),
       host: address.default('127.0.0.1').describe('address to bind; beyond loopback, set admin.tls too'),
+      allowedHosts: z
+        .array(z.string().regex(/^[\w.-]+$/, 'is a name without a scheme or a port'))
+        .max(256)
+        .default([])
+        .describe('names that the Host header may have, besides localhost and addresses'),
       port: z
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')

@@ -5,7 +5,7 @@ import { createApiServer, type RequestListener } from '../api/io/server.js';
 import { type ApiSources, routeTable } from '../api/table.js';
 import { packageVersion } from '../base/io/version.js';
 import type { Config } from '../config/config.js';
-import { listenersOf } from '../config/listeners.js';
+import { listenersOf, urlPathOf } from '../config/listeners.js';
 
 /** The parts of a node that the API uses. */
 export type ApiNode = Pick<ApiSources, 'context' | 'reload'>;
@@ -14,11 +14,12 @@ export async function serveApi(node: ApiNode, gate: Gate): Promise<RequestListen
   const { config, env } = node.context;
   const dashboard = { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) };
   const routes = await routeTable({ ...node, version: packageVersion(), gate, dashboard });
-  return createApiServer({ host: config.admin.host, gate, routes, log: env.log });
+  const { host, allowedHosts } = config.admin;
+  return createApiServer({ host, allowedHosts, gate, routes, log: env.log });
 }
 
 function webSocketListeners(config: Config): ReturnType<ApiSources['dashboard']['webSocketListeners']> {
   return listenersOf(config)
     .filter(listener => listener.kind === 'ws' || listener.kind === 'wss')
-    .map(({ kind, port, path }) => ({ kind, port, path }));
+    .map(({ kind, port, path }) => ({ kind, port, path: urlPathOf(path) }));
 }

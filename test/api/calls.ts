@@ -57,6 +57,12 @@ export async function serveHandlers(
   });
   const keys = new ApiKeys(new Records(undefined, SILENT));
   const gate = new Gate({ env: ENV, token, keys, isTls: false, staleRecords: () => 'auto' });
-  const serve = await createApiServer({ host: '127.0.0.1', gate, routes, log: SILENT });
+  const serve = await createApiServer({
+    host: '127.0.0.1',
+    allowedHosts: ['Broker.example'],
+    gate,
+    routes,
+    log: SILENT,
+  });
   return openHttp('admin', '127.0.0.1', port, async (request, response) => serve(request, response));
 }

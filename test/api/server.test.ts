@@ -114,14 +114,19 @@ describe('a request', () => {
     expect([status, JSON.parse(body)]).toEqual([401, { error: expect.stringContaining('token') }]);
   });
 
-  it.each(['evil.example', 'evil.example:9465', '127.0.0.1.evil.example', 'localhost.evil', '[evil]', ''])(
-    'for the host %j is refused, whatever it brings',
-    async Host => {
-      expect([421, 400]).toContain((await ask({ headers: { Host } })).status);
-    },
-  );
+  it.each([
+    'evil.example',
+    'evil.example:9465',
+    '127.0.0.1.evil.example',
+    'localhost.evil',
+    'evil.broker.example',
+    '[evil]',
+    '',
+  ])('for the host %j is refused, whatever it brings', async Host => {
+    expect([421, 400]).toContain((await ask({ headers: { Host } })).status);
+  });
 
-  it.each(['localhost', 'LOCALHOST:1', '127.0.0.1', '[::1]:9465', '10.0.0.1:80'])(
+  it.each(['localhost', 'LOCALHOST:1', '127.0.0.1', '[::1]:9465', '10.0.0.1:80', 'broker.EXAMPLE:443'])(
     'for the host %j is answered',
     async Host => {
       expect(await ask({ headers: { Host } })).toMatchObject({ status: 200 });

@@ -71,6 +71,7 @@ describe('a mosquitto.conf', () => {
       'listeners.ws.enabled': true,
       'listeners.ws.host': '0.0.0.0',
       'listeners.ws.origins': ['https://a.example'],
+      'listeners.ws.path': '*',
       'listeners.ws.port': 9001,
       'listeners.ws.proxyProtocol': true,
       'log.level': 'info',

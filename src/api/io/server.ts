@@ -21,6 +21,8 @@ import type { Denial, Gate, Login } from './gate.js';
 export interface ApiServerOptions {
   /** The value of `admin.host`. */
   readonly host: string;
+  /** The value of `admin.allowedHosts`. */
+  readonly allowedHosts?: readonly string[];
   readonly gate: Gate;
   readonly routes: readonly Route[];
   readonly log: Log;
@@ -122,10 +124,10 @@ function newApplication(log: Log): FastifyInstance {
 function authenticate(
   { headers, ip = '' }: FastifyRequest,
   route: Route | undefined,
-  { host, gate }: ApiServerOptions,
+  { host, allowedHosts = [], gate }: ApiServerOptions,
 ): Login | Denial | undefined {
-  if (isLoopback(host) && !isLocalName(headers.host ?? ''))
-    return refusal(421, 'the Host header names another server than this one');
+  if ((isLoopback(host) || allowedHosts.length > 0) && !isOwnName(headers.host ?? '', allowedHosts))
+    return refusal(421, 'the Host header names another server than this one; admin.allowedHosts adds names');
   return route?.role === 'public' ? undefined : gate.authenticate(headers, ip);
 }
 
@@ -133,11 +135,11 @@ function authenticate(
  * Returns whether the Host header is safe from DNS rebinding, by which a web page could reach a port on loopback.
  * Anyone can point a name here, but not an IP address. Beyond loopback the port has names that the node cannot know.
  */
-function isLocalName(header: string): boolean {
+function isOwnName(header: string, allowedHosts: readonly string[]): boolean {
   const name = /^(\[[^\]]*\]|[^:]*)(?::\d+)?$/.exec(header)?.[1]?.toLowerCase();
   if (name === undefined || name === '') return false;
   const bare = name.replace(/^\[(.*)\]$/, '$1');
-  return isIP(bare) !== 0 || bare === 'localhost';
+  return isIP(bare) !== 0 || bare === 'localhost' || allowedHosts.some(host => host.toLowerCase() === bare);
 }
 
 async function parseJson(_request: FastifyRequest, body: Buffer): Promise<unknown> {

@@ -2,7 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import type { Config } from '../../config/config.js';
-import { authOf, isTls } from '../../config/listeners.js';
+import { authOf, isTls, urlPathOf } from '../../config/listeners.js';
 
 /** Returns a hint for trying a listener: a command to paste, or a call of MQTT.js for WebSockets. */
 export function listenerHint(config: Config, listener: string, host: string, port: number): string {
@@ -13,7 +13,7 @@ export function listenerHint(config: Config, listener: string, host: string, por
   const user = isOpen ? '' : ' -u USER -P PASSWORD';
   if (settings.kind === 'ws' || settings.kind === 'wss') {
     const authority = name.includes(':') ? `[${name}]` : name;
-    return `MQTT.js: mqtt.connect('${settings.kind}://${authority}:${port}${settings.path}')`;
+    return `MQTT.js: mqtt.connect('${settings.kind}://${authority}:${port}${urlPathOf(settings.path)}')`;
   }
   const address = settings.kind === 'unix' ? `--unix ${host}` : `-h ${name} -p ${port}`;
   const secure = settings.kind === 'tls' ? ` --cafile ${authority}` : '';

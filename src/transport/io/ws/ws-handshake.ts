@@ -77,8 +77,9 @@ export const REFUSALS = {
   },
 } as const satisfies Record<string, HttpRefusal>;
 
-/** Returns the paths that a listener serves: its own with and without a trailing slash, and `/`. */
-export function servedPaths(path: string): ReadonlySet<string> {
+/** Returns the paths that a listener serves: its own with and without a trailing slash, and `/`. Undefined stands for all. */
+export function servedPaths(path: string): ReadonlySet<string> | undefined {
+  if (path === '*') return undefined;
   const bare = path.replace(/\/$/, '');
   return new Set([bare || '/', `${bare}/`, '/']);
 }

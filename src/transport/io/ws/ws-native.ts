@@ -49,10 +49,10 @@ const TOO_BIG = 'Received too big message';
 /** uWS closes a socket without a request after 8 to 12 seconds. */
 const REQUEST_TIMEOUT_MS_MIN = 7500;
 const TIMED_OUT = {
-  text: 'It has timed out. uWebSockets.js also ignores a request with "_" or "." in the name of a header; "library: ws" accepts it.',
+  text: 'It has timed out. On Node.js 20, uWebSockets.js also ignores a request with "_" or "." in the name of a header; "library: ws" accepts it.',
 };
 const CLOSED_EARLY =
-  'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1")';
+  'a connection closed before its WebSocket handshake: unless it is a health check, its TLS has failed or its request is not HTTP/1.1 (nginx needs "proxy_http_version 1.1"); "library: ws" accepts more requests, and names the cause';
 const CLOSED_EARLY_LOG_MS = 3_600_000;
 
 /** uWS copies this onto its own object of the socket, which is what `getUserData` returns. */
@@ -400,7 +400,7 @@ class NativeListener implements Listener, WsSocketOwner {
     const { routes } = app;
     routes.filter((response, change) => this.#onSocket(app, response, Number(change)));
     const paths = servedPaths(options.path);
-    for (const path of paths) {
+    for (const path of paths ?? ['/*']) {
       routes.ws<UserData>(path, {
         compression: uWS.DISABLED,
         maxPayloadLength: options.messageBytesMax,
@@ -423,7 +423,7 @@ class NativeListener implements Listener, WsSocketOwner {
     }
     routes.any('/*', (response, request) => {
       const path = request.getUrl();
-      const refusal = paths.has(path) ? REFUSALS.plain : wrongPath(options.path, path);
+      const refusal = paths?.has(path) === false ? wrongPath(options.path, path) : REFUSALS.plain;
       // A request without a key is a health check or a visitor, and not a failed upgrade.
       if (request.getHeader('sec-websocket-key') !== '') this.#report(addressOf(response), refusal);
       refuse(response, refusal);

@@ -207,7 +207,7 @@ class NodeListener implements Listener, WsSocketOwner {
   readonly #gate: TlsGate | undefined;
   readonly #net: NetListener;
   readonly #http: Server;
-  readonly #paths: ReadonlySet<string>;
+  readonly #paths: ReadonlySet<string> | undefined;
   readonly #upgrades: WebSocketServer;
   #sockets = 0;
   #destroyed: Promise<void> | undefined = undefined;
@@ -329,7 +329,7 @@ class NodeListener implements Listener, WsSocketOwner {
 
   #pathRefusal({ url = '' }: IncomingMessage): HttpRefusal | undefined {
     const [path = ''] = url.split('?', 1);
-    return this.#paths.has(path) ? undefined : wrongPath(this.options.path, path);
+    return this.#paths?.has(path) === false ? wrongPath(this.options.path, path) : undefined;
   }
 
   #upgrade(request: IncomingMessage, socket: UpgradeSocket, head: Buffer): void {

@@ -5,9 +5,9 @@
  *
  * Both libraries:
  * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the answer is 404. The
- *   client must offer the sub-protocol `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the answer is 400; the first of these that
- *   it offers is echoed ([MQTT-6.0.0-4]). If origins are configured, a browser's Origin must be among them, or the answer
- *   is 403. Each refused upgrade is counted and logged.
+ *   setting `*` takes every path. The client must offer the sub-protocol `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the answer
+ *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). If origins are configured, a browser's Origin must
+ *   be among them, or the answer is 403. Each refused upgrade is counted and logged.
  * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
  *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
  *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per
@@ -46,8 +46,10 @@
  *   for short records, so the small slices of `tls-slices.ts` are shorter here.
  * - uWS cannot reset a socket, so the kernel keeps the output of a closed one until the client sends, or for minutes.
  * - The bytes of an unfinished message are not reported, so only whole messages count as activity.
- * - The parser refuses HTTP/1.0, and waits in vain at a header with `_` or `.` in its name. No handler sees such a request,
- *   and this build cannot adopt a socket whose handshake was read elsewhere, so the log can only name these causes.
+ * - The parser refuses HTTP/1.0. The binary for Node.js 20 is older than the others: it also refuses a first line that
+ *   comes in pieces, and waits in vain at a header with `_` or `.` in its name. No handler sees such a request, so the log
+ *   can only name these causes. The handshake cannot be read elsewhere either: that binary has no `adoptSocket`, and
+ *   Node.js cannot give a descriptor away without keeping a handle for it for ever (`shared-port.ts`).
  * - Headers that arrive in pieces are read only up to UWS_HTTP_MAX_HEADERS_SIZE, which uWS reads when it is loaded.
  *
  * With `ws`, a pause leaves input in the kernel, and threads share a port by `fd`, as on TCP. Only `ws` supports client
@@ -65,7 +67,7 @@ import type { TlsFiles } from '../tls/tls-files.js';
 import { HEADER_BYTES_MAX, type ProxyTrust } from './ws-handshake.js';
 
 export interface WsListenOptions extends TcpListenOptions, Omit<TlsOptions, 'tls'>, ProxyTrust {
-  /** The URL's path, such as `/mqtt`; literal, without uWS's pattern signs. */
+  /** The URL's path, such as `/mqtt`, or `*` for all; otherwise literal, without uWS's pattern signs. */
   readonly path: string;
   /** Largest WebSocket message; at least the largest MQTT packet, as most clients send one packet a message. */
   readonly messageBytesMax: number;

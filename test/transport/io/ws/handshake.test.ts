@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parseRange } from '../../../../src/base/address.js';
 import { pattern, pause, until } from '../../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
-import { CLIENTS } from './requests.js';
+import { CLIENTS, PROXIED } from './requests.js';
 
 const { open } = useListeners();
 const KEY = [
@@ -35,6 +35,12 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
     const { pair, refusal } = await open(name, { path: configured });
     for (const path of ['/mqtt', '/mqtt/', '/mqtt/?token=x']) await pair({ path });
     expect(await refusal({ path: '/mqtt//' })).toContain('is unknown');
+  });
+
+  it('takes every path with *', async () => {
+    const { pair, rejected } = await open(name, { path: '*' });
+    for (const path of ['/', '/mqtt', '/ws', '/services/mqtt/?token=x']) await pair({ path });
+    expect(rejected).toEqual([]);
   });
 
   it('counts a wrong path, and logs it without its query', async () => {
@@ -84,6 +90,10 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
 });
 
 describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('behind a proxy, %s', name => {
+  // The binary of uWebSockets.js for Node.js 20 has an older parser. It needs the request's first line in one piece, and
+  // waits until its time-out at an unusual name of a header.
+  const isStrict = !isOnNode(name) && process.version.startsWith('v20.');
+
   it.each([
     [['127.0.0.1', '10.0.0.0/8'], false, '192.0.2.6, 203.0.113.9, 10.0.0.2', '203.0.113.9'],
     [['127.0.0.1', '10.0.0.0/8'], false, '10.0.0.7, [2001:db8::1]:443, 10.0.0.2:80', '2001:db8::1'],
@@ -103,6 +113,34 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
       expect(server.socket.remoteAddress).toBe(address);
     },
   );
+
+  it('admits the requests of real proxies', async () => {
+    const { listener, rejected } = await open(name);
+    for (const [proxy, headers] of Object.entries(PROXIED))
+      expect(await statusOf(listener.port, 'GET /mqtt HTTP/1.1', headers), proxy).toBe(101);
+    expect(rejected).toEqual([]);
+  });
+
+  it('takes a request that comes in slow pieces', async () => {
+    const { listener } = await open(name);
+    const socket = connect({ port: listener.port, host: '127.0.0.1', noDelay: true });
+    onTestFinished(() => void socket.destroy());
+    const response = once(socket, 'data');
+    const request = `${['GET /mqtt HTTP/1.1', 'Host: broker', ...UPGRADE].join('\r\n')}\r\n\r\n`;
+    const ends = [
+      ...(isStrict ? [] : [1, 4, 15, 19]),
+      22,
+      60,
+      request.length - 3,
+      request.length - 1,
+      request.length,
+    ];
+    for (const [at, end] of ends.entries()) {
+      socket.write(request.slice(ends[at - 1] ?? 0, end));
+      await pause(2);
+    }
+    expect(String(await response)).toMatch(/^HTTP\/1.1 101 /);
+  });
 
   it('does not count health checks', async () => {
     const { listener, rejected } = await open(name);
@@ -134,11 +172,18 @@ describe.each(IMPLEMENTATIONS.filter(name => isWeb(name) && !isSecure(name)))('b
     );
   });
 
-  it('serves a header with an underscore, or logs the remedy', { tags: 'long' }, async () => {
+  it('serves _ and . in the name of a header, or logs the remedy', {
+    tags: isStrict ? ['long'] : [],
+  }, async () => {
     const { listener, rejected } = await open(name);
-    const status = await statusOf(listener.port, 'GET /mqtt HTTP/1.1', ['api_key: 1', ...UPGRADE]);
-    expect([status, rejected, listener.counters.handshakeFailed]).toEqual(
-      isOnNode(name) ? [101, [], 0] : [0, [expect.stringMatching(/^127.0.0.1: .*library: ws/)], 1],
+    const statuses = await Promise.all(
+      ['api_key', 'app.version'].map(header =>
+        statusOf(listener.port, 'GET /mqtt HTTP/1.1', [`${header}: 1`, ...UPGRADE]),
+      ),
+    );
+    const remedy = expect.stringMatching(/^127.0.0.1: .*library: ws/);
+    expect([statuses, rejected, listener.counters.handshakeFailed]).toEqual(
+      isStrict ? [[0, 0], [remedy, remedy], 2] : [[101, 101], [], 0],
     );
   });
 

@@ -39,3 +39,31 @@ export const CLIENTS = {
     Via: '1.1 edge',
   },
 } as const;
+
+const KEY = 'dGhlIHNhbXBsZSBub25jZQ==';
+const OFFER = ['Sec-WebSocket-Version: 13', `Sec-WebSocket-Key: ${KEY}`, 'Sec-WebSocket-Protocol: mqtt'];
+
+/** All headers but Host, in the style of each proxy. Proxies change their case and their order, and add their own. */
+export const PROXIED = {
+  nginx: ['Upgrade: websocket', 'Connection: upgrade', 'X-Forwarded-For: 203.0.113.9', ...OFFER],
+  Envoy: [
+    'sec-websocket-version: 13',
+    `sec-websocket-key: ${KEY}`,
+    'connection: Upgrade',
+    'upgrade: websocket',
+    'sec-websocket-protocol: mqtt',
+    'x-request-id: 0b6f3c1e-5d7a-4c52-9a77-2f1d8e4b6a90',
+    'x-b3-sampled: 0',
+    'content-length: 0',
+  ],
+  Cloudflare: [
+    'Connection: Upgrade',
+    'CF-RAY: 8f1c2b3a4d5e6f70-FRA',
+    'CF-Visitor: {"scheme":"https"}',
+    'CF-Connecting-IP: 2001:db8::1',
+    'cdn-loop: cloudflare; loops=1',
+    'Upgrade: websocket',
+    ...OFFER,
+  ],
+  'Apache httpd': [...OFFER, 'X-Forwarded-Host: example.com', 'Upgrade: WebSocket', 'Connection: Upgrade'],
+} as const;

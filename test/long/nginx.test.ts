@@ -1,27 +1,20 @@
 /** Runs the manual's recipe for nginx, with only its ports and files replaced. */
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { request } from 'node:https';
-import { userInfo } from 'node:os';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import mqtt from 'mqtt';
 import { expect, it, onTestFinished } from 'vitest';
 import { WebSocket } from 'ws';
-import { parse } from 'yaml';
 import { Broker, freePort } from '../e2e/broker.js';
 import { eventually } from '../e2e/deadline.js';
-import { blocks } from '../markdown.js';
-import { findProgram, lacksProgram } from '../requirements.js';
-
-const PAGE = 'docs/production.md';
+import { lacksProgram } from '../requirements.js';
+import { httpRecipe, listenerSettings, startNginx } from './nginx.js';
 
 async function startBroker(adminPort: number): Promise<Broker> {
-  const { ws } = parse(blocks(PAGE, 'yaml').find(block => block.includes('pingSeconds'))!).listeners;
-  const settings = Object.entries(ws).map(([key, value]) => [`listeners.ws.${key}`, String(value)]);
-  const set = { ...Object.fromEntries(settings), 'listeners.ws.pingSeconds': 1, 'admin.port': adminPort };
+  const set = { ...listenerSettings(), 'listeners.ws.pingSeconds': 1, 'admin.port': adminPort };
   const broker = new Broker({ transports: ['ws', 'tls'], set });
   broker.prepare = () => {
     const keysFile = join(broker.dataDir, 'keys');
@@ -36,36 +29,14 @@ async function startBroker(adminPort: number): Promise<Broker> {
   return broker;
 }
 
-function startNginx({ dataDir, certificates, ports }: Broker, port: number, adminPort: number): void {
-  const server = blocks(PAGE, 'nginx')
-    .find(block => block.includes('location'))!
-    .replace('listen 443', `listen 127.0.0.1:${port}`)
-    .replace(':8080;', `:${ports.ws};`)
-    .replace(':9465/', `:${adminPort}/`)
-    .replace('/etc/shoalmq/public.pem', certificates.certFile)
-    .replace('/etc/shoalmq/public.key', certificates.keyFile);
-  const folders = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
-    kind => `${kind}_temp_path ${kind};`,
-  );
-  const file = join(dataDir, 'nginx.conf');
-  const main = `daemon off; master_process off; user ${userInfo().username}; pid nginx.pid; events {}`;
-  writeFileSync(file, `${main} http { access_log off; ${folders.join(' ')}\n${server} }`);
-  const nginx = spawn(findProgram('nginx')!, ['-e', 'stderr', '-p', dataDir, '-c', file], {
-    stdio: 'inherit',
-  });
-  const closed = once(nginx, 'close');
-  onTestFinished(async () => {
-    nginx.kill();
-    await closed;
-  });
-}
-
 it.skipIf(lacksProgram('nginx', 'openssl'))(
   'nginx serves WebSocket clients, and the dashboard under a path',
   async () => {
     const [port, adminPort] = [await freePort(), await freePort()];
     const broker = await startBroker(adminPort);
-    startNginx(broker, port, adminPort);
+    const recipe = httpRecipe(broker.certificates, port, broker.ports.ws!, adminPort);
+    const nginx = await startNginx(broker.dataDir, recipe, port);
+    onTestFinished(() => nginx.kill());
     const tls = { ca: broker.ca, servername: 'localhost' };
     const origin = `https://127.0.0.1:${port}`;
     const send = async (path: string, headers = {}, body?: object): Promise<IncomingMessage> => {

@@ -75,7 +75,11 @@ export function lose(world: DisasterWorld, victims: readonly StoreNode[]): () =>
 
 function dataOf({ replicas }: StoreNode): KeySpace[] {
   const held = keySpacesOf([...replicas].map(({ descriptor }) => descriptor));
-  return held.map(({ service, ...rest }) => ({ name: service, ...rest }));
+  return held.map(({ service, keySpaceId, isWritten }) => ({
+    name: service,
+    genesis: keySpaceId,
+    isWritten,
+  }));
 }
 
 /** The first range of sessions keeps only a voter that was down while the other nodes restarted and took new clients. */

@@ -1,0 +1,138 @@
+/**
+ * A real node whose devices have no sockets, so that a fleet needs no descriptors. The node runs from a copy of a build,
+ * in which each mqtt thread also passes the `Accept` of its listener to thread-fleet.ts.
+ */
+import { once } from 'node:events';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { keysOfShape, type Shape } from '../shape.js';
+import { freePort, startServer } from '../targets.js';
+import { Counts, type Order, onMessage, send } from './orders.js';
+
+const ACCEPTOR_OF = '\tacceptorOf(access) {';
+const PATCHED = `${ACCEPTOR_OF}
+const accept = this.ownAcceptorOf(access);
+offerDevices(accept, access.name);
+return accept;
+}
+ownAcceptorOf(access) {`;
+const TICKS_PER_SECOND = 100;
+
+export interface FleetNodeOptions {
+  /** The built checkout, and the folder of the bundle within it. */
+  readonly root: string;
+  readonly bundle: string;
+  /** The compiled thread-fleet.ts. */
+  readonly fleetFile: string;
+  readonly shape: Shape;
+  /** Further settings, each as KEY=VALUE. */
+  readonly settings: readonly string[];
+}
+
+/** The ports of the listeners for the devices' tenant and for another one. */
+interface Ports {
+  readonly own: number;
+  readonly other: number;
+}
+
+export class FleetNode {
+  readonly pid: number;
+  readonly ports: Ports;
+  readonly stop: () => Promise<void>;
+  private readonly directory: string;
+  private readonly threads: readonly Socket[];
+
+  private constructor(
+    parts: Pick<FleetNode, 'pid' | 'ports' | 'stop'>,
+    directory: string,
+    threads: Socket[],
+  ) {
+    this.pid = parts.pid;
+    this.ports = parts.ports;
+    this.stop = parts.stop;
+    this.directory = directory;
+    this.threads = threads;
+    for (const socket of threads) onMessage<Counts>(socket, counts => socket.emit('counts', counts));
+  }
+
+  static async start(options: FleetNodeOptions): Promise<FleetNode> {
+    const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-fleet-day-'));
+    copyBuild(options, directory);
+    const threads: Socket[] = [];
+    const control: Server = createServer({ noDelay: true }, socket => threads.push(socket.unref()));
+    await once(control.listen(0, '127.0.0.1').unref(), 'listening');
+    process.env.FLEET_DAY_PORT = String((control.address() as AddressInfo).port);
+    const ports = { own: await freePort(), other: await freePort() };
+    const server = await startServer(directory, {
+      command: process.execPath,
+      args: [path.join(options.bundle, 'src/cli/cli.js'), 'start', ...argumentsOf(options, ports)],
+      awaits: [ports.own, ports.other],
+    });
+    while (threads.length < options.shape.mqtt) await once(control, 'connection');
+    control.close();
+    return new FleetNode({ ...server, ports }, directory, threads);
+  }
+
+  /** Gives each mqtt thread an order. */
+  order(orderFor: (thread: number) => Order): void {
+    for (const [thread, socket] of this.threads.entries()) send(socket, orderFor(thread));
+  }
+
+  async count(): Promise<Counts> {
+    if (this.threads.some(socket => socket.destroyed)) throw new Error(`a thread has ended:\n${this.log()}`);
+    const responses = this.threads.map(socket => once(socket, 'counts'));
+    this.order(() => ({ kind: 'count' }));
+    const sum = new Counts();
+    for (const [counts] of await Promise.all(responses))
+      for (const key of Object.keys(sum) as (keyof Counts)[]) sum[key] += counts[key];
+    return sum;
+  }
+
+  cpuSeconds(): number {
+    const fields = readFileSync(`/proc/${this.pid}/stat`, 'utf8').split(') ')[1]!.split(' ');
+    return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND;
+  }
+
+  anonymousBytes(): number {
+    return 1024 * Number(/RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${this.pid}/status`, 'utf8'))![1]);
+  }
+
+  log(): string {
+    return readFileSync(path.join(this.directory, 'log'), 'utf8');
+  }
+}
+
+function copyBuild({ root, bundle, fleetFile }: FleetNodeOptions, directory: string): void {
+  const copy = path.join(directory, bundle);
+  for (const name of [bundle, 'package.json'])
+    cpSync(path.join(root, name), path.join(directory, name), { recursive: true });
+  symlinkSync(path.join(root, 'node_modules'), path.join(directory, 'node_modules'));
+  const files = readdirSync(copy, { recursive: true, encoding: 'utf8' })
+    .filter(name => name.endsWith('.js'))
+    .map(name => path.join(copy, name))
+    .filter(file => readFileSync(file, 'utf8').includes(ACCEPTOR_OF));
+  if (files.length === 0) throw new Error(`No file in ${copy} has the method acceptorOf.`);
+  const head = `import { offerDevices } from '${pathToFileURL(fleetFile)}';`;
+  for (const file of files)
+    writeFileSync(file, head + readFileSync(file, 'utf8').replace(ACCEPTOR_OF, PATCHED));
+}
+
+function argumentsOf({ shape, settings }: FleetNodeOptions, ports: Ports): string[] {
+  const keys = {
+    ...keysOfShape(shape),
+    'threads.pin': 'off',
+    'node.dataDir': 'data',
+    'admin.port': 0,
+    'metrics.port': 0,
+    'listeners.tcp.port': ports.own,
+    'listeners.ws.enabled': false,
+    'listeners.other.kind': 'tcp',
+    'listeners.other.port': ports.other,
+    'listeners.other.tenant': 'other',
+    'limits.connectRatePerSecondMax': 1_000_000,
+  };
+  return [...Object.entries(keys).map(entry => entry.join('=')), ...settings].flatMap(one => ['--set', one]);
+}

@@ -1,0 +1,80 @@
+/** The devices of one mqtt thread. This file runs inside the node (fleet-node.ts). */
+import { connect } from 'node:net';
+import type { Accept } from '../../src/transport/transport.js';
+import { Device, type DeviceOwner } from './device.js';
+import { Counts, type Order, onMessage, send } from './orders.js';
+
+/** The event loop takes this many ready sockets from the kernel at once. */
+const READS_PER_TURN = 1024;
+const ACCEPTS_PER_TURN = 64;
+
+class ThreadFleet implements DeviceOwner {
+  prefix = '';
+  readonly counts = new Counts();
+  private readonly accept: Accept;
+  private devices: Device[] = [];
+  private wanted = 0;
+  /** The number of further handshakes that may begin. */
+  private freeHandshakes = 0;
+  /** The devices of `reading` from `readAt` on are read first, and then those of `readable`. */
+  private reading: Device[] = [];
+  private readAt = 0;
+  private readable: Device[] = [];
+  private isScheduled = false;
+
+  constructor(accept: Accept) {
+    this.accept = accept;
+  }
+
+  follow(order: Order): void {
+    if (order.kind === 'connect') {
+      this.prefix = order.prefix;
+      this.wanted = order.devices;
+      this.freeHandshakes = order.atOnce;
+      this.schedule();
+    } else if (order.kind === 'report') for (const device of this.devices) device.report();
+    else if (order.kind === 'vanish') {
+      for (const device of this.devices) device.vanish();
+      this.devices = [];
+      this.wanted = 0;
+    }
+  }
+
+  markReadable(device: Device): void {
+    this.readable.push(device);
+    this.schedule();
+  }
+
+  onHandshakeEnded(): void {
+    this.freeHandshakes++;
+    this.schedule();
+  }
+
+  private schedule(): void {
+    if (!this.isScheduled) setImmediate(this.turn);
+    this.isScheduled = true;
+  }
+
+  private readonly turn = (): void => {
+    const { devices } = this;
+    this.isScheduled = false;
+    if (this.reading.length === 0) [this.reading, this.readable] = [this.readable, this.reading];
+    const end = Math.min(this.reading.length, this.readAt + READS_PER_TURN);
+    while (this.readAt < end) this.reading[this.readAt++]!.read();
+    if (end === this.reading.length) this.reading.length = this.readAt = 0;
+    const accepts = Math.min(ACCEPTS_PER_TURN, this.freeHandshakes, this.wanted - devices.length);
+    this.freeHandshakes -= accepts;
+    for (let left = accepts; left > 0; left--) devices.push(new Device(this, devices.length, this.accept));
+    if (this.reading.length + this.readable.length > 0) this.schedule();
+  };
+}
+
+/** Gives devices to the acceptor of the listener `tcp`, as the benchmark at `FLEET_DAY_PORT` orders. */
+export function offerDevices(accept: Accept, listener: string): void {
+  if (listener !== 'tcp') return;
+  const fleet = new ThreadFleet(accept);
+  const socket = connect(Number(process.env.FLEET_DAY_PORT), '127.0.0.1').setNoDelay().unref();
+  onMessage<Order>(socket, order =>
+    order.kind === 'count' ? send(socket, fleet.counts) : fleet.follow(order),
+  );
+}

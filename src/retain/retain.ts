@@ -304,6 +304,7 @@ export class RetainCoprocessor implements Coprocessor {
     this.sample.reset(boundary);
     this.tenants.reset(boundary);
     this.importProgress.reset();
+    this.seenIds.reset();
     this.placements.reset(reader);
   }
 

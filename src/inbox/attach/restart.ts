@@ -6,6 +6,7 @@ import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { READ } from '../format/read-kinds.js';
 import { detachStoreCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
+import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 
 export interface RestartContext {
@@ -68,10 +69,10 @@ export class Restart {
   private describe({ from, body, replica, respond }: ServedRead): void {
     const incarnation = new ByteReader(body).u53();
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
-    const { attached, deferredWills } = this.context.sessions();
-    let hasAny = false;
-    for (const session of attached.values())
-      hasAny ||= session.store === from && session.storeIncarnation !== incarnation && meta.holds(session);
+    const { attached, gateways, deferredWills } = this.context.sessions();
+    const isEarlier = (session: SessionRecord) =>
+      session.store === from && session.storeIncarnation !== incarnation && meta.holds(session);
+    const hasAny = gateways.hasOtherIncarnation(from, incarnation) && [...attached.values()].some(isEarlier);
     // No client could reconnect while the range's only store was down.
     const isAlone =
       replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;

@@ -12,7 +12,6 @@ import { detachStoreCommand, rekeyCommand, writeWillDone } from '../format/sessi
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../state/rekey.js';
-import type { SessionRecord } from '../state/session-record.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
 import { DEADLINE_KINDS, DeadlineWalk, type WalkContext } from './deadline-walk.js';
@@ -107,9 +106,9 @@ export class Sweeper {
     return !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant);
   }
 
-  private detachGone({ attached }: Sessions, nowMs: number): void {
+  private detachGone({ attached, gateways }: Sessions, nowMs: number): void {
     const { proposer } = this.context;
-    const gone = this.goneAmong(attached.values());
+    const gone = this.goneAmong(gateways.stores);
     if (gone.size === 0) return;
     const proposed = new Set<string>();
     for (const session of attached.values()) {
@@ -121,14 +120,13 @@ export class Sweeper {
     }
   }
 
-  /** Returns the sessions' gateways that are gone. Call it once in each tick. */
-  private goneAmong(sessions: Iterable<SessionRecord>): Set<number> {
+  /** Returns the gateways that are gone. Call it once in each tick. */
+  private goneAmong(gateways: Iterable<number>): Set<number> {
     const view = this.context.clusterView?.();
     const before = this.absentTicks;
     const gone = new Set<number>();
     this.absentTicks = new Map();
-    for (const { store } of sessions) {
-      if (this.absentTicks.has(store)) continue;
+    for (const store of gateways) {
       const isAbsent = view !== undefined && statusOf(view, store)?.alive !== true;
       const ticks = isAbsent ? (before.get(store) ?? 0) + 1 : 0;
       this.absentTicks.set(store, ticks);

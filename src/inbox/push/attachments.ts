@@ -163,8 +163,8 @@ export class Attachments {
       deliveries: undefined,
     };
     this.byNumber.set(attachment, added);
-    this.heard(connection, lastAttachment);
-    if (peer >= 0) this.join(added);
+    const pull = this.heard(connection, lastAttachment);
+    if (peer >= 0) this.join(added, pull);
   }
 
   /** Forgets a connection whose DETACH has been applied. */
@@ -221,10 +221,11 @@ export class Attachments {
     );
   }
 
-  /** Records a number that the counter of the client's range has reached. */
-  heard(client: Client, newest: number): void {
+  /** Records a number that the counter of the client's range has reached, and returns that range's pull. */
+  heard(client: Client, newest: number): Pull {
     const pull = this.pullFor(client);
     if (pull.location.range !== 0) pull.newest = Math.max(pull.newest, newest);
+    return pull;
   }
 
   // -- Serving replicas ----------------------------------------------------------------------------------------
@@ -245,8 +246,8 @@ export class Attachments {
     return pull;
   }
 
-  private join(joining: Attachment): void {
-    const pull = (joining.pull = this.pullFor(joining));
+  private join(joining: Attachment, pull: Pull): void {
+    joining.pull = pull;
     pull.attachments.add(joining);
     if (pull.source !== undefined) this.context.pullServer.serve(pull.source, joining.peer, joining);
     else if (pull.number !== 0) this.tell(pull, joining);
@@ -284,9 +285,8 @@ export class Attachments {
     for (const { attachments, newest } of ended)
       for (const moving of [...attachments]) {
         this.leave(moving);
-        this.join(moving);
         // A range's counter continues from those of the ranges whose keys it has inherited.
-        this.heard(moving, newest);
+        this.join(moving, this.heard(moving, newest));
       }
   }
 

@@ -81,6 +81,7 @@ export class RangeMeta {
     this.isOnly = covers(boundary, ALL);
     this.isDirty = false;
     this.newest = this.newestOf(this.rangeId, reader);
+    this.seenIds.reset();
     this.placements.reset(reader);
     this.capacity.reset(reader);
   }

@@ -20,6 +20,7 @@ import { readSubscriptionValue } from '../format/values.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
 import { DelayedMessages } from './delayed-messages.js';
+import { GatewayCounts } from './gateway-counts.js';
 import { GroupMessages } from './group-messages.js';
 import type { QueueJournal } from './journal.js';
 import type { RangeMeta } from './range-meta.js';
@@ -54,6 +55,7 @@ export class Sessions {
   readonly firedWills = new Map<string, Map<number, FiredWill>>();
   /** The sessions that have a connection, by attachment number. */
   readonly attached = new Map<number, SessionRecord>();
+  readonly gateways = new GatewayCounts();
   /** The attached sessions that have reached the queue limits. No command reads it, because replicas differ in it. */
   readonly backlogged = new Set<SessionRecord>();
   /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
@@ -102,13 +104,26 @@ export class Sessions {
   /** Records that a session has got the connection `session.attachment`. */
   addAttached(session: SessionRecord): void {
     assert(session.isAttached && !session.hasEnded, 'an attached session has a number and has not ended');
-    this.attached.set(session.attachment, session);
+    this.index(session);
     this.countAttached(session, 1);
     this.groupMessages.track(session);
   }
 
   removeAttached(session: SessionRecord): void {
-    if (this.attached.delete(session.attachment)) this.countAttached(session, -1);
+    if (this.unindex(session.attachment)) this.countAttached(session, -1);
+  }
+
+  private index(session: SessionRecord): void {
+    this.unindex(session.attachment);
+    this.attached.set(session.attachment, session);
+    this.gateways.add(session, 1);
+  }
+
+  private unindex(attachment: number): boolean {
+    const session = this.attached.get(attachment);
+    if (session === undefined) return false;
+    this.gateways.add(session, -1);
+    return this.attached.delete(attachment);
   }
 
   private countAttached(session: SessionRecord, sign: 1 | -1): void {
@@ -363,7 +378,7 @@ export class Sessions {
   readonly loading: EntryVisitor = {
     session: (session, subscriptions) => {
       this.countSession(session, 1);
-      if (session.isAttached) this.attached.set(session.attachment, this.cache(session));
+      if (session.isAttached) this.index(this.cache(session));
       this.groupMessages.track(session);
       if (session.isWillDeferred) this.deferredWills.set(nameOf(session.tenant, session.clientId), session);
       for (const subscription of subscriptions) this.subscribed(session, subscription);
@@ -379,7 +394,7 @@ export class Sessions {
 
   readonly forgetting: EntryVisitor = {
     session: (session, subscriptions) => {
-      this.attached.delete(session.attachment);
+      this.unindex(session.attachment);
       this.deferredWills.delete(nameOf(session.tenant, session.clientId));
       for (const subscription of subscriptions) this.unsubscribed(session, subscription);
       // The record lacks the changes of a tail that the journal has discarded.
@@ -395,6 +410,7 @@ export class Sessions {
   /** Drops everything from memory. */
   clear(): void {
     for (const all of [this.tenantStates, this.firedWills, this.attached, this.deferredWills]) all.clear();
+    this.gateways.clear();
     this.backlogged.clear();
     this.sample.clear();
     this.undeleted.clear();

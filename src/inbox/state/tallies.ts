@@ -1,9 +1,9 @@
 import { ByteReader } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import { compareKeys, copyOf, kindAt, prefixEnd, tenantOf } from '../../kv/keys.js';
+import { compareKeys, copyOf, kindAt, prefixEnd, readOrdered53, tenantOf } from '../../kv/keys.js';
 import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../kv/kv.js';
-import { DATA, InboxKeys, KIND } from '../format/keys.js';
+import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
 import { SessionRecord } from './session-record.js';
@@ -152,39 +152,84 @@ export class Tallies {
     const found: SessionRecord[] = [];
     let entries = 1;
     let next: Uint8Array | undefined;
-    const visit = (key: Uint8Array, clientId: string | undefined, record: Uint8Array) => {
-      if (clientId !== undefined) {
-        const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
-        session.isByClient = key[kindAt(key)] === KIND.CLIENTS;
-        found.push(this.journal.restore(session));
-      }
-      if (++entries > entriesMax) next = onlyKey(key).end;
-      return next === undefined;
-    };
     const [records, clients] = [keys.ofKind(tenant, KIND.SESSION), keys.ofKind(tenant, KIND.CLIENTS)];
     if (overlap(records, rest)) {
       const { start, end } = intersection(records, rest);
-      reader.scan(start, end, (key, value) => visit(key, readUtf8(key, kindAt(key) + 1), value));
+      reader.scan(start, end, (key, value) => {
+        found.push(this.sessionOf(tenant, readUtf8(key, kindAt(key) + 1), false, value));
+        if (++entries > entriesMax) next = onlyKey(key).end;
+        return next === undefined;
+      });
     }
-    if (next === undefined && overlap(clients, rest))
-      walkClients(reader, intersection(clients, rest), (key, at, value) =>
-        visit(key, key[at] === KIND.SESSION ? clientOf(key, at) : undefined, value),
-      );
-    for (const session of found) this.addSession(tallyIn(byTenant, tenant), session, reader);
+    for (const session of found) add(byTenant, session, this.countFilters(session, reader));
+    if (next === undefined && overlap(clients, rest)) {
+      const budget = { left: entriesMax - entries };
+      next = this.countClients(intersection(clients, rest), byTenant, budget, reader);
+      entries = entriesMax - budget.left;
+    }
     count.rest = { start: next ?? keys.ofTenant(tenant).end, end: rest.end };
     return entries;
   }
 
-  private addSession(tally: Tally, session: SessionRecord, reader: KvReader): void {
-    tally.sessions++;
-    if (session.holdsLetters) tally.letterSessions++;
-    if (session.isAttached) tally.attached++;
-    tally.messages += session.queueMessages;
-    tally.bytes += session.queueBytes;
-    tally.addUncounted(session, 1);
-    const filters = copyOf(this.keys.data(session).u8(DATA.FILTER).view());
-    reader.scan(filters, prefixEnd(filters), () => ++tally.subscriptions > 0);
+  /** Counts whole clients, and returns the key of the first one that the budget has left out, if there is one. */
+  private countClients(
+    span: Boundary,
+    byTenant: Map<string, Tally>,
+    budget: { left: number },
+    reader: KvReader,
+  ): Uint8Array | undefined {
+    const tenant = tenantOf(span.start);
+    // Subscription entries sort before their session's record, and some may belong to sessions that have ended.
+    const filters = new Map<number, number>();
+    let client: string | undefined;
+    let next: Uint8Array | undefined;
+    walkClients(reader, span, (key, at, value) => {
+      const clientId = clientOf(key, at);
+      if (clientId !== client && client !== undefined && budget.left <= 0) next = copyOf(key, 0, at - 1);
+      if (next !== undefined) return false;
+      if (clientId !== client) filters.clear();
+      client = clientId;
+      budget.left--;
+      if (key[at] === KIND.SESSION) {
+        const session = this.sessionOf(tenant, clientId, true, value);
+        add(byTenant, session, filters.get(session.instance) ?? 0);
+      } else if (key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.FILTER) {
+        const instance = readOrdered53(key, at + 1);
+        filters.set(instance, (filters.get(instance) ?? 0) + 1);
+      }
+      return true;
+    });
+    return next;
   }
+
+  private sessionOf(
+    tenant: string,
+    clientId: string,
+    isByClient: boolean,
+    record: Uint8Array,
+  ): SessionRecord {
+    const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
+    session.isByClient = isByClient;
+    return this.journal.restore(session);
+  }
+
+  private countFilters(session: SessionRecord, reader: KvReader): number {
+    const filters = copyOf(this.keys.data(session).u8(DATA.FILTER).view());
+    let count = 0;
+    reader.scan(filters, prefixEnd(filters), () => ++count > 0);
+    return count;
+  }
+}
+
+function add(byTenant: Map<string, Tally>, session: SessionRecord, subscriptions: number): void {
+  const tally = tallyIn(byTenant, session.tenant);
+  tally.sessions++;
+  if (session.holdsLetters) tally.letterSessions++;
+  if (session.isAttached) tally.attached++;
+  tally.subscriptions += subscriptions;
+  tally.messages += session.queueMessages;
+  tally.bytes += session.queueBytes;
+  tally.addUncounted(session, 1);
 }
 
 function tallyIn(byTenant: Map<string, Tally>, tenant: string): Tally {

@@ -1,6 +1,6 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
-import { localKey, ordered53, prefixEnd } from '../keys.js';
+import { localKey, ordered53, prefixEnd, readOrdered53 } from '../keys.js';
 import { type Boundary, entriesIn } from '../kv.js';
 
 const KIND_SEEN = 0x75;
@@ -27,6 +27,8 @@ export class SeenIds {
   private readonly service: number;
   private readonly rangeId: number;
   private readonly key = new ByteWriter(32);
+  /** No entry is older than this, so most ids need no search for old ones. */
+  private oldestMs = 0;
 
   constructor(service: number, rangeId: number) {
     this.service = service;
@@ -39,18 +41,27 @@ export class SeenIds {
 
   put(id: number, nowMs: number, note: Uint8Array, writer: KvWriter): void {
     if (this.get(id, writer) === undefined) {
-      this.forget(Math.max(0, nowMs - KNOWN_MS), writer);
+      if (this.oldestMs < nowMs - KNOWN_MS) this.forget(nowMs - KNOWN_MS, writer);
+      this.oldestMs = Math.min(this.oldestMs, nowMs);
       writer.put(ordered53(ordered53(this.begin(KIND_AGE), nowMs), id).view(), NO_BYTES);
     }
     writer.put(ordered53(this.begin(KIND_SEEN), id).view(), note);
   }
 
   private forget(beforeMs: number, writer: KvWriter): void {
-    const old = { start: this.begin(KIND_AGE).copy(), end: ordered53(this.key, beforeMs).copy() };
-    for (const [key] of entriesIn(writer, old, FORGOTTEN_MAX)) {
+    const ages = this.spanOf(KIND_AGE, this.rangeId);
+    this.oldestMs = Number.POSITIVE_INFINITY;
+    for (const [key] of entriesIn(writer, ages, FORGOTTEN_MAX)) {
+      this.oldestMs = readOrdered53(key, ages.start.length);
+      if (this.oldestMs >= beforeMs) return;
       writer.remove(key);
       writer.remove(this.keyOf(KIND_SEEN, key.subarray(-ID_BYTES)));
     }
+  }
+
+  /** Must be called when the stored entries have changed otherwise, as after a snapshot or a failed transaction. */
+  reset(): void {
+    this.oldestMs = 0;
   }
 
   /** Takes over the ids of a range that is merged into this one. `join` combines two notes about the same id. */
@@ -59,6 +70,7 @@ export class SeenIds {
     writer: KvWriter,
     join?: (own: Uint8Array, other: Uint8Array) => Uint8Array,
   ): void {
+    this.reset();
     for (const kind of [KIND_SEEN, KIND_AGE]) {
       const from = this.spanOf(kind, absorbed);
       for (const [absorbedKey, note] of entriesIn(writer, from)) {

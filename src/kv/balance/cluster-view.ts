@@ -88,6 +88,8 @@ export interface ReplicaStatus {
   readonly silent: readonly Silence[];
   /** The time at which the number of sessions last grew by a tenth. Only the replica's own store knows it. */
   readonly grewAtMs?: number;
+  /** The beginning of the present surge of commands (surge.ts). Only the replica's own store knows it. */
+  readonly surgeSinceMs?: number | undefined;
 }
 
 export const MEMBER = { VOTER: 0, LEARNER: 1 } as const;

@@ -10,6 +10,7 @@ import {
   type ReplicaStatus,
   type Silence,
 } from './cluster-view.js';
+import { SurgeMeter } from './surge.js';
 
 export interface StatusSources {
   loadOf(range: number): ReportedLoad;
@@ -27,6 +28,7 @@ interface Known {
   lagging: Map<ReplicaId, { readonly match: number; readonly sinceMs: number }> | undefined;
   /** The number of sessions at `status.grewAtMs`. It never falls, so a number that swings does not count as growth. */
   grownTo: number;
+  readonly surge: SurgeMeter;
   scan: number;
 }
 
@@ -89,6 +91,7 @@ export class OwnStatus {
     const known: Known = {
       descriptor,
       grownTo: load.sessions,
+      surge: previous?.surge ?? new SurgeMeter(),
       epochSinceMs,
       lagging: previous?.lagging,
       scan: 0,
@@ -128,7 +131,9 @@ export class OwnStatus {
     const catchingUp = replica.isCatchingUp;
     const load = this.loadOf(replica, nowMs);
     const silent = silentOf(known, replica, nowMs);
+    const surgeSinceMs = known.surge.update(load.writesPerSecond, nowMs);
     if (
+      status.surgeSinceMs === surgeSinceMs &&
       status.leads === leads &&
       status.term === term &&
       status.catchingUp === catchingUp &&
@@ -144,6 +149,7 @@ export class OwnStatus {
     known.status = {
       ...status,
       ...(hasGrown && { grewAtMs: nowMs }),
+      surgeSinceMs,
       replica: replica.id,
       leads,
       term,

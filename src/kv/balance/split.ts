@@ -18,6 +18,7 @@ import {
 } from './cluster-view.js';
 import type { Rules } from './rules.js';
 import { sharesOf } from './shares.js';
+import { afterSurgeMs } from './surge.js';
 
 /** spread.ts splits no range that has less than this fraction of a store's fair share. */
 export const SPREAD_SHARE_MIN = 0.5;
@@ -37,7 +38,9 @@ export const split: Balancer = {
       const excess = excessOf(input, replica);
       if (excess <= worstExcess || !canSplit(rules, statusOf(view, self)!, replica)) continue;
       // The load is averaged over a window, which must lie entirely after the last split or merge.
-      const atMs = replica.load.epochSinceMs + LOAD_WINDOW_MS;
+      const measuredMs = replica.load.epochSinceMs + LOAD_WINDOW_MS;
+      const atMs =
+        replica.load.bytes > rules.splitBytes ? measuredMs : Math.max(measuredMs, afterSurgeMs(replica));
       if (nowMs < atMs) {
         decision = sooner(decision, { kind: 'later', atMs });
         continue;

@@ -8,6 +8,7 @@ import { isGivenUp } from './replica-count.js';
 import { type Shares, sharesOf } from './shares.js';
 import { canSplit, SPREAD_SHARE_MIN, splitOf } from './split.js';
 import { LOAD_PUBLISH_MS } from './store-statuses.js';
+import { afterSurgeMs } from './surge.js';
 
 /** A store is overloaded above this multiple of its fair share. Four nodes with three replicas stay just below it. */
 const OVERLOAD = 1.35;
@@ -21,7 +22,7 @@ interface Step {
   readonly leader: number;
   readonly command: Command;
   /** The earliest time for the command. */
-  readonly atMs?: number;
+  readonly atMs: number;
 }
 
 /**
@@ -51,7 +52,7 @@ export const spread: Balancer = {
     );
     const step = bestMove(input, shares, free) ?? bestSplit(input, shares, free);
     if (step?.leader !== self) return NO_ACTION;
-    return step.atMs !== undefined && nowMs < step.atMs ? { kind: 'later', atMs: step.atMs } : step.command;
+    return nowMs < step.atMs ? { kind: 'later', atMs: step.atMs } : step.command;
   },
 };
 
@@ -74,7 +75,7 @@ function bestMove(
         const gain = before - (weighed(shares.ofStore(to)) + added) / fair;
         if (gain <= bestGain || !mayMove(view, replica.members, from, to)) continue;
         bestGain = gain;
-        best = { leader: status.store, command: moveOf(replica, from, to) };
+        best = { leader: status.store, command: moveOf(replica, from, to), atMs: afterSurgeMs(replica) };
       }
     }
   }
@@ -101,7 +102,8 @@ function bestSplit(input: BalancerInput, shares: Shares, ranges: readonly Leader
       .sort((one, other) => shareOf(other.replica) - shareOf(one.replica));
     if (largest === undefined || shareOf(largest.replica) < shares.fairMin * SPREAD_SHARE_MIN) continue;
     const { grewAtMs = Number.NEGATIVE_INFINITY } = largest.replica;
-    return { leader: largest.status.store, command: splitOf(largest.replica), atMs: grewAtMs + GROWN_MS };
+    const atMs = Math.max(grewAtMs + GROWN_MS, afterSurgeMs(largest.replica));
+    return { leader: largest.status.store, command: splitOf(largest.replica), atMs };
   }
   return undefined;
 }

@@ -18,7 +18,7 @@ import {
  * that a change costs only one entry. Silent followers are not published, because only the leader acts on them. Times
  * are whole milliseconds of the publisher's wall clock, which store-statuses.ts converts to the local clock.
  */
-export type PublishedReplica = Omit<ReplicaStatus, 'range' | 'silent' | 'grewAtMs'>;
+export type PublishedReplica = Omit<ReplicaStatus, 'range' | 'silent' | 'grewAtMs' | 'surgeSinceMs'>;
 
 /** The entry that describes a store itself. */
 export interface PublishedStore {

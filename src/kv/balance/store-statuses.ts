@@ -332,7 +332,7 @@ export class StoreStatuses {
   }
 
   private publishedOf(
-    { range: _range, silent: _silent, grewAtMs: _grewAtMs, ...rest }: ReplicaStatus,
+    { range: _range, silent: _silent, grewAtMs: _grewAtMs, surgeSinceMs: _surge, ...rest }: ReplicaStatus,
     nowMs: number,
   ): PublishedReplica {
     const epochSinceMs = Math.max(0, Math.round(this.clock.wallMs() - (nowMs - rest.load.epochSinceMs)));
@@ -372,7 +372,15 @@ function byId(one: StoreStatus, other: StoreStatus): number {
 
 /** Serialises the structural part of a status, which is everything except the load figures. */
 function formOf(replica: ReplicaStatus): string {
-  const { range: _range, silent: _silent, grewAtMs: _grewAtMs, load, boundary, ...rest } = replica;
+  const {
+    range: _range,
+    silent: _silent,
+    grewAtMs: _grewAtMs,
+    surgeSinceMs: _surge,
+    load,
+    boundary,
+    ...rest
+  } = replica;
   const keys = [boundary.start, boundary.end].map(key => Buffer.from(key).toString('latin1'));
   return JSON.stringify([rest, keys, load.epochSinceMs, load.splitKey.length > 0]);
 }

@@ -45,6 +45,8 @@ export interface PacketSink {
     /** Allocates at most `SPARE_BYTES_MAX` bytes in `bytes`, which it may replace, and returns their offset. */
     reserve(length: number): number;
   };
+  /** Is asked before each packet that has arrived in one piece. It returns true if it has stopped, to get the packet later. */
+  postpones?(buffer: Buffer, start: number, bodyStart: number, end: number): boolean;
   /** One PUBLISH; the view is reused and is valid during the call. */
   onPublish(publish: PublishView): void;
   /** PUBACK, PUBREC, PUBREL or PUBCOMP, by its packet type number; the reason code is 0 before MQTT 5. */
@@ -73,6 +75,14 @@ const PARTIAL_BYTES_FIRST = 16 * 1024; // @tiny 16 256
 const HEADER_BYTES_MAX = 5;
 /** All decoders of a thread share the buffers for partial packets. */
 const SPARE = new SpareBuffers();
+/** They also share one view, which a decoder keeps only while its sink is stopped. */
+let spareView: PublishView | null = null;
+
+function takeView(): PublishView {
+  const view = spareView ?? new PublishView();
+  spareView = null;
+  return view;
+}
 
 export class Decoder {
   /** The connection's protocol version, or 0 until a CONNECT was decoded. */
@@ -145,7 +155,10 @@ export class Decoder {
     }
     this.running = false;
     // A stopped sink may still be deciding on the last PUBLISH.
-    if (!sink.stopped) this.publish?.release();
+    if (sink.stopped || this.publish === null) return;
+    this.publish.release();
+    spareView = this.publish;
+    this.publish = null;
   }
 
   /** Gives up the input that has not been decoded. It begins with a packet, and is valid until the next decoding. */
@@ -178,14 +191,15 @@ export class Decoder {
   private decodeChunk(chunk: Buffer, start: number, end: number, sink: PacketSink): void {
     let at = start;
     if (this.partial !== null) at = this.completePartial(this.partial, chunk, at, end, sink);
-    at = this.decode(chunk, at, end, sink);
+    at = this.decode(chunk, at, end, sink, true);
     if (this.ended || at === end) return;
     if (!sink.stopped) {
       this.beginPartial(chunk, at, end);
       return;
     }
-    this.held ??= [];
-    this.held.unshift(compacted(chunk.subarray(at, end)));
+    const rest = compacted(chunk.subarray(at, end));
+    if (this.held === null) this.held = [rest];
+    else this.held.unshift(rest);
     this.heldBytes += end - at;
   }
 
@@ -239,7 +253,7 @@ export class Decoder {
     const end = start + this.partialTotal;
     this.partial = null;
     this.partialBytes = this.partialTotal = 0;
-    this.decode(buffer, start, end, sink);
+    this.decode(buffer, start, end, sink, false);
   }
 
   /**
@@ -257,7 +271,7 @@ export class Decoder {
    * Decodes the whole packets in [start, end), until the sink stops or a packet is refused. Returns the offset that it
    * reached.
    */
-  private decode(buffer: Buffer, start: number, end: number, sink: PacketSink): number {
+  private decode(buffer: Buffer, start: number, end: number, sink: PacketSink, mayPostpone: boolean): number {
     let at = start;
     while (at < end && !this.ended && !sink.stopped) {
       const packetEnd = this.readHeader(buffer, at, end, sink);
@@ -265,6 +279,7 @@ export class Decoder {
         this.partialTotal = packetEnd === 0 ? 0 : packetEnd - at;
         return at;
       }
+      if (mayPostpone && sink.postpones?.(buffer, at, this.bodyStart, packetEnd)) return at;
       this.packetBytes = packetEnd - at;
       const type = buffer[at]! >> 4;
       if (type === PUBLISH) {
@@ -322,7 +337,7 @@ export class Decoder {
   ): number {
     const { version } = this;
     assert(version !== 0, 'readHeader lets only CONNECT through before CONNECT');
-    this.publish ??= new PublishView();
+    this.publish ??= takeView();
     const violation = this.publish.read(version, buffer, packetStart, this.bodyStart, packetEnd);
     this.publish.burstLimit = Math.min(end, packetStart + this.limits.packetBytesMax);
     if (violation === null) sink.onPublish(this.publish);

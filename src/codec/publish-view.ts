@@ -65,6 +65,8 @@ export class PublishView {
   ): Violation | null {
     const headerByte = buffer[packetStart]!;
     const qos = (headerByte >> 1) & 3;
+    // Clients of all versions share a view, and a packet before MQTT 5 sets no properties.
+    if (version < this.version) this.clearProperties(NO_BYTES, 0, 0);
     this.buffer = buffer;
     this.version = version;
     this.packetStart = packetStart;
@@ -121,6 +123,17 @@ export class PublishView {
     this.propertiesStart = at;
     this.propertiesEnd = end;
     this.payloadStart = end;
+    this.clearProperties(buffer, at, end);
+    if (length > 0) {
+      const violation = this.readBlock(buffer, at, end);
+      if (violation !== null) return violation;
+      if (this.topicAliasAt >= 0 || this.messageExpiryAt >= 0) this.cutForwarded(buffer, at, end);
+    }
+    return this.topicStart === this.topicEnd && this.topicAlias === 0 ? NO_TOPIC_OR_ALIAS : null;
+  }
+
+  /** Resets the properties, and makes the block [start, end) the forwarded one. */
+  private clearProperties(buffer: Buffer, start: number, end: number): void {
     this.topicAlias = 0;
     this.topicAliasAt = -1;
     this.messageExpirySeconds = -1;
@@ -129,14 +142,8 @@ export class PublishView {
     this.responseTopicStart = 0;
     this.responseTopicEnd = 0;
     this.forwardedBuffer = buffer;
-    this.forwardedStart = at;
+    this.forwardedStart = start;
     this.forwardedEnd = end;
-    if (length > 0) {
-      const violation = this.readBlock(buffer, at, end);
-      if (violation !== null) return violation;
-      if (this.topicAliasAt >= 0 || this.messageExpiryAt >= 0) this.cutForwarded(buffer, at, end);
-    }
-    return this.topicStart === this.topicEnd && this.topicAlias === 0 ? NO_TOPIC_OR_ALIAS : null;
   }
 
   private readBlock(buffer: Buffer, start: number, end: number): Violation | null {

@@ -118,9 +118,11 @@ export class FrameDispatcher {
     const incarnation = this.caller.incarnationOf(peer);
     const done = () => this.caller.reply(peer, incarnation, callId, STATUS.OK);
     const connection = this.server.connections.get(id);
-    if (connection === undefined) return this.sessions.closing.whenGone(id, done);
-    this.sessions.closing.begin(id);
-    this.sessions.closing.whenGone(id, done);
+    const { closing } = this.sessions;
+    if (connection !== undefined) closing.begin(id);
+    closing.whenGone(id, done);
+    closing.hurry(id);
+    if (connection === undefined) return;
     if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
     this.router.counters.values[TAKEOVERS]! += 1;
     connection.takenOver();

@@ -77,6 +77,11 @@
  * QoS 0 messages are dropped and counted, and the others wait in the queue. Queues in memory share the node's budget
  * (delivery/queue-budget.ts) or, without one, have their own limits. Retained messages are fetched page by page.
  *
+ * **Work in progress.** A thread also bounds its requests to stores, and the sessions that open or end at once
+ * (thread/work-limits.ts). Beyond a bound, a packet that needs a store waits unread in its connection, a CONNECT waits
+ * before it claims its client id, and a closed connection waits with its will. A newer connection of the same client
+ * ends that last wait.
+ *
  * **Deliberate leniency.** MQTT 3.1 limits client ids to 23 bytes (its section 3.1). Here they may have
  * `clientIdBytesMax` in every version, because refusing such a client gains nothing. Bits that MQTT 3.1 calls unused in
  * fixed headers and connect flags are ignored, as it prescribes. A client that exceeds the broker's Receive Maximum is

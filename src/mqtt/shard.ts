@@ -38,6 +38,7 @@ import { Sessions } from './session/sessions.js';
 import { StandaloneIds } from './session/standalone-ids.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 import { Turns } from './thread/turns.js';
+import { WorkLimits } from './thread/work-limits.js';
 
 /**
  * One mqtt thread. It builds the parts (mqtt.ts), and passes the thread's events on to them. The thread calls an
@@ -76,11 +77,12 @@ export class Shard {
     const wallMs = () => turns.wallMs();
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);
+    const workLimits = new WorkLimits(links.shards.length, schedule);
     this.links = links;
     this.counters = counters;
     this.turns = turns;
     this.wire = remote === undefined ? options.wire : new JoinedWire(options.wire, remote);
-    this.caller = new Caller(this.wire, env.random.u32());
+    this.caller = new Caller(this.wire, env.random.u32(), workLimits.storeRequests);
     const { threadFilters, retainedPrefixes, stored, sharedUsage } = options;
     const router = new Router({
       links,
@@ -104,7 +106,8 @@ export class Shard {
     this.broker = new BrokerPublisher(dispatcher);
     this.slowMembers = new SlowMembers(router);
 
-    const io = ioOf(options, turns, outbox, drops, new Backpressure(this.wire, cluster?.egress ?? null));
+    const pressure = new Backpressure(this.wire, cluster?.egress ?? null);
+    const io = ioOf(options, { turns, outbox, drops, pressure, workLimits });
     const hooks = { observer: options.observer, intercept: options.intercept ?? null, monitor: null };
     const settings = { limits, features, topicLimits: io.topicLimits };
     const tenants = new ShardTenants(io, dispatcher, settings, keys, options.tenants);
@@ -149,9 +152,9 @@ export class Shard {
     const { caller, links } = this;
     const takeOver = (id: number) => {
       const connection = this.server.connections.get(id);
-      if (connection === undefined) return;
-      this.counters.values[TAKEOVERS]! += 1;
-      connection.takenOver();
+      if (connection !== undefined) this.counters.values[TAKEOVERS]! += 1;
+      connection?.takenOver();
+      this.sessions.closing.hurry(id);
     };
     return new StandaloneIds({
       presence,
@@ -208,6 +211,7 @@ export class Shard {
     const { turns } = this;
     turns.deliverGathered();
     turns.input.handleResumed();
+    this.io.workLimits.serve();
     this.standaloneIds?.turn();
     turns.input.handleResumed();
     this.sessions.inboxQueues.flushFinished();
@@ -231,6 +235,7 @@ export class Shard {
     this.cluster?.tick(nowMs);
     this.sessions.flusher.tick();
     this.io.pressure.tick();
+    this.io.workLimits.tick(nowMs);
     this.io.outbox.tick();
     this.socketGuard?.tick();
     this.io.pressure.inputPacer?.tick();
@@ -332,6 +337,7 @@ export class Shard {
     return (
       this.server.connections.size === 0 &&
       this.caller.waitingCount === this.sessions.flusher.abandonedCalls &&
+      !this.io.workLimits.endings.hasWaiters &&
       this.broker.pendingCount === 0 &&
       this.sessions.memoryQueues.moves.count === 0 &&
       this.sessions.willRights.pendingCount === 0
@@ -341,14 +347,24 @@ export class Shard {
 
 function ioOf(
   { env: { log }, limits, counters }: ShardOptions,
-  turns: Turns,
-  outbox: Outbox,
-  drops: Drops,
-  pressure: Backpressure,
+  parts: Pick<Io, 'turns' | 'outbox' | 'drops' | 'pressure' | 'workLimits'>,
 ): Io {
+  const { turns, outbox, drops, pressure, workLimits } = parts;
   const { topicLevelsMax: levelsMax, topicLevelBytesMax: levelBytesMax, topicBytesMax } = limits;
   const topicLimits = { levelsMax, levelBytesMax, topicBytesMax };
   const sender = new Sender(outbox, counters, drops, turns);
   const clientLog = new ClientLog(log, () => turns.monotonicMs());
-  return { turns, outbox, sender, pressure, limits, topicLimits, counters, drops, log, clientLog };
+  return {
+    turns,
+    outbox,
+    sender,
+    pressure,
+    workLimits,
+    limits,
+    topicLimits,
+    counters,
+    drops,
+    log,
+    clientLog,
+  };
 }

@@ -72,7 +72,7 @@ export interface ClientSocket {
   readonly arrivedBytes?: number | undefined;
   /**
    * Makes the transport check, after each `seconds` of silence, that the client is still there, and close if it is not.
-   * It is called every second while a client that is to be probed has been silent for that long.
+   * It is called several times in each such period while a client that is to be probed has been silent for that long.
    */
   probe?(seconds: number): void;
   /** Bytes accepted by `write` that the kernel has not taken yet. */
@@ -207,6 +207,8 @@ export type Slot = (typeof SLOT)[keyof typeof SLOT];
 export interface ConnectionSlots {
   /** True if this thread has clearly more of the listener's connections than the average thread. */
   readonly isAboveShare?: boolean;
+  /** True while so many CONNECTs wait in this thread that further connections should stay in the kernel. */
+  readonly isBusy?: boolean;
   /**
    * Returns whether the other threads can accept the listener's connections without this one. `utilization` is the
    * fraction of the `elapsedMs` since the last call in which this thread was busy.

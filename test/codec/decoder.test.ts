@@ -496,3 +496,15 @@ describe('a sink that stops', () => {
     expect(decoder.bufferedBytes).toBe(0);
   });
 });
+
+describe('the view that decoders share', () => {
+  it.each([3, 4] as const)("gives a packet of version %i none of another client's properties", version => {
+    const plain = packet(0x30, bytes("0001 'a' 'b'"));
+    const alone = decodeAll(version, plain);
+    decodeAll(5, packet(0x30, bytes("0001 'a' 0e 0101 0200000009 080001 'r' 230007 'b'")));
+    expect(decodeAll(version, plain)).toEqual(alone);
+    expect(alone).toMatchObject([
+      { forwarded: '', topicAlias: 0, messageExpirySeconds: -1, responseTopic: '' },
+    ]);
+  });
+});

@@ -13,6 +13,7 @@ import type { Extent } from '../output/extent.js';
 import type { Outbox } from '../output/outbox.js';
 import type { Policy } from '../policy/policy.js';
 import type { Turns } from '../thread/turns.js';
+import type { WorkLimits } from '../thread/work-limits.js';
 import type { Backpressure } from './backpressure.js';
 import type { ClientLog } from './client-log.js';
 import type { ConnectionSocket } from './connection-socket.js';
@@ -28,6 +29,7 @@ export interface Io {
   readonly outbox: Outbox;
   readonly sender: Sender;
   readonly pressure: Backpressure;
+  readonly workLimits: WorkLimits;
   readonly limits: NodeLimits;
   /** The node's bounds of a topic. A tenant may have lower ones. */
   readonly topicLimits: TopicLimits;
@@ -54,6 +56,8 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
   policy: Policy;
   /** True if a sender waits for this connection's output to drain. */
   starved = false;
+  /** True while the periodic checks skip the connection (connection-table.ts). */
+  isQuiet = false;
 
   constructor(io: Io, socket: ConnectionSocket, policy: Policy) {
     super();
@@ -63,6 +67,8 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
   }
 
   abstract onWritable(): void;
+  /** Ends `isQuiet`. */
+  abstract wake(): void;
 
   get turns(): Turns {
     return this.io.turns;
@@ -143,6 +149,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
 
   onBlocked(): void {
     this.blockedAtMs = this.turns.wallMs();
+    if (this.isQuiet) this.wake();
   }
 
   onDrain(): void {

@@ -3,7 +3,7 @@ import { renewedMap } from '../../base/renewed-map.js';
 import type { Connection, WillPolicy } from './connection.js';
 import type { ListenerAccess } from './listener-access.js';
 
-/** Each connection is checked once in this many ticks. */
+/** A connection is checked at most once in this many ticks. */
 export const TICKS_PER_ROUND = 10;
 /** The number of connections that are checked after one turn. It takes about as long as one message. */
 const SWEEP_SLICE = 32;
@@ -11,7 +11,8 @@ const SWEEP_SLICE = 32;
 /** Checks the connections of one part after the other. */
 export interface Sweeper<C> {
   beginPart(): void;
-  check(connection: C, nowMs: number): void;
+  /** Returns the time until which the connection needs no further check unless it becomes active, or 0. */
+  check(connection: C, nowMs: number): number;
 }
 
 /**
@@ -20,12 +21,17 @@ export interface Sweeper<C> {
  * The connections are divided into parts, and each tick finishes the checks of one part. Checking a connection misses
  * the CPU's caches, so a whole part of a large fleet takes a millisecond and would decide the tail latency. A thread
  * with traffic therefore checks the part ahead of its tick, in slices between turns.
+ *
+ * A quiet connection is skipped until its next deadline, or until input or output wakes it. The deadlines lie in arrays
+ * of their own, so skipping does not touch the connection.
  */
 export class ConnectionTable<C extends Connection = Connection> {
   private readonly counters: CounterBlock;
   private readonly sweeper: Sweeper<C>;
   /** A connection's part is its id modulo `TICKS_PER_ROUND`, and `Connection.index` is its position there. */
   private readonly parts = Array.from({ length: TICKS_PER_ROUND }, (): C[] => []);
+  /** For each position in a part, the monotonic time before which its connection is skipped. */
+  private readonly quietUntilMs = Array.from({ length: TICKS_PER_ROUND }, (): number[] => []);
   /** The same connections by id, oldest first. */
   private byId = new Map<number, C>();
   private lastId = 0;
@@ -59,6 +65,7 @@ export class ConnectionTable<C extends Connection = Connection> {
 
   add(connection: C): void {
     connection.index = this.parts[connection.id % TICKS_PER_ROUND]!.push(connection) - 1;
+    this.quietUntilMs[connection.id % TICKS_PER_ROUND]!.push(0);
     this.byId = renewedMap(this.byId, connection.id);
     this.byId.set(connection.id, connection);
     this.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! += 1;
@@ -66,13 +73,28 @@ export class ConnectionTable<C extends Connection = Connection> {
 
   remove(connection: C): void {
     const list = this.parts[connection.id % TICKS_PER_ROUND]!;
+    const quietUntilMs = this.quietUntilMs[connection.id % TICKS_PER_ROUND]!;
     const last = list.pop()!;
+    const lastUntilMs = quietUntilMs.pop()!;
+    connection.isQuiet = false;
     if (last !== connection) {
       list[connection.index] = last;
+      quietUntilMs[connection.index] = lastUntilMs;
       last.index = connection.index;
     }
     this.byId.delete(connection.id);
     this.counters.values[CONNECTIONS + TRANSPORT_INDEX[connection.socket.transport]]! -= 1;
+  }
+
+  /** Has a quiet connection checked in its next round. */
+  wake(connection: C): void {
+    connection.isQuiet = false;
+    this.quietUntilMs[connection.id % TICKS_PER_ROUND]![connection.index] = 0;
+  }
+
+  /** Has all connections checked in their next round, because a setting or a right has changed. */
+  wakeAll(): void {
+    for (const quietUntilMs of this.quietUntilMs) quietUntilMs.fill(0);
   }
 
   /** True if so many connections of the current part are unchecked that the next tick would be a noticeable pause. */
@@ -97,6 +119,7 @@ export class ConnectionTable<C extends Connection = Connection> {
 
   private sweep(countMax: number, nowMs: number): void {
     const list = this.parts[this.part]!;
+    const quietUntilMs = this.quietUntilMs[this.part]!;
     if (this.unswept < 0) {
       this.unswept = list.length;
       this.pendingInPart = 0;
@@ -106,10 +129,13 @@ export class ConnectionTable<C extends Connection = Connection> {
     this.unswept = Math.max(0, from - countMax);
     // The loop runs backwards, because closing a connection moves the last one into its position.
     for (let i = from - 1; i >= this.unswept; i--) {
-      const connection = list[i];
-      if (connection === undefined) continue;
-      this.sweeper.check(connection, nowMs);
+      if (i >= list.length || quietUntilMs[i]! > nowMs) continue;
+      const connection = list[i]!;
+      const untilMs = this.sweeper.check(connection, nowMs);
       this.pendingInPart += connection.unsentBytes;
+      if (connection.openSocket === null) continue;
+      connection.isQuiet = untilMs > nowMs;
+      quietUntilMs[connection.index] = untilMs;
     }
   }
 

@@ -26,6 +26,8 @@ export const PAUSE = {
   RATE: 64,
   REDECIDING: 128,
   MEMORY: 256,
+  /** The thread has reached its limit of requests to stores, and the client waits for its turn. */
+  TURN: 512,
 } as const;
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64; // @tiny 1 2
@@ -156,6 +158,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   onData(bytes: Buffer, start: number, end: number, mayEndTurn = false): void {
     if (this.openSocket === null) return;
+    if (this.isQuiet) this.wake();
     const reads = mayEndTurn ? this.turns.reads : undefined;
     const isShort = end - start < BURST_BYTES_MIN;
     if (isShort) reads?.begin();
@@ -217,7 +220,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   // -- pausing and resuming input ----------------------------------------------------------------------------
 
-  private pause(reason: number): void {
+  protected pause(reason: number): void {
     if (this.openSocket === null) return;
     if (this.pauseReasons === 0) {
       this.io.counters.values[READ_PAUSES]! += reason === PAUSE.CONNECTING ? 0 : 1;
@@ -306,8 +309,9 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
   }
 
-  get waitsOnlyForRate(): boolean {
-    return this.pauseReasons === PAUSE.RATE;
+  /** True if the client waits only for a rate or for its turn. Such a wait always ends, and must cost it nothing. */
+  get isOnlyThrottled(): boolean {
+    return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.TURN)) === 0;
   }
 
   /** True if reading is paused because the client does not read its output. */

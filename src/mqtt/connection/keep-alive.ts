@@ -11,15 +11,25 @@ export class KeepAlive {
   /** The `arrivedBytes` of the overdue connections, each with the time of the last input before it was read. */
   private readonly overdue = new WeakMap<Connection, { bytes: number; lastReceivedMs: number }>();
 
-  /** Must be called about once a second for a connection that has a session and is being read. */
+  /** Must be called about once a second from `dueMs` on, for a connection that has a session and is being read. */
   hasExpired(connection: Connection, nowMs: number, probeSeconds: number): boolean {
     const { silenceMsMax, socket } = connection;
     const silentMs = nowMs - connection.lastReceivedMs;
     const isIdle = probeSeconds > 0 && silentMs >= probeSeconds * 1000;
-    if (isIdle && (silenceMsMax === 0 || connection.access.probesAllClients)) socket.probe?.(probeSeconds);
+    if (isIdle && isProbed(connection)) socket.probe?.(probeSeconds);
     if (silenceMsMax === 0) return false;
     const isOverdue = silentMs > silenceMsMax / 1.5;
     return isOverdue && !this.mayBeReceiving(connection, nowMs) && silentMs > silenceMsMax;
+  }
+
+  /** Returns the time before which `hasExpired` need not be called. */
+  dueMs(connection: Connection, nowMs: number, probeSeconds: number): number {
+    const { silenceMsMax, lastReceivedMs } = connection;
+    const overdueMs = silenceMsMax === 0 ? Number.POSITIVE_INFINITY : lastReceivedMs + silenceMsMax / 1.5;
+    if (probeSeconds === 0 || !isProbed(connection)) return overdueMs;
+    const probeMs = 1000 * probeSeconds;
+    const idleMs = lastReceivedMs + probeMs;
+    return Math.min(overdueMs, nowMs < idleMs ? idleMs : nowMs + probeMs / 8);
   }
 
   /** Counts part of a TLS record or WebSocket message as activity. Only the second call in a silence can rule that out. */
@@ -33,4 +43,8 @@ export class KeepAlive {
     this.overdue.set(connection, { bytes, lastReceivedMs: connection.lastReceivedMs });
     return isFirst || hasGrown;
   }
+}
+
+function isProbed({ silenceMsMax, access }: Connection): boolean {
+  return silenceMsMax === 0 || access.probesAllClients;
 }

@@ -46,9 +46,12 @@ export class ListenerAccess {
     return this.last;
   }
 
-  refresh(): void {
+  /** Returns whether the rules or the users have changed. */
+  refresh(): boolean {
     const now = versionsOf(this.last.hooks);
-    if (now.rules !== this.last.rules || now.users !== this.last.users) this.last = now;
+    if (now.rules === this.last.rules && now.users === this.last.users) return false;
+    this.last = now;
+    return true;
   }
 }
 

@@ -1,4 +1,5 @@
 import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
+import type { WorkLimits } from '../thread/work-limits.js';
 import type { Admission } from './admission.js';
 
 /** The words that each thread has in a listener's memory. They fill a cache line. */
@@ -39,14 +40,16 @@ function sum(words: BigInt64Array, word: number): number {
 export class ListenerSlots implements ConnectionSlots {
   connectionsMax: number | undefined;
   private readonly node: Admission;
+  private readonly workLimits: WorkLimits | undefined;
   private readonly words: BigInt64Array;
   private readonly own: number;
   /** The words of the threads before this one, and their admitted connections at the last `isSpare`. */
   private readonly earlier: BigInt64Array;
   private earlierAdmitted: number;
 
-  constructor(node: Admission, memory: SharedArrayBuffer, thread: number) {
+  constructor(node: Admission, memory: SharedArrayBuffer, thread: number, workLimits?: WorkLimits) {
     this.node = node;
+    this.workLimits = workLimits;
     this.words = new BigInt64Array(memory);
     this.own = thread * WORDS;
     this.earlier = this.words.subarray(0, this.own);
@@ -57,6 +60,10 @@ export class ListenerSlots implements ConnectionSlots {
 
   get isAboveShare(): boolean {
     return this.words.length > WORDS && this.open > this.meanOpen * SHARE_MAX + SURPLUS_MAX;
+  }
+
+  get isBusy(): boolean {
+    return this.workLimits?.hasManyConnects === true;
   }
 
   isSpare(utilization: number, elapsedMs: number): boolean {

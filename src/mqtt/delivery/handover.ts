@@ -185,7 +185,7 @@ export function needsHandover({ subscriptions, connection }: QueueOwner, replace
     if (isStoredPart(old) !== isStoredPart(now)) (isStoredPart(now) ? storedNow : storedBefore).push(filter);
   }
   if (storedNow.length + storedBefore.length === 0) return false;
-  const liveNow = subscriptions.where(isLivePart);
+  const liveNow = subscriptions.qos0Count === 0 ? [] : subscriptions.where(isLivePart);
   const liveBefore = [...liveNow.filter(({ filter }) => !replaced.has(filter)), ...replaced.values()];
   return mayOverlap(storedNow, liveBefore.filter(isLivePart)) || mayOverlap(storedBefore, liveNow);
 }

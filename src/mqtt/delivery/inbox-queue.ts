@@ -31,7 +31,9 @@ const NAMED_MS = 1000;
 const LEFT_GROUPS_MAX = 256; // @tiny 1 2
 /** The number of packet ids. */
 const IDS = 65_535;
+/** All idle queues share these two lists, which stay empty. */
 const NO_SEQS: number[] = [];
+const NO_DELIVERIES: StoredDelivery[] = [];
 
 /**
  * The queue of a persistent session, which is its inbox in the store. A packet id is derived from the
@@ -54,7 +56,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private readonly all: InboxQueues;
   /** The sequence number of the last message that was queued when the connection began, or 0 if there was none. */
   readonly resumedSeq: number;
-  private waiting: StoredDelivery[] = [];
+  private waiting = NO_DELIVERIES;
   private head = 0;
   /** The live messages that retained ones may pass (held-messages.ts). */
   private overtaken: Fifo<StoredDelivery> | null = null;
@@ -82,7 +84,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   copyBalance: CopyBalance | null = null;
   private readonly creditMax: number;
   /** The sequence numbers of finished messages, which are reported to the inbox at the end of the turn. */
-  private finished: number[] = [];
+  private finished = NO_SEQS;
   /** The filters of the shared groups that the client has left, and the messages that are to be returned to them. */
   private left: { readonly filters: string[]; readonly seqs: number[] } | null = null;
 
@@ -171,11 +173,11 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     deleteSubscriptions(this, [filter], () => {});
   }
 
-  override detach(will: number, expirySeconds: number, done: () => void): void {
+  override detach(will: number, expirySeconds: number, closedMs: number, done: () => void): void {
     const { attachment, sentSeq, session } = this;
     const { caller } = session.router;
     const writer = caller.begin(OP.INBOX_DETACH, callback(done, done));
-    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: session.turns.wallMs(), will });
+    writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: closedMs, will });
     caller.send(this.store);
   }
 
@@ -226,7 +228,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.all.cache.hold(entry.message);
     this.waitingCredit += entry.credit;
     this.pushedSeq = seq;
-    this.waiting.push(new StoredDelivery(seq, entry));
+    const delivery = new StoredDelivery(seq, entry);
+    if (this.waiting === NO_DELIVERIES) this.waiting = [delivery];
+    else this.waiting.push(delivery);
   }
 
   /** Notes that the messages up to `seq` which have not arrived have expired or are gone. `onPushed` follows. */
@@ -265,6 +269,12 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private forget({ entry }: StoredDelivery): void {
     this.waitingCredit -= entry.credit;
     this.all.cache.release(entry.message);
+  }
+
+  override shrink(): void {
+    super.shrink();
+    if (this.waiting.length === 0) this.waiting = NO_DELIVERIES;
+    if (this.finished.length === 0) this.finished = NO_SEQS;
   }
 
   /** The unsent messages stay in the inbox. */
@@ -400,7 +410,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const delivery = this.overtaken!.shift()!;
     let at = this.head;
     while (at < waiting.length && waiting[at]!.seq < delivery.seq) at++;
-    waiting.splice(at, 0, delivery);
+    if (waiting === NO_DELIVERIES) this.waiting = [delivery];
+    else waiting.splice(at, 0, delivery);
     this.waitingCredit += delivery.entry.credit;
     this.pump();
   }
@@ -466,7 +477,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   private finish(id: number): void {
     if (this.finished.length === 0) this.all.reportLater(this);
-    this.finished.push(this.seqOf(id));
+    if (this.finished === NO_SEQS) this.finished = [this.seqOf(id)];
+    else this.finished.push(this.seqOf(id));
     this.release(id);
   }
 

@@ -87,6 +87,11 @@ export class InflightOut {
     this.inflightCount--;
   }
 
+  /** Frees the table if it is empty. */
+  shrink(): void {
+    if (this.inflightCount === 0) this.slots = NO_SLOTS;
+  }
+
   /** Doubles the table. Growth ends at 65,536 slots, where every id has a slot of its own. */
   private grow(): void {
     const { slots } = this;

@@ -9,6 +9,8 @@ const FEW_MAX = 8; // @tiny 1 2
 export class SubscriptionSet {
   private few: readonly Subscription[] = NONE;
   private many: Map<string, Subscription> | null = null;
+  /** The number of subscriptions with QoS 0. */
+  qos0Count = 0;
 
   get size(): number {
     return this.many === null ? this.few.length : this.many.size;
@@ -22,7 +24,8 @@ export class SubscriptionSet {
 
   /** Adds a subscription, replacing any that has the same filter. */
   set(subscription: Subscription): void {
-    const { filter } = subscription;
+    const { filter, qos } = subscription;
+    this.qos0Count += Number(qos === 0) - Number(this.get(filter)?.qos === 0);
     if (this.many !== null) {
       this.many.set(filter, subscription);
       return;
@@ -35,6 +38,7 @@ export class SubscriptionSet {
   }
 
   delete(filter: string): void {
+    if (this.get(filter)?.qos === 0) this.qos0Count--;
     if (this.many !== null) this.many.delete(filter);
     else this.few = this.few.filter(other => other.filter !== filter);
   }

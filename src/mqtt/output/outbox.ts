@@ -4,7 +4,7 @@
  * output for a blocked socket, goes through the connection's backlog (backlog.ts).
  *
  * A large broadcast takes seconds of system calls, so a turn writes only a budget of it, and the other backlogs wait in
- * a queue. Small output never waits there. Waiting must not cost a message: `hurry` exempts a connection that would
+ * a queue. Small output waits there only if the turn has output for very many connections. Waiting must not cost a message: `hurry` exempts a connection that would
  * otherwise overflow, which slows the thread's input down to the speed of its output.
  */
 import { Fifo } from '../../base/fifo.js';
@@ -28,6 +28,8 @@ const TURN_BYTES = 256 * 1024; // @tiny 256 4096
 const WRITE_BYTES = 2 * 1024; // @tiny 16 128
 /** A turn writes this much of new large output, and as much again of older backlogs. */
 const BUDGET_BYTES = 2 * 1024 * 1024; // @tiny 1024 16384
+/** A turn makes this many new writes of small output, and as many again of older backlogs. */
+const BUDGET_WRITES = 8192; // @tiny 1 16
 /** Connections with equal output share one copy of it, unless so many are behind that each would keep its own. */
 const COPYING_BACKLOGS_MAX = 128; // @tiny 0 1
 /** A closed connection may take this many ticks of 100 ms to write its backlog. */
@@ -42,6 +44,9 @@ export interface Writer {
   lastPatch: number;
   /** Null while the kernel has taken all earlier output. */
   backlog: Backlog | null;
+  /** True if `wake` must be called when the writer gets output. */
+  readonly isQuiet: boolean;
+  wake(): void;
   /** Called when the writer has got a backlog. */
   onBlocked(): void;
   /** True if a sender waits for the output to drain. */
@@ -77,6 +82,8 @@ export class Outbox {
   private joinedTail: Extent | null = null;
   private backlogCount = 0;
   private budgetBytes = BUDGET_BYTES;
+  /** The value of `writes` from which small output waits for a later turn. */
+  private writesMax = BUDGET_WRITES;
   /** The writers whose backlog waits for the budget of a later turn. */
   private readonly queued = new Fifo<Writer>();
   /** The writers whose `onWritable` is due. */
@@ -153,6 +160,7 @@ export class Outbox {
 
   private markDirty(writer: Writer): Extent {
     if (this.dirtyCount === 0) this.schedule();
+    if (writer.isQuiet) writer.wake();
     this.dirty[this.dirtyCount++] = writer;
     return this.root;
   }
@@ -163,6 +171,7 @@ export class Outbox {
   flush(): void {
     // Only output that multiplies the input ever waits.
     this.budgetBytes = BUDGET_BYTES + 2 * this.received.turnBytes;
+    this.writesMax = this.writes + BUDGET_WRITES;
     if (this.dirtyCount > 0) this.writeAll();
     if (this.queued.length > 0) this.writeQueued();
     const { writable } = this;
@@ -204,7 +213,7 @@ export class Outbox {
 
   /** Returns whether one copy of the output costs less than references to its parts. */
   private isSmall(socket: ClientSocket, { total, depth, shared }: Extent, lastPatch: number): boolean {
-    if (total <= SLICE_BYTES_MIN) return true;
+    if (total <= SLICE_BYTES_MIN) return this.writes < this.writesMax;
     if (total > COPIED_BYTES_MAX || total > (socket.sliceBytes ?? total)) return false;
     if (total <= WRITE_BYTES_MIN) return true;
     if (shared && this.backlogCount < COPYING_BACKLOGS_MAX) return true;
@@ -256,7 +265,8 @@ export class Outbox {
   private writeQueued(): void {
     const { queued } = this;
     this.budgetBytes = BUDGET_BYTES;
-    while (queued.length > 0 && this.budgetBytes > 0) {
+    this.writesMax = this.writes + BUDGET_WRITES;
+    while (queued.length > 0 && this.budgetBytes > 0 && this.writes < this.writesMax) {
       const writer = queued.shift()!;
       if (writer.backlog?.isQueued !== true) continue;
       writer.backlog.isQueued = false;
@@ -270,13 +280,19 @@ export class Outbox {
   private resume(writer: Writer, backlog: Backlog): void {
     while (!backlog.isStopped) {
       if (backlog.bytes === 0) return this.closeBacklog(writer, backlog);
-      if (this.budgetBytes <= 0 && backlog.bytes > WRITE_BYTES_MIN && !backlog.isDue) {
+      if (this.isOverBudget(backlog) && !backlog.isDue) {
         if (!backlog.isQueued) this.queued.push(writer);
         backlog.isQueued = backlog.hasWaited = true;
         return;
       }
       this.write(backlog);
     }
+  }
+
+  /** Medium output never waits, because each connection would keep its own copy of it. */
+  private isOverBudget({ bytes }: Backlog): boolean {
+    if (bytes <= SLICE_BYTES_MIN) return this.writes >= this.writesMax;
+    return this.budgetBytes <= 0 && bytes > WRITE_BYTES_MIN;
   }
 
   private write(backlog: Backlog): void {

@@ -2,6 +2,7 @@ import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { OP, type Op, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
+import type { WorkLimit } from '../thread/work-limit.js';
 import { CallTable } from './call-table.js';
 import { STORE_LOSS, type StoreLoss } from './store-loss.js';
 
@@ -33,11 +34,16 @@ interface Waiting {
   readonly peer: number;
   readonly op: Op;
   readonly call: Call;
+  /** The ticket of a request to a store, and otherwise 0. */
+  readonly ticket: number;
+  /** The number of a request that carries a message to a store, and otherwise 0. */
+  readonly message: number;
 }
 
-/** The calls that one use of `Caller.whenResponded` still waits for. */
+/** One use of `Caller.whenStored`, which still waits for `count` of the messages up to the number `last`. */
 interface Watch {
-  readonly calls: Set<Waiting>;
+  readonly last: number;
+  count: number;
   readonly done: () => void;
 }
 
@@ -47,6 +53,7 @@ export class Caller {
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
   private readonly waiting: CallTable<Waiting>;
+  private readonly storeRequests: WorkLimit | undefined;
   private readonly incarnations = new Map<number, number>();
   private lastId = 0;
   private call: Call | null = null;
@@ -55,12 +62,16 @@ export class Caller {
   /** Other nodes that were gone when they were called. */
   private unreached: number[] = [];
   private watches: readonly Watch[] = [];
+  /** The numbers of the messages that were sent to stores, and of those that have no reply yet. */
+  private sentMessages = 0;
+  private openMessages = 0;
 
   /**
    * `seed` makes the call ids differ from those of this thread's previous incarnation, whose replies may still arrive.
    */
-  constructor(wire: Wire, seed: number) {
+  constructor(wire: Wire, seed: number, storeRequests?: WorkLimit) {
     this.wire = wire;
+    this.storeRequests = storeRequests;
     this.waiting = new CallTable(seed);
   }
 
@@ -88,13 +99,29 @@ export class Caller {
   }
 
   send(peer: number): void {
-    const { call, writer } = this;
+    const { call, op, writer } = this;
     this.open = false;
     this.call = null;
-    if (call !== null) this.waiting.add({ id: this.lastId, peer, op: this.op, call });
+    if (call !== null) this.remember(peer, op, call);
     const isTaken = this.wire.send(peer, writer.bytes, 0, writer.length);
     // A local thread is replaced, and `peerLost` reports that. No such report follows for a node that is already gone.
     if (!isTaken && call !== null && isRemote(peer)) this.unreached.push(peer);
+  }
+
+  private remember(peer: number, op: Op, call: Call): void {
+    const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET;
+    // Attaching and detaching have limits of their own.
+    const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
+    const ticket = isLimited ? (this.storeRequests?.begin() ?? 0) : 0;
+    if (isMessage) this.openMessages++;
+    this.waiting.add({
+      id: this.lastId,
+      peer,
+      op,
+      call,
+      ticket,
+      message: isMessage ? ++this.sentMessages : 0,
+    });
   }
 
   /** Like `send`, but the frame becomes readable before this turn's frames to other threads. */
@@ -159,21 +186,29 @@ export class Caller {
     const id = reader.u32();
     const waiting = this.waiting.get(id);
     if (waiting?.peer !== peer) return; // The reply predates the peer's replacement.
-    this.waiting.delete(waiting);
+    const { watches } = this;
+    this.forget(waiting);
     waiting.call.onReply(reader.u8() as Status, reader);
-    if (this.watches.length > 0) this.unwatch(waiting);
+    if (watches.length > 0) this.unwatch(waiting, watches);
   }
 
-  /** Calls `done`, possibly at once, when the calls with these ops that are pending now have ended. */
-  whenResponded(ops: ReadonlySet<number>, done: () => void): void {
-    const calls = this.waiting.size === 0 ? [] : this.waiting.all().filter(({ op }) => ops.has(op));
-    if (calls.length === 0) done();
-    else this.watches = [...this.watches, { calls: new Set(calls), done }];
+  private forget(waiting: Waiting): void {
+    this.waiting.delete(waiting);
+    if (waiting.message !== 0) this.openMessages--;
+    if (waiting.ticket !== 0) this.storeRequests!.end(waiting.ticket);
   }
 
-  private unwatch(ended: Waiting): void {
-    for (const watch of this.watches) {
-      if (!watch.calls.delete(ended) || watch.calls.size > 0) continue;
+  /** Calls `done`, possibly at once, when the stores have answered the messages that are pending now. */
+  whenStored(done: () => void): void {
+    if (this.openMessages === 0) done();
+    else this.watches = [...this.watches, { last: this.sentMessages, count: this.openMessages, done }];
+  }
+
+  /** `watches` are those from before the call was forgotten, because later ones have not counted it. */
+  private unwatch({ message }: Waiting, watches: readonly Watch[]): void {
+    if (message === 0) return;
+    for (const watch of watches) {
+      if (message > watch.last || --watch.count > 0) continue;
       this.watches = this.watches.filter(other => other !== watch);
       watch.done();
     }
@@ -193,14 +228,15 @@ export class Caller {
   /** Fails only the calls that `isLost` selects, such as those that a living peer had passed on to a lost backend. */
   giveUp(peer: number, isLost: (op: Op, call: Call) => boolean, reason: StoreLoss): void {
     const lost: Waiting[] = [];
+    const { watches } = this;
     for (const waiting of this.waiting.all()) {
       if (waiting.peer !== peer || !isLost(waiting.op, waiting.call)) continue;
-      this.waiting.delete(waiting);
+      this.forget(waiting);
       lost.push(waiting);
     }
     for (const waiting of lost) {
       waiting.call.onLost(reason);
-      this.unwatch(waiting);
+      this.unwatch(waiting, watches);
     }
   }
 }

@@ -12,9 +12,6 @@ import type { Cluster } from './cluster.js';
 
 type Done = () => void;
 
-/** The requests that carry a message to a store. */
-const STORING: ReadonlySet<number> = new Set([OP.INBOX_INSERT, OP.RETAIN_SET]);
-
 /**
  * Waits until messages that were dispatched earlier have arrived. Each ring and link keeps its own order, but a message
  * on one can overtake a message on another. A flush sends SHARD_FLUSH behind the messages and waits for the replies, so
@@ -117,7 +114,7 @@ export class Flusher {
     const storeCalls = this.inserts.sentCount + this.retains.sentCount;
     if (storeCalls === this.flushedStoreCalls) return done();
     this.flushedStoreCalls = storeCalls;
-    this.router.caller.whenResponded(STORING, done);
+    this.router.caller.whenStored(done);
   }
 
   private flushNode(done: Done): void {

@@ -30,11 +30,19 @@ import type { Sessions } from '../session/sessions.js';
 import { Subscribing } from '../subscriptions/subscribe.js';
 import { subscribeAtOnce } from '../subscriptions/subscribe-at-once.js';
 import { Unsubscribing } from '../subscriptions/unsubscribe.js';
+import type { WorkWaiter } from '../thread/work-limit.js';
 import { Connect } from './connect.js';
-import { endSession, onDisconnect } from './disconnect.js';
+import { onDisconnect } from './disconnect.js';
 import { ReadAhead } from './read-ahead.js';
 import { reauthenticate } from './reauthentication.js';
 import type { Server } from './server.js';
+import { endSession } from './session-end.js';
+import { needsStore } from './store-packets.js';
+
+/** A paused connection reads ahead once its socket has not been read for this long. */
+const LONG_PAUSE_MS = 500;
+/** A client that only waits for its turn may stay unread for up to this long. */
+const TURN_PAUSE_MS_MAX = 15_000;
 
 const STRANGER: ClientName = { tenant: undefined, clientId: undefined, user: undefined };
 
@@ -63,7 +71,7 @@ const VIOLATION_BY_REASON = new Map<number, number>([
 ]);
 
 /** The protocol of one connection. It enforces that CONNECT comes first, and hands each packet to its handler. */
-export class ClientConnection extends Connection {
+export class ClientConnection extends Connection implements WorkWaiter {
   declare readAhead: ReadAhead | null;
   readonly server: Server;
   /** The handshake until CONNACK, and the session from then on. Both are null once the connection is closed. */
@@ -83,6 +91,10 @@ export class ClientConnection extends Connection {
     return this.sessions.hooks;
   }
 
+  wake(): void {
+    this.server.connections.wake(this);
+  }
+
   get identity(): Identity | null {
     return this.session === null ? null : this.session.identity;
   }
@@ -92,6 +104,29 @@ export class ClientConnection extends Connection {
   }
 
   // -- packets -----------------------------------------------------------------------------------------------
+
+  postpones(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
+    return this.io.workLimits.storeRequests.isReached && this.waitsForTurn(buffer, start, bodyStart, end);
+  }
+
+  /** A turn covers all input that has been read. Input that was read ahead has waited already. */
+  private waitsForTurn(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
+    const { session } = this;
+    const { storeRequests } = this.io.workLimits;
+    if (session === null || storeRequests.served === this || this.readAhead !== null) return false;
+    if (!storeRequests.isReachedWithout(session.pendingCount)) return false;
+    if (!needsStore(session, buffer, start, bodyStart, end)) return this.stopped;
+    session.published?.forgetLast();
+    this.pause(PAUSE.TURN);
+    // A fleet that has just connected subscribes, which must not delay the messages of its tenant.
+    storeRequests.wait(buffer[start]! >> 4 === PUBLISH ? session.tenant.name : session.tenant, this);
+    return true;
+  }
+
+  onTurn(): void {
+    this.resume(PAUSE.TURN);
+    this.turns.input.handleResumed();
+  }
 
   onPublish(view: PublishView): void {
     this.countReceived(PUBLISH);
@@ -160,6 +195,18 @@ export class ClientConnection extends Connection {
     this.fail(violation.reasonCode, violation.clause, violation.reason);
   }
 
+  /**
+   * Returns whether a paused client must be read on. A whole fleet may wait for its turn, so such a client stays unread
+   * for less than a quarter of its keep-alive, unless it owes acknowledgements. Its pings are then answered in time.
+   */
+  needsReadAhead(session: Session, silentMs: number): boolean {
+    if (this.readAhead !== null) return true;
+    if (!this.isPaused || silentMs <= LONG_PAUSE_MS) return false;
+    if (this.pauseReasons !== PAUSE.TURN || session.queue.inflightCount > 0) return true;
+    const keepAliveMs = this.silenceMsMax / 1.5 || Number.POSITIVE_INFINITY;
+    return silentMs > Math.min(TURN_PAUSE_MS_MAX, keepAliveMs / 4 - 1000);
+  }
+
   /** Reads ahead for a client whose socket has been paused for a while. Call it about once a second. */
   checkPause(session: Session, nowMs: number): void {
     // The pacer's turns never stop, and reading ahead would take the memory that it protects.
@@ -222,7 +269,7 @@ export class ClientConnection extends Connection {
     this.io.outbox.discard(this);
     if (this.openSocket === null) return;
     // A failed write reports the close of a socket that is not being read.
-    if (this.waitsOnlyForRate && this.decoder.holds)
+    if (this.isOnlyThrottled && this.decoder.holds)
       this.readAhead ??= new ReadAhead(this.session!, this.decoder);
     if (this.readAhead !== null) return this.readAhead.onClose(cause);
     this.server.disconnects.closed(this, cause);

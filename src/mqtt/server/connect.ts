@@ -74,6 +74,11 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     return { tenant: accepted?.tenant, clientId, user: accepted?.user ?? packet?.userName ?? undefined };
   }
 
+  /** True while the handshake waits for a password check or for its turn. */
+  get isQueued(): boolean {
+    return this.waiter.cancel !== undefined || this.opener?.waitsForTurn === true;
+  }
+
   get authMethod(): string | null {
     return this.packet!.authenticationMethod;
   }
@@ -104,14 +109,19 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       );
     if (server.redirectReason > 0)
       return this.refuse(server.redirectReason, 'this node takes no new clients now');
-    if (io.pressure.memoryPressure === PRESSURE.NO_CONNECTIONS && this.isScreened)
-      return this.refuse(REASON.quotaExceeded, 'this node is short of memory');
+    if (this.refuseIfShortOfMemory()) return;
     if (!server.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     this.connectedMs = turns.wallMs();
     const unreadMs = this.isScreened ? (sessions.cluster?.fence.unreadMs() ?? 0) : 0;
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
+  }
+
+  refuseIfShortOfMemory(): boolean {
+    const isShort = this.connection.io.pressure.memoryPressure === PRESSURE.NO_CONNECTIONS && this.isScreened;
+    if (isShort) this.refuse(REASON.quotaExceeded, 'this node is short of memory');
+    return isShort;
   }
 
   /**

@@ -4,7 +4,7 @@
  * are kept in order until the pause ends.
  *
  * A client is *stalled* while it needs the socket to be read on, for its acknowledgements or its keep-alive. A wait for a
- * rate always ends, so it stalls no client.
+ * rate or for its turn always ends, so it stalls no client.
  *
  * | the kept packets | usually | while the client is stalled |
  * | --- | --- | --- |
@@ -162,7 +162,7 @@ export class ReadAhead {
   /** Call it about once a second. */
   check(nowMs: number): void {
     const { connection } = this;
-    if (connection.waitsOnlyForRate) this.advancedMs = this.caughtUpMs = nowMs;
+    if (connection.isOnlyThrottled) this.advancedMs = this.caughtUpMs = nowMs;
     else if (this.isReading && !this.isStalled) this.caughtUpMs = nowMs;
     const wasStalled = this.isStalled;
     this.isStalled = this.mustReadOn(nowMs);
@@ -176,7 +176,7 @@ export class ReadAhead {
 
   private mustReadOn(nowMs: number): boolean {
     const { connection, session } = this;
-    if (!connection.stopped || connection.waitsOnlyForRate) return false;
+    if (!connection.stopped || connection.isOnlyThrottled) return false;
     if (this.hasLeft || connection.socket.holdsClose) return false;
     const behindMs = nowMs - this.caughtUpMs;
     // A transport that cannot stop reading disconnects the client when it is full.
@@ -210,7 +210,7 @@ export class ReadAhead {
     const waitedMs = nowMs - this.advancedMs;
     // Connections without a socket take no slot of their listener, so only the memory bounds their number.
     if (session.io.pressure.memoryPressure >= PRESSURE.NO_BUFFERING) this.endConnection();
-    else if (connection.waitsOnlyForRate) {
+    else if (connection.isOnlyThrottled) {
       if (this.head === this.scanned || this.buffer[this.head]! >> 4 === DISCONNECT) this.endConnection();
     } else if (session.dispatcher.gates.holds(session)) {
       if (waitedMs >= GATE_WAIT_MS) session.skipGates();
@@ -311,7 +311,6 @@ export class ReadAhead {
 
   /** Reads a PUBLISH into `VIEW`, and returns whether it is valid. */
   private read(start: number, end: number): boolean {
-    VIEW.topicAlias = 0;
     return (
       VIEW.read(this.connection.version, this.buffer, start, bodyStartOf(this.buffer, start), end) === null
     );

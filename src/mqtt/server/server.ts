@@ -17,9 +17,10 @@ import { ClientConnection } from './client-connection.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
-
-/** A paused connection reads ahead once its socket has not been read for this long. */
-const LONG_PAUSE_MS = 500;
+/** A session frees its reusable memory after this silence. */
+const SHRINK_AFTER_MS = 5000;
+/** A quiet connection is checked at least this often, so that a login expires even if the wall clock has jumped. */
+const QUIET_MS_MAX = 60_000;
 
 export interface ServerOptions {
   readonly env: Env;
@@ -47,6 +48,7 @@ export class Server implements Sweeper<ClientConnection> {
   private readonly listeners = new Set<ListenerAccess>();
   private readonly keepAlive = new KeepAlive();
   private checksBans = false;
+  private tenantsVersion = 0;
 
   constructor(options: ServerOptions, sessions: Sessions, records: LoginRecords) {
     this.serverReference = options.serverReference;
@@ -76,6 +78,7 @@ export class Server implements Sweeper<ClientConnection> {
   replaceHooks(access: ListenerAccess, hooks: Access): void {
     if (access.versions.hooks === hooks) return;
     access.use(hooks);
+    this.connections.wakeAll();
     this.turns.beginTurn();
     for (const { session } of this.connections.of(access))
       if (session !== null && !session.ended) recheck(session, access.versions);
@@ -123,16 +126,39 @@ export class Server implements Sweeper<ClientConnection> {
 
   /** Checks a tenth of the connections, and returns the number of that part. */
   tick(nowMs: number): number {
-    for (const access of this.listeners) access.refresh();
+    for (const access of this.listeners) if (access.refresh()) this.connections.wakeAll();
     return this.connections.finishPart(nowMs);
   }
 
   beginPart(): void {
+    const { version } = this.sessions.tenants;
     this.checksBans = this.records.bans.takeSweep();
+    if (this.checksBans || version !== this.tenantsVersion) this.connections.wakeAll();
+    this.tenantsVersion = version;
   }
 
-  /** Checks a connection's time-outs and permissions. */
-  check(connection: ClientConnection, nowMs: number): void {
+  check(connection: ClientConnection, nowMs: number): number {
+    this.checkTimeoutsAndRights(connection, nowMs);
+    const { session } = connection;
+    if (
+      session === null ||
+      connection.stopped ||
+      connection.readAhead !== null ||
+      connection.backlog !== null
+    )
+      return 0;
+    if (session.pendingCount > 0 || session.retainedFeed !== null) return 0;
+    const shrinksAtMs = connection.lastReceivedMs + SHRINK_AFTER_MS;
+    if (nowMs >= shrinksAtMs) session.shrink();
+    const expiresAtMs = session.identity.grant?.expiresAtMs ?? Number.POSITIVE_INFINITY;
+    return Math.min(
+      nowMs < shrinksAtMs ? shrinksAtMs : nowMs + QUIET_MS_MAX,
+      nowMs + expiresAtMs - this.turns.wallMs(),
+      this.keepAlive.dueMs(connection, nowMs, this.io.limits.idleProbeSeconds),
+    );
+  }
+
+  private checkTimeoutsAndRights(connection: ClientConnection, nowMs: number): void {
     const { limits } = this.io;
     const { tenants } = this.sessions;
     if (this.checksBans && this.closeIfBanned(connection)) return;
@@ -144,12 +170,12 @@ export class Server implements Sweeper<ClientConnection> {
     const { versions } = connection.access;
     if (session !== null && session.authVersions !== versions) recheck(session, versions);
     if (session === null) {
-      const isQueued = connection.connect?.waiter.cancel !== undefined;
+      const isQueued = connection.connect?.isQueued === true;
       if (connection.stopped && (isQueued || silentMs > SLOW_CONNECT_MS)) connection.watchForClose();
-      // The wait for a password check does not count against the client.
+      // The wait for a password check or for its turn does not count against the client.
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
-    } else if (connection.readAhead !== null || (connection.isPaused && silentMs > LONG_PAUSE_MS))
+    } else if (connection.needsReadAhead(session, silentMs))
       this.turns.input.handle(connection, () => connection.checkPause(session, nowMs));
     else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
       connection.onKeepAliveTimeout();

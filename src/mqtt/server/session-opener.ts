@@ -1,3 +1,4 @@
+import type { DueWill } from '../../auth/saved-login.js';
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
@@ -35,12 +36,14 @@ import { interceptWill, Stopped } from '../session/intercept.js';
 import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
 import type { Sessions } from '../session/sessions.js';
-import { type Will, willToStoredMessage } from '../session/will.js';
+import { Will } from '../session/will.js';
 import { attach, drop } from '../subscriptions/attach.js';
 import { restrict } from '../subscriptions/recheck.js';
 import { addShardRoute } from '../subscriptions/subscription-change.js';
 import { delayOf } from '../tenants/delayed-publish.js';
-import { clampExpiry, endSession } from './disconnect.js';
+import type { WorkWaiter } from '../thread/work-limit.js';
+import { clampExpiry } from './disconnect.js';
+import { endSession } from './session-end.js';
 
 interface RestoredSubscription extends StoredSubscription {
   readonly parsed: Filter;
@@ -56,6 +59,8 @@ export interface OpeningHandshake {
   /** Takes the session when its routes are in effect. `pendingPubrels` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
   refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
+  /** Returns whether it has refused the client. */
+  refuseIfShortOfMemory(): boolean;
 }
 
 /**
@@ -63,7 +68,8 @@ export interface OpeningHandshake {
  * any shard), attaches the stored session, and adds the routes of the stored subscriptions. Each step starts the next
  * unless the connection has ended. The object is garbage after CONNACK.
  */
-export class SessionOpener implements Claimant {
+export class SessionOpener implements Claimant, WorkWaiter {
+  waitsForTurn = false;
   private readonly sessions: Sessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
@@ -74,8 +80,8 @@ export class SessionOpener implements Claimant {
   private will: Will | null = null;
   /** True once the claim on the client id has been sent. */
   private claimed = false;
-  /** True while a step awaits the reply of another thread. */
-  private isAwaitingReply = false;
+  /** The ticket of the limit of openings while a step awaits the reply of another thread, and otherwise 0. */
+  private ticket = 0;
   /** The tenant's persistent sessions as they were reported when INBOX_ATTACH was sent. */
   private sessionsBefore = 0;
   /** The subscriptions that were restored from the stored session. */
@@ -96,9 +102,9 @@ export class SessionOpener implements Claimant {
 
   /** Begins with the check that the client may publish its will. */
   open(): void {
-    if (this.packet.will === null) return this.claimId();
+    if (this.packet.will === null) return this.claimInTurn();
     this.whenWillIsAllowed(() =>
-      this.sessions.hooks.intercept === null ? this.claimId() : this.interceptWill(),
+      this.sessions.hooks.intercept === null ? this.claimInTurn() : this.interceptWill(),
     );
   }
 
@@ -114,8 +120,8 @@ export class SessionOpener implements Claimant {
         will.detail,
       );
     this.packet = { ...packet, will };
-    if (will.topic === packet.will!.topic) this.claimId();
-    else this.whenWillIsAllowed(() => this.claimId());
+    if (will.topic === packet.will!.topic) this.claimInTurn();
+    else this.whenWillIsAllowed(() => this.claimInTurn());
   }
 
   private whenWillIsAllowed(proceed: () => void): void {
@@ -157,11 +163,36 @@ export class SessionOpener implements Claimant {
     return decide(connection, identity, 'publish', topic, qos, retain);
   }
 
+  private claimInTurn(): void {
+    const { openings } = this.sessions.io.workLimits;
+    if (this.handshake.isOver) return;
+    if (!openings.isReached || !this.needsStore) return this.claimId();
+    this.waitsForTurn = true;
+    // A client that has given up must not take over its own next connection.
+    this.connection.watchForClose();
+    openings.wait(this.identity.tenant, this);
+  }
+
+  onTurn(): void {
+    this.waitsForTurn = false;
+    if (!this.handshake.isOver && !this.handshake.refuseIfShortOfMemory()) this.claimId();
+  }
+
+  private get needsStore(): boolean {
+    return this.expirySeconds > 0 || this.sessions.stored?.mayHave(this.identity.clientId) !== false;
+  }
+
   private claimId(): void {
     const { sessions } = this;
-    if (this.handshake.isOver) return;
-    this.claimed = this.isAwaitingReply = true;
+    this.claimed = true;
+    this.ticket = sessions.io.workLimits.openings.begin();
     sessions.clientIds.claim(this.ownership, this);
+  }
+
+  /** Notes that no reply is awaited any more. */
+  private endRequests(): void {
+    if (this.ticket !== 0) this.sessions.io.workLimits.openings.end(this.ticket);
+    this.ticket = 0;
   }
 
   onClaimed(isGranted: boolean): void {
@@ -170,7 +201,7 @@ export class SessionOpener implements Claimant {
   }
 
   onClaimLost(): void {
-    this.isAwaitingReply = false;
+    this.endRequests();
     this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
   }
 
@@ -178,18 +209,18 @@ export class SessionOpener implements Claimant {
   writeWill(writer: ByteWriter): void {
     const { will } = this.packet;
     if (will === null || this.expirySeconds > 0) return;
-    writeMessage(writer, willToStoredMessage(will));
+    writeMessage(writer, new Will(will).toStoredMessage());
     this.writeOrigin(writer, will);
   }
 
-  private writeOrigin(writer: ByteWriter, will: Will): void {
+  private writeOrigin(writer: ByteWriter, will: DueWill): void {
     writeWillOrigin(writer, this.sessions.willRights.originOf(this.connection, this.identity, will));
     if (this.stamp !== null) writeConnectionStamp(writer, this.stamp);
   }
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */
   private onSuperseded(): void {
-    this.isAwaitingReply = false;
+    this.endRequests();
     if (this.handshake.isOver) this.releaseClaim();
     else this.connection.takenOver();
   }
@@ -212,7 +243,7 @@ export class SessionOpener implements Claimant {
     if (this.handshake.isOver) return this.releaseClaim();
     // The claim has ended any older connection of the client, which therefore does not count against the quota.
     if (!sessions.tenants.admit(connection, sessions.tenants.accountOf(identity.tenant))) {
-      this.isAwaitingReply = false;
+      this.endRequests();
       return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
     }
     const store = sessions.router.stores.forClient(
@@ -221,8 +252,7 @@ export class SessionOpener implements Claimant {
     );
     const { will, cleanStart } = packet;
     const expiry = this.expirySeconds;
-    if (expiry === 0 && sessions.stored?.mayHave(identity.clientId) === false)
-      return this.onAttached(store, NOT_ATTACHED);
+    if (!this.needsStore) return this.onAttached(store, NOT_ATTACHED);
     const call = callback(
       (status, body) => {
         if (status === STATUS.OK) this.onAttached(store, readAttachReply(body));
@@ -233,7 +263,7 @@ export class SessionOpener implements Claimant {
     );
     // The inbox needs the will only if the session may outlive this thread.
     const hasWill = will !== null && expiry > 0;
-    if (hasWill) this.will = { ...will, deduplicationId: sessions.dispatcher.deduplicationIds.next() };
+    if (hasWill) this.will = new Will(will, sessions.dispatcher.deduplicationIds.next());
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
     const nowMs = this.stamp?.connectedMs ?? sessions.turns.wallMs();
     const writer = sessions.router.caller.begin(OP.INBOX_ATTACH, call);
@@ -246,7 +276,7 @@ export class SessionOpener implements Claimant {
       hasWill,
     });
     if (hasWill) {
-      writeWill(writer, will.delaySeconds, willToStoredMessage(this.will!));
+      writeWill(writer, will.delaySeconds, this.will!.toStoredMessage());
       this.writeOrigin(writer, will);
     }
     sessions.router.caller.send(store);
@@ -264,7 +294,7 @@ export class SessionOpener implements Claimant {
   /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */
   private onStoreLost(reason: string): void {
     if (this.handshake.isOver) return this.releaseClaim();
-    this.isAwaitingReply = false;
+    this.endRequests();
     this.handshake.refuse(REASON.serverUnavailable, reason);
   }
 
@@ -284,7 +314,7 @@ export class SessionOpener implements Claimant {
     const inbox = attachment === 0 ? null : { store, reply: attached };
     const session = new Kind(sessions, connection, tenant, identity, packet.receiveMax, inbox);
     session.expirySeconds = this.expirySeconds;
-    session.will = this.will ?? packet.will;
+    session.will = this.will ?? (packet.will && new Will(packet.will));
     session.stamp = this.stamp;
     session.authMethod = packet.authenticationMethod;
     session.isRemoteBridge = packet.isRemoteBridge;
@@ -302,7 +332,7 @@ export class SessionOpener implements Claimant {
     }
     if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
     if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) session.queue.storeLimits();
-    this.isAwaitingReply = false;
+    this.endRequests();
     this.session = session;
     if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & OPTION.QOS }));
@@ -367,6 +397,7 @@ export class SessionOpener implements Claimant {
   }
 
   private releaseClaim(): void {
+    this.endRequests();
     this.sessions.releaseClientId(this.ownership);
   }
 
@@ -380,7 +411,7 @@ export class SessionOpener implements Claimant {
       endSession(session, 'drop-will');
     } else if (this.claimed) {
       sessions.closing.begin(id);
-      if (!this.isAwaitingReply) this.releaseClaim();
+      if (this.ticket === 0) this.releaseClaim();
     }
   }
 }

@@ -23,6 +23,8 @@ export class PublishedTopics {
   private readonly session: Publishing;
   private incomingAliases: (Topic | undefined)[] | null = null;
   private lastTopic: Topic | null = null;
+  /** A single message leaves no topic behind, because that would take half a kilobyte for each device of a fleet. */
+  private isBusy = false;
 
   constructor(session: Publishing) {
     this.session = session;
@@ -42,7 +44,8 @@ export class PublishedTopics {
     if (topic === null || !isNameOf(topic, this.session.connection.memory, buffer, topicStart, topicEnd)) {
       topic = this.lookUp(buffer, topicStart, topicEnd);
       if (topic === null) return null;
-      this.lastTopic = topic;
+      if (this.isBusy) this.lastTopic = topic;
+      this.isBusy = true;
     }
     if (topicAlias !== 0) {
       if (topicAlias > this.session.connection.policy.limits.topicAliasMax) {
@@ -56,9 +59,10 @@ export class PublishedTopics {
     return topic;
   }
 
-  /** Has the next topic checked against the limits, even if it is the same as the last. */
+  /** Frees the last topic, so that the next one is checked against the limits even if it is the same. */
   forgetLast(): void {
     this.lastTopic = null;
+    this.isBusy = false;
   }
 
   /** Drops all topics. Those of an ended session would keep other ended sessions in memory, and they further ones. */

@@ -90,6 +90,8 @@ export class Session extends Publisher implements OrderedSession {
   mayHaveOrphans = false;
   /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
+  /** The ticket of the limit of store requests while a message waits for its receivers, and otherwise 0. */
+  private ticket = 0;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
@@ -148,10 +150,17 @@ export class Session extends Publisher implements OrderedSession {
     if (!haveSameQueueLimits(before, policy)) this.queue.storeLimits();
   }
 
+  /** Frees the memory that only speeds up further messages. */
+  shrink(): void {
+    this.published?.forgetLast();
+    this.queue.shrink();
+  }
+
   // -- messages from the client ------------------------------------------------------------------------------
 
   /** Queues a step in order with the client's messages. */
   onControl(step: OrderedStep): void {
+    if (this.connection.isQuiet) this.connection.wake();
     if (this.connection.policy.rules.ordersOutput) (this.outputOrder ??= new OutputOrder(this)).add(step);
     this.submitStep(step);
     this.outputOrder?.watch();
@@ -284,12 +293,17 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   protected override onKept(publication: Publication): void {
+    // A message that waits for its receivers has made no request yet, but counts as one.
+    if (this.ticket === 0 && publication.qos > 0 && publication.waits === 0)
+      this.ticket = this.io.workLimits.storeRequests.begin();
     // The will has no packet id from the client.
     if (publication.qos === 2 && !publication.kind.isWill) this.inflightIn!.wait(publication.packetId);
   }
 
   protected override onPendingDecreased(): void {
-    const { limits } = this.io;
+    const { limits, workLimits } = this.io;
+    if (this.ticket !== 0) workLimits.storeRequests.end(this.ticket);
+    this.ticket = 0;
     if (
       this.pendingCount * 2 <= limits.pendingPublishMax &&
       this.pendingBytes * 2 <= limits.pendingPublishBytesMax

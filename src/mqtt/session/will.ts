@@ -1,32 +1,63 @@
+import { NO_BYTES } from '../../base/bytes.js';
 import type { WillMessage } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
 import { setWillId } from '../../contract/will.js';
 import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 
-export interface Will extends WillMessage {
-  /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). */
-  readonly deduplicationId?: number;
+/**
+ * The will of a connected client. It keeps its bytes as Latin-1 text, because a small Buffer takes 100 bytes more, and
+ * keeps the whole pool from which it was cut alive.
+ */
+export class Will {
+  readonly topic: string;
+  readonly qos: WillMessage['qos'];
+  readonly retain: boolean;
+  readonly delaySeconds: number;
+  /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). It is 0 for any other. */
+  private readonly deduplicationId: number;
+  private readonly expirySeconds: number;
+  private readonly payload: string;
+  private readonly properties: string;
+
+  constructor(message: WillMessage, deduplicationId = 0) {
+    this.topic = message.topic;
+    this.qos = message.qos;
+    this.retain = message.retain;
+    this.delaySeconds = message.delaySeconds;
+    this.deduplicationId = deduplicationId;
+    this.expirySeconds = message.messageExpirySeconds;
+    this.payload = textOf(message.payload);
+    this.properties = textOf(message.forwardedProperties);
+  }
+
+  /** Builds the publication that the will becomes when it is due. */
+  toPublication(nowMs: number): Publication {
+    const publication = new Publication();
+    publication.kind = this.deduplicationId === 0 ? KIND.WILL : KIND.STORED_WILL;
+    publication.deduplicationId = this.deduplicationId;
+    publication.topicBytes = Buffer.from(this.topic, 'utf8');
+    publication.qos = this.qos;
+    publication.retain = this.retain;
+    publication.publishedAtMs = nowMs;
+    publication.expirySeconds = this.expirySeconds;
+    publication.buffer = bytesOf(this.payload);
+    publication.payloadEnd = this.payload.length;
+    publication.properties = bytesOf(this.properties);
+    publication.propertiesEnd = this.properties.length;
+    return publication;
+  }
+
+  /** Builds the message that the inbox or another node keeps until the will is due. */
+  toStoredMessage(): Message {
+    return setWillId(this.toPublication(0).toMessage(new Message()), this.deduplicationId);
+  }
 }
 
-/** Builds the publication that a will becomes when it is due. */
-export function willToPublication(will: Will, nowMs: number): Publication {
-  const publication = new Publication();
-  publication.kind = will.deduplicationId === undefined ? KIND.WILL : KIND.STORED_WILL;
-  publication.deduplicationId = will.deduplicationId ?? 0;
-  publication.topicBytes = Buffer.from(will.topic, 'utf8');
-  publication.qos = will.qos;
-  publication.retain = will.retain;
-  publication.publishedAtMs = nowMs;
-  publication.expirySeconds = will.messageExpirySeconds;
-  publication.buffer = will.payload;
-  publication.payloadEnd = will.payload.length;
-  publication.properties = will.forwardedProperties;
-  publication.propertiesEnd = will.forwardedProperties.length;
-  return publication;
+function textOf(bytes: Buffer): string {
+  return bytes.length === 0 ? '' : bytes.toString('latin1');
 }
 
-/** Builds the message that the inbox or another node keeps until the will is due. */
-export function willToStoredMessage(will: Will): Message {
-  return setWillId(willToPublication(will, 0).toMessage(new Message()), will.deduplicationId ?? 0);
+function bytesOf(text: string): Buffer {
+  return text === '' ? NO_BYTES : Buffer.from(text, 'latin1');
 }

@@ -69,6 +69,8 @@ export const REDIRECTED = 'another server is to serve this client';
 export class ShardTenants implements AccountOwner {
   /** The policy of connections before their login, and of tenants without settings. */
   nodePolicy: Policy;
+  /** Rises whenever `sweep` may have something to apply to a connection that has had no traffic. */
+  version = 0;
   readonly active = new Set<TenantAccount>();
   readonly tables: AdmissionTables;
   readonly dispatcher: Dispatcher;
@@ -180,14 +182,20 @@ export class ShardTenants implements AccountOwner {
   }
 
   private refresh(account: TenantAccount): void {
+    const { policy: before } = account;
+    account.setPolicy(this.policyFor(account));
+    if (before !== undefined && before !== account.policy) this.version++;
+  }
+
+  private policyFor(account: TenantAccount): Policy {
     const record = this.records.get(account.name);
     const provided = this.providedFor(account.name);
     account.isUnsettled = provided === undefined;
     const base = provided ?? account.provided;
     account.provided = base;
-    if (record === undefined && base === NO_SETTINGS) return account.setPolicy(this.nodePolicy);
+    if (record === undefined && base === NO_SETTINGS) return this.nodePolicy;
     const settings = changeSettings(base, record ?? {}, true) as Settings;
-    account.setPolicy(policyOver(this.node, settings, REFUSALS[record?.state ?? 'active']));
+    return policyOver(this.node, settings, REFUSALS[record?.state ?? 'active']);
   }
 
   /** Returns the settings that the plugin gives a tenant, or undefined if it fails to. */
@@ -326,6 +334,7 @@ export class ShardTenants implements AccountOwner {
     const balancerVersion = this.hooks.balancer?.version;
     if (settingsVersion !== this.settingsVersion) this.refreshAll();
     this.isRebalancing = balancerVersion !== this.balancerVersion;
+    if (this.isRebalancing) this.version++;
     this.settingsVersion = settingsVersion;
     this.balancerVersion = balancerVersion;
     this.periodStartMs = nowMs;

@@ -51,7 +51,7 @@ export class ListenerSet {
     const { name } = shared;
     const settings = listenersOf(config).find(one => one.name === name)!;
     const access = new ListenerAccess(name, auth.byListener.get(name)!);
-    const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard);
+    const slots = new ListenerSlots(this.admission, shared.memory, shard.links.shard, shard.io.workLimits);
     applyLiveKeys({ access, slots }, settings);
     const areSecretsExposed = isClustered(config) && config.rpc.tls.caFile === undefined;
     const about = {

@@ -27,6 +27,7 @@ const WINDOW_CONNECTIONS = 4;
  *
  * Each connection also wakes every thread that watches the socket, although only one gets it. While clients come and
  * go quickly, a thread that the others do not need therefore stands by. It checks fifty times a second whether they do.
+ * So does a thread in which many CONNECTs wait for their turn.
  */
 export class AcceptPacer {
   private readonly handle: ListeningHandle;
@@ -47,7 +48,7 @@ export class AcceptPacer {
   /** Must be called after each accepted connection has taken its slot. */
   accepted(): void {
     this.batcher.accepted();
-    if (performance.now() - this.checkedMs >= PAUSE_MS && this.isSpare()) {
+    if (this.slots.isBusy === true || (performance.now() - this.checkedMs >= PAUSE_MS && this.isSpare())) {
       this.pause();
       this.schedule(this.standBy, PAUSE_MS);
     } else if (--this.windowLeft <= 0 && this.pauseIfAboveShare()) this.checkAfter(0, 1);
@@ -62,7 +63,7 @@ export class AcceptPacer {
   }
 
   private readonly standBy = (): void => {
-    if (this.isSpare()) this.schedule(this.standBy, PAUSE_MS);
+    if (this.isSpare() || this.slots.isBusy === true) this.schedule(this.standBy, PAUSE_MS);
     else this.handle.readStart();
   };
 

@@ -26,6 +26,25 @@ describe('outbox', () => {
     expect(scheduled).toBe(2);
   });
 
+  it('writes small output for very many connections over several turns, and lets new output go first', {
+    tags: ['long'],
+  }, () => {
+    const outbox = new Outbox(() => {});
+    const fleet = Array.from({ length: 40_000 }, () => new Sink());
+    const served = () => fleet.filter(({ given }) => given.length > 0).length;
+    for (const sink of fleet) outbox.append(sink, slab, 0, 3);
+    outbox.flush();
+    expect(served()).toBe(16_384);
+    const bystander = new Sink();
+    for (const sink of [fleet.at(-1)!, bystander]) outbox.append(sink, slab, 3, 5);
+    outbox.flush();
+    expect(bystander.text).toBe('de');
+    expect(served()).toBeLessThan(fleet.length);
+    outbox.flush();
+    outbox.flush();
+    expect(fleet.filter(({ text }) => text !== 'abc').map(({ text }) => text)).toEqual(['abcde']);
+  });
+
   it('joins the bytes of connections with equal output once', () => {
     const outbox = new Outbox(() => {});
     const sinks = Array.from({ length: 50 }, () => new Sink());

@@ -51,3 +51,17 @@ it('a spare thread leaves new connections in the kernel until the others need it
   await listener.destroy();
   await shared.close();
 });
+
+it('a thread in which many CONNECTs wait leaves new connections in the kernel', async () => {
+  const shared = (await openSharedPort('tcp', '127.0.0.1', 0))!;
+  const slots = { take: () => 1, release: () => undefined, isBusy: true, isSpare: vi.fn(() => false) };
+  const listener = await listenTcp({ ...tcpOptions(), slots, fd: await shared.descriptor() }, () => HANDLER);
+  const clients = await Promise.all([1, 2, 3].map(() => connectBytes({ port: shared.port })));
+  await until(() => slots.isSpare.mock.calls.length >= 2, 'two checks during the pause');
+  expect(listener.connections).toBe(1);
+  slots.isBusy = false;
+  await until(() => listener.connections === 3, 'the other connections');
+  for (const { socket } of clients) socket.destroy();
+  await listener.destroy();
+  await shared.close();
+});

@@ -1,0 +1,152 @@
+import { assert } from '../../base/assert.js';
+import { WILLS } from '../../base/metrics.js';
+import { WaitGroup } from '../../base/wait-group.js';
+import { STATUS } from '../../contract/contract.js';
+import { WILL } from '../../contract/inbox.js';
+import type { WillPolicy } from '../connection/connection.js';
+import type { Session } from '../session/session.js';
+import { detach } from '../subscriptions/attach.js';
+import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
+import type { WorkWaiter } from '../thread/work-limit.js';
+
+/** A will is published, or has one of the fates WILL, which concern the inbox's copy. */
+type Fate = number | 'publish';
+
+/** Removes the session of a closed connection from its shard, and releases the client id when that is complete. */
+export function endSession(session: Session, willPolicy: WillPolicy): void {
+  const { sessions, connection } = session;
+  if (session.opened) sessions.count(session, -1);
+  const end = new SessionEnd(session, willPolicy);
+  removeSession(session);
+  // The will is judged at once, because a plugin may forget its client after the disconnection.
+  decideWill(session, willPolicy, fate => end.beginInTurn(fate));
+  if (!end.isComplete) sessions.closing.begin(connection.id);
+}
+
+/**
+ * The work that the broker owes for a closed connection: it publishes the will, detaches the stored session, and releases
+ * the client id. Until its turn comes, the work is only this object.
+ */
+class SessionEnd implements WorkWaiter {
+  isComplete = false;
+  /** Null once the work has begun. */
+  private session: Session | null;
+  private fate: Fate = WILL.DISCARD;
+  /** The delay of the will and the expiry of the session count from this time. */
+  private readonly closedMs: number;
+  private readonly defersWill: boolean;
+
+  constructor(session: Session, willPolicy: WillPolicy) {
+    this.session = session;
+    this.closedMs = session.turns.wallMs();
+    this.defersWill =
+      willPolicy === 'defer-any-will' &&
+      session.will?.retain === false &&
+      session.stamp !== null &&
+      !session.hasAssignedId;
+  }
+
+  beginInTurn(fate: Fate): void {
+    const { sessions, io, tenant, connection, queue, will } = this.session!;
+    const { endings } = io.workLimits;
+    this.fate = fate;
+    const mustWait =
+      endings.isReached &&
+      // A will with a delayed topic needs a permit from the plugin, which may forget its client.
+      (fate === 'publish'
+        ? delayOf(sessions.tenants, tenant.name, will!.topic) === undefined
+        : queue.isStored);
+    if (mustWait && sessions.closing.postpone(connection.id, this)) endings.wait(tenant.name, this);
+    else this.onTurn();
+  }
+
+  onTurn(): void {
+    const { session, fate } = this;
+    if (session === null) return;
+    this.session = null;
+    const { sessions, tenant, clientId, stamp } = session;
+    const ticket = session.io.workLimits.endings.begin();
+    if (fate !== 'publish' || stamp === null) return this.carryOut(session, fate, ticket);
+    sessions.cluster!.fence.checkWill(tenant.name, clientId, stamp, isSuperseded =>
+      this.carryOut(session, isSuperseded ? WILL.DISCARD : fate, ticket),
+    );
+  }
+
+  private carryOut(session: Session, fate: Fate, ticket: number): void {
+    const { sessions, tenant, clientId, connection } = session;
+    const { closedMs, defersWill } = this;
+    const all = new WaitGroup(() => {
+      this.isComplete = true;
+      sessions.releaseClientId({ tenant: tenant.name, clientId, connection: connection.id, defersWill });
+    });
+    const detached = all.add();
+    const done = () => {
+      session.io.workLimits.endings.end(ticket);
+      detached();
+    };
+    const detachWith = (will: number) => session.queue.detach(will, session.expirySeconds, closedMs, done);
+    if (fate === 'publish') publishWill(session, detachWith);
+    else session.whenPublished(() => detachWith(fate));
+    session.whenDelivered(all.add());
+    all.close();
+  }
+}
+
+/**
+ * Removes a session's subscriptions. A transient session's unacknowledged messages go to the other members of their shared
+ * groups, or are counted as dropped.
+ */
+function removeSession(session: Session): void {
+  const { dispatcher, sessions, queue } = session;
+  assert(!session.ended, 'a session ends once');
+  session.ended = true;
+  sessions.remove(session);
+  session.published?.clear();
+  sessions.queueMembers?.onEnded(session);
+  for (const filter of session.subscriptions.filters()) detach(session, filter);
+  queue.close();
+  dispatcher.gates.onEnded(session);
+  session.outputOrder?.release();
+  assert(session.subscriptions.size === 0, 'an ended session has no subscriptions');
+  assert(session.queue.queuedCount === 0, 'an ended session holds none of the queue budget');
+  queue.reportEnd(session.pendingCount > 0 && !session.supportsReasonCodes);
+}
+
+function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fate) => void): void {
+  const { sessions, will, queue, tenant, clientId } = session;
+  if (will === null || willPolicy === 'drop-will') return proceed(WILL.DISCARD);
+  const persists = queue.isStored && session.expirySeconds > 0;
+  const isPutOff = willPolicy !== 'keep-will';
+  if (persists && (will.delaySeconds > 0 || isPutOff) && sessions.willRights.mayWait(session, will))
+    return proceed(isPutOff ? WILL.DEFER : WILL.KEEP);
+  // Without a stored session a will is put off only in memory, so a retained will, whose effect lasts, is published now.
+  if (isPutOff && !persists && !will.retain) return proceed(WILL.DISCARD);
+  sessions.willRights.judge(session, will, decision => {
+    if (decision) return proceed('publish');
+    // The store repeats its request until the authorizer has answered.
+    if (decision === null && persists) return proceed(WILL.KEEP);
+    sessions.willRights.countDropped(tenant.name, clientId, Buffer.from(will.topic));
+    proceed(WILL.DISCARD);
+  });
+}
+
+/** Publishes the will, and then calls `done` with the fate of the inbox's copy. */
+function publishWill(session: Session, done: (fate: number) => void): void {
+  const { turns, io, hooks, sessions, tenant, will } = session;
+  io.counters.values[WILLS]! += 1;
+  const publication = will!.toPublication(turns.wallMs());
+  hooks.monitor?.published(tenant.name, session.clientId, publication, 'will');
+  wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
+    sessions.willRights.originOf(session.connection, session.identity, will!),
+  );
+  if (publication.retain) publication.stamp = session.stamp;
+  // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
+  if (publication.stamp !== null && !session.queue.isStored) {
+    session.publishWill(publication, () => undefined);
+    return done(WILL.DISCARD);
+  }
+  // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
+  session.publishWill(publication, () =>
+    done(publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD),
+  );
+}

@@ -1,0 +1,154 @@
+import { Fifo } from '../../base/fifo.js';
+
+/** The weight of one tick in the rate at which work ends. A shorter tick counts as if it had the minimum length. */
+const TICK_MS_MIN = 50;
+const TICK_WEIGHT = 1 / 4;
+/** The limit is at most this multiple of its minimum. */
+const GROWTH_MAX = 16;
+/** Work counts as stalled if none of it has ended for this many ticks of 100 ms. */
+const STALL_TICKS = 5;
+/** A turn serves at most this many waiters. */
+const TURN_WAITERS_MAX = 256; // @tiny 1 2
+/** Waiters get this share of the work that ends, even if work that cannot wait keeps the limit reached. */
+const WAITERS_SHARE = 1 / 2;
+
+export interface WorkWaiter {
+  /** Begins the work that has waited, unless it is no longer needed. It is called from the top of a turn. */
+  onTurn(): void;
+}
+
+interface Line {
+  readonly key: unknown;
+  readonly waiters: Fifo<WorkWaiter>;
+}
+
+/**
+ * Bounds one kind of a thread's work in progress. Beyond the limit, clients wait in a line for each tenant, and the lines
+ * take turns. So a store's queue stays short, and a quiet tenant waits only for the work that has already begun.
+ *
+ * The limit is the work that ends within an allowed delay at the recent rate (Little's law). It grows until work queues
+ * for that long, so it does not slow down a store that only waits for its disk or for other nodes.
+ *
+ * Work that has stalled, such as that for a range without a majority, must not hold up other work, so it stops counting.
+ * If the next work stalls too, the older work raises the limit by its own amount until it ends. The limit thus grows
+ * exponentially for as long as a stall lasts, but not after one long turn of a store.
+ */
+export class WorkLimit {
+  /** True if new work must wait. */
+  isReached = false;
+  /** The waiter whose turn it is. */
+  served: WorkWaiter | null = null;
+  waiterCount = 0;
+  readonly limitMin: number;
+  private limit: number;
+  private readonly schedule: () => void;
+  /** The work in progress that has the present ticket, the one before it, and older ones. Each stall takes a new ticket. */
+  count = 0;
+  private lateCount = 0;
+  private stalledCount = 0;
+  private ticket = 1;
+  private idleTicks = 0;
+  /** The work that has ended since the last tick, and its average in a millisecond. */
+  endedCount = 0;
+  private rate = 0;
+  /** The work that waiters may begin above the limit. */
+  private credit = 0;
+  private readonly lines = new Map<unknown, Line>();
+  private readonly rotation = new Fifo<Line>();
+
+  /** `schedule` asks for the end of the turn, which must call `serve`. */
+  constructor(limitMin: number, schedule: () => void) {
+    this.limitMin = this.limit = limitMin;
+    this.schedule = schedule;
+  }
+
+  get hasWaiters(): boolean {
+    return this.waiterCount > 0;
+  }
+
+  /** Returns whether the limit is also reached without a client's own work, which has its own limit. */
+  isReachedWithout(ownCount: number): boolean {
+    return this.hasWaiters || this.freeCount + ownCount <= 0;
+  }
+
+  private get freeCount(): number {
+    return this.limit + this.stalledCount - this.count;
+  }
+
+  /** Counts work that begins, whether or not the limit is reached. Returns the ticket for `end`, which is never 0. */
+  begin(): number {
+    this.count++;
+    if (this.served !== null) this.credit--;
+    this.update();
+    return this.ticket;
+  }
+
+  end(ticket: number): void {
+    if (ticket === this.ticket) this.count--;
+    else if (ticket === this.ticket - 1) this.lateCount--;
+    else this.stalledCount--;
+    if (ticket >= this.ticket - 1) this.endedCount++;
+    this.update();
+    if (!this.hasWaiters) return;
+    this.credit += WAITERS_SHARE;
+    this.schedule();
+  }
+
+  /** Appends a waiter to the line of `key`, which stands for a tenant or for one kind of its work. */
+  wait(key: unknown, waiter: WorkWaiter): void {
+    let line = this.lines.get(key);
+    if (line === undefined) {
+      this.lines.set(key, (line = { key, waiters: new Fifo() }));
+      this.rotation.push(line);
+    }
+    // @full
+    line.waiters.push(waiter);
+    this.waiterCount++;
+    this.isReached = true;
+  }
+
+  /** Gives waiters their turns as far as the limit allows. */
+  serve(): void {
+    for (let left = TURN_WAITERS_MAX; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
+      if (left === 0) return this.schedule();
+      const isFree = this.freeCount > 0;
+      this.served = this.takeWaiter();
+      try {
+        this.served.onTurn();
+      } finally {
+        this.served = null;
+      }
+      if (isFree || !this.hasWaiters) this.credit = 0;
+      this.update();
+    }
+  }
+
+  private takeWaiter(): WorkWaiter {
+    const line = this.rotation.shift()!;
+    const waiter = line.waiters.shift()!;
+    this.waiterCount--;
+    if (line.waiters.length > 0) this.rotation.push(line);
+    else this.lines.delete(line.key);
+    return waiter;
+  }
+
+  /** Adapts the limit, and notices a stall. The end of the turn must follow. */
+  tick(elapsedMs: number, delayMs: number): void {
+    const { limitMin, endedCount } = this;
+    this.endedCount = 0;
+    this.rate += TICK_WEIGHT * (endedCount / Math.max(TICK_MS_MIN, elapsedMs) - this.rate);
+    this.limit = Math.max(limitMin, Math.min(GROWTH_MAX * limitMin, Math.floor(this.rate * delayMs)));
+    this.idleTicks = endedCount > 0 || this.count === 0 ? 0 : this.idleTicks + 1;
+    if (this.idleTicks >= STALL_TICKS && this.freeCount <= 0) {
+      this.stalledCount += this.lateCount;
+      this.lateCount = this.count;
+      this.count = this.idleTicks = 0;
+      this.ticket++;
+    }
+    this.update();
+  }
+
+  private update(): void {
+    this.isReached = this.isReachedWithout(0);
+  }
+}

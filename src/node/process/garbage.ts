@@ -4,11 +4,15 @@
  * V8's memory reducer compacts a heap whose thread allocates little, which it takes for idle. A thread that passes
  * thousands of single messages a second allocates that little, and each compaction pauses it for about a millisecond
  * per megabyte. The workers therefore run without it. Ordinary collections still bound their heaps.
+ *
+ * V8 lets a heap grow to four times its live size between two collections, which would multiply the memory of a large
+ * fleet. Such a fleet therefore lowers the growth. Other nodes keep it, because a lower one costs up to a seventh more CPU.
  */
 
 import { performance } from 'node:perf_hooks';
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
+import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 
 export const CHECK_MS = 4000;
 const IDLE_UTILIZATION_MAX = 0.02;
@@ -20,10 +24,24 @@ const WAIT_MS_PER_MIB = 1000;
 /** The wait doubles, up to this factor, after each collection that frees less than this share. */
 const BACKOFF_MAX = 8;
 const FREED_SHARE_MIN = 1 / 4;
+const LARGE_FLEET = 30_000;
+const LARGE_GROWTH_FLAG = '--heap-growing-percent=30';
+/** The key of the environment data that allows a worker to set V8's flags. */
+const OWNS_PROCESS = 'shoalmq.ownsProcess';
 
 /** Applies to all threads that the process starts afterwards, so only the command calls it, and no embedded broker. */
 export function disableMemoryReducer(): void {
   setFlagsFromString('--no-memory-reducer');
+  setEnvironmentData(OWNS_PROCESS, true);
+}
+
+let isGrowthLimited = false;
+
+/** Lowers the growth of all heaps once the node has a large fleet. It does nothing in an embedded broker. */
+export function limitGrowthFor(connections: number): void {
+  if (isGrowthLimited || connections < LARGE_FLEET) return;
+  isGrowthLimited = true;
+  if (getEnvironmentData(OWNS_PROCESS) === true) setFlagsFromString(LARGE_GROWTH_FLAG);
 }
 
 /** Gives the garbage of the calling thread's start, and later that of each peak, back to the system while it is idle. */

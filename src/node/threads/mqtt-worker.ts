@@ -34,6 +34,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { readSocketTable } from '../../transport/io/socket-table.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
+import { limitGrowthFor } from '../process/garbage.js';
 import { createLog, setLogLevel } from '../process/log.js';
 import { MemoryWatch, type MemoryWatchInput } from '../process/memory-watch.js';
 import { ClaimBatches } from './claim-batches.js';
@@ -346,6 +347,7 @@ class MqttWorker implements ThreadContext {
 
   private readonly tick = (): void => {
     this.shard.tick();
+    limitGrowthFor(this.shard.server.connections.size * this.shard.links.shards.length);
     this.shard.hooks.monitor?.tick();
     sampleRings(this.mesh, this.counters);
     const listeners = [...this.listeners.listeners, ...this.listeners.takeRetired()];

@@ -16,7 +16,9 @@ import {
 
 const brokers = useBrokers();
 
-it('a node with other data serves nobody, and the remedy that it names keeps its data', async () => {
+it('a node with other data serves nobody, and the remedy that it names keeps its data', {
+  tags: 'long',
+}, async () => {
   const a = await ClusterHost.make('a', undefined);
   const d = await ClusterHost.make('d', a);
   brokers.push(a.broker, d.broker);

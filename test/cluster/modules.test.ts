@@ -148,7 +148,9 @@ describe('the death', () => {
     }
   });
 
-  it('of a frontend publishes the wills of its clients, and another frontend resumes their sessions', async () => {
+  it('of a frontend publishes the wills of its clients, and another frontend resumes their sessions', {
+    tags: 'long',
+  }, async () => {
     const [topic, clientId] = [unique('front-dies/'), unique('device')];
     const watcher = await client(1);
     await watcher.subscribe(`${topic}/state`, { qos: 1 });

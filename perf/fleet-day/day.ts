@@ -47,10 +47,14 @@ class Bystander {
 
   probe(): void {
     this.unanswered++;
-    this.client.publish('bystander', String(performance.now()), { qos: 1 });
+    this.client.publish('bystander', String(performance.now()), { qos: 1 }, error => {
+      if (!error) return;
+      this.latencies.push(Number.POSITIVE_INFINITY);
+      this.unanswered--;
+    });
   }
 
-  /** Waits for the last probes, and returns the latencies since the last call. */
+  /** Waits for the last probes, and returns the latencies since the last call. A refused probe has an infinite one. */
   async takeLatencies(): Promise<number[]> {
     while (this.unanswered > 0 && this.client.connected) await sleep(PROBE_MS);
     return this.latencies.splice(0);

@@ -14,12 +14,14 @@ import { Day, type StepResult } from './day.js';
 import { FleetNode } from './fleet-node.js';
 
 const MIB = 2 ** 20;
+/** The idle step is measured after the node has collected its garbage. */
+const SETTLING_SECONDS = 15;
 const IDLE_SECONDS = 10;
 const SHAPE = CHOSEN_SHAPE ?? shapeOf(8);
 
 const STEPS: Readonly<Record<string, (day: Day) => Promise<StepResult>>> = {
   connect: day => day.connect(),
-  idle: day => day.idle(IDLE_SECONDS),
+  idle: day => day.idle(SETTLING_SECONDS).then(() => day.idle(IDLE_SECONDS)),
   broadcast: day => day.broadcast(),
   report: day => day.report(),
   vanish: day => day.vanish(),

@@ -110,14 +110,18 @@ function copyBuild({ root, bundle, fleetFile }: FleetNodeOptions, directory: str
   for (const name of [bundle, 'package.json'])
     cpSync(path.join(root, name), path.join(directory, name), { recursive: true });
   symlinkSync(path.join(root, 'node_modules'), path.join(directory, 'node_modules'));
-  const files = readdirSync(copy, { recursive: true, encoding: 'utf8' })
-    .filter(name => name.endsWith('.js'))
-    .map(name => path.join(copy, name))
-    .filter(file => readFileSync(file, 'utf8').includes(ACCEPTOR_OF));
-  if (files.length === 0) throw new Error(`No file in ${copy} has the method acceptorOf.`);
   const head = `import { offerDevices } from '${pathToFileURL(fleetFile)}';`;
-  for (const file of files)
-    writeFileSync(file, head + readFileSync(file, 'utf8').replace(ACCEPTOR_OF, PATCHED));
+  let isPatched = false;
+  for (const name of readdirSync(copy, { recursive: true, encoding: 'utf8' })) {
+    if (!name.endsWith('.js')) continue;
+    const file = path.join(copy, name);
+    // A build for tests names its workers by absolute paths.
+    const text = readFileSync(file, 'utf8').replaceAll(path.join(root, bundle), copy);
+    const hasAcceptor = text.includes(ACCEPTOR_OF);
+    writeFileSync(file, hasAcceptor ? head + text.replace(ACCEPTOR_OF, PATCHED) : text);
+    isPatched ||= hasAcceptor;
+  }
+  if (!isPatched) throw new Error(`No file in ${copy} has the method acceptorOf.`);
 }
 
 function argumentsOf({ shape, settings }: FleetNodeOptions, ports: Ports): string[] {

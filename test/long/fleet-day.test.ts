@@ -1,0 +1,68 @@
+/** A small form of `npm run perf -- fleet-day`, on a tiny build (test/tiny) in which every limit of work is reached. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, relative } from 'node:path';
+import { build } from 'rolldown';
+import { expect, it, onTestFinished, vi } from 'vitest';
+import { Day } from '../../perf/fleet-day/day.js';
+import { FleetNode } from '../../perf/fleet-day/fleet-node.js';
+import { shapeOf } from '../../perf/shape.js';
+import { ROOT } from '../project-files.js';
+import { lacks } from '../requirements.js';
+import { randomFor, sized } from '../seed.js';
+import { tinyCommand } from '../tiny/command.js';
+
+const lacksProc = lacks(process.platform === 'linux' ? undefined : 'it reads /proc');
+
+async function buildDevices(): Promise<string> {
+  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-devices-'));
+  onTestFinished(() => rmSync(folder, { recursive: true }));
+  const file = join(folder, 'thread-fleet.mjs');
+  await build({ input: join(ROOT, 'perf/fleet-day/thread-fleet.ts'), platform: 'node', output: { file } });
+  return file;
+}
+
+it.skipIf(lacksProc).for([2, 8])(
+  'a fleet connects, reports, vanishes and returns on %i cores',
+  async cores => {
+    const shape = shapeOf(cores);
+    const devices = sized(500, 3000);
+    const bundle = relative(ROOT, join(await tinyCommand(), '../../..'));
+    vi.stubEnv('SHOALMQ_TINY', String(randomFor(`fleet day ${cores}`).u32()));
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const node = await FleetNode.start({
+      root: ROOT,
+      bundle,
+      fleetFile: await buildDevices(),
+      shape,
+      settings: [],
+    });
+    onTestFinished(node.stop);
+    const threads = shape.mqtt;
+    const day = await Day.begin(node, {
+      devicesPerThread: devices / threads,
+      threads,
+      atOnce: devices,
+      stepSecondsMax: 240,
+    });
+    const steps = [
+      [() => day.connect(), { admitted: devices, resumed: 0 }],
+      [() => day.broadcast(), { received: devices }],
+      [() => day.report(), { acknowledged: devices }],
+      [() => day.vanish(), { vanished: devices }],
+      [() => day.connect(), { admitted: devices, resumed: devices }],
+    ] as const;
+    for (const [play, counts] of steps) {
+      const result = await play();
+      expect(result, node.log()).toMatchObject({
+        isComplete: true,
+        counts: { ...counts, refused: 0, disconnected: 0 },
+      });
+      expect([...result.ownLatencies, ...result.otherLatencies].filter(ms => !Number.isFinite(ms))).toEqual(
+        [],
+      );
+    }
+    expect(day.disconnectedClients).toEqual([]);
+    await day.end();
+  },
+);

@@ -147,9 +147,9 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
     return this.sentBytes - this.unsentBytes - (this.tail === null ? 0 : this.tail.total);
   }
 
-  onBlocked(): void {
-    this.blockedAtMs = this.turns.wallMs();
+  onBlocked(): number {
     if (this.isQuiet) this.wake();
+    return this.turns.wallMs();
   }
 
   onDrain(): void {

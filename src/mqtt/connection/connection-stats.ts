@@ -28,8 +28,6 @@ export class ConnectionStats {
   /** Null unless the client or its tenant has a rate limit. */
   throttle: Throttle | null = null;
   connectedAtMs = 0;
-  /** The time at which the kernel last stopped taking output. */
-  blockedAtMs = 0;
   cleanStart = false;
   /** The latest filter that was refused, with its reason code. */
   refusedFilter: { readonly filter: string; readonly reasonCode: number } | null = null;

@@ -234,10 +234,7 @@ function meets(
 
 function delayMsOf({ turns, connection, queue }: Session): number {
   const nowMs = turns.wallMs();
-  const sinceMs = Math.min(
-    queue.nextPublishedAtMs ?? nowMs,
-    connection.backlog !== null ? connection.blockedAtMs : nowMs,
-  );
+  const sinceMs = Math.min(queue.nextPublishedAtMs ?? nowMs, connection.backlog?.openedAtMs ?? nowMs);
   return Math.max(0, Math.round(nowMs - sinceMs));
 }
 

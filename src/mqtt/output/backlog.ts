@@ -1,5 +1,5 @@
 import { NO_BYTES } from '../../base/bytes.js';
-import type { ClientSocket } from '../../transport/transport.js';
+import { type ClientSocket, SLICE_BYTES_MIN } from '../../transport/transport.js';
 import { copyRange, Extent, join, Piece } from './extent.js';
 import { type OutputMemory, SHARED_BYTES_MIN } from './output-memory.js';
 import { COPIED_BYTES_MAX, type WriteBuffer } from './write-buffers.js';
@@ -27,6 +27,7 @@ const steps: number[] = [];
  */
 export class Backlog {
   readonly socket: ClientSocket;
+  readonly openedAtMs: number;
   /** True from an unfinished write until the transport has drained. */
   isBlocked = false;
   /** True while nothing is written, because the kernel's buffers must not grow (socket-guard.ts). */
@@ -37,7 +38,7 @@ export class Backlog {
   hasWaited = false;
   private readonly memory: OutputMemory;
   /** The output begins `skipped` bytes into the range at `head`. Extents occur only between `add` and `keep`. */
-  private readonly ranges: (Piece | Extent | null)[] = [];
+  private ranges: (Piece | Extent | null)[] = [];
   private head = 0;
   private skipped = 0;
   /** Positions that alternate with the packet ids to write there, from `idHead` on. */
@@ -55,9 +56,10 @@ export class Backlog {
   /** The slab to which the planned write refers. */
   private slab: Buffer | null = null;
 
-  constructor(socket: ClientSocket, memory: OutputMemory) {
+  constructor(socket: ClientSocket, memory: OutputMemory, nowMs: number) {
     this.socket = socket;
     this.memory = memory;
+    this.openedAtMs = nowMs;
   }
 
   get bytes(): number {
@@ -88,12 +90,15 @@ export class Backlog {
   /** Appends a path with its patches, and returns the number of new ranges, which `keep` must get within the turn. */
   add(tail: Extent, lastPatch: number): number {
     const { ranges, memory } = this;
+    // A small message to a whole fleet gives each connection a backlog, which must therefore cost little.
+    const isShort = this.endPosition === 0 && tail.total <= SLICE_BYTES_MIN;
     this.dropWritten();
     if (lastPatch !== 0) memory.patches.appendTo(this.ids, lastPatch, this.endPosition);
     this.endPosition += tail.total;
-    if (tail.shared && tail.total >= WRITE_BYTES_MIN && isFragmented(tail)) {
+    if (tail.shared && (isShort || (tail.total >= WRITE_BYTES_MIN && isFragmented(tail)))) {
       tail.joined ??= Piece.holding(join(tail, memory.allocate(tail.total)));
-      ranges.push(this.charge(tail.joined));
+      if (isShort) this.ranges = [this.charge(tail.joined)];
+      else ranges.push(this.charge(tail.joined));
       return 1;
     }
     let at = (ranges.length += tail.depth);

@@ -4,8 +4,9 @@
  * output for a blocked socket, goes through the connection's backlog (backlog.ts).
  *
  * A large broadcast takes seconds of system calls, so a turn writes only a budget of it, and the other backlogs wait in
- * a queue. Small output waits there only if the turn has output for very many connections. Waiting must not cost a message: `hurry` exempts a connection that would
- * otherwise overflow, which slows the thread's input down to the speed of its output.
+ * a queue. Small output waits there only if the turn has output for very many connections. Waiting must not cost a
+ * message: `hurry` exempts a connection that would otherwise overflow, which slows the thread's input down to the speed
+ * of its output.
  */
 import { Fifo } from '../../base/fifo.js';
 import { type ClientSocket, SLICE_BYTES_MIN } from '../../transport/transport.js';
@@ -47,8 +48,8 @@ export interface Writer {
   /** True if `wake` must be called when the writer gets output. */
   readonly isQuiet: boolean;
   wake(): void;
-  /** Called when the writer has got a backlog. */
-  onBlocked(): void;
+  /** Called when the writer gets a backlog. Returns the present time. */
+  onBlocked(): number;
   /** True if a sender waits for the output to drain. */
   readonly starved: boolean;
   /** Called when the kernel has taken all output while `starved` is set. */
@@ -252,9 +253,8 @@ export class Outbox {
   }
 
   private openBacklog(writer: Writer, socket: ClientSocket): Backlog {
-    writer.onBlocked();
     this.backlogCount++;
-    return (writer.backlog = new Backlog(socket, this.memory));
+    return (writer.backlog = new Backlog(socket, this.memory, writer.onBlocked()));
   }
 
   private dropBacklog(writer: Writer): void {

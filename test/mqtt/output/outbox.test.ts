@@ -35,6 +35,8 @@ describe('outbox', () => {
     for (const sink of fleet) outbox.append(sink, slab, 0, 3);
     outbox.flush();
     expect(served()).toBe(16_384);
+    // The waiting connections share one copy.
+    expect(outbox.memory.keptBytes).toBe(3);
     const bystander = new Sink();
     for (const sink of [fleet.at(-1)!, bystander]) outbox.append(sink, slab, 3, 5);
     outbox.flush();

@@ -49,7 +49,9 @@ export class Sink extends ConnectionStats implements Writer {
     outbox.onDrain(this);
   }
 
-  onBlocked(): void {}
+  onBlocked(): number {
+    return 0;
+  }
 
   onWritable(): void {
     this.rooms++;

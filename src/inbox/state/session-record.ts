@@ -5,6 +5,12 @@ import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contr
 import { recipientOf } from '../../contract/inbox-push.js';
 import type { Tail } from './tail.js';
 
+/**
+ * V8 stores this zero as a double. With a plain 0, the first real time would change the layout of all records, and
+ * converting each takes about 5 µs.
+ */
+const NO_TIME = -0;
+
 /** The record of a persistent session in its range. All times are milliseconds since 1970. */
 export class SessionRecord {
   readonly tenant: string;
@@ -36,14 +42,14 @@ export class SessionRecord {
   /** The time for which the session survives without a connection, or NEVER_EXPIRES. */
   expirySeconds = 0;
   willDelaySeconds = 0;
-  detachedAtMs = 0;
+  detachedAtMs = NO_TIME;
   /**
    * True if the server stopped while the client was online. The will then waits until the client has had time to
    * reconnect.
    */
   isWillDeferred = false;
   /** The time at which the will fires. It is 0 if there is no will or the session is attached. */
-  willDueMs = 0;
+  willDueMs = NO_TIME;
   nextSeq = 1;
   /** Messages up to this sequence number have been sent at least once. */
   sentSeq = 0;

@@ -40,7 +40,7 @@ import { readSubscriptionValue } from '../format/values.js';
 import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
 import type { QueueJournal } from '../state/journal.js';
-import { SessionRecord } from '../state/session-record.js';
+import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import { readDelayedSlice } from './delayed-reader.js';
 
@@ -226,21 +226,10 @@ export class SessionReader implements Responder<StoreKind> {
     for (const isByClient of [true, false]) {
       const key = this.keys.session({ tenant, clientId, isByClient });
       const record = spans.some(span => contains(span, key)) ? this.options.engine.get(key) : undefined;
-      const session = record && this.sessionOf(tenant, clientId, isByClient, record);
+      const session = record && this.options.journal.readSession(tenant, clientId, isByClient, record);
       if (session !== undefined) return session.isExpired(this.options.nowMs()) ? undefined : session;
     }
     return undefined;
-  }
-
-  private sessionOf(
-    tenant: string,
-    clientId: string,
-    isByClient: boolean,
-    record: Uint8Array,
-  ): SessionRecord {
-    const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
-    session.isByClient = isByClient;
-    return this.options.journal.restore(session);
   }
 
   // -- Sessions in order ---------------------------------------------------------------------------------------
@@ -289,7 +278,8 @@ export class SessionReader implements Responder<StoreKind> {
       let left = entries;
       next = undefined;
       const visit = (key: Uint8Array, clientId: string | undefined, value: Uint8Array) => {
-        if (clientId !== undefined) found.push(this.sessionOf(tenant, clientId, isByClient, value));
+        if (clientId !== undefined)
+          found.push(this.options.journal.readSession(tenant, clientId, isByClient, value));
         if (--left === 0) next = onlyKey(key).end;
         return left > 0;
       };

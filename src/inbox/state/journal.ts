@@ -112,6 +112,13 @@ export class QueueJournal implements StoreJournal {
     return session;
   }
 
+  /** Reads a stored record into a session that no cache holds. */
+  readSession(tenant: string, clientId: string, isByClient: boolean, record: Uint8Array): SessionRecord {
+    const session = new SessionRecord(tenant, clientId).read(new ByteReader(record));
+    session.isByClient = isByClient;
+    return this.restore(session);
+  }
+
   /** Visits the messages of a queue in order, from `fromSeq` on. */
   scan(owner: QueueOwner, fromSeq: number, reader: KvReader, visit: QueueVisitor): void {
     const tail = this.tailOf(owner);

@@ -1,4 +1,3 @@
-import { ByteReader } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { compareKeys, copyOf, kindAt, prefixEnd, readOrdered53, tenantOf } from '../../kv/keys.js';
@@ -6,7 +5,7 @@ import { type Boundary, entriesIn, intersection, onlyKey, overlap } from '../../
 import { DATA, InboxKeys, KIND, NUMBER_BYTES } from '../format/keys.js';
 import { clientOf, walkClients } from './client-walk.js';
 import type { QueueJournal } from './journal.js';
-import { SessionRecord } from './session-record.js';
+import type { SessionRecord } from './session-record.js';
 
 /** The totals of some sessions. `messages` and `bytes` are those of their queues. */
 export class Tally {
@@ -86,7 +85,6 @@ export class Tallies {
   private readonly journal: QueueJournal;
   private readonly counting = new Set<RangeTally>();
   private readonly keys = new InboxKeys();
-  private readonly reader = new ByteReader();
   /** Absorbs the changes that must not be counted. */
   private readonly ignored = new Tally();
 
@@ -156,7 +154,7 @@ export class Tallies {
     if (overlap(records, rest)) {
       const { start, end } = intersection(records, rest);
       reader.scan(start, end, (key, value) => {
-        found.push(this.sessionOf(tenant, readUtf8(key, kindAt(key) + 1), false, value));
+        found.push(this.journal.readSession(tenant, readUtf8(key, kindAt(key) + 1), false, value));
         if (++entries > entriesMax) next = onlyKey(key).end;
         return next === undefined;
       });
@@ -191,7 +189,7 @@ export class Tallies {
       client = clientId;
       budget.left--;
       if (key[at] === KIND.SESSION) {
-        const session = this.sessionOf(tenant, clientId, true, value);
+        const session = this.journal.readSession(tenant, clientId, true, value);
         add(byTenant, session, filters.get(session.instance) ?? 0);
       } else if (key[at] === KIND.DATA && key[at + 1 + NUMBER_BYTES] === DATA.FILTER) {
         const instance = readOrdered53(key, at + 1);
@@ -200,17 +198,6 @@ export class Tallies {
       return true;
     });
     return next;
-  }
-
-  private sessionOf(
-    tenant: string,
-    clientId: string,
-    isByClient: boolean,
-    record: Uint8Array,
-  ): SessionRecord {
-    const session = new SessionRecord(tenant, clientId).read(this.reader.over(record));
-    session.isByClient = isByClient;
-    return this.journal.restore(session);
   }
 
   private countFilters(session: SessionRecord, reader: KvReader): number {

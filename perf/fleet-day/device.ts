@@ -20,7 +20,7 @@ export interface DeviceOwner {
   readonly counts: Counts;
   /** Has `Device.read` called in a later turn, as the kernel reports a readable socket. */
   markReadable(device: Device): void;
-  onHandshakeEnded(): void;
+  onHandshakeEnded(admitted: Device | undefined): void;
 }
 
 const field = (text: string): string => `\0${String.fromCharCode(text.length)}${text}`;
@@ -105,7 +105,7 @@ export class Device implements ClientSocket {
   }
 
   private endHandshake(state: 'ready' | 'closed'): void {
-    if (this.state === 'connecting') this.owner.onHandshakeEnded();
+    if (this.state === 'connecting') this.owner.onHandshakeEnded(state === 'ready' ? this : undefined);
     if (state === 'ready') this.owner.counts.admitted++;
     this.state = state;
   }

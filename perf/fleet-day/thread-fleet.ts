@@ -12,8 +12,10 @@ class ThreadFleet implements DeviceOwner {
   prefix = '';
   readonly counts = new Counts();
   private readonly accept: Accept;
+  /** The devices that the node has admitted. A refused one is garbage, as its socket would be. */
   private devices: Device[] = [];
   private wanted = 0;
+  private begun = 0;
   /** The number of further handshakes that may begin. */
   private freeHandshakes = 0;
   /** The devices of `reading` from `readAt` on are read first, and then those of `readable`. */
@@ -30,13 +32,13 @@ class ThreadFleet implements DeviceOwner {
     if (order.kind === 'connect') {
       this.prefix = order.prefix;
       this.wanted = order.devices;
+      this.begun = 0;
       this.freeHandshakes = order.atOnce;
       this.schedule();
     } else if (order.kind === 'report') for (const device of this.devices) device.report();
     else if (order.kind === 'vanish') {
       for (const device of this.devices) device.vanish();
       this.devices = [];
-      this.wanted = 0;
     }
   }
 
@@ -45,7 +47,8 @@ class ThreadFleet implements DeviceOwner {
     this.schedule();
   }
 
-  onHandshakeEnded(): void {
+  onHandshakeEnded(admitted: Device | undefined): void {
+    if (admitted !== undefined) this.devices.push(admitted);
     this.freeHandshakes++;
     this.schedule();
   }
@@ -56,15 +59,14 @@ class ThreadFleet implements DeviceOwner {
   }
 
   private readonly turn = (): void => {
-    const { devices } = this;
     this.isScheduled = false;
     if (this.reading.length === 0) [this.reading, this.readable] = [this.readable, this.reading];
     const end = Math.min(this.reading.length, this.readAt + READS_PER_TURN);
     while (this.readAt < end) this.reading[this.readAt++]!.read();
     if (end === this.reading.length) this.reading.length = this.readAt = 0;
-    const accepts = Math.min(ACCEPTS_PER_TURN, this.freeHandshakes, this.wanted - devices.length);
+    const accepts = Math.min(ACCEPTS_PER_TURN, this.freeHandshakes, this.wanted - this.begun);
     this.freeHandshakes -= accepts;
-    for (let left = accepts; left > 0; left--) devices.push(new Device(this, devices.length, this.accept));
+    for (let left = accepts; left > 0; left--) new Device(this, this.begun++, this.accept);
     if (this.reading.length + this.readable.length > 0) this.schedule();
   };
 }

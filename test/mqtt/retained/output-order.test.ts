@@ -10,7 +10,7 @@ import type { TestClient } from '../test-client.js';
 let broker: Broker;
 let sender: TestClient;
 afterEach(() => {
-  const orders = broker.open.map(({ socket }) => (socket.handler as any)?.session?.outputOrder ?? null);
+  const orders = broker.open.map(({ socket }) => socket.handler?.session?.outputOrder ?? null);
   expect(orders.filter(order => order !== null).length, 'sessions that still order their output').toBe(0);
   broker.close();
 });
@@ -57,7 +57,7 @@ function delayLookup(): () => void {
   const spy = vi.spyOn(service, 'handle').mockReturnValueOnce();
   return () => {
     const [peer, , callId] = spy.mock.calls[0];
-    (service as any).reply(peer, callId, STATUS.NO_QUORUM);
+    service.reply(peer, callId, STATUS.NO_QUORUM);
     broker.pump();
   };
 }

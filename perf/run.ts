@@ -1,5 +1,5 @@
 /**
- * `npm run perf`: ShoalMQ beside Debian's mosquitto, FlashMQ and the floor, on this machine.
+ * `npm run perf`: ShoalMQ beside Debian's mosquitto, FlashMQ, NATS and the floor, on this machine.
  *
  * For every row of scenarios.ts and every round, each target in turn is started afresh, loaded by native-bench/load,
  * and stopped; no two servers run at a time. Targets alternate inside a round (A B C, A B C, ...), so that a machine
@@ -84,12 +84,13 @@ interface Options {
   readonly warmup: number;
   readonly secured: boolean;
   readonly flashmq?: string;
+  readonly nats?: string;
   readonly with?: string;
 }
 
 function parse(): Options {
   return new Command('perf')
-    .description('Measures ShoalMQ beside mosquitto, FlashMQ and the floor, and writes perf/results/.')
+    .description('Measures ShoalMQ beside mosquitto, FlashMQ, NATS and the floor, and writes perf/results/.')
     .addOption(
       new Option('--only <names>', 'rows whose names begin so, comma-separated; * is any text')
         .argParser(rowsNamed)
@@ -106,6 +107,7 @@ function parse(): Options {
     .option('--flashmq <file>', 'the binary of FlashMQ, which is left out without it', file =>
       path.resolve(file),
     )
+    .option('--nats <file>', 'the server of NATS, which is left out without it', file => path.resolve(file))
     .option('--with <directory>', 'another checkout, built, as the target "other"', directory =>
       path.resolve(directory),
     )
@@ -127,6 +129,7 @@ function variantOf(target: TargetName, options: Options): Variant {
   return {
     isSecured: options.secured,
     flashmq: options.flashmq,
+    nats: options.nats,
     root: target === 'other' ? options.with : ROOT,
   };
 }

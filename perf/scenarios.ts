@@ -5,7 +5,7 @@ export type Yardstick =
   | { readonly kind: 'number' };
 
 /** `other` is ShoalMQ in another checkout, and `flashmq-1` is FlashMQ with one thread. */
-export const TARGETS = ['shoalmq', 'other', 'mosquitto', 'flashmq', 'flashmq-1', 'floor'] as const;
+export const TARGETS = ['shoalmq', 'other', 'mosquitto', 'flashmq', 'flashmq-1', 'nats', 'floor'] as const;
 export type TargetName = (typeof TARGETS)[number];
 
 /** Returns the server that a target runs. Rows and goals name only servers. */
@@ -426,6 +426,14 @@ export const ROWS: readonly Row[] = [
     transport: 'tcp',
     targets: BROKERS,
     goals: [{ ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: 40_000 }],
+  },
+  {
+    name: 'stored-500',
+    title: '500 pairs with persistent subscribers, QoS 1, one message in flight',
+    load: 'pairs -P 500 --qos 1 --window 1 --window-by both --persistent-subscribers'.split(' '),
+    transport: 'tcp',
+    targets: [...BROKERS, 'nats'],
+    goals: [{ ...DELIVERIES, against: { kind: 'target', target: 'nats' }, bound: 'at-least', value: 1 }],
   },
   storedPairs('stored-subscribers', 'subscribers', 1),
   storedPairs('stored-both-q1', 'subscribers and publishers', 1, '--persistent-publishers'),

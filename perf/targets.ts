@@ -58,6 +58,8 @@ export interface Variant {
   readonly rules?: readonly string[] | undefined;
   /** The path of FlashMQ's binary. */
   readonly flashmq?: string | undefined;
+  /** The path of NATS's server. */
+  readonly nats?: string | undefined;
   /** The host whose threads the server gets; by default that of `SHOALMQ_CORES`, or this one. */
   readonly shape?: Shape | undefined;
   /** False if the load has no persistent sessions, which then need not be spread over the stores. */
@@ -134,6 +136,19 @@ function flashMqLauncher(hasOneThread: boolean): Launcher {
   };
 }
 
+/** NATS keeps MQTT sessions in JetStream's files. By default it acknowledges a message before it flushes them. */
+function launchNats(directory: string, ports: Ports, { nats }: Variant): Launch {
+  const file = path.join(directory, 'nats.conf');
+  const lines = [
+    'server_name: perf',
+    `listen: 127.0.0.1:${ports.ws}`,
+    `jetstream { store_dir: ${JSON.stringify(directory)} }`,
+    `mqtt { listen: 127.0.0.1:${ports.tcp} }`,
+  ];
+  writeFileSync(file, `${lines.join('\n')}\n`);
+  return { command: nats!, args: ['--config', file], awaits: [ports.tcp] };
+}
+
 function launchFloor(_directory: string, ports: Ports): Launch {
   return {
     command: FLOOR,
@@ -148,6 +163,7 @@ const LAUNCHERS: Readonly<Record<TargetName, Launcher>> = {
   mosquitto: launchMosquitto,
   flashmq: flashMqLauncher(false),
   'flashmq-1': flashMqLauncher(true),
+  nats: launchNats,
   floor: launchFloor,
 };
 
@@ -161,9 +177,14 @@ export function buildNative(): void {
 }
 
 /** A one-line version, or undefined when the target is not there to be measured. */
-export function targetVersion(name: TargetName, { root = ROOT, flashmq }: Variant = {}): string | undefined {
+export function targetVersion(
+  name: TargetName,
+  { root = ROOT, flashmq, nats }: Variant = {},
+): string | undefined {
   if (serverOf(name) === 'flashmq')
     return flashmq && /Version (\S+)/.exec(execFileSync(flashmq, ['--version'], { encoding: 'utf8' }))?.[1];
+  if (name === 'nats')
+    return nats && /v(\S+)$/m.exec(execFileSync(nats, ['--version'], { encoding: 'utf8' }))?.[1];
   if (name === 'floor') return existsSync(FLOOR) ? 'native-bench' : undefined;
   if (name === 'mosquitto') {
     const help = spawnSync('mosquitto', ['-h'], { encoding: 'utf8' });

@@ -327,7 +327,8 @@ class Node {
     control.remote.assertCompatible();
     await this.unlessDead(stored);
     control.remote.assertCompatible();
-    await this.gateways.assign(this.threadsOf('mqtt'));
+    // Only the store that migrates knows that it must refuse persistent clients meanwhile.
+    if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.features.open());
     await scope.own(this.listeners).bind(config);
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);

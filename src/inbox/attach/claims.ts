@@ -64,6 +64,8 @@ const PARKED_MS = 2000;
  * which `ClientLookups` finds out.
  */
 export class Claims {
+  /** True while the sessions of an older release are migrated. A client that came before its session would replace it. */
+  refusesSessions = false;
   private readonly context: ClaimsContext;
   private readonly lookups: ClientLookups;
   private readonly missed: MissedCleanStarts;
@@ -92,7 +94,9 @@ export class Claims {
   attach(peer: number, callId: number, body: ByteReader): void {
     const bytes = body.bytes.subarray(body.position, body.end);
     const request = readAttach(body);
-    if (request.expirySeconds > 0 || request.hasWill) return this.claim(peer, callId, request, bytes);
+    const wantsSession = request.expirySeconds > 0 || request.hasWill;
+    if (wantsSession && this.refusesSessions) return this.context.reply(peer, callId, NO_QUORUM);
+    if (wantsSession) return this.claim(peer, callId, request, bytes);
     const kept = Buffer.from(bytes);
     const deaths = this.deaths.get(peer);
     this.lookups.request(request, (newest, hasResponse) => {
@@ -238,6 +242,7 @@ export class Claims {
 }
 
 const GONE = Uint8Array.of(STATUS.GONE);
+const NO_QUORUM = Uint8Array.of(STATUS.NO_QUORUM);
 const UNAVAILABLE = Uint8Array.of(STATUS.UNAVAILABLE);
 const NOT_ATTACHED_REPLY = (() => {
   const writer = new ByteWriter(64).u8(STATUS.OK);

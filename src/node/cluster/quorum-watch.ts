@@ -9,6 +9,8 @@ const NO_QUORUM =
 
 /** Tracks whether this node can read and write the replicated storage, as reported by one store thread. */
 export class QuorumWatch implements Closable {
+  /** True while the store migrates the data of an older release. */
+  isMigrating = false;
   private readonly log: Log;
   private readonly isClustered: boolean;
   private hasQuorum = true;
@@ -23,8 +25,8 @@ export class QuorumWatch implements Closable {
    * Resolves when the replicated state is available, so that connecting clients find their sessions.
    *
    * Without a quorum the wait times out, because live messages can still be served. A migration from an older release
-   * extends the wait as long as it makes progress, because a client that arrived before its session would start a new
-   * one.
+   * extends the wait as long as it makes progress. If the wait ends earlier, the store refuses persistent clients until
+   * their sessions are there.
    */
   untilStored(store: Thread): Promise<void> {
     const { onReport } = store;
@@ -32,13 +34,18 @@ export class QuorumWatch implements Closable {
       this.startTimer = setTimeout(() => {
         // A lone node waits for nobody, and is only slow to open its files.
         if (this.isClustered) this.setQuorum(false);
+        this.startTimer = undefined;
         resolve();
       }, STORED_MS_MAX);
       store.onReport = report => {
         onReport(report);
-        if (report.kind === 'migrating') this.startTimer?.refresh();
+        if (report.kind === 'migrating') {
+          this.isMigrating = true;
+          this.startTimer?.refresh();
+        }
         if (report.kind === 'quorum') this.setQuorum(report.hasQuorum);
         if (report.kind !== 'stored') return;
+        this.isMigrating = false;
         clearTimeout(this.startTimer);
         this.setQuorum(true);
         resolve();

@@ -54,6 +54,7 @@ export class Migration implements Closable {
     this.nowMs = nowMs;
     this.monotonicMs = monotonicMs;
     this.loggedMs = monotonicMs();
+    ranges.inbox.requests.claims.refusesSessions = true;
     log.info(
       {},
       'migrating the sessions and retained messages of an older release; apply-0 and match-0 stay as they are',
@@ -142,6 +143,7 @@ export class Migration implements Closable {
     }
     v2Store.markMigrated();
     this.isDone = true;
+    this.ranges.inbox.requests.claims.refusesSessions = false;
     const { placements } = this.ranges.retain;
     const tenants = [...this.tenants].filter(tenant => placements?.isMovedOut(tenant));
     if (tenants.length > 0)

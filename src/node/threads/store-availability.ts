@@ -57,6 +57,7 @@ export class StoreAvailability implements Closable {
     const { Migration } = await import('../migrate/migration.js');
     const clocks = { nowMs: () => time.nowMs(), monotonicMs: () => clock.monotonicMs() };
     this.migration = new Migration(v2Store, this.ranges, log, clocks);
+    post(this.port, { kind: 'migrating' });
   }
 
   /** Called after each turn. */

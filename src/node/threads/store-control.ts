@@ -82,7 +82,7 @@ export type StoreReport =
   | { readonly kind: 'stored' }
   /** A store thread has lost or regained the quorum for sessions and retained messages. */
   | { readonly kind: 'quorum'; readonly hasQuorum: boolean }
-  /** A store thread sends this about once a second while a migration makes progress. */
+  /** A store thread sends this when a migration begins, and about once a second while it makes progress. */
   | { readonly kind: 'migrating' }
   | {
       readonly kind: 'log';

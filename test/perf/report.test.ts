@@ -32,6 +32,7 @@ describe('judgement', () => {
       other: Number.NaN,
       flashmq: Number.NaN,
       'flashmq-1': Number.NaN,
+      nats: Number.NaN,
       floor: Number.NaN,
     });
     expect(line!.toMosquitto).toBe(10);

@@ -1,12 +1,13 @@
 /**
  * Slows down the publishers of one thread while the node is short of memory. In each tick they may send a share of the
- * memory that is left. Beyond that, a connection is paused after its read, and waits for its turn.
+ * memory that is left. Beyond that, a connection is paused after its read, and waits in its tenant's line, as it does
+ * for the limits of work (thread/work-limit.ts).
  *
  * - Acknowledgements and pings are free, and each client may publish a little in every tick. A client that publishes more
  *   delays its own acknowledgements, which lie behind its messages in the stream, but the turns never stop.
  * - A turn covers the rest of a large packet. Equal slices for all would fill the memory with packets that never end.
  */
-import { Fifo } from '../../base/fifo.js';
+import { FairQueue } from '../../base/fair-queue.js';
 import { type MemoryGauge, PRESSURE } from '../../base/memory-pressure.js';
 
 /** The memory is measured after this much input, because a thread can read far more than that between two ticks. */
@@ -20,6 +21,7 @@ const FREE_BYTES = 4 * 1024;
 const TURN_BYTES_MIN = 64 * 1024;
 
 export interface PacedConnection {
+  readonly identity: { readonly tenant: string } | null;
   readonly receivedBytes: number;
   /** The bytes that the packet which is arriving still lacks. */
   readonly missingBytes: number;
@@ -34,7 +36,7 @@ export class InputPacer {
   private unmeasuredBytes = 0;
   /** The bytes that may still be read in this tick. A large packet leaves a debt for the next ones. */
   private allowedBytes = 0;
-  private readonly waiting = new Fifo<PacedConnection>();
+  private readonly waiting = new FairQueue<PacedConnection>();
   /** The value of `receivedBytes` at which each connection's turn ends. */
   private readonly turnEnds = new WeakMap<PacedConnection, number>();
   /** The bytes that each connection has published in this tick without a turn. */
@@ -62,7 +64,7 @@ export class InputPacer {
     this.unpaid.set(connection, unpaidBytes);
     if (unpaidBytes + missingBytes <= FREE_BYTES) return;
     if (this.allowedBytes > 0 && this.waiting.length === 0) this.beginTurn(connection);
-    else if (connection.pauseForMemory()) this.waiting.push(connection);
+    else if (connection.pauseForMemory()) this.waiting.push(connection.identity?.tenant, connection);
   }
 
   private beginTurn(connection: PacedConnection): void {

@@ -1,4 +1,4 @@
-import { Fifo } from '../../base/fifo.js';
+import { FairQueue } from '../../base/fair-queue.js';
 
 /** The weight of one tick in the rate at which work ends. A shorter tick counts as if it had the minimum length. */
 const TICK_MS_MIN = 50;
@@ -17,11 +17,6 @@ export interface WorkWaiter {
   onTurn(): void;
 }
 
-interface Line {
-  readonly key: unknown;
-  readonly waiters: Fifo<WorkWaiter>;
-}
-
 /**
  * Bounds one kind of a thread's work in progress. Beyond the limit, clients wait in a line for each tenant, and the lines
  * take turns. So a store's queue stays short, and a quiet tenant waits only for the work that has already begun.
@@ -38,7 +33,6 @@ export class WorkLimit {
   isReached = false;
   /** The waiter whose turn it is. */
   served: WorkWaiter | null = null;
-  waiterCount = 0;
   readonly limitMin: number;
   private limit: number;
   private readonly schedule: () => void;
@@ -53,8 +47,7 @@ export class WorkLimit {
   private rate = 0;
   /** The work that waiters may begin above the limit. */
   private credit = 0;
-  private readonly lines = new Map<unknown, Line>();
-  private readonly rotation = new Fifo<Line>();
+  private readonly waiters = new FairQueue<WorkWaiter>();
 
   /** `schedule` asks for the end of the turn, which must call `serve`. */
   constructor(limitMin: number, schedule: () => void) {
@@ -62,8 +55,12 @@ export class WorkLimit {
     this.schedule = schedule;
   }
 
+  get waiterCount(): number {
+    return this.waiters.length;
+  }
+
   get hasWaiters(): boolean {
-    return this.waiterCount > 0;
+    return this.waiters.length > 0;
   }
 
   /** Returns whether the limit is also reached without a client's own work, which has its own limit. */
@@ -96,14 +93,8 @@ export class WorkLimit {
 
   /** Appends a waiter to the line of `key`, which stands for a tenant or for one kind of its work. */
   wait(key: unknown, waiter: WorkWaiter): void {
-    let line = this.lines.get(key);
-    if (line === undefined) {
-      this.lines.set(key, (line = { key, waiters: new Fifo() }));
-      this.rotation.push(line);
-    }
     // @full
-    line.waiters.push(waiter);
-    this.waiterCount++;
+    this.waiters.push(key, waiter);
     this.isReached = true;
   }
 
@@ -112,7 +103,7 @@ export class WorkLimit {
     for (let left = TURN_WAITERS_MAX; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
       if (left === 0) return this.schedule();
       const isFree = this.freeCount > 0;
-      this.served = this.takeWaiter();
+      this.served = this.waiters.shift()!;
       try {
         this.served.onTurn();
       } finally {
@@ -121,15 +112,6 @@ export class WorkLimit {
       if (isFree || !this.hasWaiters) this.credit = 0;
       this.update();
     }
-  }
-
-  private takeWaiter(): WorkWaiter {
-    const line = this.rotation.shift()!;
-    const waiter = line.waiters.shift()!;
-    this.waiterCount--;
-    if (line.waiters.length > 0) this.rotation.push(line);
-    else this.lines.delete(line.key);
-    return waiter;
   }
 
   /** Adapts the limit, and notices a stall. The end of the turn must follow. */

@@ -7,7 +7,11 @@ import type { TestClient } from '../test-client.js';
 
 /** Returns a broker without free memory, which reads the minimum of 64 KiB in a tick. */
 function shortOfMemory() {
-  const broker = new Broker();
+  const broker = new Broker({
+    authenticator: {
+      authenticate: ({ userName }) => ({ kind: 'accept', tenant: userName ?? 'default', user: '' }),
+    },
+  });
   const gauge = {
     pressure: 0,
     freeBytes: 0,
@@ -55,6 +59,16 @@ describe('a node that is short of memory', () => {
         .join('');
     });
     expect(ticks).toEqual(['a', '', 'b', '', 'c']);
+  });
+
+  it('gives each tenant its turn, however many publishers of another one wait', () => {
+    const { broker, press, reader } = shortOfMemory();
+    press(PRESSURE.SLOW_PUBLISHERS);
+    for (let i = 0; i < 10; i++) sendInParts(broker.connect({ username: 'loud' }), 'a'.repeat(60_000));
+    sendInParts(broker.connect(), 'b'.repeat(60_000));
+    broker.advance(100);
+    broker.advance(100);
+    expect(reader.payloads()).toHaveLength(1);
   });
 
   it('goes on with the acknowledgements, pings and small messages of a client while others wait', () => {

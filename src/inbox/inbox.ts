@@ -23,7 +23,7 @@ import { readPin } from './format/import-commands.js';
 import { KIND } from './format/keys.js';
 import { readChunk } from './format/message-commands.js';
 import { readLimits } from './format/queue-commands.js';
-import { readDue, readNumbers, readRekey } from './format/session-commands.js';
+import { readDetachLost, readDue, readNumbers, readRekey } from './format/session-commands.js';
 import { readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
 import { SessionImporter } from './state/import.js';
@@ -164,6 +164,8 @@ export class InboxCoprocessor implements Coprocessor {
         return this.unsubscribe(input, writer, output);
       case INBOX_COMMAND.DETACH_STORE:
         return lifecycle.detachStore(input, writer);
+      case INBOX_COMMAND.DETACH_LOST:
+        return lifecycle.detachLost(readDetachLost(input), writer);
       case INBOX_COMMAND.EXPIRE:
         return lifecycle.expire(readDue(kind, input), writer);
       case INBOX_COMMAND.WILLS_DUE:

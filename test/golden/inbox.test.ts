@@ -763,3 +763,19 @@ world.step('the sessions of a lost store are detached', () => {
   world.gone.add(0xb9);
   advance(1);
 });
+
+// -- Range version 11 --------------------------------------------------------------------------------------------
+
+world.step(
+  'a restarted store detaches the sessions that their range lists',
+  () => {
+    startAnew(0xb6, 11);
+    attach('listed', { willDelaySeconds: 43 });
+    world.forget();
+    holder.start();
+    holder.ranges.journal.stop();
+    world.gossip();
+    world.pass(3000);
+  },
+  also('read', READ.EARLIER),
+);

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
-import { useBrokers } from '../e2e/broker.js';
+import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
 import {
   ClusterHost,
@@ -115,6 +115,26 @@ describe.each(RELEASES)('a cluster of release %s', release => {
     },
   );
 });
+
+it.skipIf(lacksCommit(SIXTH_RELEASE))(
+  'a lone node goes back to release 0.6.0 with its sessions',
+  async () => {
+    const broker = new Broker();
+    brokers.push(broker);
+    const session = { version: 5, clientId: 'reader', clean: false, expiry: 600 } as const;
+    const previous = commandOf(SIXTH_RELEASE);
+    for (const [at, cli] of [previous, broker.cli, previous].entries()) {
+      broker.cli = cli;
+      await broker.start();
+      const reader = await connect(broker, session);
+      if (at === 0) await reader.subscribe('news', { qos: 1 });
+      else expect(await reader.receiveTexts(1)).toEqual([`of run ${at - 1}`]);
+      await reader.disconnect();
+      await (await connect(broker, { version: 5 })).publish('news', `of run ${at}`, { qos: 1 });
+      await broker.kill9();
+    }
+  },
+);
 
 /** Checks that client ids move between all pairs of nodes. Several ids make every node a registrar. */
 async function expectTakeovers(hosts: readonly ClusterHost[]): Promise<void> {

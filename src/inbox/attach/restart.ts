@@ -1,12 +1,19 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { SERVICE } from '../../kv/keys.js';
-import { wholeService } from '../../kv/kv.js';
-import type { RangeProposer } from '../../kv/propose/range-proposer.js';
+import { type Boundary, wholeService } from '../../kv/kv.js';
+import { STEP_UNITS } from '../../kv/propose/due-work.js';
+import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
+import { type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
+import { DETACH_LOST_VERSION } from '../../kv/replicated/records.js';
 import { READ } from '../format/read-kinds.js';
-import { detachStoreCommand } from '../format/session-commands.js';
+import {
+  detachLostCommand,
+  detachStoreCommand,
+  readAttachments,
+  writeAttachments,
+} from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 
 export interface RestartContext {
@@ -50,32 +57,55 @@ export class Restart {
     return this.openRounds === 0 && this.context.proposer.isEmpty;
   }
 
-  private request(isFirst: boolean): void {
+  private request(isFirst: boolean, within = wholeService(SERVICE.SESSIONS)): void {
     const { proposer, reads, store, nowMs } = this.context;
-    const body = new ByteWriter(8).u53(proposer.incarnation).view();
+    const { incarnation } = proposer;
+    const body = new ByteWriter(8).u53(incarnation).view();
     this.openRounds++;
     reads.requestEach(
-      { kind: READ.EARLIER, span: wholeService(SERVICE.SESSIONS), body, timeoutMs: Number.POSITIVE_INFINITY },
-      ({ span, body: [hasAny, hasDeferred] }) => {
-        const isAlone = isFirst && hasDeferred === 1;
-        if (hasAny === 0 && !isAlone) return;
-        const { incarnation } = proposer;
-        proposer.submitIn(span, detachStoreCommand({ store: store(), incarnation, nowMs: nowMs(), isAlone }));
+      { kind: READ.EARLIER, span: within, body, timeoutMs: Number.POSITIVE_INFINITY },
+      ({ span, body }) => {
+        const response = new ByteReader(body);
+        const hasAny = response.u8() === 1;
+        const isAlone = response.u8() === 1 && isFirst;
+        const attachments = readAttachments(response);
+        // Deferred wills must get their new grace period before they are due, so they cannot wait for steps.
+        if (attachments.length > 0 && !isAlone) this.detachSome(span, attachments);
+        else if (hasAny || isAlone)
+          proposer.submitIn(
+            span,
+            detachStoreCommand({ store: store(), incarnation, nowMs: nowMs(), isAlone }),
+          );
       },
       () => this.openRounds--,
+    );
+  }
+
+  /** Asks for the next sessions only when these are detached, so that the range serves other clients in between. */
+  private detachSome(span: Boundary, attachments: readonly number[]): void {
+    const command = detachLostCommand({ nowMs: this.context.nowMs(), attachments });
+    this.context.proposer.scatter(
+      new RangeRequest(NO_CALLER, 0, command),
+      span,
+      part => part.raw(command),
+      () => this.request(false, span),
     );
   }
 
   private describe({ from, body, replica, respond }: ServedRead): void {
     const incarnation = new ByteReader(body).u53();
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
+    const { members, version } = replica.descriptor!;
     const { attached, gateways, deferredWills } = this.context.sessions();
-    const isEarlier = (session: SessionRecord) =>
-      session.store === from && session.storeIncarnation !== incarnation && meta.holds(session);
-    const hasAny = gateways.hasOtherIncarnation(from, incarnation) && [...attached.values()].some(isEarlier);
+    const earlier: number[] = [];
+    for (const session of gateways.hasOtherIncarnation(from, incarnation) ? attached.values() : []) {
+      if (session.store !== from || session.storeIncarnation === incarnation || !meta.holds(session))
+        continue;
+      if (earlier.push(session.attachment) === STEP_UNITS) break;
+    }
     // No client could reconnect while the range's only store was down.
-    const isAlone =
-      replica.descriptor!.members.every(({ store }) => store === from) && deferredWills.size > 0;
-    respond(Uint8Array.of(Number(hasAny), Number(isAlone)));
+    const isAlone = members.every(({ store }) => store === from) && deferredWills.size > 0;
+    const response = new ByteWriter(64).u8(Number(earlier.length > 0)).u8(Number(isAlone));
+    respond(writeAttachments(response, version >= DETACH_LOST_VERSION ? earlier : []).view());
   }
 }

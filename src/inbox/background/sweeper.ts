@@ -1,44 +1,35 @@
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
 import type { KvReader } from '../../kv/engine/engine.js';
-import type { DueWork } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { INBOX_COMMAND } from '../format/commands.js';
 import type { SessionInstance } from '../format/keys.js';
 import { type Client, InboxKeys, KIND, nameOf } from '../format/keys.js';
-import { detachStoreCommand, rekeyCommand, writeWillDone } from '../format/session-commands.js';
+import { rekeyCommand, writeWillDone } from '../format/session-commands.js';
 import { deduplicationIdOfWill, readWillValue } from '../format/values.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import { REKEYED_MAX } from '../state/rekey.js';
 import type { FiredWill, Sessions } from '../state/sessions.js';
 import type { TenantState } from '../state/tenant-state.js';
-import { DEADLINE_KINDS, DeadlineWalk, type WalkContext } from './deadline-walk.js';
+import { DEADLINE_KINDS, DeadlineWalk } from './deadline-walk.js';
+import { type GatewaysContext, GoneGateways } from './gone-gateways.js';
 import type { ThreadCalls } from './thread-calls.js';
 
-export interface SweeperContext extends WalkContext {
-  readonly dueWork: DueWork;
+export interface SweeperContext extends GatewaysContext {
   readonly threads: ThreadCalls;
-  isGone(store: number): boolean;
-  readonly clusterView?: () => ClusterView | undefined;
   monotonicMs(): number;
 }
 
 const REKEYS_PER_TICK = 16;
 /** A will that could not be published is retried after this many ticks. */
 const RETRY_TICKS = 1;
-/**
- * A store that has not been seen alive counts as gone after this many ticks. It may have been lost before this one
- * started, or in a stop of all nodes. The wait lets the status and the host of a running store become known.
- */
-const UNKNOWN_TICKS_MAX = 10;
 const VISITS_PER_TURN = 512; // @tiny 1 2
 
 /**
  * Looks for background work in the ranges that this store leads, about once a second. It starts the jobs that expire
- * sessions, fire delayed wills and delete the entries of ended sessions (deadline-walk.ts). It also detaches the sessions
- * of gateways that are gone, and has an mqtt thread publish the wills that have fired, on the same node if possible.
+ * sessions, fire delayed wills, delete the entries of ended sessions (deadline-walk.ts) and detach those of dead nodes
+ * (gone-gateways.ts). It also has an mqtt thread publish the wills that have fired, on the same node if possible.
  *
  * Receivers drop a will that a previous leader has already published (contract/will.ts), but shared groups of clean
  * sessions cannot. For their sake a new leader gives its predecessor time to report the wills that it has published.
@@ -53,13 +44,12 @@ export class Sweeper {
   /** The replicas that lead, each with its term and the time from which it may publish wills. */
   private led = new Map<Replica, { readonly term: number; readonly publishesMs: number }>();
   private seenChanges = 0;
-  /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
-  private absentTicks = new Map<number, number>();
-
+  private readonly gateways: GoneGateways;
   private readonly keys = new InboxKeys();
 
   constructor(context: SweeperContext) {
     this.context = context;
+    this.gateways = new GoneGateways(context);
   }
 
   sweeps(replica: Replica | undefined): boolean {
@@ -74,7 +64,7 @@ export class Sweeper {
     const { proposer } = this.context;
     const { directory } = proposer;
     this.ticks++;
-    if (!directory.replicas.some(replica => this.sweeps(replica))) return this.absentTicks.clear();
+    if (!directory.replicas.some(replica => this.sweeps(replica))) return this.gateways.clear();
     let rekeys = REKEYS_PER_TICK;
     for (const tenantState of sessions.tenantStates.values()) {
       const { tenant, span, byInstance } = tenantState;
@@ -83,7 +73,7 @@ export class Sweeper {
       for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
         proposer.submitTo(span.start, rekeyCommand(tenant));
     }
-    this.detachGone(sessions, nowMs);
+    this.gateways.tick(sessions);
     for (const replica of directory.replicas)
       if (this.sweeps(replica) && (replica.state!.coprocessor as InboxCoprocessor).pins.second())
         proposer.submitIn(replica.heldBoundary!, Uint8Array.of(INBOX_COMMAND.UNPIN));
@@ -104,35 +94,6 @@ export class Sweeper {
     const replica = this.context.proposer.directory.replicaAt(span.start);
     if (replica === undefined || !this.sweeps(replica)) return false;
     return !(replica.state!.coprocessor as InboxCoprocessor).placements.isMovedOut(tenant);
-  }
-
-  private detachGone({ attached, gateways }: Sessions, nowMs: number): void {
-    const { proposer } = this.context;
-    const gone = this.goneAmong(gateways.stores);
-    if (gone.size === 0) return;
-    const proposed = new Set<string>();
-    for (const session of attached.values()) {
-      const replica = gone.has(session.store) ? this.replicaOf(session) : undefined;
-      if (replica === undefined || !this.sweeps(replica)) continue;
-      if (proposed.size === proposed.add(`${replica.rangeId} ${session.store}`).size) continue;
-      const command = detachStoreCommand({ store: session.store, incarnation: 0, nowMs, isAlone: false });
-      proposer.submitIn(replica.heldBoundary!, command);
-    }
-  }
-
-  /** Returns the gateways that are gone. Call it once in each tick. */
-  private goneAmong(gateways: Iterable<number>): Set<number> {
-    const view = this.context.clusterView?.();
-    const before = this.absentTicks;
-    const gone = new Set<number>();
-    this.absentTicks = new Map();
-    for (const store of gateways) {
-      const isAbsent = view !== undefined && statusOf(view, store)?.alive !== true;
-      const ticks = isAbsent ? (before.get(store) ?? 0) + 1 : 0;
-      this.absentTicks.set(store, ticks);
-      if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) gone.add(store);
-    }
-    return gone;
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------

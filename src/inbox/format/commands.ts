@@ -26,6 +26,7 @@ export const INBOX_COMMAND = {
   REKEY: 19,
   NUMBERS: 20,
   ATTACH_AS: 21,
+  DETACH_LOST: 46,
 
   // See queue-commands.ts.
   LIMITS: 14,

@@ -108,6 +108,32 @@ export function readDetachStore(reader: ByteReader): DetachStore {
   return { store: reader.u53(), incarnation: reader.u53(), nowMs: reader.u53(), isAlone: reader.u8() === 1 };
 }
 
+/** Detaches some of those sessions, so that no single command takes long. */
+export interface DetachLost {
+  readonly nowMs: number;
+  readonly attachments: readonly number[];
+}
+
+/** DETACH_LOST: u53 nowMs, and u53 attachments up to the end. It needs DETACH_LOST_VERSION. */
+export function detachLostCommand({ nowMs, attachments }: DetachLost): Uint8Array {
+  return writeAttachments(new ByteWriter(64).u8(INBOX_COMMAND.DETACH_LOST).u53(nowMs), attachments).view();
+}
+
+export function readDetachLost(reader: ByteReader): DetachLost {
+  return { nowMs: reader.u53(), attachments: readAttachments(reader) };
+}
+
+export function writeAttachments(writer: ByteWriter, attachments: readonly number[]): ByteWriter {
+  for (const attachment of attachments) writer.u53(attachment);
+  return writer;
+}
+
+export function readAttachments(reader: ByteReader): number[] {
+  const attachments: number[] = [];
+  while (reader.remaining > 0) attachments.push(reader.u53());
+  return attachments;
+}
+
 /** Names the `x`, `v` or `g` entries (keys.ts) that are due. */
 export interface DueEntries {
   readonly nowMs: number;

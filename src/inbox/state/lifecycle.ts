@@ -21,7 +21,7 @@ import {
   packetIdOf,
   type SessionAddress,
 } from '../format/keys.js';
-import type { ClaimId, DueEntries } from '../format/session-commands.js';
+import type { ClaimId, DetachLost, DueEntries } from '../format/session-commands.js';
 import {
   ATTACH,
   readClaim,
@@ -225,6 +225,13 @@ export class SessionLifecycle {
     if (isAlone) this.deferWillsAgain(nowMs, writer);
   }
 
+  detachLost({ nowMs, attachments }: DetachLost, writer: KvWriter): void {
+    for (const attachment of attachments) {
+      const session = this.sessions.attachedIn(this.meta, attachment);
+      if (session !== undefined) this.detachByForce(session, nowMs, TIMINGS.reconnectGraceMs, writer);
+    }
+  }
+
   /**
    * Detaches all sessions of a range that has lost writes. A connection may have ended since, or may be ahead of its
    * session's sequence numbers. The clients get the same time to reconnect as after a stop.
@@ -239,12 +246,16 @@ export class SessionLifecycle {
     graceMs: number,
     writer: KvWriter,
   ): void {
-    for (const session of [...this.sessions.attached.values()]) {
-      if (!isAffected(session) || !this.meta.holds(session)) continue;
-      session.sentSeq = session.nextSeq - 1;
-      this.lose(session, nowMs, writer);
-      this.detachSession(session, nowMs, graceMs, writer);
-    }
+    for (const session of [...this.sessions.attached.values()])
+      if (isAffected(session) && this.meta.holds(session))
+        this.detachByForce(session, nowMs, graceMs, writer);
+  }
+
+  /** Detaches a session without a report of its connection, which may thus have sent any of the messages. */
+  private detachByForce(session: SessionRecord, nowMs: number, graceMs: number, writer: KvWriter): void {
+    session.sentSeq = session.nextSeq - 1;
+    this.lose(session, nowMs, writer);
+    this.detachSession(session, nowMs, graceMs, writer);
   }
 
   /** Restarts the grace period of deferred wills, because no client could reconnect while the only node was down. */

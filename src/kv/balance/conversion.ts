@@ -37,9 +37,12 @@ export const conversion: Balancer = {
   },
 };
 
+/** A later version would gain a node without a cluster nothing, and would keep it from going back to release 0.6.0. */
+export const LONE_VERSION = 10;
+
 /**
  * Takes the next step for a node without a cluster, which runs no balancers. It has no other release to wait for, so its
- * ranges rise to the newest version. `next` returns an unused sequence number of `session`.
+ * ranges rise to {@link LONE_VERSION}. `next` returns an unused sequence number of `session`.
  */
 export function convertAlone(store: RaftStore, session: number, next: () => number): void {
   const all = [...store.replicas].flatMap(({ descriptor }) => descriptor ?? []);
@@ -53,9 +56,9 @@ export function convertAlone(store: RaftStore, session: number, next: () => numb
     return;
   }
   for (const { id, epoch, version } of led) {
-    if (version >= RANGE_VERSION) continue;
+    if (version >= LONE_VERSION) continue;
     const replica = store.replica(id)!;
-    replica.proposeCommand(session, next(), raiseCommand(epoch, RANGE_VERSION));
+    replica.proposeCommand(session, next(), raiseCommand(epoch, LONE_VERSION));
     store.touch(replica);
   }
 }

@@ -54,8 +54,9 @@ export const RECORDS_VERSION = 2;
  *  10  a session records where its queue began to grow, and growth heeds the tenant's quota (inbox/state/growth.ts),
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
+ *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
  */
-export const RANGE_VERSION = 10;
+export const RANGE_VERSION = 11;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
@@ -67,5 +68,6 @@ export const FENCE_VERSION = 9;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;
+export const DETACH_LOST_VERSION = 11;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

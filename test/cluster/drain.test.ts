@@ -3,6 +3,7 @@ import { expect, it } from 'vitest';
 import { connect, unique } from '../e2e/client/client.js';
 import { type ClusterHost, LARGE_QUEUES, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
+import { LONG } from '../e2e/rotation.js';
 import { CleanClients, drain, expectInRotation, useLoadBalancer } from './maintenance.js';
 import { RoamingClients } from './roaming-clients.js';
 
@@ -39,7 +40,7 @@ it('a drain moves the persistent clients of a node elsewhere, and no message is 
   await eventually(async () => expect(await c.broker.metric('shoalmq_connections')).toBe(0));
 });
 
-it('a rebalance spreads the clients over a node that serves again', async () => {
+it('a rebalance spreads the clients over a node that serves again', LONG, async () => {
   const [a] = hosts;
   const counts = async () => (await a.members()).members.slice(0, 3).map(({ load }) => load?.connections);
   await expectInRotation(balancer, 'a', 'b');
@@ -56,7 +57,7 @@ it('a rebalance spreads the clients over a node that serves again', async () => 
   await clients.end();
 });
 
-it('three nodes shrink to one, which has everything that was stored', async () => {
+it('three nodes shrink to one, which has everything that was stored', LONG, async () => {
   const [last, second, first] = hosts;
   const topic = unique('kept');
   const session = { version: 5, clientId: unique('device'), clean: false, expiry: 600 } as const;

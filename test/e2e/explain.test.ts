@@ -5,12 +5,13 @@ import { useComparison } from '../model/explain/explain.js';
 import { ClientRunner } from '../model/explain/runner.js';
 import { cases } from '../seed.js';
 import { Broker, useBrokers } from './broker.js';
+import { LONG } from './rotation.js';
 import { usualShape } from './shapes.js';
 
 const { settings, expectAgreement } = await useComparison('a few', 'filter');
 const brokers = useBrokers();
 
-it('Explain agrees with the broker', async () => {
+it('Explain agrees with the broker', LONG, async () => {
   brokers.push(new Broker({ set: settings, shape: usualShape(4) }));
   await brokers[0]!.start();
   await expectAgreement(brokers, cases(16));

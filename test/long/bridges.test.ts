@@ -19,6 +19,7 @@ import { QUIET } from './browser.js';
 
 const SCHEMES = { tcp: 'mqtt', tls: 'mqtts', ws: 'ws', wss: 'wss' } as const;
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
+type Transports = readonly (typeof TRANSPORTS)[number][];
 const QOS = [0, 1, 2] as const;
 
 const far = new Broker({ transports: TRANSPORTS, set: { 'listeners.tls.clientCertificate': 'required' } });
@@ -75,8 +76,8 @@ async function receive(client: TestClient, count: number): Promise<string[]> {
   return found.sort();
 }
 
-async function expectAllCombinations(other: Target): Promise<void> {
-  const bridges = TRANSPORTS.flatMap(transport =>
+async function expectAllCombinations(other: Target, transports: Transports = TRANSPORTS): Promise<void> {
+  const bridges = transports.flatMap(transport =>
     ['5', '3.1.1'].map(version => {
       const name = `${transport}${version[0]}`;
       const url = `${SCHEMES[transport]}://127.0.0.1:${other.ports[transport]}${transport[0] === 'w' ? '/mqtt' : ''}`;
@@ -110,7 +111,9 @@ async function expectAllCombinations(other: Target): Promise<void> {
 }
 
 describe('all directions, versions, transports, prefixes and QoS', () => {
-  it('work with a ShoalMQ', SMOKE, () => expectAllCombinations(far));
+  it('work with a ShoalMQ over secure WebSocket', SMOKE, () => expectAllCombinations(far, ['wss']));
+
+  it('work with a ShoalMQ over the other transports', () => expectAllCombinations(far, ['tcp', 'tls', 'ws']));
 
   it.skipIf(lacksProgram('mosquitto'))('work with a mosquitto', async ({ onTestFinished }) => {
     const mosquitto = new Mosquitto();

@@ -350,7 +350,7 @@ describe('a setting applies on the other nodes', () => {
 });
 
 describe('a tenant', () => {
-  it('is configured, listed, suspended and resumed by commands', SMOKE, async () => {
+  it('is configured, listed, suspended and resumed by commands', async () => {
     const tenant = new Tenant('acme');
     const run = (...args: string[]) => api().run('tenants', ...args);
     expect((await run('set', 'acme', 'quotas.conections=5')).stderr).toContain('it has connectionsMax');

@@ -41,7 +41,13 @@ export const MUTATIONS: readonly Mutation[] = [
     about:
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
-    edits: [edit('src/inbox/attach/restart', 'if (hasAny === 0 && !isAlone)', 'if (!isAlone)')],
+    edits: [
+      edit(
+        'src/inbox/attach/restart',
+        'const attachments = readAttachments(response);',
+        'if (!isAlone) return; const attachments = readAttachments(response);',
+      ),
+    ],
   },
   {
     name: 'will-outlives-return',

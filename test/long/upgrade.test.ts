@@ -125,7 +125,7 @@ it.skipIf(lacksCommit(SIXTH_RELEASE))(
     const previous = commandOf(SIXTH_RELEASE);
     for (const [at, cli] of [previous, broker.cli, previous].entries()) {
       broker.cli = cli;
-      await broker.start();
+      await (at === 0 ? broker.start() : broker.launch());
       const reader = await connect(broker, session);
       if (at === 0) await reader.subscribe('news', { qos: 1 });
       else expect(await reader.receiveTexts(1)).toEqual([`of run ${at - 1}`]);

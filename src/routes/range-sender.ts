@@ -128,17 +128,17 @@ export class RangeSender {
     this.send(stream);
   }
 
-  /** Writes a frame with the next filters. Returns true if none is left. */
+  /** Writes a frame with the next filters, at least one however long its head is. Returns true if none is left. */
   private write(set: OwnSet, part: number, place: number, entries: Iterator<Announced>): boolean {
     const { frame, changes } = this;
     writeRangeSetId(beginInterest(frame, OP.INTEREST_RANGE).u32(part), set.id).u8(place);
     changes.begin();
     let isDone = false;
-    while (!isDone && frame.length < PART_BYTES) {
+    do {
       const next = entries.next();
       if (next.done === true) isDone = true;
       else changes.add(next.value.tenant, next.value.want);
-    }
+    } while (!isDone && frame.length < PART_BYTES);
     changes.end();
     return isDone;
   }

@@ -31,6 +31,8 @@ export const FOURTH_RELEASE = '9bcab78';
 export const FIFTH_RELEASE = '0a99c09';
 /** Release 0.6.0. */
 export const SIXTH_RELEASE = 'a1bcc2e';
+/** Release 0.7.0. */
+export const SEVENTH_RELEASE = '43aa1a0';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 

@@ -15,6 +15,12 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'a ban skipped quiet clients',
+    file: 'test/mqtt/connection/quiet.test',
+    test: 'is closed when its client is banned',
+    edits: [edit('src/mqtt/server/server', 'this.checksBans || version', 'version')],
+  },
+  {
     about: "a retained message that drained a full ring was overwritten by another tenant's message",
     file: 'test/mqtt/retained/retained.test',
     test: 'when they drain a full ring, with 2',

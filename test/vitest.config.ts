@@ -8,7 +8,8 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
 
 // `npm test` asks for fewer generated cases by an argument, because the shell of Windows cannot set a variable for one command.
-if (process.argv.includes('--mode=quick')) process.env.SHOALMQ_CASES ??= '0.2';
+const isQuick = process.argv.includes('--mode=quick');
+if (isQuick) process.env.SHOALMQ_CASES ??= '0.2';
 
 /** Vite's module ids and glob patterns have forward slashes, also on Windows. */
 const normalized = (path: string) => path.replaceAll(sep, '/');
@@ -23,6 +24,11 @@ const COMMON = {
   testTimeout: HUNG_MS,
   hookTimeout: HUNG_MS,
   tags: [
+    {
+      name: 'slow',
+      description: '`npm test` leaves it to CI.',
+      skip: isQuick && !process.env.SHOALMQ_NO_SKIPS,
+    },
     { name: 'long', description: '`npm test` and CI leave it to `npm run test:release`.' },
     { name: 'smoke', description: 'It is in test/long, and CI runs it too.' },
   ],

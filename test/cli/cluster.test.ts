@@ -8,7 +8,6 @@ import type { HttpListener } from '../../src/api/io/http.js';
 import { announceUrl } from '../../src/api/io/token.js';
 import { type Handler, serveHandlers } from '../api/calls.js';
 import { freePort } from '../e2e/broker.js';
-import { rotate } from '../e2e/rotation.js';
 import { member, report } from '../ops/members/member-rows.js';
 import { lacksProgram } from '../requirements.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
@@ -94,7 +93,6 @@ describe('shoalmq cluster', () => {
 
 describe('a start as a host of a cluster', () => {
   // A node finds a taken port only after it has started its threads, which is slow.
-  const tiers = new Map(rotate('taken cluster port', ['rpc', 'cluster', 'admin']));
 
   it('is refused where strangers could join', async () => {
     const line = await refusal('cluster.host=0.0.0.0');
@@ -110,7 +108,7 @@ describe('a start as a host of a cluster', () => {
     expect(line).toContain('rpc.tls.certFile');
   });
 
-  it('is refused where another program has the RPC port', tiers.get('rpc')!, async () => {
+  it('is refused where another program has the RPC port', async () => {
     const server = createServer();
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as { port: number };
@@ -127,7 +125,7 @@ describe('a start as a host of a cluster', () => {
     expect(await refusal('cluster.key=hunter2')).not.toContain('hunter2');
   });
 
-  it('is refused where another program has the port, by TCP or UDP', tiers.get('cluster')!, async () => {
+  it('is refused where another program has the port, by TCP or UDP', async () => {
     const server = createServer();
     const port = await freePort();
     await new Promise<void>(resolve => server.listen(port, '127.0.0.1', resolve));
@@ -140,7 +138,7 @@ describe('a start as a host of a cluster', () => {
     await new Promise<void>(resolve => socket.close(resolve));
   });
 
-  it('is refused where another node has the admin port', tiers.get('admin')!, async () => {
+  it('is refused where another node has the admin port', async () => {
     const server = createServer();
     await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
     const { port } = server.address() as { port: number };
@@ -203,15 +201,14 @@ describe('evict at a terminal', () => {
 
   const noTerminal = lacksProgram('script');
 
-  for (const [[answer, code], tier] of rotate('declined eviction', [
+  for (const [answer, code] of [
     ['n\r', 1],
     ['\r', 1],
     ['\u0004', 1],
     ['\u0003', 130],
-  ])) {
+  ]) {
     it.skipIf(noTerminal)(
       `asks for confirmation, and does nothing after ${JSON.stringify(answer)}`,
-      tier,
       async () => {
         expect(await typed(answer)).toMatchObject({ code });
         expect(evicted).toEqual([]);

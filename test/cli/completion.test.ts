@@ -2,7 +2,6 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { rotate } from '../e2e/rotation.js';
 import { lacksProgram } from '../requirements.js';
 import { COMMAND, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
@@ -45,7 +44,7 @@ it.each(CASES)('finds the completions of %s', async (line, words) => {
 });
 
 describe.skipIf(lacksProgram('bash'))('bash', () => {
-  for (const [[line, words], tier] of rotate('completion', CASES)) {
-    it(`completes ${line}`, tier, async () => expect(await offered(line)).toBe(words));
+  for (const [line, words] of CASES) {
+    it(`completes ${line}`, async () => expect(await offered(line)).toBe(words));
   }
 });

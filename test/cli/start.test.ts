@@ -3,7 +3,6 @@ import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { rotate } from '../e2e/rotation.js';
 import { COMMAND, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
 
@@ -92,8 +91,8 @@ describe('shoalmq start', () => {
     });
   });
 
-  for (const [key, tier] of rotate('taken port', ['listeners.tcp.port', 'listeners.ws.port', 'metrics.port']))
-    it(`says in one line that ${key} is taken`, tier, async () => {
+  for (const key of ['listeners.tcp.port', 'listeners.ws.port', 'metrics.port'])
+    it(`says in one line that ${key} is taken`, async () => {
       const server = await listening();
       const address = server.address();
       const port = typeof address === 'object' ? address?.port : 0;
@@ -110,11 +109,11 @@ describe('shoalmq start', () => {
     expect(stderr).toMatch(/^shoalmq: SHOAL_INSECURE_LISTENER: listeners\.ws [^\n]+\n$/);
   });
 
-  for (const [[what, files], tier] of rotate('missing TLS file', [
+  for (const [what, files] of [
     ['key', ['certFile=none.pem', 'keyFile=none.key']],
     ['passphrase', ['certFile=c.pem', 'keyFile=c.key', 'passphraseFile=none.txt']],
-  ]))
-    it(`says in one line that the file of a ${what} is missing`, tier, async () => {
+  ])
+    it(`says in one line that the file of a ${what} is missing`, async () => {
       const tls = ['enabled=true', 'port=0', ...files].map(entry => `listeners.tls.${entry}`);
       const { code, stderr } = await start(...tls, 'log.level=silent').outcome();
       expect(code).toBe(1);

@@ -30,31 +30,27 @@ afterEach(async () => {
 const namesSeenBy = async (host: ClusterHost) => (await host.members()).members.map(({ name }) => name);
 
 describe('a node that is killed', () => {
-  it(
-    'leaves the view of the others, and the watch command, the doctor and the log report it',
-    LONG,
-    async () => {
-      const [a, b, c] = hosts;
-      const count = (await namesSeenBy(a)).length;
-      const watching = a.watch();
-      try {
-        await watching.waitFor(new RegExp(`^${count} hosts in default`, 'm'));
-        await c.broker.kill9();
-        for (const host of [a, b])
-          await eventually(async () => expect(await namesSeenBy(host)).not.toContain('c'));
-        await watching.waitFor(new RegExp(`^${count - 1} hosts in default`, 'm'));
-        watching.child.kill('SIGINT');
-        expect(await watching.outcome()).toMatchObject({ signal: 'SIGINT', stderr: '' });
-      } finally {
-        await watching.kill();
-      }
-      expect((await a.members()).lost).toMatchObject([{ name: 'c', address: c.address }]);
-      const { code, stdout } = await a.command('doctor');
-      expect(code).toBe(1);
-      expect(stdout.replaceAll(/\s+/g, ' ')).toContain('is lost for');
-      expect(a.broker.log()).toContain('a host is lost');
-    },
-  );
+  it('leaves the view of the others, and the watch command, the doctor and the log report it', async () => {
+    const [a, b, c] = hosts;
+    const count = (await namesSeenBy(a)).length;
+    const watching = a.watch();
+    try {
+      await watching.waitFor(new RegExp(`^${count} hosts in default`, 'm'));
+      await c.broker.kill9();
+      for (const host of [a, b])
+        await eventually(async () => expect(await namesSeenBy(host)).not.toContain('c'));
+      await watching.waitFor(new RegExp(`^${count - 1} hosts in default`, 'm'));
+      watching.child.kill('SIGINT');
+      expect(await watching.outcome()).toMatchObject({ signal: 'SIGINT', stderr: '' });
+    } finally {
+      await watching.kill();
+    }
+    expect((await a.members()).lost).toMatchObject([{ name: 'c', address: c.address }]);
+    const { code, stdout } = await a.command('doctor');
+    expect(code).toBe(1);
+    expect(stdout.replaceAll(/\s+/g, ' ')).toContain('is lost for');
+    expect(a.broker.log()).toContain('a host is lost');
+  });
 
   it('is replaced by a new identity at its address when it starts again at once', LONG, async () => {
     const [a, , c] = hosts;
@@ -118,7 +114,7 @@ describe('the wills of the clients of a killed node', () => {
     await Promise.all(connected.map(client => client.disconnect()));
   });
 
-  it('are published once for persistent sessions', LONG, async () => {
+  it('are published once for persistent sessions', async () => {
     const topic = unique('state/');
     const watcher = await connect(hosts[1].broker, { version: 5 });
     await watcher.subscribe(topic, { qos: 1 });

@@ -15,9 +15,7 @@ function client(options: ConnectOptions = {}): Promise<TestClient> {
   return connect(hosts[0].broker, { version: 5, ...options });
 }
 
-it('without a majority nothing is stored, MQTT 5 clients are refused, and live messages still flow', {
-  tags: 'long',
-}, async () => {
+it('without a majority nothing is stored, MQTT 5 clients are refused, and live messages still flow', async () => {
   const [survivor] = hosts;
   const topic = unique('alone');
   await (await client()).publish(topic, 'old', { retain: true, qos: 1 });

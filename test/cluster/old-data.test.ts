@@ -8,7 +8,6 @@
 import { it } from 'vitest';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
-import { rotate } from '../e2e/rotation.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
 
@@ -16,8 +15,8 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const [name, tier] of rotate('storage version', ['1', '2', '3', '0.6.0']))
-  it(`a single node serves the directory ${name}, also after a stop and a kill`, tier, async () => {
+for (const name of ['1', '2', '3', '0.6.0'])
+  it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);

@@ -23,7 +23,7 @@ import { WillClients } from './will-clients.js';
 const FAULTS = Number(process.env.SHOALMQ_FAULTS ?? 2);
 /** The cluster is left alone for this long before each fault, and a killed node stays down for as long. */
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? TIMINGS.electionTimeoutMaxMs);
-/** This part of the faults are kills, and the others are freezes. */
+/** The first fault and this part of the later ones are kills, and the others are freezes. */
 const KILL_SHARE = Number(process.env.SHOALMQ_KILL_SHARE ?? 0.7);
 /** A frozen leader is replaced within this time, and no request has waited long enough to be refused. */
 const FROZEN_MS = 3 * TIMINGS.electionTimeoutMinMs;
@@ -111,7 +111,7 @@ async function causeFaults(): Promise<void> {
     expect(await chosen.broker.metric('shoalmq_thread_restarts_total')).toBe(0);
     victim = chosen;
     faultAtMs = performance.now();
-    await (random.chance(KILL_SHARE) ? kill(chosen) : freeze(chosen));
+    await (random.chance(KILL_SHARE) || fault === 0 ? kill(chosen) : freeze(chosen));
     await expectWhole(hosts);
     await expectReplicated(hosts);
     victim = undefined;
@@ -119,7 +119,6 @@ async function causeFaults(): Promise<void> {
 }
 
 it(`through ${FAULTS} faults every acknowledged message arrives in order, and once at QoS 2`, {
-  tags: 'long',
   timeout: HUNG_MS + FAULTS * (BETWEEN_MS * 2 + 20_000),
 }, async () => {
   onTestFinished(() => {

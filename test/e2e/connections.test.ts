@@ -5,7 +5,7 @@ import { get, useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, sleep, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
-import { LONG, rotate } from './rotation.js';
+import { LONG } from './rotation.js';
 
 const MAX = 12;
 
@@ -31,27 +31,23 @@ describe(`limits.connectionsMax ${MAX}, three threads, four transports`, () => {
     return clients;
   }
 
-  for (const [transport, tier] of rotate('connection limit', TRANSPORTS))
-    it(
-      `one more over ${transport} is refused with 0x97, or 0x03 in MQTT 3, and closed [MQTT-3.1.4-2]`,
-      tier,
-      async () => {
-        const clients = await fill();
-        const refused = await attempt(broker, { transport, version: 5 });
-        expect(connackCode(refused)).toBe(0x97);
-        expect(refused.connack.properties?.reasonString).toContain('as many connections');
-        await refused.expectClosed();
-        const old = await attempt(broker, { transport, version: 4 });
-        expect(connackCode(old)).toBe(3);
-        await old.expectClosed();
-        for (const client of clients) await client.ping();
-        clients[0]!.drop();
-        await until('a slot is free', async () => (await taken()) < MAX);
-        const next = await connect(broker, { transport, version: 5 });
-        await next.ping();
-        expect(connackCode(await attempt(broker, { transport, version: 5 }))).toBe(0x97);
-      },
-    );
+  for (const transport of TRANSPORTS)
+    it(`one more over ${transport} is refused with 0x97, or 0x03 in MQTT 3, and closed [MQTT-3.1.4-2]`, async () => {
+      const clients = await fill();
+      const refused = await attempt(broker, { transport, version: 5 });
+      expect(connackCode(refused)).toBe(0x97);
+      expect(refused.connack.properties?.reasonString).toContain('as many connections');
+      await refused.expectClosed();
+      const old = await attempt(broker, { transport, version: 4 });
+      expect(connackCode(old)).toBe(3);
+      await old.expectClosed();
+      for (const client of clients) await client.ping();
+      clients[0]!.drop();
+      await until('a slot is free', async () => (await taken()) < MAX);
+      const next = await connect(broker, { transport, version: 5 });
+      await next.ping();
+      expect(connackCode(await attempt(broker, { transport, version: 5 }))).toBe(0x97);
+    });
 
   it('the metrics show the limit and the refusals', async () => {
     await fill();

@@ -4,10 +4,8 @@ import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
-import { rotate } from './rotation.js';
 
 describe('a data directory', () => {
-  const tiers = new Map(rotate('data directory', ['no ranges', 'older', 'only ranges', 'newer']));
   const broker = useBroker({ set: { 'threads.mqtt': 1 }, logsErrors: true });
   const part = (name: string) => join(broker.dataDir, 'data', name);
 
@@ -32,40 +30,32 @@ describe('a data directory', () => {
     await client.disconnect();
   }
 
-  it(
-    'without the ranges: refuses in one line, and serves when they are put back',
-    tiers.get('no ranges')!,
-    async () => {
-      const clientId = await store();
-      await broker.stop();
-      renameSync(part('ranges'), part('put-away'));
-      await expect(broker.launch()).rejects.toThrow(
-        /SHOAL_STORAGE_CORRUPT: \S+ranges is missing.* Remedy: .*\n.*exit code 1/,
-      );
-      renameSync(part('put-away'), part('ranges'));
-      await broker.launch();
-      await expectServed(clientId);
-    },
-  );
+  it('without the ranges: refuses in one line, and serves when they are put back', async () => {
+    const clientId = await store();
+    await broker.stop();
+    renameSync(part('ranges'), part('put-away'));
+    await expect(broker.launch()).rejects.toThrow(
+      /SHOAL_STORAGE_CORRUPT: \S+ranges is missing.* Remedy: .*\n.*exit code 1/,
+    );
+    renameSync(part('put-away'), part('ranges'));
+    await broker.launch();
+    await expectServed(clientId);
+  });
 
-  it(
-    'of an older release without its store: refuses in one line, and changes nothing',
-    tiers.get('older')!,
-    async () => {
-      await broker.stop();
-      renameSync(part('ranges'), part('put-away'));
-      rmSync(part('ranges-made'));
-      mkdirSync(part('match-0'));
-      await expect(broker.launch()).rejects.toThrow(
-        /SHOAL_STORAGE_CORRUPT: \S+apply-0 is missing, .*match-0.* Remedy: .*\n.*exit code 1/,
-      );
-      rmSync(part('match-0'), { recursive: true });
-      renameSync(part('put-away'), part('ranges'));
-      await broker.launch();
-    },
-  );
+  it('of an older release without its store: refuses in one line, and changes nothing', async () => {
+    await broker.stop();
+    renameSync(part('ranges'), part('put-away'));
+    rmSync(part('ranges-made'));
+    mkdirSync(part('match-0'));
+    await expect(broker.launch()).rejects.toThrow(
+      /SHOAL_STORAGE_CORRUPT: \S+apply-0 is missing, .*match-0.* Remedy: .*\n.*exit code 1/,
+    );
+    rmSync(part('match-0'), { recursive: true });
+    renameSync(part('put-away'), part('ranges'));
+    await broker.launch();
+  });
 
-  it('with the ranges alone: all that was stored is there', tiers.get('only ranges')!, async () => {
+  it('with the ranges alone: all that was stored is there', async () => {
     const clientId = await store();
     await broker.stop();
     for (const name of ['time', 'reserve', 'version', 'ranges-made']) rmSync(part(name));
@@ -73,7 +63,7 @@ describe('a data directory', () => {
     await expectServed(clientId);
   });
 
-  it('of a newer release: refuses in one line, and changes nothing', tiers.get('newer')!, async () => {
+  it('of a newer release: refuses in one line, and changes nothing', async () => {
     const clientId = await store();
     await broker.stop();
     const version = readFileSync(part('version'), 'utf8');

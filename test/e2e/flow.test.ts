@@ -3,7 +3,7 @@ import { useBroker } from './broker.js';
 import { connect, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
-import { LONG, rotate } from './rotation.js';
+import { LONG } from './rotation.js';
 
 const broker = useBroker({
   transports: TRANSPORTS,
@@ -171,8 +171,8 @@ describe('Maximum Packet Size of the client', () => {
   });
 });
 
-for (const [transport, tier] of rotate('slow consumer', TRANSPORTS))
-  describe(`a consumer that does not read, over ${transport}`, tier, () => {
+for (const transport of TRANSPORTS)
+  describe(`a consumer that does not read, over ${transport}`, () => {
     it('loses QoS 0 beyond its buffer, and nobody else notices', async () => {
       const slow = await connect(broker, { transport });
       const fast = await connect(broker, { transport });

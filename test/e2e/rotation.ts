@@ -1,21 +1,20 @@
-import { randomFor } from '../seed.js';
-
-/** The options of a test or suite that decide whether `npm test` and CI run it. */
+/** The options of a test or suite that decide which commands run it. vitest.config.ts defines the tags. */
 export interface Tier {
-  readonly tags?: 'long';
+  readonly tags?: 'slow' | 'long' | 'smoke';
 }
 
+/** CI runs the test, and `npm test` does not. */
+export const SLOW: Tier = { tags: 'slow' };
+/** Only the release tests run the test. */
 export const LONG: Tier = { tags: 'long' };
-/** The options of a test in test/long that every run of CI plays (`npm run test:smoke`). */
+/** CI runs the test although it is in test/long. */
 export const SMOKE = { tags: 'smoke' } as const;
 
 /**
- * Pairs each variant of a slow test with its test options. The seed picks one variant for CI, and the others get
- * the tag `long`. Each `name` makes an independent pick.
+ * Pairs each variant of a test with its options. `npm test` runs the variant at the index `quick`, and CI runs all.
  *
- *     for (const [transport, tier] of rotate('slow consumer', TRANSPORTS)) it(`over ${transport}`, tier, ...);
+ *     for (const [transport, tier] of oneQuick(TRANSPORTS)) it(`over ${transport}`, tier, ...);
  */
-export function rotate<const T>(name: string, variants: readonly T[]): [T, Tier][] {
-  const picked = randomFor(name).below(variants.length);
-  return variants.map((variant, index) => [variant, index === picked ? {} : LONG]);
+export function oneQuick<const T>(variants: readonly T[], quick = 0): [T, Tier][] {
+  return variants.map((variant, index) => [variant, index === quick % variants.length ? {} : SLOW]);
 }

@@ -8,7 +8,7 @@ import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
 import { offline, resume } from './protocol/sessions.js';
-import { LONG, rotate } from './rotation.js';
+import { LONG } from './rotation.js';
 
 const brokers = useBrokers();
 
@@ -21,7 +21,6 @@ async function start(options: BrokerOptions = {}): Promise<Broker> {
 }
 
 /** Each of these tests starts its broker twice. */
-const tiers = new Map(rotate('stop and start', ['flood', 'wills', 'no wills', 'hook', 'thread']));
 
 describe('SIGTERM', () => {
   it('sends 0x8B to MQTT 5 clients, closes all connections on every transport, and exits with 0 (4.13)', async () => {
@@ -39,34 +38,30 @@ describe('SIGTERM', () => {
     await expect(get(broker.metricsPort, '/healthz')).rejects.toThrow();
   });
 
-  it(
-    'exits with 0 under a flood of messages, and loses nothing acknowledged',
-    tiers.get('flood')!,
-    async () => {
-      const broker = await start();
-      const [clientId, topic] = [unique('c'), unique('t')];
-      await offline(broker, clientId, topic, 5, 1);
-      const publisher = await connect(broker);
-      let acknowledged = 0;
-      publisher.handler = packet => {
-        if (packet.cmd === 'puback') acknowledged++;
-      };
-      let sent = 0;
-      const pump = setInterval(() => {
-        for (let index = 0; index < 20 && publisher.closed === undefined; index++) {
-          publisher.post(topic, `${sent++}`, { qos: 1 });
-        }
-      }, 2);
-      await until('messages are acknowledged', () => acknowledged >= 500);
-      const exit = await broker.stop();
-      clearInterval(pump);
-      expect(exit).toEqual({ code: 0, signal: null });
-      await broker.launch();
-      const back = await resume(broker, clientId, { expiry: 0 });
-      const texts = await back.receiveTexts(Math.min(acknowledged, 1000));
-      expect(texts).toEqual(Array.from({ length: texts.length }, (_, index) => `${index}`));
-    },
-  );
+  it('exits with 0 under a flood of messages, and loses nothing acknowledged', async () => {
+    const broker = await start();
+    const [clientId, topic] = [unique('c'), unique('t')];
+    await offline(broker, clientId, topic, 5, 1);
+    const publisher = await connect(broker);
+    let acknowledged = 0;
+    publisher.handler = packet => {
+      if (packet.cmd === 'puback') acknowledged++;
+    };
+    let sent = 0;
+    const pump = setInterval(() => {
+      for (let index = 0; index < 20 && publisher.closed === undefined; index++) {
+        publisher.post(topic, `${sent++}`, { qos: 1 });
+      }
+    }, 2);
+    await until('messages are acknowledged', () => acknowledged >= 500);
+    const exit = await broker.stop();
+    clearInterval(pump);
+    expect(exit).toEqual({ code: 0, signal: null });
+    await broker.launch();
+    const back = await resume(broker, clientId, { expiry: 0 });
+    const texts = await back.receiveTexts(Math.min(acknowledged, 1000));
+    expect(texts).toEqual(Array.from({ length: texts.length }, (_, index) => `${index}`));
+  });
 
   // test/cli covers both signals in CI.
   it('SIGINT does the same', LONG, async () => {
@@ -112,11 +107,11 @@ export const hooks = {
   afterAll(() => rmSync(folder, { recursive: true }));
   const set = { 'shutdown.timeoutMs': 300, 'auth.plugin': plugin, 'auth.anonymous': true };
 
-  for (const [cause, topic, tier] of [
-    ['a hook that never resolves', undefined, tiers.get('hook')!],
-    ['a thread that is stuck', 'hang', tiers.get('thread')!],
+  for (const [cause, topic] of [
+    ['a hook that never resolves', undefined],
+    ['a thread that is stuck', 'hang'],
   ] as const)
-    it(`because of ${cause} ends in SIGKILL after shutdown.timeoutMs, with one line`, tier, async () => {
+    it(`because of ${cause} ends in SIGKILL after shutdown.timeoutMs, with one line`, async () => {
       const broker = await start({ transports: TRANSPORTS, set: { ...set, 'threads.mqtt': 2 } });
       for (const transport of TRANSPORTS) await connect(broker, { transport });
       const publisher = await connect(broker, { transport: 'ws' });
@@ -140,20 +135,16 @@ export const hooks = {
 describe('the wills of connected clients at a stop', () => {
   for (const publishWills of [true, false]) {
     const outcome = publishWills ? 'reach an offline session' : 'are dropped';
-    it(
-      `${outcome} with shutdown.publishWills=${publishWills}`,
-      tiers.get(publishWills ? 'wills' : 'no wills')!,
-      async () => {
-        const broker = await start({ set: { 'shutdown.publishWills': publishWills } });
-        const [clientId, topic] = [unique('c'), unique('w')];
-        await offline(broker, clientId, topic, 5, 1);
-        await connect(broker, { version: 5, will: { topic, payload: 'stopped', qos: 1 } });
-        await broker.restart();
-        const back = await resume(broker, clientId, { expiry: 0 });
-        if (publishWills) await back.receive({ payload: 'stopped' });
-        else await back.expectNoMore();
-      },
-    );
+    it(`${outcome} with shutdown.publishWills=${publishWills}`, async () => {
+      const broker = await start({ set: { 'shutdown.publishWills': publishWills } });
+      const [clientId, topic] = [unique('c'), unique('w')];
+      await offline(broker, clientId, topic, 5, 1);
+      await connect(broker, { version: 5, will: { topic, payload: 'stopped', qos: 1 } });
+      await broker.restart();
+      const back = await resume(broker, clientId, { expiry: 0 });
+      if (publishWills) await back.receive({ payload: 'stopped' });
+      else await back.expectNoMore();
+    });
   }
 });
 

@@ -3,7 +3,7 @@ import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from './breakage.js';
 import { get, useBroker } from './broker.js';
 import { connect, type TestClient, unique } from './client/client.js';
 import { until } from './deadline.js';
-import { LONG, rotate } from './rotation.js';
+import { LONG } from './rotation.js';
 
 async function alive(client: TestClient): Promise<boolean> {
   try {
@@ -69,12 +69,12 @@ describe('a shard dies', () => {
   });
 });
 
-for (const [[thread, name], tier] of rotate('thread death', [
+for (const [thread, name] of [
   [1, 'mqtt'],
   [2, 'match'],
   [3, 'apply'],
-]))
-  describe(`the ${name} thread dies`, tier, () => {
+])
+  describe(`the ${name} thread dies`, () => {
     const breaker = threadBreaker();
     const broker = useBroker({ env: breaker.env, logsErrors: true, set: { 'threads.mqtt': 1 } });
 

@@ -7,17 +7,17 @@ import { useBroker } from './broker.js';
 import { makeCertificates, protectKey, removeCertificates } from './certificates.js';
 import { connect, unique } from './client/client.js';
 import { eventually } from './deadline.js';
-import { LONG, rotate } from './rotation.js';
+import { LONG } from './rotation.js';
 
 const SECURE = ['tls', 'wss'] as const;
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-key-'));
 afterAll(() => rmSync(directory, { recursive: true }));
 
-for (const [required, tier] of rotate('client certificates', SECURE)) {
+for (const required of SECURE) {
   const optional = required === 'tls' ? 'wss' : 'tls';
 
-  describe(`client certificates required on ${required} and optional on ${optional}`, tier, () => {
+  describe(`client certificates required on ${required} and optional on ${optional}`, () => {
     const passphraseFile = join(directory, required);
     const broker = useBroker({
       transports: ['tcp', ...SECURE],

@@ -9,7 +9,6 @@ import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { setPassword } from '../../src/auth/io/password-edit.js';
 import type { Broker, BrokerOptions, ReceivedMessage } from '../../src/embed/broker.js';
 import { DEADLINE_MS, until } from '../e2e/deadline.js';
-import { rotate } from '../e2e/rotation.js';
 
 const brokers: Broker[] = [];
 const clients: MqttClient[] = [];
@@ -274,18 +273,12 @@ it('lets a hook publish and kick a client while a message is being handled', asy
 describe('storage', () => {
   const session = { clientId: 'worker', clean: false, properties: { sessionExpiryInterval: 600 } };
 
-  const tiers = new Map(rotate('embedded disk', [1, 3]));
-
-  for (const [name, options, tier] of [
-    ['memory keeps sessions while the broker runs', {}, {}],
-    ['a disk keeps sessions for the next broker', { storage: 'disk' }, tiers.get(1)!],
-    [
-      'a disk keeps sessions when the broker has its own threads',
-      { storage: 'disk', threads: 3 },
-      tiers.get(3)!,
-    ],
+  for (const [name, options] of [
+    ['memory keeps sessions while the broker runs', {}],
+    ['a disk keeps sessions for the next broker', { storage: 'disk' }],
+    ['a disk keeps sessions when the broker has its own threads', { storage: 'disk', threads: 3 }],
   ] as const) {
-    it(name, tier, async () => {
+    it(name, async () => {
       const dataDir = join(mkdtempSync(join(tmpdir(), 'shoalmq-test-')), 'data');
       try {
         let broker = await start({ ...options, dataDir });

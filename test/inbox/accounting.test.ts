@@ -98,7 +98,7 @@ describe('the counts of the broker', () => {
     expect([broker.store.inbox.memory.messages, broker.drops(DROP.QUEUE_FULL)]).toEqual([1, 3]);
   });
 
-  it('balance: accepted = delivered + queued + dropped by reason', { tags: 'long' }, () => {
+  it('balance: accepted = delivered + queued + dropped by reason', { tags: 'slow' }, () => {
     const reasons = new Set<string>();
     for (let seed = SEED; seed < SEED + cases(25); seed++) {
       const workload = new Workload(seed);

@@ -46,7 +46,7 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
   it.each<[string, (broker: Broker) => unknown]>([
     ['is discarded by a clean start', broker => broker.connect({ clientId: 'old' })],
     ['has expired', broker => broker.advance(4000)],
-  ])('gets the messages of a session that %s, in order', { tags: 'long' }, (_how, end) => {
+  ])('gets the messages of a session that %s, in order', { tags: 'slow' }, (_how, end) => {
     const broker = new Broker({ shards: 2 });
     join(broker, stored('old', { expiry: 2 })).cut();
     const texts = [...publish(broker, 300), ...publish(broker, 5, 2)];
@@ -58,7 +58,7 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
   });
 
   it('gets the messages of a member that is away, but neither its own ones nor a QoS 2 message that it was sent', {
-    tags: 'long',
+    tags: 'slow',
   }, () => {
     const broker = new Broker({ shards: 2 });
     const away = join(broker, stored('away', { properties: { receiveMaximum: 2 } }), [GROUP, 'own']);
@@ -75,7 +75,7 @@ describe.each(MEMBERS)('a %s member of a shared group', (_, optionsOf) => {
     broker.close();
   });
 
-  it('gives its unsent messages to another member when it unsubscribes', { tags: 'long' }, () => {
+  it('gives its unsent messages to another member when it unsubscribes', { tags: 'slow' }, () => {
     const broker = new Broker({ shards: 2 });
     const member = join(broker, { ...optionsOf('member'), ...ONE_AT_A_TIME });
     const [first, ...rest] = publish(broker, 200, 2);
@@ -201,7 +201,7 @@ describe('the stored messages of a shared group', () => {
 
   it.each([GROUP, '$oshare/g/jobs/+'])(
     'of %s stay on disk while a clean member has no room',
-    { tags: 'long' },
+    { tags: 'slow' },
     key => {
       const broker = new Broker({ shards: 2, limits: { queueMessagesMax: 8, connectedQueuesBytesMax: 0 } });
       const publisher = broker.connect();
@@ -263,7 +263,7 @@ describe('the stored messages of a shared group', () => {
     expect(heir.receive()).toEqual(['late']);
   });
 
-  it('arrive once at QoS 2, whenever the process dies during the hand-over', { tags: 'long' }, () => {
+  it('arrive once at QoS 2, whenever the process dies during the hand-over', { tags: 'slow' }, () => {
     const wasDone = new Set<boolean>();
     for (let turns = SEED % STEP; turns < TURNS; turns += STEP) {
       const broker = new Broker({ pollFramesMax: 1 });

@@ -33,7 +33,7 @@ describe('a QoS 2 message of a persistent publisher to a persistent member of a 
   it.each([
     ['offline', false],
     ['online', true],
-  ])('comes once, whenever the process dies (%s)', { tags: 'long' }, (_what, memberStays) => {
+  ])('comes once, whenever the process dies (%s)', { tags: 'slow' }, (_what, memberStays) => {
     const repeated: boolean[] = [];
     for (let turns = SEED % STEP; turns < TURNS; turns += STEP) {
       const { broker, publisher } = opened(memberStays);

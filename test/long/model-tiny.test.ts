@@ -1,6 +1,7 @@
 /** Mixed loads and generated programs run against one node of a tiny build (test/tiny), whose buffers are full all the time. */
 import { describe, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
 import { drawSetup, expectMixedLoads } from '../model/mixed/sockets.js';
 import { brokerOf, expectPrograms } from '../model/model.js';
@@ -14,8 +15,9 @@ describe.for(Array.from({ length: sized(3, 6) }, (_, at) => at))('node %i with t
   const setup = drawSetup(`node ${at}`);
   const broker = useBroker({ shape, set: setup.set, env: setup.env });
 
-  it(`delivers and answers mixed loads with ${shape.mqtt} mqtt threads`, () =>
-    expectMixedLoads([broker], setup, sized(1, 2)));
+  it(`delivers and answers mixed loads with ${shape.mqtt} mqtt threads`, at === 0 ? SMOKE : {}, () =>
+    expectMixedLoads([broker], setup, sized(1, 2)),
+  );
   // The model knows no full queues.
   if (!setup.mayOverflow) it('behaves like the model', () => expectPrograms(brokerOf(broker), setup.name, 6));
 });

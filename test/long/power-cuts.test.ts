@@ -6,6 +6,7 @@ import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
+import { SMOKE } from '../e2e/rotation.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
@@ -132,17 +133,21 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       for (const recording of recordings) recording.close();
     });
 
-    it('the database opens with all that was acknowledged, also if the cut hits a commit or a replay', async () => {
-      expect([...momentsOf(events).keys()]).toEqual(
-        expect.arrayContaining([
-          'serving: write redo.log',
-          'serving: write data.mdb',
-          'replaying: write data.mdb',
-          'replaying: unlink redo.log',
-        ]),
-      );
-      await expectNoLoss(events, cases(100));
-    });
+    it(
+      'the database opens with all that was acknowledged, also if the cut hits a commit or a replay',
+      SMOKE,
+      async () => {
+        expect([...momentsOf(events).keys()]).toEqual(
+          expect.arrayContaining([
+            'serving: write redo.log',
+            'serving: write data.mdb',
+            'replaying: write data.mdb',
+            'replaying: unlink redo.log',
+          ]),
+        );
+        await expectNoLoss(events, cases(100));
+      },
+    );
 
     it.each(['redo.log', 'data.mdb', 'ranges'])('that check fails without the flushes of %s', async name => {
       const first = events.findIndex(({ kind }) => kind === 'puback');

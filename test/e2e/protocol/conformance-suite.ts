@@ -3,7 +3,7 @@ import type { Broker } from '../broker.js';
 import { connectBytes, field, packet, properties, u8, u16 } from '../client/bytes.js';
 import { type ConnectOptions, connect, open, unique, VERSION_NAMES, VERSIONS } from '../client/client.js';
 import { TRANSPORTS } from '../client/wire.js';
-import { rotate } from '../rotation.js';
+import { oneQuick } from '../rotation.js';
 
 const QOS = [0, 1, 2] as const;
 const KIB = 1024;
@@ -14,9 +14,9 @@ function noise(length: number): Buffer {
   return bytes;
 }
 
-/** CI runs one version on each transport, and the tests with much data on only one of the transports. */
-const combinations = rotate('conformance with much data', TRANSPORTS).flatMap(([transport, muchData]) =>
-  rotate(`conformance over ${transport}`, VERSIONS).map(([version, tier]) => ({
+/** `npm test` runs one version on each transport, and the tests with much data on only one of the transports. */
+const combinations = oneQuick(TRANSPORTS).flatMap(([transport, muchData], at) =>
+  oneQuick(VERSIONS, at).map(([version, tier]) => ({
     transport,
     version,
     tier,

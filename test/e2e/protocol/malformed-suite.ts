@@ -4,7 +4,7 @@ import type { Broker } from '../broker.js';
 import { field, packet, properties, u8, u16 } from '../client/bytes.js';
 import { connect, open, sleep, type TestClient, unique } from '../client/client.js';
 import { TRANSPORTS } from '../client/wire.js';
-import { rotate } from '../rotation.js';
+import { oneQuick } from '../rotation.js';
 
 const none = Buffer.alloc(0);
 
@@ -177,7 +177,7 @@ export function malformedSuite(broker: Broker): void {
     });
   });
 
-  for (const [transport, tier] of rotate('noise', TRANSPORTS))
+  for (const [transport, tier] of oneQuick(TRANSPORTS))
     describe(`noise over ${transport}`, tier, () => {
       it('connections of random bytes disturb nobody', async () => {
         await undisturbed(broker, async () => {

@@ -8,7 +8,7 @@ import { findProgram, lacksProgram } from '../../requirements.js';
 import { type Broker, freePort, PEER } from '../broker.js';
 import { connect, unique } from '../client/client.js';
 import { eventually, until } from '../deadline.js';
-import { rotate } from '../rotation.js';
+import { oneQuick } from '../rotation.js';
 
 export function realClientsSuite(broker: Broker): void {
   describe('MQTT.js', () => {
@@ -43,7 +43,7 @@ export function realClientsSuite(broker: Broker): void {
     });
 
     for (const scheme of ['mqtt', 'mqtts', 'ws', 'wss'] as const) {
-      for (const [protocolVersion, tier] of rotate(`MQTT.js over ${scheme}`, [3, 4, 5])) {
+      for (const [protocolVersion, tier] of oneQuick([3, 4, 5])) {
         it(`${scheme}, level ${protocolVersion}: publish and subscribe at every QoS`, tier, async () => {
           const base = {
             protocolVersion,
@@ -213,8 +213,8 @@ export function realClientsSuite(broker: Broker): void {
       describe.each([
         ['TCP', plain],
         ['TLS', secure],
-      ])('over %s', (name, where) => {
-        for (const [version, tier] of rotate(`mosquitto over ${name}`, ['mqttv31', 'mqttv311', 'mqttv5']))
+      ])('over %s', (_, where) => {
+        for (const [version, tier] of oneQuick(['mqttv31', 'mqttv311', 'mqttv5']))
           it(`-V ${version}: every QoS arrives`, tier, async () => {
             const topic = unique('t');
             const subscriber = await subscribed([

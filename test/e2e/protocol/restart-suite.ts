@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Broker } from '../broker.js';
 import { connect, unique } from '../client/client.js';
-import type { Tier } from '../rotation.js';
+import { SLOW } from '../rotation.js';
 import { delayedWill, offline, resume } from './sessions.js';
 
 /** Stores something in a broker, and returns the check to make after the restart. */
@@ -68,22 +68,17 @@ function will(delaySeconds: number, isConnected: boolean): Preparation {
   };
 }
 
-/** `tierOf` returns the options of a test, which decide whether CI runs it. */
-export function restartSuite(broker: Broker, tierOf: (test: 'stop' | 'kill') => Tier): void {
-  it('a restart keeps sessions, retained messages and delayed wills', tierOf('stop'), async () => {
+export function restartSuite(broker: Broker): void {
+  it('a restart keeps sessions, retained messages and delayed wills', SLOW, async () => {
     const checks = [await sessions(broker), await retainedMessages(broker), await will(3, false)(broker)];
     await broker.restart();
     for (const check of checks) await check();
   });
 
-  it(
-    'the delayed will of a client that was connected at kill -9 is published after the restart',
-    tierOf('kill'),
-    async () => {
-      const check = await will(2, true)(broker);
-      await broker.kill9();
-      await broker.launch();
-      await check();
-    },
-  );
+  it('the delayed will of a client that was connected at kill -9 is published after the restart', async () => {
+    const check = await will(2, true)(broker);
+    await broker.kill9();
+    await broker.launch();
+    await check();
+  });
 }

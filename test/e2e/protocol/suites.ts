@@ -2,7 +2,7 @@ import { describe, it } from 'vitest';
 import { brokerOf, expectPrograms } from '../../model/model.js';
 import { cases } from '../../seed.js';
 import type { Broker } from '../broker.js';
-import { rotate } from '../rotation.js';
+import { SLOW } from '../rotation.js';
 import { apiSuite } from './api-suite.js';
 import { connectSuite } from './connect-suite.js';
 import { expirySuite } from './expiry-suite.js';
@@ -19,10 +19,8 @@ import { takeoverSuite } from './takeover-suite.js';
 import { tlsSuite } from './tls-suite.js';
 import { webSocketSuite } from './websocket-suite.js';
 
-/** Returns the suites that run both with one mqtt thread and with several. CI runs each slow one in only one way. */
+/** Returns the suites that run both with one mqtt thread and with several. */
 export function protocolSuites(threads: 'one' | 'several'): Record<string, (broker: Broker) => void> {
-  const tierOf = (name: string) => new Map(rotate(name, ['one', 'several'])).get(threads)!;
-  const restarts = new Map(rotate('restart', ['stop one', 'stop several', 'kill one', 'kill several']));
   return {
     connect: connectSuite,
     publish: publishSuite,
@@ -34,12 +32,12 @@ export function protocolSuites(threads: 'one' | 'several'): Record<string, (brok
     API: apiSuite,
     'real clients': realClientsSuite,
     takeover: takeoverSuite,
-    ordering: broker => describe('of long streams', tierOf('ordering'), () => orderingSuite(broker)),
+    ordering: broker => describe('of long streams', SLOW, () => orderingSuite(broker)),
     session: sessionSuite,
     'shared subscriptions': sharedSubscriptionSuite,
     'generated programs': broker =>
       it('behave like the model', () => expectPrograms(brokerOf(broker), `shared ${threads}`, cases(4))),
-    expiry: broker => describe.concurrent('in real time', tierOf('expiry'), () => expirySuite(broker)),
-    restart: broker => restartSuite(broker, test => restarts.get(`${test} ${threads}`)!),
+    expiry: broker => describe.concurrent('in real time', SLOW, () => expirySuite(broker)),
+    restart: restartSuite,
   };
 }

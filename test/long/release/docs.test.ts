@@ -9,6 +9,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../../src/base/io/version.js';
+import { SMOKE } from '../../e2e/rotation.js';
 import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { lacksShell, MACHINES, paste as runPasted } from './shell.js';
@@ -26,7 +27,7 @@ afterEach(() => {
 });
 
 describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of the documentation', () => {
-  it('README and tutorial: a broker, and clients that talk to each other', async () => {
+  it('README and tutorial: a broker, and clients that talk to each other', SMOKE, async () => {
     const [start, ...talk] = blocks('README.md');
     const [sameStart, tour] = blocks('docs/tutorial.md');
     expect(start).toContain(sameStart!.trim());

@@ -6,6 +6,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { RunningCommand } from '../../cli/command.js';
+import { SMOKE } from '../../e2e/rotation.js';
 import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { featureSuite } from './features.js';
@@ -123,7 +124,7 @@ describe.skipIf(lacksProgram('git', 'npm', 'setsid'))(
         project = await install(await pack());
       });
 
-      it('is small, starts through npx, and has types', () => expectUsable(project));
+      it('is small, starts through npx, and has types', SMOKE, () => expectUsable(project));
       describe('with every feature', () => featureSuite(() => project));
     });
 

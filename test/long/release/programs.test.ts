@@ -84,7 +84,7 @@ function programSuite(language: string, program: string, ...args: string[]): voi
   it('a second worker finishes the job of one that dies', async () => {
     await api.run('queues', 'set', 'crew', 'jobs/#', '--inflight', '1');
     await (await connect(broker, { version: 5 })).publish('jobs/resize', 'photo', { qos: 1 });
-    const first = start(worker.replace(/sleep\(\d+/, '$&000'));
+    const first = start(worker);
     await eventually(async () => expect(first.output).toBe('working on photo\n'));
     await first.kill();
     const second = start(worker);

@@ -1,4 +1,7 @@
 import { describe, expect, it, vi } from 'vitest';
+import { BAN, banId } from '../../../src/records/bans.js';
+import { prefixOf } from '../../../src/records/records.js';
+import { TENANT } from '../../../src/records/tenants.js';
 import { Broker } from '../harness.js';
 
 /** A broker whose one subscriber has been silent for long enough to be skipped. */
@@ -34,6 +37,24 @@ describe('a quiet connection', () => {
       expect(checks()).toBeGreaterThan(before);
       broker.advance(7000);
     }
+    broker.close();
+  });
+
+  it('is closed when its client is banned', () => {
+    const { broker, client } = open();
+    const ban = { kind: 'clientId', who: client.clientId, reason: '', by: '', atMs: 0 } as const;
+    broker.shards[0]!.server.records.bans.apply([[prefixOf(BAN) + banId(ban), JSON.stringify(ban)]]);
+    broker.advance(1100);
+    client.take('disconnect', { reasonCode: 0x98 });
+    broker.close();
+  });
+
+  it('is closed when its tenant is suspended', () => {
+    const { broker, client } = open();
+    const tenant = { name: 'default', state: 'suspended', changedAtMs: 0 };
+    broker.shards[0]!.tenants.apply([[prefixOf(TENANT) + tenant.name, JSON.stringify(tenant)]]);
+    broker.advance(1100);
+    client.take('disconnect', { reasonCode: 0x98 });
     broker.close();
   });
 

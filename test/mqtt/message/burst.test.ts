@@ -96,7 +96,7 @@ const tight = fc.constantFrom(
   { inflightOutboundMax: 2, queueMessagesMax: 1 },
 );
 
-it('clients and counters cannot tell a burst from single packets', { tags: 'long' }, () => {
+it('clients and counters cannot tell a burst from single packets', { tags: 'slow' }, () => {
   const versions = fc.constantFrom<4 | 5>(4, 5);
   const same = fc.property(versions, fc.array(burst), tight, fc.nat(), (version, bursts, limits, cut) => {
     const packets = bursts.flatMap(({ topic, qos, sizes, more }) =>
@@ -139,7 +139,7 @@ it.each([
 
 it.each([0, 1] as const)(
   'a burst of QoS %i for another node is routed once, and arrives whole',
-  { tags: 'long' },
+  { tags: 'slow' },
   qos => {
     const { a, publisher, clients, dispatcher, carry } = open(5);
     const far = clients.filter(({ broker }) => broker !== a);

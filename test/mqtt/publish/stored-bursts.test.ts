@@ -75,7 +75,7 @@ it("a burst beyond its tenant's quota is refused and counted message by message"
   expect(queued()).toEqual(['first']);
 });
 
-it('subscribers cannot tell a burst from single packets', { tags: 'long' }, () => {
+it('subscribers cannot tell a burst from single packets', { tags: 'slow' }, () => {
   const effectsOf = (version: 4 | 5, limits: BrokerOptions['limits'], isKept: boolean, chunks: Buffer[]) => {
     const { broker, publisher, send, answers, queued } = open(version, limits, isKept);
     publisher.subscribe('t/b', { qos: 1, nl: true });

@@ -58,7 +58,7 @@ function crawl(broker: Broker, ms: number): void {
   }
 }
 
-describe('a fleet that publishes at once', { tags: ['long'] }, () => {
+describe('a fleet that publishes at once', { tags: 'slow' }, () => {
   it('waits unread beyond the limit, and each message arrives once and in order', () => {
     const { broker, backend } = open();
     const devices = connectAll(broker, REQUESTS_MAX + 50);
@@ -178,7 +178,7 @@ describe('a fleet that connects at once', () => {
 
 describe.each([false, true])(
   'a fleet that vanishes at once (in a cluster: %s)',
-  { tags: ['long'] },
+  { tags: 'slow' },
   isInCluster => {
     const COUNT = CHANGES_MAX + 50;
 

@@ -33,7 +33,7 @@ function loseMajority({ store }: Broker) {
 }
 
 describe('the will of a persistent session', () => {
-  it('comes once to stored sessions and groups of them, whenever the process dies', { tags: 'long' }, () => {
+  it('comes once to stored sessions and groups of them, whenever the process dies', { tags: 'slow' }, () => {
     for (const turns of FAULT_TURNS) {
       const broker = open();
       subscriber(broker, 'state', kept('plain'));
@@ -49,7 +49,7 @@ describe('the will of a persistent session', () => {
   });
 
   it('comes once to clients of another thread, also to one that subscribes after its own thread has died', {
-    tags: 'long',
+    tags: 'slow',
   }, () => {
     for (const turns of FAULT_TURNS) {
       const broker = open();
@@ -108,7 +108,7 @@ describe('the will of a persistent session', () => {
 });
 
 describe('a persistent member of a shared group on another thread', () => {
-  it('gets QoS 2 of a persistent publisher once, whenever the process dies', { tags: 'long' }, () => {
+  it('gets QoS 2 of a persistent publisher once, whenever the process dies', { tags: 'slow' }, () => {
     const answered = FAULT_TURNS.map(turns => {
       const broker = open();
       subscriber(broker, '$share/g/t', kept('member'));

@@ -8,7 +8,6 @@ import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
 import { listenTls } from '../../../src/transport/io/tls/tls.js';
 import { listenWs } from '../../../src/transport/io/ws/ws.js';
 import type { Transport } from '../../e2e/client/wire.js';
-import { rotate } from '../../e2e/rotation.js';
 import { LoadClient, numberedPayload } from '../../model/loads/load-client.js';
 import { Broker } from '../../mqtt/harness.js';
 import { lacksProc } from '../../requirements.js';
@@ -79,51 +78,42 @@ async function inContainer(name: string) {
   return { broker, gauge, faults, subscriber, runUntil, queuedBytes: () => queuedBytesOn(listener.port) };
 }
 
-describe.skipIf(lacksProc()).each(rotate('socket-guard', IMPLEMENTATIONS))(
-  'socket buffers on %s',
-  (name, tier) => {
-    it(
-      'stay within the container, and cost neither a healthy reader nor a session a message',
-      tier,
-      async () => {
-        const { broker, gauge, faults, subscriber, runUntil, queuedBytes } = await inContainer(name);
-        const healthy = await subscriber('healthy', 0, true);
-        const stored = await subscriber('stored', 1, false);
-        for (let i = 0; i < 7; i++) await subscriber(`stalled-${i}`, 0, false);
-        const publisher = broker.connect();
-        for (let number = 0; number < MESSAGES; number++) {
-          publisher.publish('t', numberedPayload(number, MESSAGE_BYTES), { qos: 1 });
-          await runUntil('the healthy reader', () => healthy.received.length > number);
-        }
-        // Without the guard, the kernel would have taken most of the 24 MiB.
-        expect(queuedBytes()).toBeLessThan(6 * MIB);
-        expect(broker.counter(MEMORY_SUSPENDED)).toBeGreaterThan(0);
-        expect(broker.drops(DROP.SLOW_CONSUMER)).toBeGreaterThan(0);
-        await runUntil('the warning', () => broker.warnings.length > 0);
-        expect(broker.warnings[0]).toMatchObject({ clientId: expect.stringMatching(/^st/) });
-        expect(broker.counter(MEMORY_DISCONNECTS)).toBe(0);
+describe.skipIf(lacksProc()).each(IMPLEMENTATIONS)('socket buffers on %s', name => {
+  it('stay within the container, and cost neither a healthy reader nor a session a message', async () => {
+    const { broker, gauge, faults, subscriber, runUntil, queuedBytes } = await inContainer(name);
+    const healthy = await subscriber('healthy', 0, true);
+    const stored = await subscriber('stored', 1, false);
+    for (let i = 0; i < 7; i++) await subscriber(`stalled-${i}`, 0, false);
+    const publisher = broker.connect();
+    for (let number = 0; number < MESSAGES; number++) {
+      publisher.publish('t', numberedPayload(number, MESSAGE_BYTES), { qos: 1 });
+      await runUntil('the healthy reader', () => healthy.received.length > number);
+    }
+    // Without the guard, the kernel would have taken most of the 24 MiB.
+    expect(queuedBytes()).toBeLessThan(6 * MIB);
+    expect(broker.counter(MEMORY_SUSPENDED)).toBeGreaterThan(0);
+    expect(broker.drops(DROP.SLOW_CONSUMER)).toBeGreaterThan(0);
+    await runUntil('the warning', () => broker.warnings.length > 0);
+    expect(broker.warnings[0]).toMatchObject({ clientId: expect.stringMatching(/^st/) });
+    expect(broker.counter(MEMORY_DISCONNECTS)).toBe(0);
 
-        gauge.otherBytes = LIMIT_BYTES;
-        await runUntil('the closes', () => broker.counter(MEMORY_DISCONNECTS) > 0);
-        if (isOnNode(name)) await runUntil('the freed buffers', () => queuedBytes() < MIB);
-        expect(broker.log.filter(line => 'socketBytes' in line)).toHaveLength(
-          broker.counter(MEMORY_DISCONNECTS),
-        );
+    gauge.otherBytes = LIMIT_BYTES;
+    await runUntil('the closes', () => broker.counter(MEMORY_DISCONNECTS) > 0);
+    if (isOnNode(name)) await runUntil('the freed buffers', () => queuedBytes() < MIB);
+    expect(broker.log.filter(line => 'socketBytes' in line)).toHaveLength(broker.counter(MEMORY_DISCONNECTS));
 
-        gauge.otherBytes = 0;
-        stored.destroy();
-        const resumed = await subscriber('stored', 1, true);
-        publisher.publish('t', numberedPayload(MESSAGES, 100), { qos: 1 });
-        await runUntil('the last message', () =>
-          [healthy, resumed].every(({ received }) => received.at(-1)?.number === MESSAGES),
-        );
-        const numbers = new Set([...stored.received, ...resumed.received].map(({ number }) => number));
-        expect(numbers.size).toBe(MESSAGES + 1);
-        expect(faults.filter(why => why.startsWith('healthy'))).toEqual([]);
-      },
+    gauge.otherBytes = 0;
+    stored.destroy();
+    const resumed = await subscriber('stored', 1, true);
+    publisher.publish('t', numberedPayload(MESSAGES, 100), { qos: 1 });
+    await runUntil('the last message', () =>
+      [healthy, resumed].every(({ received }) => received.at(-1)?.number === MESSAGES),
     );
-  },
-);
+    const numbers = new Set([...stored.received, ...resumed.received].map(({ number }) => number));
+    expect(numbers.size).toBe(MESSAGES + 1);
+    expect(faults.filter(why => why.startsWith('healthy'))).toEqual([]);
+  });
+});
 
 describe.skipIf(lacksProc()).each(IMPLEMENTATIONS.filter(name => name === 'ws uWebSockets.js'))(
   '%s',

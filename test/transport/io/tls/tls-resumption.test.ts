@@ -15,7 +15,6 @@ import {
   removeCertificates,
   revoke,
 } from '../../../e2e/certificates.js';
-import { rotate } from '../../../e2e/rotation.js';
 import { Recorder } from '../../transport.contract.js';
 import { tcpOptions, wsOptions } from '../options.js';
 import { UPGRADE, visit } from './tls-visit.js';
@@ -47,8 +46,8 @@ const VARIANTS = (['handle', 'net', 'wss'] as const).flatMap(by =>
   (['TLSv1.2', 'TLSv1.3'] as const).map(maxVersion => ({ by, maxVersion })),
 );
 
-for (const [{ by, maxVersion }, tier] of rotate('resumption', VARIANTS))
-  describe(`${maxVersion} sessions on ${by}`, tier, () => {
+for (const { by, maxVersion } of VARIANTS)
+  describe(`${maxVersion} sessions on ${by}`, () => {
     const listeners: Listener[] = [];
     let seen: ClientCertificate | undefined;
     const accept: Accept = socket => {

@@ -11,7 +11,6 @@ import { probeTlsHandle } from '../../../../src/transport/io/tls/tls-probe.js';
 import { listenWs } from '../../../../src/transport/io/ws/ws.js';
 import type { ClientSocket, Listener } from '../../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../../e2e/certificates.js';
-import { rotate } from '../../../e2e/rotation.js';
 import { pattern, Recorder, transportContract, until } from '../../transport.contract.js';
 import { type ByteClient, connectBytes } from '../byte-client.js';
 import { tcpOptions, wsOptions } from '../options.js';
@@ -27,8 +26,8 @@ it("finds that Node's own handles work", async () => {
   expect(await probeTlsHandle(files)).toBe(true);
 });
 
-for (const [implementation, tier] of rotate('tls', IMPLEMENTATIONS))
-  describe(implementation, tier, () =>
+for (const implementation of IMPLEMENTATIONS)
+  describe(implementation, () =>
     transportContract('tls', {
       transport: 'tls',
       halfClose: true,

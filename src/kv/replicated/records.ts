@@ -55,8 +55,9 @@ export const RECORDS_VERSION = 2;
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
+ *  12  the stop of a node is recorded once for all its sessions (inbox/background/gone-gateways.ts)
  */
-export const RANGE_VERSION = 11;
+export const RANGE_VERSION = 12;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;

@@ -132,8 +132,8 @@
 
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { QueueLimits } from '../base/queue-limits.js';
-import { type Message, writeMessage } from './message.js';
 import { readSubscriptions, type StoredSubscription, writeSubscriptions } from './subscription.js';
+import { type StoredWill, writeStoredWill } from './will.js';
 
 export const INSERT_RESULT = {
   QUEUED: 0,
@@ -196,8 +196,8 @@ export function readAttach(reader: ByteReader): AttachRequest {
   };
 }
 
-export function writeWill(writer: ByteWriter, delaySeconds: number, message: Message): void {
-  writeMessage(writer.u32(delaySeconds), message);
+export function writeWill(writer: ByteWriter, delaySeconds: number, will: StoredWill): void {
+  writeStoredWill(writer.u32(delaySeconds), will);
 }
 
 /** Reads the delay of a Will, leaving the reader at its Message. */

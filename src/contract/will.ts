@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
-import type { Message } from './message.js';
+import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
+import { Message, readMessage, writeMessage } from './message.js';
 
 /**
  * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
@@ -65,4 +66,25 @@ export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
   if (reader.remaining === 0) return undefined;
   const names = { clientId: reader.text(), user: reader.text() };
   return { ...names, address: reader.text(), listener: reader.text(), login: reader.text() };
+}
+
+/** A will as a session, a backup file and another node keep it: Message, [WillOrigin, [ConnectionStamp]]. */
+export interface StoredWill {
+  readonly message: Message;
+  readonly origin?: WillOrigin | undefined;
+  /** Only the nodes of a cluster write a stamp. */
+  readonly stamp?: ConnectionStamp | null;
+}
+
+export function writeStoredWill(writer: ByteWriter, { message, origin, stamp }: StoredWill): void {
+  writeMessage(writer, message);
+  if (origin === undefined) return;
+  writeWillOrigin(writer, origin);
+  if (stamp) writeConnectionStamp(writer, stamp);
+}
+
+/** Reads a will that ends with the reader's bytes. The arrays of its message are views of them. */
+export function readStoredWill(reader: ByteReader): Required<StoredWill> {
+  const message = readMessage(reader, new Message());
+  return { message, origin: readWillOrigin(reader), stamp: readConnectionStamp(reader) };
 }

@@ -3,7 +3,6 @@ import { expect } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
 import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
-import { writeConnectionStamp } from '../../src/contract/fence.js';
 import {
   type AttachRequest,
   queueFlagsOf,
@@ -45,7 +44,7 @@ import {
   writeRecord,
 } from '../../src/contract/state.js';
 import { writeFilters, writeSubscriptions } from '../../src/contract/subscription.js';
-import { WILL_ID_MIN, writeWillOrigin } from '../../src/contract/will.js';
+import { WILL_ID_MIN } from '../../src/contract/will.js';
 import { INBOX_COMMAND } from '../../src/inbox/format/commands.js';
 import { writeQueueExport } from '../../src/inbox/format/import-commands.js';
 import { InboxKeys } from '../../src/inbox/format/keys.js';
@@ -114,13 +113,11 @@ function attachRequest(clientId: string, { willDelaySeconds, isStandalone, ...mo
   return (writer: ByteWriter) => {
     writeAttach(writer, { ...request, nowMs: world.nowMs - 3, ...more });
     if (!hasWill) return;
-    writeWill(
-      writer,
-      willDelaySeconds,
-      message('will/topic', 'last words', { publishedAtMs: WILL_ID_MIN + 7 }),
-    );
-    writeWillOrigin(writer, WILL_ORIGIN);
-    if (!isStandalone) writeConnectionStamp(writer, STAMP);
+    writeWill(writer, willDelaySeconds, {
+      message: message('will/topic', 'last words', { publishedAtMs: WILL_ID_MIN + 7 }),
+      origin: WILL_ORIGIN,
+      stamp: isStandalone ? null : STAMP,
+    });
   };
 }
 

@@ -28,7 +28,7 @@ import {
   writeFilters,
   writeSubscriptions,
 } from '../../src/contract/subscription.js';
-import { type WillOrigin, writeWillOrigin } from '../../src/contract/will.js';
+import type { StoredWill } from '../../src/contract/will.js';
 import { message, type StoreHarness, TENANT } from '../kv/store-harness.js';
 
 // These helpers send the requests of an mqtt thread to an inbox.
@@ -37,7 +37,7 @@ export const FOREVER = 0xffff_ffff;
 
 export interface Attach extends Partial<Omit<AttachRequest, 'hasWill'>> {
   readonly clientId: string;
-  readonly will?: { readonly delaySeconds: number; readonly message: Message; readonly origin?: WillOrigin };
+  readonly will?: StoredWill & { readonly delaySeconds: number };
 }
 
 /** `nowMs` has to be given where it matters. */
@@ -45,8 +45,7 @@ export function attachRequest({ will, ...request }: Attach): (writer: ByteWriter
   const defaults = { tenant: TENANT, cleanStart: false, expirySeconds: FOREVER, nowMs: 1000 };
   return writer => {
     writeAttach(writer, { ...defaults, ...request, hasWill: will !== undefined });
-    if (will !== undefined) writeWill(writer, will.delaySeconds, will.message);
-    if (will?.origin !== undefined) writeWillOrigin(writer, will.origin);
+    if (will !== undefined) writeWill(writer, will.delaySeconds, will);
   };
 }
 

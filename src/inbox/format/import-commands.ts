@@ -50,13 +50,13 @@ export interface WillExport {
   readonly delaySeconds: number;
   /** The time at which the will fires, or 0 if its delay has not started. */
   readonly dueMs: number;
-  /** The will in its stored form: client id and Message. */
+  /** The will in its stored form: client id and StoredWill. */
   readonly value: Uint8Array;
 }
 
 /**
  * The body of ADD: tenant, client id, u32 expirySeconds, u53 detachedAtMs, u53 nextSeq, u53 sentSeq, u8 hasWill, [u32
- * delaySeconds, u53 dueMs, blob StoredWill], u32 n, n × Subscription, u32 r, r × u16 packet id, u32 p, p × u53 seq, the
+ * delaySeconds, u53 dueMs, blob value], u32 n, n × Subscription, u32 r, r × u16 packet id, u32 p, p × u53 seq, the
  * entries as in ADD_QUEUED, any number of (u16 packet id, blob DeliveredSet), [u16 LIMITS_TAG, QueueLimits].
  */
 export function writeSessionExport(writer: ByteWriter, session: SessionExport): void {

@@ -6,6 +6,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import type { StoredSubscription } from '../../contract/subscription.js';
+import { readStoredWill } from '../../contract/will.js';
 import { rawText } from '../../kv/keys.js';
 import type { Client, SessionInstance } from './keys.js';
 import type { CapacityGrant } from './queue-commands.js';
@@ -26,12 +27,12 @@ export function readSubscriptionValue(filter: string, value: Uint8Array): Stored
   return { filter, options: READER.u8(), subscriptionId: READER.u32() };
 }
 
-/** StoredWill: text client id, then the rest of the Will in INBOX_ATTACH: Message, [WillOrigin, [ConnectionStamp]]. */
+/** The value of a will is text client id, StoredWill (contract/will.ts). */
 export function willValue(scratch: ByteWriter, clientId: string, will: ByteReader): Uint8Array {
   return scratch.reset().text(clientId).raw(will.bytes, will.position, will.end).view();
 }
 
-/** Returns the client id, and a reader at the Message. */
+/** Returns the client id, and a reader at the StoredWill. */
 export function readWillValue(value: Uint8Array): { readonly clientId: string; readonly will: ByteReader } {
   const will = new ByteReader(value);
   return { clientId: will.text(), will };
@@ -39,10 +40,10 @@ export function readWillValue(value: Uint8Array): { readonly clientId: string; r
 
 /** A stored will has its deduplication id in the place of its time (contract/will.ts). */
 export function deduplicationIdOfWill(value: Uint8Array): number {
-  return readMessage(readWillValue(value).will, new Message()).publishedAtMs;
+  return readStoredWill(readWillValue(value).will).message.publishedAtMs;
 }
 
-/** Returns a StoredWill that ends with its Message, as release 0.3.0 wrote it. */
+/** Returns the value of a will that ends with its Message, as release 0.3.0 wrote it. */
 export function willWithoutOrigin(value: Uint8Array): Uint8Array {
   const { will } = readWillValue(value);
   readMessage(will, new Message());

@@ -1,11 +1,9 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { readConnectionStamp } from '../../contract/fence.js';
-import { Message, readMessage } from '../../contract/message.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
-import { readWillOrigin, willIdOf } from '../../contract/will.js';
+import { readStoredWill, willIdOf } from '../../contract/will.js';
 import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
@@ -19,11 +17,11 @@ import type { DueParts } from './will-rights.js';
 export function publishStoredWill(parts: DueParts, peer: number, callId: number, reader: ByteReader): void {
   const { router, dispatcher, cluster, flusher, tenants, willRights } = parts;
   const name = readPublishTenant(reader);
-  const message = readMessage(reader, new Message());
+  const will = readStoredWill(reader);
+  const { message, origin } = will;
   const publication = Publication.of(message);
-  const origin = readWillOrigin(reader);
   const incarnation = router.caller.incarnationOf(peer);
-  const stamp = cluster && readConnectionStamp(reader);
+  const stamp = cluster && will.stamp;
   const reply = (status: Status) => router.caller.reply(peer, incarnation, callId, status);
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.

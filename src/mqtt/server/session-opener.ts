@@ -1,9 +1,8 @@
-import type { DueWill } from '../../auth/saved-login.js';
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
 import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
-import { type ConnectionStamp, writeConnectionStamp } from '../../contract/fence.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import {
   type AttachReply,
   NOT_ATTACHED,
@@ -13,10 +12,9 @@ import {
   writeDetach,
   writeWill,
 } from '../../contract/inbox.js';
-import { writeMessage } from '../../contract/message.js';
 import type { Ownership } from '../../contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
-import { writeWillOrigin } from '../../contract/will.js';
+import { type StoredWill, writeStoredWill } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { isReserved, parseFilter } from '../../topic/topic.js';
@@ -209,13 +207,12 @@ export class SessionOpener implements Claimant, WorkWaiter {
   writeWill(writer: ByteWriter): void {
     const { will } = this.packet;
     if (will === null || this.expirySeconds > 0) return;
-    writeMessage(writer, new Will(will).toStoredMessage());
-    this.writeOrigin(writer, will);
+    writeStoredWill(writer, this.storedFormOf(new Will(will)));
   }
 
-  private writeOrigin(writer: ByteWriter, will: DueWill): void {
-    writeWillOrigin(writer, this.sessions.willRights.originOf(this.connection, this.identity, will));
-    if (this.stamp !== null) writeConnectionStamp(writer, this.stamp);
+  private storedFormOf(will: Will): StoredWill {
+    const origin = this.sessions.willRights.originOf(this.connection, this.identity, this.packet.will!);
+    return { message: will.toStoredMessage(), origin, stamp: this.stamp };
   }
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */
@@ -275,10 +272,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
       nowMs,
       hasWill,
     });
-    if (hasWill) {
-      writeWill(writer, will.delaySeconds, this.will!.toStoredMessage());
-      this.writeOrigin(writer, will);
-    }
+    if (hasWill) writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!));
     sessions.router.caller.send(store);
   }
 

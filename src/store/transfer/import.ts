@@ -22,7 +22,7 @@ import {
   type StateRecord,
   type TransferState,
 } from '../../contract/state.js';
-import { readWillOrigin } from '../../contract/will.js';
+import { readStoredWill, readWillOrigin } from '../../contract/will.js';
 import { INBOX_COMMAND } from '../../inbox/format/commands.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
 import {
@@ -33,6 +33,7 @@ import {
   writeQueueExport,
   writeSessionExport,
 } from '../../inbox/format/import-commands.js';
+import { readWillValue } from '../../inbox/format/values.js';
 import { referenceTo } from '../../inbox/state/bodies.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session-record.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
@@ -158,7 +159,7 @@ export class StateImport {
         'a subscription has a valid filter',
       );
     const queue = this.storable(tenant, session.queue);
-    if (will !== undefined) this.check(will.value, reader => reader.text(), readWillOrigin);
+    if (will !== undefined) checkWill(will.value);
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
     const isExpired = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
@@ -254,6 +255,12 @@ function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillE
   if (will.dueMs > 0) return will;
   const delayMs = Math.min(will.delaySeconds, expirySeconds) * 1000;
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
+}
+
+function checkWill(value: Uint8Array): void {
+  const { will } = readWillValue(value);
+  assert(isTopic(readStoredWill(will).message.topic), 'a will has a topic');
+  assert(will.remaining === 0, 'no bytes follow a will');
 }
 
 function checkDelayedId(reader: ByteReader): void {

@@ -16,7 +16,9 @@ import {
   type StateRecord,
   writeRecord,
 } from '../../../src/contract/state.js';
+import { readStoredWill } from '../../../src/contract/will.js';
 import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
+import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
@@ -153,6 +155,19 @@ describe('export and import', () => {
       takesReferences: true,
     });
     expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
+  });
+
+  it("imports the will of a cluster's session, which ends with the stamp of its connection", () => {
+    const [from, world] = [new World(), new World()];
+    const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
+    const stamp = { connectedMs: 1000, client: 2, nonce: 3 };
+    attach(from.store, {
+      clientId: 'c',
+      will: { delaySeconds: 60, message: message('gone', 'x'), origin, stamp },
+    });
+    expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
+    const { will } = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
+    expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });
   });
 
   it('rejects malformed records without changing anything', () => {

@@ -37,11 +37,14 @@ export const conversion: Balancer = {
   },
 };
 
-/** A later version would gain a node without a cluster nothing, and would keep it from going back to release 0.6.0. */
+/**
+ * The version to which a node without a cluster raises its ranges, however many stores it has. A later version would gain
+ * it nothing, and would keep it from going back to release 0.6.0 or 0.7.0.
+ */
 export const LONE_VERSION = 10;
 
 /**
- * Takes the next step for a node without a cluster, which runs no balancers. It has no other release to wait for, so its
+ * Takes the next step for a node without a cluster, whose only store runs no balancers. It has no other release to wait for, so its
  * ranges rise to {@link LONE_VERSION}. `next` returns an unused sequence number of `session`.
  */
 export function convertAlone(store: RaftStore, session: number, next: () => number): void {

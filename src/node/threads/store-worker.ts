@@ -12,6 +12,7 @@ import { usableMemoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
+import { LONE_VERSION } from '../../kv/balance/conversion.js';
 import { hasReplicatedData, keySpacesOf } from '../../kv/balance/key-spaces.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
@@ -289,6 +290,7 @@ class StoreWorker {
       name: `${role}-${index}@${config.node.name}`,
       cores: 1,
       zone: config.node.zone,
+      version: isClustered(config) ? undefined : LONE_VERSION,
       services: services.map(wholeService),
       thread: extra?.number ?? 0,
       isDraining: kept.size === 0 || isRetiring,

@@ -101,14 +101,19 @@ export interface WriteBreaker {
 /** With `countsFiles` false, only commits count. */
 export function writeBreaker({ countsFiles = true } = {}): WriteBreaker {
   let order = '';
-  const engine = pathToFileURL(
-    resolve(dirname(process.env.SHOALMQ_CLI ?? 'dist/cli.js'), 'bundle/workers/lmdb-engine.js'),
-  );
+  // A small node runs its store in the main thread, whose bundle has its own copy of the engine.
+  const engineOf = (folder: string) =>
+    JSON.stringify(
+      pathToFileURL(
+        resolve(dirname(process.env.SHOALMQ_CLI ?? 'dist/cli.js'), `bundle/${folder}/lmdb-engine.js`),
+      ),
+    );
   const hook = writtenFile('die.mjs', folder => {
     order = join(folder, 'order');
     return `
 import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
+import { isMainThread } from 'node:worker_threads';
 let left = Number(fs.readFileSync(${JSON.stringify(order)}, 'utf8'));
 const counted = (owner, name) => {
   const write = owner[name];
@@ -121,7 +126,7 @@ const counted = (owner, name) => {
 if (${countsFiles}) for (const name of ['renameSync', 'rmSync']) counted(fs, name);
 syncBuiltinESMExports();
 // The workers' files read the functions of fs once, when they are loaded.
-const { LmdbEngine } = await import(${JSON.stringify(engine.href)});
+const { LmdbEngine } = await import(isMainThread ? ${engineOf('src/cli')} : ${engineOf('workers')});
 counted(LmdbEngine.prototype, 'write');
 `;
   });

@@ -16,11 +16,13 @@ import { HUNG_MS } from '../hung.js';
 const DIRECTORIES = Number(process.env.E2E_OLD_DATA_CRASHED ?? 1);
 const WRITES_MAX = 100;
 /** The crashing node of the cluster dies after the first number of writes, and its next process after the second. */
-const CLUSTER_WRITES = (process.env.E2E_OLD_DATA_WRITES ?? '40,20').split(',').map(Number);
+const CLUSTER_WRITES = (process.env.E2E_OLD_DATA_WRITES ?? '10,6').split(',').map(Number);
 const SET = await settings();
 
 const brokers = useBrokers();
 const breaker = writeBreaker();
+
+const isMigrating = (broker: Broker) => V2Store.isMigrationPending(join(broker.dataDir, 'data'));
 
 function ignoreKill(error: Error): void {
   if (!error.message.includes('signal SIGKILL')) throw error;
@@ -36,12 +38,16 @@ it('a single node may crash after any write of its migration', {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 }, env: breaker.env });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);
-    await broker.start().catch(ignoreKill);
+    await expect(broker.start()).rejects.toThrow('signal SIGKILL');
+    let interrupted = 0;
     // Each process dies one write later than the last, until one becomes ready.
     while (round === 0 && broker.process === undefined && writes < WRITES_MAX) {
+      if (isMigrating(broker) && broker.log().includes('migrating the sessions')) interrupted++;
+      broker.clearLog();
       breaker.dieAfter(++writes);
       await broker.launch().catch(ignoreKill);
     }
+    if (round === 0) expect(interrupted, 'crashes within the migration').toBeGreaterThan(0);
     await broker.kill9();
     breaker.dieAfter(Number.POSITIVE_INFINITY);
     await broker.launch();
@@ -57,8 +63,6 @@ it('a single node may crash after any write of its migration', {
 it('a cluster merges the old data of all its nodes, although one of them crashes', async () => {
   // The seed brings the only map, because nodes with different maps do not form a cluster. The third node has no data.
   const names = ['2', '1'];
-  const [firstWrites, ...laterWrites] = CLUSTER_WRITES;
-  breaker.dieAfter(firstWrites);
   const hosts: ClusterHost[] = [];
   for (const at of [0, 1, 2]) {
     hosts.push(await ClusterHost.make(`node-${at}`, hosts[0], SET, at === 1 ? breaker.env : {}));
@@ -66,24 +70,17 @@ it('a cluster merges the old data of all its nodes, although one of them crashes
   }
   for (const [at, name] of names.entries()) hosts[at].broker.prepare = dataDir => unpack(name, dataDir);
   const crashing = hosts[1].broker;
-  const crash = async () => {
-    await crashing.start().catch(ignoreKill);
-    for (const writes of laterWrites) {
-      await crashing.kill9();
-      breaker.dieAfter(writes);
-      await crashing.launch().catch(ignoreKill);
-    }
-    await crashing.kill9();
-    breaker.dieAfter(Number.POSITIVE_INFINITY);
-    await crashing.launch();
-  };
-  // The others may need the crashing node for a majority, and become ready only when it is back.
-  await Promise.all([crash(), hosts[0].broker.start(), hosts[2].broker.start()]);
+  await Promise.all([hosts[0].broker.start(), hosts[2].broker.start()]);
+  for (const [at, writes] of CLUSTER_WRITES.entries()) {
+    breaker.dieAfter(writes);
+    await expect(at === 0 ? crashing.start() : crashing.launch()).rejects.toThrow('signal SIGKILL');
+    expect(isMigrating(crashing), `the crash after ${writes} writes interrupts the migration`).toBe(true);
+  }
+  breaker.dieAfter(Number.POSITIVE_INFINITY);
+  await crashing.launch();
   await expectWhole(hosts);
   // A node that has had no majority for ten seconds is ready before its migration is complete.
-  await eventually(() =>
-    expect(hosts.some(({ broker }) => V2Store.isMigrationPending(join(broker.dataDir, 'data')))).toBe(false),
-  );
+  await eventually(() => expect(hosts.some(({ broker }) => isMigrating(broker))).toBe(false));
   for (const [at, name] of names.entries()) await expectStored(hosts[(at + 1) % 3].broker, name, 0);
   const client = await connect(hosts[0].broker, {
     version: 5,

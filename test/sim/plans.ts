@@ -13,6 +13,9 @@ export interface Variant extends Omit<Run, 'seed'> {
 
 export interface Plan {
   readonly variants: (scenarios: readonly Playable[]) => readonly Variant[];
+  /** The tests always play these scenarios, which mix all kinds of fault. */
+  readonly always?: readonly string[];
+  /** The number of further variants that the seed picks. */
   readonly briefRuns: number;
   /** The run that is played twice, to show that the seed decides everything. If it is tiny, all runs of the tests are. */
   readonly repeated: Omit<Run, 'seed'> & { readonly isLong?: boolean };
@@ -55,7 +58,8 @@ const OVERLAY: Plan = {
 const KV: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({ scenario: name, seeds: { calm: 2, chaos: 30 }[name] ?? 6 })),
-  briefRuns: 1,
+  always: ['chaos'],
+  briefRuns: 0,
   repeated: { scenario: 'chaos', isTraced: true, isLong: true },
 };
 
@@ -70,7 +74,8 @@ const RANGES: Plan = {
       brief: name === 'range-spread' ? {} : { hosts: 3, forMs: BRIEF_RANGES_MS },
       isLong: ['range-recovery', 'range-disks', 'range-spread'].includes(name),
     })),
-  briefRuns: 1,
+  always: ['range-chaos'],
+  briefRuns: 0,
   repeated: { scenario: 'range-chaos', hosts: 3, forMs: BRIEF_RANGES_MS, isLong: true },
 };
 
@@ -81,6 +86,7 @@ const SESSIONS: Plan = {
       seeds: name.endsWith('-squall') ? 60 : 1,
       brief: { forMs: 15_000 },
     })),
+  always: ['session-chaos'],
   briefRuns: 1,
   repeated: { scenario: 'session-birth', hosts: 3, isLong: true },
 };

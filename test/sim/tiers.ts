@@ -1,5 +1,5 @@
 /**
- * Declares the tests of a simulation suite from its plan (plans.ts): a few brief runs, whose variants the seed picks, and one
+ * Declares the tests of a simulation suite from its plan (plans.ts): a few brief runs, and one
  * that is played twice. `npm run fuzz` plays all variants at their full length, and the mutants.
  */
 import { describe, expect, it } from 'vitest';
@@ -19,15 +19,15 @@ function itHolds(suite: string, scenarios: readonly Playable[], run: Run): void 
 
 /** Declares the tests of a suite, and returns its scenarios. */
 export async function describeSuite(suite: string): Promise<readonly Playable[]> {
-  const { variants, briefRuns, repeated } = PLANS[suite]!;
+  const { variants, always = [], briefRuns, repeated } = PLANS[suite]!;
   const scenarios = await loadSuite(suite, [], repeated.isTiny);
 
   describe(`the suite ${suite}`, () => {
     const cheap = variants(scenarios).filter(({ isLong }) => isLong !== true);
-    for (let seed = SEED; seed < SEED + briefRuns; seed += 1) {
-      const { brief, ...variant } = cheap[seed % cheap.length]!;
-      itHolds(suite, scenarios, { ...variant, ...brief, seed });
-    }
+    const picked = Array.from({ length: briefRuns }, (_, at) => cheap[(SEED + at) % cheap.length]!);
+    const fixed = always.map(name => cheap.find(({ scenario }) => scenario === name)!);
+    for (const [at, { brief, ...variant }] of [...picked, ...fixed].entries())
+      itHolds(suite, scenarios, { ...variant, ...brief, seed: SEED + at });
 
     it('repeats a run from its seed to the last line of the trace', repeated.isLong ? LONG : {}, () =>
       mustRepeat(seed => playRun(scenarios, { ...repeated, seed })),

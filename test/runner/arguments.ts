@@ -16,3 +16,17 @@ export function duration(text: string): number {
     throw new InvalidArgumentError('expected seconds, minutes or hours: 90s, 45m, 8h.');
   return Number(count) * { s: 1000, m: 60_000, h: 3_600_000 }[unit as 's' | 'm' | 'h'];
 }
+
+export interface Shard {
+  /** The first shard has the index 0. */
+  readonly index: number;
+  readonly count: number;
+}
+
+/** Parses "2/8" as the second of eight shards. */
+export function shard(text: string): Shard {
+  const [, number = 0, count = 0] = /^(\d+)\/(\d+)$/.exec(text)?.map(Number) ?? [];
+  if (number < 1 || number > count)
+    throw new InvalidArgumentError('expected a part such as 2/8, the second of eight.');
+  return { index: number - 1, count };
+}

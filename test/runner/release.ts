@@ -4,7 +4,7 @@ import { Command } from 'commander';
 import type { SerializedError } from 'vitest';
 import { createVitest, parseCLI } from 'vitest/node';
 import { SEED } from '../seed.js';
-import { whole } from './arguments.js';
+import { type Shard, shard, whole } from './arguments.js';
 import { fingerprintsOf, readProject } from './fingerprints.js';
 import { runLogged } from './logged-command.js';
 import { Progress, pathOf } from './progress.js';
@@ -18,6 +18,7 @@ interface Options {
   readonly failed?: true;
   readonly restart?: true;
   readonly jobs?: number;
+  readonly shard?: Shard;
 }
 
 const program = new Command('npm run test:release --')
@@ -26,6 +27,7 @@ const program = new Command('npm run test:release --')
   .option('--failed', 'runs only the files that have failed or not run yet, even if the source has changed')
   .option('--restart', 'forgets all saved results')
   .option('--jobs <n>', 'the number of files with real clusters that run at once', whole(1, 64))
+  .option('--shard <k/n>', 'runs the k-th of n parts of the files, for one of n machines', shard)
   .allowUnknownOption()
   .addHelpText(
     'after',
@@ -65,7 +67,11 @@ const vitest = await createVitest('test', {
   reporters: isWhole ? [progress] : [['default', { summary: false }], progress],
   onUnhandledError: error => progress.onUnhandledError(error as SerializedError),
 });
-const all = await vitest.globTestSpecifications(filter);
+const { index, count } = options.shard ?? { index: 0, count: 1 };
+// Neighbours in the alphabet take similar times, so they go to different shards.
+const all = (await vitest.globTestSpecifications(filter))
+  .sort((one, other) => (one.moduleId < other.moduleId ? -1 : 1))
+  .filter((_, at) => at % count === index);
 if (all.length === 0) program.error(`error: no test file matches ${filter.join(' or ')}`);
 const having = (...statuses: Status[]) =>
   all.filter(file => statuses.includes(results.statusOf(pathOf(file))));

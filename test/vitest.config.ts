@@ -108,6 +108,9 @@ class InstallsFirst extends BaseSequencer {
   }
 }
 
+/** CI collects the results of its runs in this folder (.ci/guarantees.mjs). */
+const REPORTS = process.env.SHOALMQ_REPORTS;
+
 const inFolder = (folder: string) => [`test/${folder}/**/*.test.ts`];
 
 /** Projects of different groups never run at the same time, so a simulation never starves nodes with short timings. */
@@ -122,6 +125,9 @@ export default defineConfig({
   test: {
     root: COMMON.root,
     maxWorkers: 3,
+    ...(REPORTS && {
+      reporters: ['default', ['json', { outputFile: join(REPORTS, `${process.pid}.json`) }]],
+    }),
     sequence: { sequencer: InstallsFirst },
     globalSetup: ['test/runner/watch.ts'],
     // Vitest does not see which tests depend on a source file, because they import its build.

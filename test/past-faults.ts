@@ -110,7 +110,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a host that was suspected during a partition was not asked to refute that afterwards',
     file: 'test/underlay/view/view.test',
     test: 'from a partition is refuted',
-    edits: [edit('src/underlay/view/view', 'if (isRequested) remind(member);', '')],
+    edits: [edit('src/underlay/view/view', 'if (awaitsPingReply) remind(member);', '')],
   },
   {
     about: 'the hosts with the data yielded to their emptied seed',

@@ -12,12 +12,14 @@ import {
   globalsUsed,
   headCommentLines,
   identifiers,
+  identifiersNamed,
   lineAt,
   nodesOf,
   parseSource,
   readSources,
   type SourceFile,
   type SyntaxNode,
+  wordsInCode,
   wordsOf,
 } from './tidy/source-tree.js';
 
@@ -148,6 +150,15 @@ const RETIRED_WORD = new RegExp(
     'wording|asker|leaver|wanderer|mortal|farewell|doomed|patience|surroundings|addressee',
   ].join('|')})s?$`,
 );
+
+/** Comments name these identifiers of other programs. */
+const FOREIGN_NAMES: readonly string[] = [
+  'TypedArray',
+  'SHOALMQ_PORT',
+  'fsGroup',
+  'latin1Slice',
+  'adoptSocket',
+];
 
 const FUNCTION_LINES_MAX = 70;
 
@@ -401,6 +412,16 @@ describe('words', () => {
       for (const { text, line } of comments(file))
         for (const name of filesNamed(text))
           if (!paths.some(path => path.endsWith(`/${name}`))) yield `line ${line} names ${name}`;
+    });
+    expect(faults).toEqual([]);
+  });
+
+  it('names only identifiers that exist in comments of the product', () => {
+    const words = new Set(product.flatMap(wordsInCode));
+    const faults = offenders(product, function* (file) {
+      for (const { text, line } of comments(file))
+        for (const name of identifiersNamed(text))
+          if (!words.has(name) && !FOREIGN_NAMES.includes(name)) yield `line ${line} names ${name}`;
     });
     expect(faults).toEqual([]);
   });

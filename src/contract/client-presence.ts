@@ -1,4 +1,4 @@
-/** With as many connections on a node, two of three claims have to ask another thread. */
+/** The number of hash buckets. At a million connections, two of three claims collide and must ask another thread. */
 const BUCKETS = 1 << 20; // @tiny 2 16
 /** The counter of tickets has a cache line to itself. */
 const HEAD_BYTES = 64;

@@ -10,7 +10,7 @@ export interface AdmissionSample {
 
 /** A node counts as refusing after this many samples in a row, so that a brief peak does not take it out of a balancer. */
 const REFUSING_SAMPLES = 2;
-/** It counts so until it has had room in this many, because a node with few connections draws all new clients. */
+/** The node is ready again after this many samples with capacity, because a node with few connections draws all new clients. */
 const HOLD_SAMPLES = 10;
 
 /** Decides from one sample a second whether a node refuses all new clients for lack of room. */

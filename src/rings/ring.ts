@@ -250,7 +250,7 @@ export class RingReader {
   private draining = false;
   private closed = false;
 
-  /** `onRoom` is called when a writer that found the ring full has half of it free again. */
+  /** `onSpace` is called when a writer that found the ring full has half of it free again. */
   constructor(ring: RingMemory, onSpace: () => void) {
     this.header = new Int32Array(ring.memory, 0, HEADER_WORDS);
     this.words = new Int32Array(ring.memory, HEADER_WORDS * 4, ring.capacityBytes / 4);

@@ -123,6 +123,23 @@ export function filesNamed(text: string): string[] {
   );
 }
 
+/** Returns the identifiers of several words that a text names in backticks or links. A single word may be prose. */
+export function identifiersNamed(text: string): string[] {
+  const spans = [...text.matchAll(/`([^`]*)`|\{@link ([^}]*)\}/g)].map(([, code, link]) => (code ?? link)!);
+  return spans
+    .filter(span => /^[A-Za-z]\w*(\.[A-Za-z]\w*)*$/.test(span))
+    .flatMap(span => span.split('.'))
+    .filter(name => /[a-z\d][A-Z]|[A-Z]_[A-Z]/.test(name));
+}
+
+/** Returns the identifiers of a file and the words of its strings. */
+export function wordsInCode(file: SourceFile): string[] {
+  const strings = [...nodesOf(file, 'Literal'), ...nodesOf(file, 'TemplateElement')].map(({ start, end }) =>
+    file.text.slice(start, end),
+  );
+  return [...identifiers(file), ...strings.flatMap(text => text.match(/\w+/g) ?? [])];
+}
+
 export function lineAt(file: SourceFile, position: number): number {
   return file.text.slice(0, position).split('\n').length;
 }

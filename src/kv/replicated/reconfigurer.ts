@@ -58,24 +58,24 @@ export class Reconfigurer {
   readonly session: number;
   private readonly timing: ReconfigurerTiming;
   private readonly table: ReplicaTable;
-  private readonly onRequest: (replica: Replica) => void;
+  private readonly onWork: (replica: Replica) => void;
   private readonly rangeRequests = new Map<number, RangeRequest>();
   /** The ranges that have lost entries, each with the epoch that it had when the recovery started. */
   private readonly recovering = new Map<number, { readonly epoch: number; readonly forced?: Recovery }>();
   private readonly abandoned = new Set<number>();
   private sequence = 0;
 
-  /** `asked` is called for each replica that the reconfigurer has given work. */
+  /** `onWork` is called for each replica that the reconfigurer has given work. */
   constructor(
     session: number,
     timing: ReconfigurerTiming,
     table: ReplicaTable,
-    onRequest: (replica: Replica) => void,
+    onWork: (replica: Replica) => void,
   ) {
     this.session = session;
     this.timing = timing;
     this.table = table;
-    this.onRequest = onRequest;
+    this.onWork = onWork;
   }
 
   /** Abandons the prepared merge of `source` on an operator's request. */
@@ -96,7 +96,7 @@ export class Reconfigurer {
   /** Proposes a command once, without retries. The caller must ask again if it has no effect. */
   propose(replica: Replica, data: Uint8Array): void {
     replica.proposeCommand(this.session, ++this.sequence, data);
-    this.onRequest(replica);
+    this.onWork(replica);
   }
 
   /** Takes the next step of a replica's merge, recovery or membership change. It returns false if there is none. */
@@ -162,7 +162,7 @@ export class Reconfigurer {
     rangeRequest.requestedMs = nowMs;
     rangeRequest.requested = replica.rangeId;
     replica.proposeCommand(this.session, rangeRequest.sequence, data);
-    this.onRequest(replica);
+    this.onWork(replica);
   }
 
   // -- Members -------------------------------------------------------------------------------------------------
@@ -188,7 +188,7 @@ export class Reconfigurer {
       if (joining.length === 0) return;
       raft.change({ voters, learners: [...learners, ...joining] }, 0, 0);
     }
-    this.onRequest(replica);
+    this.onWork(replica);
   }
 
   private driveRecovery(replica: Replica, { descriptor }: RangeState, nowMs: number): void {

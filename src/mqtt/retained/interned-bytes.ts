@@ -13,8 +13,8 @@ const KEYS = hashKeys(0);
 const copies = new Map<number, WeakRef<Buffer> | null>();
 
 /**
- * Returns a copy of large bytes in a buffer of its own, which must never be changed. Equal bytes share a copy from the
- * second on. A fleet's sessions each fetch the same retained message from the store, at different times.
+ * Returns a copy of large bytes in a buffer of its own, which must never be changed. A copy is shared once the same
+ * bytes have been seen twice. A fleet's sessions each fetch the same retained message from the store, at different times.
  */
 export function intern(bytes: Uint8Array): Buffer {
   const key = keyOf(bytes);

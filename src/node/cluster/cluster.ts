@@ -100,8 +100,8 @@ export class Cluster implements ClusterState, Closable {
   private readonly bootstrapGate: BootstrapGate;
   private readonly conflictWatch: ConflictWatch;
   private readonly files = new Scope();
-  /** The cluster keys of the start. */
   private readonly watchedFiles: WatchedFile[];
+  /** The cluster keys as read at start-up. */
   private readonly keys: readonly string[];
   private isStarted = false;
   private handingOver: Promise<void> | undefined;

@@ -34,7 +34,7 @@ export class StoreMesh extends Mesh implements Rings {
     return super.poll();
   }
 
-  /** A store that is behind sleeps beside its unread frames. The commit or tick that lets it catch up ends in a turn. */
+  /** An overloaded store may sleep although frames are waiting. The commit or tick that lets it catch up ends in a turn. */
   override sleep(): boolean {
     this.isPaused = this.isBehind();
     return super.sleep();

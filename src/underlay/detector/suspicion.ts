@@ -56,7 +56,7 @@ export class Suspicion implements Timed {
   private reminders = 0;
   private lastReminders = 0;
   /** A reminder was sent, and its answer has not been checked yet. */
-  private isRequested = false;
+  private awaitsPingReply = false;
   private readonly remindEachMs: number;
   private readonly minMs: number;
   /** The number of confirmations to wait for. It is below {@link CONFIRMATIONS} if there are too few healthy hosts. */
@@ -107,7 +107,7 @@ export class Suspicion implements Timed {
   /** Returns the time of the next check or reminder. If {@link isOver} is true at that time, the suspect has failed. */
   nextMs(): number {
     const { probeTimeoutMs } = this.timing;
-    if (this.isRequested) return this.remindedMs + probeTimeoutMs;
+    if (this.awaitsPingReply) return this.remindedMs + probeTimeoutMs;
     const endMs = this.endMs();
     const last = LAST_REMINDERS[this.lastReminders];
     if (last === undefined) return Math.max(endMs, this.remindedMs + probeTimeoutMs);
@@ -117,13 +117,13 @@ export class Suspicion implements Timed {
 
   /** Returns true if the suspect has not responded to its last reminder. */
   isOver(nowMs: number): boolean {
-    return !this.isRequested && this.lastReminders === LAST_REMINDERS.length && nowMs >= this.nextMs();
+    return !this.awaitsPingReply && this.lastReminders === LAST_REMINDERS.length && nowMs >= this.nextMs();
   }
 
   /** Returns true, only once, if the suspect has sent nothing since it was reminded. `heardMs` is the time of its last packet. */
   isSilent(nowMs: number, heardMs: number): boolean {
-    if (!this.isRequested || nowMs < this.nextMs()) return false;
-    this.isRequested = false;
+    if (!this.awaitsPingReply || nowMs < this.nextMs()) return false;
+    this.awaitsPingReply = false;
     return heardMs < this.remindedMs;
   }
 
@@ -141,10 +141,10 @@ export class Suspicion implements Timed {
     return REMINDERS * REMINDERS_GROWTH ** this.reminders;
   }
 
-  /** Records a reminder. `isRequested` is true if this host was one of its senders. */
-  onReminded(nowMs: number, isRequested: boolean): void {
+  /** Records a reminder. `awaitsPingReply` is true if this host was one of its senders. */
+  onReminded(nowMs: number, awaitsPingReply: boolean): void {
     if (this.isEnding(nowMs)) this.lastReminders += 1;
-    this.isRequested = isRequested;
+    this.awaitsPingReply = awaitsPingReply;
     this.remindedMs = nowMs;
     this.reminders += 1;
   }

@@ -10,7 +10,7 @@ const ADDRESSES_MAX = 1_024;
 /** The addresses that a host hands on to its next run. */
 const REMEMBERED_MAX = 32;
 
-/** About this many hosts of a cluster ask in each round, and each asks at most `ASKED_MAX` addresses of a kind. */
+/** About this many hosts of a cluster ask in each round, and each asks at most `REQUESTED_MAX` addresses of a kind. */
 const SENDERS = 3;
 const REQUESTED_MAX = 8;
 

@@ -238,10 +238,10 @@ export class View {
         this.gone(member.record.id, due.incarnation, 'failed', this.own.id);
         onFailed(member.record);
       } else {
-        const isRequested = due.isEnding(nowMs) || this.isAmong(due.remindersWanted);
-        due.onReminded(nowMs, isRequested);
+        const awaitsPingReply = due.isEnding(nowMs) || this.isAmong(due.remindersWanted);
+        due.onReminded(nowMs, awaitsPingReply);
         suspicions.set(due, due.nextMs());
-        if (isRequested) remind(member);
+        if (awaitsPingReply) remind(member);
       }
     }
   }

@@ -9,7 +9,8 @@
  * | certificate-login.ts | logins by client certificate or pre-shared key |
  * | acl-file.ts, acl.ts | ACL files in mosquitto's format |
  * | chain/topic-rules.ts, chain/stored-rules.ts | rules that come with a login, and rules that the cluster stores |
- * | io/jwt.ts, io/http-links.ts | links that verify tokens, and links that call HTTP servers |
+ * | io/jwt.ts | links that verify tokens |
+ * | io/http-links.ts, io/postgres-links.ts | links that ask a server; they share io/server-links.ts and io/request-queue.ts |
  * | saved-login.ts, permits.ts | the identity that is stored with a will, so that its rights can be checked when it is due |
  * | io/open-auth.ts, io/chains.ts, io/sources.ts | open the configured links, and load the plugins |
  *

@@ -1,3 +1,5 @@
+import { isWholeHash } from './credentials.js';
+
 /**
  * The forms of the password hashes that stored users bring from other systems. SALT and HASH are in hexadecimal.
  *
@@ -8,6 +10,17 @@
 
 export const DIGEST_BYTES = { md5: 16, sha1: 20, sha224: 28, sha256: 32, sha384: 48, sha512: 64 } as const;
 export type Digest = keyof typeof DIGEST_BYTES;
+
+const DIGESTS = ['sha', ...Object.keys(DIGEST_BYTES)];
+export const HASH_ALGORITHMS = ['plain', 'bcrypt', ...DIGESTS, ...DIGESTS.map(digest => `pbkdf2-${digest}`)];
+export const SALT_POSITIONS = ['prefix', 'suffix', 'disable'];
+
+/** The way in which the secrets were made, as the options of `users import` name it. */
+export interface Scheme {
+  readonly hash?: string | undefined;
+  readonly salt?: string | undefined;
+  readonly iterations?: number | undefined;
+}
 
 export type ForeignHash =
   | { readonly kind: 'bcrypt' }
@@ -36,4 +49,8 @@ export function parseForeignHash(text: string): ForeignHash | undefined {
   return parts.wanted.length === DIGEST_BYTES[digest]
     ? { kind: position as 'prefix' | 'suffix', ...parts }
     : undefined;
+}
+
+export function isUserHash(hash: string): boolean {
+  return isWholeHash(hash) || parseForeignHash(hash) !== undefined;
 }

@@ -1,6 +1,9 @@
 import { z } from 'zod';
 import { RESPONSE_FORMATS } from '../auth/chain/settings.js';
+import { bindQuery, type QueryPurpose } from '../auth/chain/sql-template.js';
+import { HASH_ALGORITHMS, SALT_POSITIONS } from '../auth/foreign-hashes.js';
 import { EXAMPLES, unitOf } from '../base/units.js';
+import { sinkKindOf, urlError } from './bridge-urls.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 import { text, whole, withFacts } from './values.js';
 
@@ -15,6 +18,14 @@ const url = text.refine(
   value => /^https?:\/\/[^/?#{}]+([/?]|$)/.test(value) && URL.canParse(value),
   'must begin with http:// or https:// and a host without placeholders',
 );
+
+const serverLimits = (connectionsMax: number, cacheSeconds: number) => ({
+  timeoutMs: whole(5_000, 10, 600_000),
+  connectionsMax: whole(connectionsMax, 1, 4_096),
+  queueMax: whole(10_000, 0, 1_000_000),
+  cacheSeconds: whole(cacheSeconds, 0, 86_400),
+  cacheEntriesMax: whole(100_000, 2, 10_000_000),
+});
 
 const http = (cacheSeconds: number) => ({
   kind: z.literal('http'),
@@ -33,12 +44,50 @@ const http = (cacheSeconds: number) => ({
   body: z.record(z.string(), z.json()).default({}),
   responseFormat: z.enum(RESPONSE_FORMATS).default('emqx'),
   caFile: text.optional(),
-  timeoutMs: whole(5_000, 10, 600_000),
-  connectionsMax: whole(128, 1, 4_096),
-  queueMax: whole(10_000, 0, 1_000_000),
-  cacheSeconds: whole(cacheSeconds, 0, 86_400),
-  cacheEntriesMax: whole(100_000, 2, 10_000_000),
+  ...serverLimits(128, cacheSeconds),
 });
+
+const checkedText = (errorOf: (value: string) => string | undefined) =>
+  text.superRefine((value, context) => {
+    const message = errorOf(value);
+    if (message !== undefined) context.addIssue({ code: 'custom', message });
+  });
+
+function postgresUrlError(value: string): string | undefined {
+  if (
+    sinkKindOf(value) !== 'postgres' ||
+    !URL.canParse(value) ||
+    /^[^/]*\/\/([^/]*@)?[^/@]*,[^/@]*\//.test(value)
+  )
+    return 'must name one host and a database, as in postgres://shoal@127.0.0.1:5432/iot';
+  return /[?&]ssl(cert|key|password)=/.test(value)
+    ? 'takes no client certificate; use a password'
+    : urlError(value);
+}
+
+const postgres = (purpose: QueryPurpose, cacheSeconds: number) => ({
+  kind: z.literal('postgres'),
+  url: checkedText(postgresUrlError),
+  query: checkedText(query => bindQuery(query, purpose).error),
+  username: text.optional(),
+  password: text.optional(),
+  passwordFile: text.optional(),
+  caFile: text.optional(),
+  serverName: text.optional(),
+  ...serverLimits(4, cacheSeconds),
+});
+
+const postgresLogin = z
+  .strictObject({
+    ...postgres('login', 0),
+    hash: z.enum(HASH_ALGORITHMS).optional(),
+    salt: z.enum(SALT_POSITIONS).optional(),
+    iterations: z.number().int().min(1).max(9_999_999).optional(),
+  })
+  .refine(
+    ({ hash = '', iterations }) => hash.startsWith('pbkdf2-') === (iterations !== undefined),
+    'needs iterations for a pbkdf2 hash, and for no other',
+  );
 
 const ALGORITHM = /^((HS|RS|PS|ES)(256|384|512)|EdDSA|Ed25519)$/;
 
@@ -92,6 +141,7 @@ export const loginLinks = chainOf(
     z.strictObject({ kind: z.literal('users') }),
     jwt,
     z.strictObject({ ...http(0), tenantField: text.optional() }),
+    postgresLogin,
     z.strictObject({ kind: z.literal('plugin'), module: text }),
   ]),
 );
@@ -101,6 +151,7 @@ export const rightsLinks = chainOf(
     z.strictObject({ kind: z.literal('aclFile'), file: text }),
     z.strictObject({ kind: z.literal('rules') }),
     z.strictObject(http(60)),
+    z.strictObject(postgres('rights', 60)),
     z.strictObject({
       kind: z.literal('plugin'),
       module: text,
@@ -127,6 +178,7 @@ export function linkErrors(key: string, source: string, { issues }: z.ZodError):
 /** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
 function withoutLinkSecrets(link: object): object {
   const shown = Object.entries(link).map(([name, value]) => {
+    if (name === 'password') return [name, HIDDEN];
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
     return [name, name === 'url' || name === 'jwksUrl' ? shownUrl(value) : value];
   });

@@ -10,7 +10,7 @@
  * | io/dead-letters.ts, letter-writer.ts, io/letter-publisher.ts | keep or publish the messages that a connector gives up |
  * | sink-record.ts | a message as a record with an id, for the targets of sinks and for dead letters |
  * | backoff.ts, reporter.ts | the waits between attempts, the state and the log, for a target of any kind |
- * | io/secrets.ts, io/remote-host.ts | the files with passwords and keys; the host and the errors of a connection |
+ * | io/secrets.ts | the files with passwords and keys |
  *
  * Invariants
  * - The session is the connector's queue. A message stays in it until the connector acknowledges it, so a reconnect, a

@@ -1,7 +1,7 @@
 import type { Subject } from '../auth/chain/stored-rules.js';
 import { readRules } from '../auth/chain/topic-rules.js';
-import { type Credentials, isWholeHash, parseScram, storedLoginError } from '../auth/credentials.js';
-import { parseForeignHash } from '../auth/foreign-hashes.js';
+import { type Credentials, parseScram, storedLoginError } from '../auth/credentials.js';
+import { isUserHash } from '../auth/foreign-hashes.js';
 import type { StoredAccess } from '../auth/io/sources.js';
 import { mapKeyError } from '../kv/map/map-codec.js';
 import { joinLogin } from '../plugin/login-name.js';
@@ -75,10 +75,6 @@ export function userError(tenant: string, name: string): string | undefined {
 export function newUserError(user: Pick<User, 'tenant' | 'name'>): string | undefined {
   if (user.name.length > NAME_LENGTH_MAX) return `a user name has ${NAME_LENGTH_MAX} characters at most`;
   return userError(user.tenant, user.name) ?? mapKeyError(prefixOf(USER) + userId(user));
-}
-
-export function isUserHash(hash: string): boolean {
-  return isWholeHash(hash) || parseForeignHash(hash) !== undefined;
 }
 
 /** Applies changes of records of any kind to a thread's users and rules. */

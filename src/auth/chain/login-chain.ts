@@ -35,6 +35,8 @@ export interface LinkAuthenticator extends Authenticator {
    * other links have passed, so that an unknown user takes as long as a wrong password and later links pay nothing.
    */
   hasUser?(request: AuthRequest): boolean;
+  /** Takes as long as a wrong password. A link that cannot answer `hasUser` at once has this for the same purpose. */
+  verifyDecoy?(request: AuthRequest): Promise<void>;
 }
 
 /** The exchange of one link, with the request that began it. */
@@ -85,6 +87,8 @@ export class LoginChain implements Authenticator {
       else return decidedBy(link, request, decision);
     }
     if (outage !== undefined) return outage;
+    if (decoy === undefined)
+      await this.links.find(link => link.authenticator.verifyDecoy)?.authenticator.verifyDecoy?.(request);
     const decision =
       decoy === undefined || showsNothing(request)
         ? refusalOfUnknown(request)

@@ -1,3 +1,5 @@
+import type { Scheme } from '../foreign-hashes.js';
+
 /** The links of `auth.login` and `auth.rights` as plain data. config/auth-links.ts validates them. */
 
 export type Json = string | number | boolean | null | Json[] | { [name: string]: Json };
@@ -12,14 +14,8 @@ export const RESPONSE_FORMATS = [
 ] as const;
 export type ResponseFormat = (typeof RESPONSE_FORMATS)[number];
 
-export interface HttpSettings {
-  readonly kind: 'http';
-  readonly url: string;
-  readonly method: 'POST' | 'GET';
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body: Readonly<Record<string, Json>>;
-  readonly responseFormat: ResponseFormat;
-  readonly caFile?: string | undefined;
+/** The limits of a link that asks a server. */
+export interface ServerLimits {
   readonly timeoutMs: number;
   readonly connectionsMax: number;
   readonly queueMax: number;
@@ -27,9 +23,32 @@ export interface HttpSettings {
   readonly cacheEntriesMax: number;
 }
 
+export interface HttpSettings extends ServerLimits {
+  readonly kind: 'http';
+  readonly url: string;
+  readonly method: 'POST' | 'GET';
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: Readonly<Record<string, Json>>;
+  readonly responseFormat: ResponseFormat;
+  readonly caFile?: string | undefined;
+}
+
 export interface HttpLoginSettings extends HttpSettings {
   readonly tenantField?: string | undefined;
 }
+
+export interface PostgresSettings extends ServerLimits {
+  readonly kind: 'postgres';
+  readonly url: string;
+  readonly query: string;
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
+  readonly passwordFile?: string | undefined;
+  readonly caFile?: string | undefined;
+  readonly serverName?: string | undefined;
+}
+
+export type PostgresLoginSettings = PostgresSettings & Scheme;
 
 export interface JwtSettings {
   readonly kind: 'jwt';
@@ -56,10 +75,12 @@ export type LoginSettings =
   | { readonly kind: 'passwordFile'; readonly file: string }
   | { readonly kind: 'plugin'; readonly module: string }
   | JwtSettings
-  | HttpLoginSettings;
+  | HttpLoginSettings
+  | PostgresLoginSettings;
 
 export type RightsSettings =
   | { readonly kind: 'rules' }
   | { readonly kind: 'aclFile'; readonly file: string }
   | { readonly kind: 'plugin'; readonly module: string; readonly otherwise: 'deny' | 'next' }
-  | HttpSettings;
+  | HttpSettings
+  | PostgresSettings;

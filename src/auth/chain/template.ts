@@ -5,10 +5,11 @@ import type { AuthRequest, Identity } from '../../plugin/plugin.js';
 const PLACEHOLDER = /\$\{([^}]*)\}/g;
 const ATTRIBUTE = 'client_attrs.';
 
-const OF_CLIENT = ['clientid', 'username', 'peerhost', 'cert_common_name'];
-export const LOGIN_PLACEHOLDERS = [...OF_CLIENT, 'password'];
-export const IDENTITY_PLACEHOLDERS = [...OF_CLIENT, 'tenant', `${ATTRIBUTE}NAME`];
+export const CLIENT_PLACEHOLDERS = ['clientid', 'username', 'peerhost', 'cert_common_name'];
+export const LOGIN_PLACEHOLDERS = [...CLIENT_PLACEHOLDERS, 'password'];
+export const IDENTITY_PLACEHOLDERS = [...CLIENT_PLACEHOLDERS, 'tenant', `${ATTRIBUTE}NAME`];
 export const ACTION_PLACEHOLDERS = ['topic', 'action', 'access', 'qos', 'retain'];
+export const RIGHTS_PLACEHOLDERS = [...IDENTITY_PLACEHOLDERS, ...ACTION_PLACEHOLDERS];
 
 /** Returns the value of a placeholder, which is empty if the client has none. */
 export type Values = (name: string) => string;

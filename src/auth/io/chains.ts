@@ -17,7 +17,7 @@ import { StoredRules } from '../chain/stored-rules.js';
 import { pluginError, type Sources } from './sources.js';
 
 /** These keys of a link do not change whom it admits. */
-const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
+const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale|password)/;
 
 /** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
 export interface AccessSettings {
@@ -126,7 +126,7 @@ async function rightsChain(
   const { login = [], rights = [], aclFile, plugin, rightsSection: section = 'auth' } = auth;
   const isFiltered = auth.widerSubscriptions === 'filter';
   const acl = aclFile === undefined ? undefined : await sources.aclFile(aclFile, isFiltered);
-  const bringsRights = login.some(({ kind }) => kind === 'jwt' || kind === 'http');
+  const bringsRights = login.some(({ kind }) => ['jwt', 'http', 'postgres'].includes(kind));
   if (rights.length === 0 && !bringsRights) return acl ?? hook ?? permitAll;
   const links: RightsLink[] = [];
   if (acl) links.push({ name: `${section}.aclFile`, source: aclFileRights(acl) });
@@ -171,6 +171,12 @@ async function loginLink(
         openHttpLogin(name, settings, env.clock, scope),
       );
     }
+    case 'postgres': {
+      const { openPostgresLogin } = await import('./postgres-links.js');
+      return sources.shared(['login', settings], ({ scope }) =>
+        openPostgresLogin(settings, sources.passwordOptions(), env.clock, scope),
+      );
+    }
     case 'plugin':
       return (
         (await sources.plugin(settings.module)).authenticator ?? lacks(settings.module, 'authenticator', name)
@@ -188,6 +194,12 @@ async function rightsLink(name: string, settings: RightsSettings, sources: Sourc
       const { openHttpRights } = await import('./http-links.js');
       return sources.shared(['rights', settings], ({ scope }) =>
         openHttpRights(name, settings, sources.env.clock, scope),
+      );
+    }
+    case 'postgres': {
+      const { openPostgresRights } = await import('./postgres-links.js');
+      return sources.shared(['rights', settings], ({ scope }) =>
+        openPostgresRights(settings, sources.env.clock, scope),
       );
     }
     case 'plugin': {

@@ -3,10 +3,11 @@ import { type CryptoKey, createLocalJWKSet, errors, type JWSHeaderParameters } f
 import type { Env } from '../../base/env.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { JwtSettings } from '../chain/settings.js';
-import type { HttpClient, HttpLimits } from './http-client.js';
+import type { HttpClient } from './http-client.js';
+import type { RequestLimits } from './request-queue.js';
 
 /** One request is under way at a time. */
-export const KEY_SET_LIMITS: HttpLimits = { timeoutMs: 5_000, connectionsMax: 1, queueMax: 0 };
+export const KEY_SET_LIMITS: RequestLimits = { timeoutMs: 5_000, connectionsMax: 1, queueMax: 0 };
 
 /** Neither an unknown key id nor a failure leads to another request sooner than this. */
 const COOLDOWN_MS = 5_000;

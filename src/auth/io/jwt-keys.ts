@@ -4,8 +4,9 @@ import type { Env, Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { UNREADABLE, unquoted, withoutEmptyLines } from '../../base/written-text.js';
 import type { JwtSettings } from '../chain/settings.js';
-import { HttpClient, readAuthorities } from './http-client.js';
+import { HttpClient } from './http-client.js';
 import { KEY_SET_LIMITS, KeySet } from './jwt-key-set.js';
+import { readAuthorities } from './server-files.js';
 import type { Resources } from './sources.js';
 
 /** The keys of a JWT link, and the only algorithms with which they are used. Both change when the key's file does. */

@@ -93,7 +93,8 @@ const VOID_RULES =
 
 /** A plugin, a token and a server may admit a client without naming a user. */
 function mayAdmitAnonymous({ anonymous, passwordFile, plugin, login = [] }: AccessSettings): boolean {
-  if (plugin !== undefined || login.some(({ kind }) => ['plugin', 'jwt', 'http'].includes(kind))) return true;
+  if (plugin !== undefined || login.some(({ kind }) => ['plugin', 'jwt', 'http', 'postgres'].includes(kind)))
+    return true;
   return anonymous ?? (passwordFile === undefined && login.length === 0);
 }
 

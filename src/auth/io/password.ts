@@ -1,4 +1,4 @@
-import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import { createHash, createHmac, randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
 import { acceptLogin, joinLogin } from '../../plugin/login-name.js';
 import {
@@ -12,8 +12,8 @@ import {
   unknownMethod,
 } from '../../plugin/plugin.js';
 import { type Credentials, SCRAM_METHOD, type ScramKeys } from '../credentials.js';
-import { type QueuedRequest, Semaphore, WAITER, type Waiter } from '../semaphore.js';
-import { isPasswordOfSync, type PasswordCheck } from './password-hash.js';
+import { type QueuedRequest, WAITER, type Waiter } from '../semaphore.js';
+import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
 import { prepared } from './prepared.js';
 import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
 
@@ -22,41 +22,21 @@ import { parseClientFirst, SCRAM_ITERATIONS, ScramExchange } from './scram.js';
  *
  * - An unknown user takes the same time as a wrong password, and gets the same refusal. SCRAM gives it a salt derived
  *   from its name, which is the same in every thread.
- * - At most `verificationsMax` verifications run and `queueMax` wait. Further clients are refused as busy. A client
- *   that leaves gives up its place, and a client that needs no hash never waits.
- * - A correct password is cached briefly as an HMAC under a key that never leaves this thread, so a reconnect costs
- *   microseconds. An entry is bound to the hash that it was verified against, so it never admits a changed or deleted
- *   user.
  * - A client without user name and password is identified by its verified certificate, if it has one. Otherwise it is
  *   anonymous, and is accepted only if `anonymous` is true.
  */
-export interface PasswordOptions {
+export interface PasswordOptions extends VerifierOptions {
   readonly anonymous: boolean;
-  readonly verificationsMax: number;
-  readonly queueMax: number;
-  readonly cacheEntriesMax: number;
-  readonly cacheSeconds: number;
-  /** Without it, passwords are hashed on the calling thread. */
-  readonly check?: PasswordCheck | undefined;
-}
-
-interface VerifiedPassword {
-  readonly mac: Buffer;
-  readonly hash: string;
-  readonly untilMs: number;
 }
 
 const WRONG = refuse(REFUSE.BAD_USER_NAME_OR_PASSWORD, 'bad user name or password');
 const NOT_PROVED = refuse(REFUSE.NOT_AUTHORIZED, 'the exchange does not prove the password');
-const BUSY = refuse(REFUSE.SERVER_BUSY, 'too many clients are being authenticated');
 
 export class PasswordAuthenticator implements Authenticator {
   version = 0;
   private readonly options: PasswordOptions;
-  private readonly clock: Clock;
-  private readonly semaphore: Semaphore;
+  private readonly verifier: PasswordVerifier;
   private readonly secret = randomBytes(32);
-  private readonly proved = new Map<string, VerifiedPassword>();
   private users = new Map<string, Credentials>();
   /** The logins that have SCRAM keys, by their SASLprep form. */
   private scramLogins = new Map<string, string>();
@@ -69,8 +49,7 @@ export class PasswordAuthenticator implements Authenticator {
 
   constructor(users: ReadonlyMap<string, Credentials>, options: PasswordOptions, clock: Clock) {
     this.options = options;
-    this.clock = clock;
-    this.semaphore = new Semaphore(options.verificationsMax, options.queueMax);
+    this.verifier = new PasswordVerifier(options, clock);
     this.replace(users);
   }
 
@@ -136,55 +115,15 @@ export class PasswordAuthenticator implements Authenticator {
     waiter: Waiter | undefined,
   ): AuthDecision | Promise<AuthDecision> {
     const hash = this.users.get(login)?.hash;
-    const mac = this.options.cacheEntriesMax > 0 ? this.macOf(login, password) : undefined;
-    if (hash !== undefined && mac && this.isProved(login, hash, mac)) return acceptLogin(login);
     const against = hash ?? this.decoyHash;
     if (against === undefined) return WRONG;
-    const turn = this.semaphore.enter(waiter);
-    if (!turn) return BUSY;
-    return this.verify(turn, login, hash, against, Buffer.from(password), mac);
-  }
-
-  private async verify(
-    turn: Promise<boolean>,
-    login: string,
-    hash: string | undefined,
-    against: string,
-    password: Buffer,
-    mac: Buffer | undefined,
-  ): Promise<AuthDecision> {
-    if (!(await turn)) return BUSY;
-    try {
-      const isRight = await (this.options.check ?? isPasswordOfSync)(against, password);
-      if (!isRight || hash === undefined || this.users.get(login)?.hash !== hash) return WRONG;
-      if (mac) this.remember(login, hash, mac);
-      return acceptLogin(login);
-    } finally {
-      this.semaphore.leave();
-    }
-  }
-
-  private macOf(login: string, password: Uint8Array): Buffer {
-    return createHmac('sha256', this.secret).update(`${login}\0`).update(password).digest();
-  }
-
-  private isProved(login: string, hash: string, mac: Buffer): boolean {
-    const entry = this.proved.get(login);
-    if (!entry) return false;
-    if (entry.hash === hash && this.clock.monotonicMs() < entry.untilMs)
-      return timingSafeEqual(entry.mac, mac);
-    this.proved.delete(login);
-    return false;
-  }
-
-  private remember(login: string, hash: string, mac: Buffer): void {
-    const { cacheEntriesMax, cacheSeconds } = this.options;
-    this.proved.delete(login);
-    if (this.proved.size >= cacheEntriesMax) {
-      const oldest = this.proved.keys().next();
-      if (!oldest.done) this.proved.delete(oldest.value);
-    }
-    this.proved.set(login, { mac, hash, untilMs: this.clock.monotonicMs() + cacheSeconds * 1000 });
+    // The user may get another password, or be deleted, while the hash is computed.
+    const decide = (isRight: boolean) =>
+      isRight && this.users.get(login)?.hash === hash ? acceptLogin(login) : WRONG;
+    return this.verifier.verify(
+      { login, password, hash: against, isDecoy: hash === undefined, waiter },
+      decide,
+    );
   }
 
   private beginScram(data: Uint8Array | undefined): AuthDecision {

@@ -6,10 +6,10 @@ import {
   connect as openTls,
   type PeerCertificate,
 } from 'node:tls';
+import { hostOf, textOf } from '../../base/io/remote-host.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import type { Stream, StreamHandler } from '../../connector/client.js';
 import { Batch } from '../../connector/io/batch.js';
-import { hostOf, textOf } from '../../connector/io/remote-host.js';
 import { readSecrets } from '../../connector/io/secrets.js';
 import { PACKET_BYTES_MAX } from '../../connector/packets.js';
 

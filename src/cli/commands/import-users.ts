@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander';
 import type { ResultOf } from '../../api/calls.js';
 import { streamAdmin } from '../../api/io/client.js';
-import { DIGEST_BYTES } from '../../auth/foreign-hashes.js';
+import { HASH_ALGORITHMS, SALT_POSITIONS } from '../../auth/foreign-hashes.js';
 import { ShoalError } from '../../base/errors.js';
 import { wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
@@ -18,9 +18,6 @@ const HELP = `
 A table in CSV or JSON has the columns user_id and password_hash, and may have salt and tenant. If a row is bad, nothing
 is imported. A user that exists gets the password of the file.`;
 
-const DIGESTS = ['sha', ...Object.keys(DIGEST_BYTES)];
-const ALGORITHMS = ['plain', 'bcrypt', ...DIGESTS, ...DIGESTS.map(digest => `pbkdf2-${digest}`)];
-
 type Outcome = ResultOf<'POST /api/v1/users/import'>;
 
 export function addUserImportCommand(users: Command): void {
@@ -28,14 +25,10 @@ export function addUserImportCommand(users: Command): void {
     .description("add users with their password hashes, from a password file, CSV, JSON or EMQX's export")
     .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
     .addOption(
-      new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(ALGORITHMS),
+      new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(HASH_ALGORITHMS),
     )
     .addOption(
-      new Option('--salt <position>', 'the place of the salt beside the password').choices([
-        'prefix',
-        'suffix',
-        'disable',
-      ]),
+      new Option('--salt <position>', 'the place of the salt beside the password').choices(SALT_POSITIONS),
     )
     .option('--iterations <number>', 'the iterations of PBKDF2', wholeNumber)
     .option('--json', 'as JSON')

@@ -1,9 +1,10 @@
 /** Reads the users of the built-in database from the archive that `emqx ctl data export` writes since EMQX 5.1. */
 import { basename } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import type { Scheme } from '../../auth/foreign-hashes.js';
 import { list } from '../../control/finding.js';
 import { mnesiaRecords, type Term } from './mnesia-backup.js';
-import { RULES_LEFT_OUT, type Scheme, type UserFile, type UserRow } from './rows.js';
+import { RULES_LEFT_OUT, type UserFile, type UserRow } from './rows.js';
 
 const UNPACKED_BYTES_MAX = 2 ** 30;
 const TAR = { BLOCK_BYTES: 512, NAME_END: 100, SIZE_START: 124, SIZE_END: 136 } as const;

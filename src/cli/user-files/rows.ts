@@ -1,4 +1,5 @@
 /** The rows of a file of users, as all of its formats yield them. */
+import type { Scheme } from '../../auth/foreign-hashes.js';
 import { ShoalError } from '../../base/errors.js';
 
 export interface UserRow {
@@ -15,13 +16,6 @@ export interface UserRow {
   readonly fault?: string | undefined;
   /** The reason why a good row cannot become a stored user. The others are imported, with a warning. */
   readonly leftOut?: string | undefined;
-}
-
-/** The way in which the secrets were made, as the options of `users import` name it. */
-export interface Scheme {
-  readonly hash?: string | undefined;
-  readonly salt?: string | undefined;
-  readonly iterations?: number | undefined;
 }
 
 export interface UserFile {

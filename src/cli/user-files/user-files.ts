@@ -1,5 +1,7 @@
 /** Reads a file for `shoalmq users import`. The content decides the format, and one bad row refuses the whole file. */
 import { readFile } from 'node:fs/promises';
+import type { Scheme } from '../../auth/foreign-hashes.js';
+import { secretOfRow } from '../../auth/table-secrets.js';
 import { ShoalError } from '../../base/errors.js';
 import { writtenText } from '../../base/written-text.js';
 import { clean, list } from '../../control/finding.js';
@@ -7,8 +9,7 @@ import { splitLogin } from '../../plugin/login-name.js';
 import { newUserError, type User, userId } from '../../records/access.js';
 import { readEmqxArchive } from './emqx-archive.js';
 import { readPasswordFile } from './password-file.js';
-import { fileError, type Scheme, type UserFile, type UserRow } from './rows.js';
-import { secretOfRow } from './secrets.js';
+import { fileError, type UserFile, type UserRow } from './rows.js';
 import { readCsv, readJson } from './tables.js';
 
 export type ImportOptions = Scheme & { readonly tenant?: string | undefined };
@@ -90,7 +91,7 @@ function check(rows: readonly UserRow[], options: ImportOptions) {
     if (first?.secret === row.secret && first.salt.equals(row.salt)) return [];
     if (first !== undefined) return refuse(row, `${first.place} gives this user another password`);
     firstRows.set(userId(user), row);
-    const secret = secretOfRow(row, options);
+    const secret = secretOfRow(row, options, '--');
     return secret.kind === 'fault' ? refuse(row, secret.why) : [{ ...user, secret }];
   });
   if (placesByError.size === 0) return users;

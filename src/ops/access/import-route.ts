@@ -6,11 +6,11 @@
  * A tenant's key may not import, because a hash decides how much CPU and memory each login costs.
  */
 import { z } from 'zod';
-import { parseForeignHash } from '../../auth/foreign-hashes.js';
+import { isUserHash, parseForeignHash } from '../../auth/foreign-hashes.js';
 import { type Data, model, warnings } from '../../base/data.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
-import { isUserHash, newUserError, USER, type User, userId } from '../../records/access.js';
+import { newUserError, USER, type User, userId } from '../../records/access.js';
 import { RECORDS_MAX } from '../../records/budgets.js';
 import { type Records, RecordsError } from '../../records/records.js';
 import { type AccessSources, warningsOf } from './routes.js';

@@ -9,13 +9,13 @@ import { Agent as HttpsAgent } from 'node:https';
 import { connect as openTcp } from 'node:net';
 import { connect as openTls } from 'node:tls';
 import { gzipSync } from 'node:zlib';
-import { hostOf } from '../../connector/io/remote-host.js';
+import { hostOf, tlsOptionsOf } from '../../base/io/remote-host.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
 import { BODY_FORMATS } from './http-body.js';
 import { isOpen } from './open-lines.js';
-import { STORED, type Target, type TargetOptions, tlsOptionsOf } from './target.js';
+import { STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = 413;
 const DATA_ERRORS = [400, TOO_LARGE, 422];

@@ -10,7 +10,7 @@ import {
   ResponseError,
   Writer,
 } from '@platformatic/kafka';
-import { hostOf, textOf } from '../../connector/io/remote-host.js';
+import { hostOf, textOf } from '../../base/io/remote-host.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';

@@ -1,9 +1,9 @@
 import { isUtf8 } from 'node:buffer';
 import pg from 'pg';
+import { PostgresConnection } from '../../base/io/postgres-connection.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
-import { PostgresConnection } from './postgres-connection.js';
 import { type Column, withBatch } from './postgres-statement.js';
 import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
@@ -61,7 +61,11 @@ export class PostgresTarget implements Target {
     const { statement, table } = options.settings;
     const quoted = table.split('.').map(pg.escapeIdentifier).join('.');
     this.name = options.name;
-    this.connection = new PostgresConnection(options);
+    this.connection = new PostgresConnection({
+      ...options,
+      key: `bridges.${this.name}`,
+      loginRemedy: loginRemedy(this.name),
+    });
     this.table = statement === undefined ? quoted : undefined;
     this.statement = withBatch(statement ?? insertInto(quoted));
     this.ownStatement = statement;

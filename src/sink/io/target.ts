@@ -1,7 +1,5 @@
-import { isIP } from 'node:net';
-import { type ConnectionOptions, checkServerIdentity } from 'node:tls';
+import { SetupError, textOf } from '../../base/io/remote-host.js';
 import type { BridgeSettings } from '../../config/bridges.js';
-import { textOf } from '../../connector/io/remote-host.js';
 import type { Secrets } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
@@ -25,29 +23,8 @@ export interface TargetOptions extends Secrets {
 
 export const STORED: Outcome = { kind: 'stored' };
 
-/** Returns options with which Node.js checks the certificate against `serverName`, or else against `host`. */
-export function tlsOptionsOf({ tls, settings }: TargetOptions, host: string): ConnectionOptions {
-  const name = settings.serverName ?? host;
-  return {
-    ...tls,
-    // An address must not be sent as a server name (RFC 6066, section 3).
-    ...(isIP(name) === 0 && { servername: name }),
-    checkServerIdentity: (_, certificate) => checkServerIdentity(name, certificate),
-  };
-}
-
 export function loginRemedy(name: string): string {
   return `Correct the username and the password of bridges.${name}. The messages are kept meanwhile.`;
-}
-
-/** A fault of the settings or of the server whose remedy is known. */
-export class SetupError extends Error {
-  readonly remedy: string;
-
-  constructor(message: string, remedy: string) {
-    super(message);
-    this.remedy = remedy;
-  }
 }
 
 export function failureOf(error: unknown, name: string): Outcome {

@@ -1,7 +1,19 @@
 import { connect as openTcp, type Socket } from 'node:net';
 import pg from 'pg';
-import { hostOf } from '../../connector/io/remote-host.js';
-import { loginRemedy, SetupError, type TargetOptions, tlsOptionsOf } from './target.js';
+import { hostOf, type RemoteTls, SetupError, tlsOptionsOf } from './remote-host.js';
+
+export interface PostgresOptions extends RemoteTls {
+  /** The server lists the connection under this name, unless the URL has an `application_name`. */
+  readonly name: string;
+  /** The place of the settings in the configuration, which remedies name. */
+  readonly key: string;
+  readonly url: URL;
+  readonly settings: RemoteTls['settings'] & { readonly username?: string | undefined };
+  readonly password: string | undefined;
+  readonly loginRemedy: string;
+  /** A larger result fails its query, and ends the connection. */
+  readonly resultBytesMax?: number;
+}
 
 /** The length and the code of a CancelRequest. */
 const CANCEL_REQUEST = [16, 80_877_102];
@@ -13,18 +25,19 @@ const NO_TLS = 'The server does not support SSL connections';
 export class PostgresConnection {
   /** True once the server has accepted the login and the options. */
   isOpen = false;
-  private readonly options: TargetOptions;
+  private readonly options: PostgresOptions;
   private client: pg.Client | undefined;
   private backendKey: number[] = [];
+  private resultBytes = 0;
   private isBusy = false;
   private isClosed = false;
 
-  constructor(options: TargetOptions) {
+  constructor(options: PostgresOptions) {
     this.options = options;
   }
 
   async open(): Promise<void> {
-    const { name, settings, url, tls } = this.options;
+    const { key, settings, url, tls } = this.options;
     const mode = url.searchParams.get('sslmode') ?? 'disable';
     const needsTls =
       (tls.ca ?? tls.cert ?? settings.serverName) !== undefined ||
@@ -35,10 +48,7 @@ export class PostgresConnection {
     } catch (error) {
       if ((error as Error).message !== NO_TLS || this.isClosed) throw error;
       if (needsTls)
-        throw new SetupError(
-          NO_TLS,
-          `Switch TLS on at the server, or set sslmode=disable in bridges.${name}.url.`,
-        );
+        throw new SetupError(NO_TLS, `Switch TLS on at the server, or set sslmode=disable in ${key}.url.`);
       await this.connect(false);
     }
   }
@@ -46,6 +56,7 @@ export class PostgresConnection {
   async query(text: string, values?: unknown[]): Promise<pg.QueryResult> {
     if (this.isClosed) throw new Error('the connection is closed');
     this.isBusy = true;
+    this.resultBytes = 0;
     try {
       return await this.client!.query(text, values);
     } finally {
@@ -74,7 +85,7 @@ export class PostgresConnection {
   }
 
   private async connect(isSecure: boolean): Promise<void> {
-    const { name, settings, url } = this.options;
+    const { name, key, settings, url, loginRemedy, resultBytesMax } = this.options;
     const { password = decodeURIComponent(url.password) } = this.options;
     const host = hostOf(url);
     const binding = url.searchParams.get('channel_binding') ?? 'disable';
@@ -84,7 +95,7 @@ export class PostgresConnection {
       if (binding === 'require' && !isMet)
         throw new SetupError(
           'the server does not use channel binding',
-          `Let the server ask for scram-sha-256, or remove channel_binding from bridges.${name}.url.`,
+          `Let the server ask for scram-sha-256, or remove channel_binding from ${key}.url.`,
         );
     };
     const client = new pg.Client({
@@ -95,7 +106,7 @@ export class PostgresConnection {
       // A function keeps the library from looking for a password in the environment and in ~/.pgpass.
       password: () => {
         demandBinding(offersBinding);
-        if (password === '') throw new SetupError('the server asks for a password', loginRemedy(name));
+        if (password === '') throw new SetupError('the server asks for a password', loginRemedy);
         return password;
       },
       ssl: isSecure && tlsOptionsOf(this.options, host),
@@ -117,7 +128,18 @@ export class PostgresConnection {
       .on('backendKeyData', ({ processID, secretKey }) => (this.backendKey = [processID, secretKey]));
     await client.connect();
     demandBinding(isBound);
+    if (resultBytesMax !== undefined) this.limitResults(client, resultBytesMax);
     this.isOpen = true;
+  }
+
+  /** The library collects all rows before it returns any, so the bytes are counted as they arrive. */
+  private limitResults({ connection: { stream } }: pg.Client, bytesMax: number): void {
+    stream.on('data', ({ length }: Buffer) => {
+      this.resultBytes += length;
+      if (this.resultBytes <= bytesMax) return;
+      const remedy = 'Let the query return fewer rows or columns.';
+      stream.destroy(new SetupError(`the result has more than ${bytesMax} bytes`, remedy));
+    });
   }
 }
 

@@ -1,0 +1,107 @@
+import type { QueryResult } from 'pg';
+import type { Clock } from '../../base/env.js';
+import type { Scope } from '../../base/scope.js';
+import { type AuthDecision, type Identity, pass, type TopicRule } from '../../plugin/plugin.js';
+import { type LinkAuthenticator, showsNothing, wrongLogin } from '../chain/login-chain.js';
+import type { RightsRequest, RightsSource } from '../chain/rights-chain.js';
+import type { PostgresLoginSettings, PostgresSettings } from '../chain/settings.js';
+import { bindQuery, type QueryPurpose } from '../chain/sql-template.js';
+import { ClientRules, ruleText } from '../chain/topic-rules.js';
+import { type QueuedRequest, WAITER } from '../semaphore.js';
+import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
+import { PostgresClient } from './postgres-client.js';
+import { rulesOf, userOf } from './postgres-rows.js';
+import { readAuthorities, readPassword } from './server-files.js';
+import { type LinkServer, serverLogin, serverRights } from './server-links.js';
+
+/** The links that read users and rules from PostgreSQL. A client's password never reaches the database. */
+
+/** A cached result counts as one entry for each piece of this length that it has as JSON. */
+const ENTRY_LENGTH = 512;
+
+export async function openPostgresLogin(
+  settings: PostgresLoginSettings,
+  options: VerifierOptions,
+  clock: Clock,
+  scope: Scope,
+): Promise<LinkAuthenticator> {
+  const server = await openServer('login', settings, scope, result => userOf(result, settings));
+  const verifier = new PasswordVerifier(options, clock);
+  const wrongPassword = wrongLogin('the password is wrong');
+  /** Without `admit` the hash is a decoy. The hash stands for the login, because a query may find its row by any value. */
+  const verify = (
+    { password, [WAITER]: waiter }: QueuedRequest,
+    hash: string,
+    admit?: () => AuthDecision,
+  ) => {
+    if (password === undefined) return wrongLogin('the client sends no password');
+    const attempt = { login: hash, password, hash, isDecoy: admit === undefined, waiter };
+    return verifier.verify(attempt, isRight => (isRight && admit ? admit() : wrongPassword));
+  };
+  let decoyHash: string | undefined;
+  const link = serverLogin(server, settings, clock, (user, admit, request) => {
+    if ('refusal' in user) return user.refusal;
+    decoyHash ??= user.hash;
+    return verify(request, user.hash, admit);
+  });
+  const isByName = server.placeholders.every(name => name === 'username');
+  return {
+    ...link,
+    authenticate: request =>
+      isByName && showsNothing(request) ? pass('the client is anonymous') : link.authenticate(request),
+    async verifyDecoy(request) {
+      if (decoyHash !== undefined) await verify(request, decoyHash);
+    },
+  };
+}
+
+export async function openPostgresRights(
+  settings: PostgresSettings,
+  clock: Clock,
+  scope: Scope,
+): Promise<RightsSource> {
+  const server = await openServer('rights', settings, scope, result => ({
+    rules: rulesOf(result),
+    byClient: new WeakMap<Identity, ClientRules>(),
+  }));
+  const denials = new WeakMap<RightsRequest, TopicRule>();
+  const source = serverRights(server, settings, clock, ({ rules, byClient }, request) => {
+    const { identity } = request;
+    let own = byClient.get(identity);
+    if (own === undefined) byClient.set(identity, (own = new ClientRules(rules, identity)));
+    const rule = own.find(request);
+    if (rule?.permission === 'deny') denials.set(request, rule);
+    return rule?.permission ?? 'pass';
+  });
+  return {
+    ...source,
+    explain(request) {
+      const rule = denials.get(request);
+      return rule && ruleText(rule);
+    },
+  };
+}
+
+async function openServer<Response>(
+  purpose: QueryPurpose,
+  settings: PostgresSettings,
+  scope: Scope,
+  read: (result: QueryResult) => Response,
+): Promise<LinkServer<Response>> {
+  const { text, placeholders } = bindQuery(settings.query, purpose);
+  const options = {
+    name: purpose,
+    key: `auth.${purpose}[]`,
+    url: new URL(settings.url),
+    settings,
+    password: (await readPassword(settings.passwordFile)) ?? settings.password,
+    tls: { ca: await readAuthorities(settings.caFile) },
+    loginRemedy: 'Give the source a password.',
+  };
+  const client = scope.own(new PostgresClient(options, settings));
+  return {
+    placeholders,
+    request: async values => read(await client.query(text, placeholders.map(values))),
+    weightOf: response => Math.ceil(JSON.stringify(response).length / ENTRY_LENGTH),
+  };
+}

@@ -1,0 +1,72 @@
+import type { Closable } from '../../base/scope.js';
+import { UnavailableError } from '../../plugin/plugin.js';
+import type { ServerLimits } from '../chain/settings.js';
+import { Semaphore, type Waiter } from '../semaphore.js';
+
+export type RequestLimits = Pick<ServerLimits, 'timeoutMs' | 'connectionsMax' | 'queueMax'>;
+
+export const RESPONSE_BYTES_MAX = 256 * 1024;
+/** An unused connection to a server is closed after this time. */
+export const IDLE_MS = 30_000;
+
+/** Sends a request. It resolves to undefined if the server had closed the pooled connection, and is then called again. */
+type Attempt<Response> = (deadline: AbortSignal) => Promise<Response | undefined>;
+
+/** Limits the requests to one server: those under way, those that wait, and the time of each. */
+export class RequestQueue implements Closable {
+  private readonly limits: RequestLimits;
+  private readonly turns: Semaphore;
+  private isClosed = false;
+
+  constructor(limits: RequestLimits) {
+    this.limits = limits;
+    this.turns = new Semaphore(limits.connectionsMax, limits.queueMax);
+  }
+
+  /**
+   * The time-out includes the wait for a free connection. An attempt that outlasts it occupies its connection until it ends.
+   *
+   * @throws UnavailableError, which has the text of `describe` for any other error.
+   */
+  send<Response>(attempt: Attempt<Response>, describe: (error: unknown) => string): Promise<Response> {
+    const { timeoutMs } = this.limits;
+    const waiter: Waiter = { cancel: undefined };
+    const deadline = new AbortController();
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => {
+        reject(new UnavailableError(`the server has not answered within ${timeoutMs} ms`));
+        waiter.cancel?.();
+        deadline.abort();
+      }, timeoutMs);
+      this.run(attempt, waiter, deadline.signal)
+        .finally(() => clearTimeout(timer))
+        .then(resolve, error =>
+          reject(error instanceof UnavailableError ? error : new UnavailableError(describe(error))),
+        );
+    });
+  }
+
+  close(): void {
+    this.isClosed = true;
+  }
+
+  private async run<Response>(
+    attempt: Attempt<Response>,
+    waiter: Waiter,
+    deadline: AbortSignal,
+  ): Promise<Response> {
+    const turn = this.turns.enter(waiter);
+    if (turn === undefined)
+      throw new UnavailableError(`${this.limits.queueMax} requests wait for the server already`);
+    if (await turn)
+      try {
+        while (!deadline.aborted && !this.isClosed) {
+          const response = await attempt(deadline);
+          if (response !== undefined) return response;
+        }
+      } finally {
+        this.turns.leave();
+      }
+    throw new UnavailableError('the request is given up');
+  }
+}

@@ -1,8 +1,8 @@
 /**
  * This build serves everything that released builds have stored. test/data/storage holds a data directory of each
  * storage version, written by long/write-data.test.ts. long/old-data-crashes.test.ts crashes nodes while they migrate.
- * The directory of version 3 comes from release 0.4.0. Release 0.6.0 has the same storage version and a later range
- * version, and its directory has the name of the release.
+ * The directory of version 3 comes from release 0.4.0. Later releases have the same storage version and later range
+ * versions, and their directories have the names of the releases.
  */
 
 import { it } from 'vitest';
@@ -15,7 +15,7 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);

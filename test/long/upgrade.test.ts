@@ -27,6 +27,7 @@ import {
   FIFTH_RELEASE,
   FOURTH_RELEASE,
   lacksCommit,
+  SEVENTH_RELEASE,
   SIXTH_RELEASE,
   THIRD_RELEASE,
 } from './old-releases.js';
@@ -35,7 +36,12 @@ import {
 const BETWEEN_MS = Number(process.env.SHOALMQ_BETWEEN_MS ?? 1_000);
 const ROUNDS = Number(process.env.SHOALMQ_ROUNDS ?? 1);
 const IDLE_CLIENTS = Number(process.env.SHOALMQ_CLIENTS ?? 20);
-const RELEASES = [THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE];
+/** The balancers of a new node have run several times after this long. Nothing shows that they have decided not to act. */
+const BALANCERS_MS = 5_000;
+const RELEASES = [THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE];
+
+/** CI builds only the last release. */
+const tagsOf = (release: string) => (release === RELEASES.at(-1) ? ['smoke'] : []);
 
 const brokers = useBrokers();
 
@@ -64,7 +70,7 @@ async function expectRangeVersion(host: ClusterHost, version: number): Promise<v
 describe.each(RELEASES)('a cluster of release %s', release => {
   it.skipIf(lacksCommit(release))(
     'is upgraded node by node under load, and no message is lost',
-    { timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS) },
+    { timeout: HUNG_MS + ROUNDS * (60_000 + 5 * BETWEEN_MS), tags: tagsOf(release) },
     async () => {
       const previous = commandOf(release);
       const hosts = await makeHosts('a', 'b', 'c');
@@ -116,25 +122,30 @@ describe.each(RELEASES)('a cluster of release %s', release => {
   );
 });
 
-it.skipIf(lacksCommit(SIXTH_RELEASE))(
-  'a lone node goes back to release 0.6.0 with its sessions',
-  async () => {
-    const broker = new Broker();
-    brokers.push(broker);
-    const session = { version: 5, clientId: 'reader', clean: false, expiry: 600 } as const;
-    const previous = commandOf(SIXTH_RELEASE);
-    for (const [at, cli] of [previous, broker.cli, previous].entries()) {
-      broker.cli = cli;
-      await (at === 0 ? broker.start() : broker.launch());
-      const reader = await connect(broker, session);
-      if (at === 0) await reader.subscribe('news', { qos: 1 });
-      else expect(await reader.receiveTexts(1)).toEqual([`of run ${at - 1}`]);
-      await reader.disconnect();
-      await (await connect(broker, { version: 5 })).publish('news', `of run ${at}`, { qos: 1 });
-      await broker.kill9();
-    }
-  },
-);
+describe.each([SIXTH_RELEASE, SEVENTH_RELEASE])('a lone node of release %s', release => {
+  for (const stores of [1, 2])
+    it.skipIf(lacksCommit(release))(
+      `goes back with the sessions of ${stores} stores`,
+      { tags: tagsOf(release) },
+      async () => {
+        const broker = new Broker({ set: { 'threads.apply': stores, 'threads.mqtt': 1, 'admin.port': 0 } });
+        brokers.push(broker);
+        const session = { version: 4, clientId: 'reader', clean: false } as const;
+        const previous = commandOf(release);
+        for (const [at, cli] of [previous, broker.cli, previous].entries()) {
+          broker.cli = cli;
+          await (at === 0 ? broker.start() : broker.launch());
+          const reader = await connect(broker, session);
+          if (at === 0) await reader.subscribe('news', { qos: 1 });
+          else expect(await reader.receiveTexts(1)).toEqual([`of run ${at - 1}`]);
+          await reader.disconnect();
+          if (cli !== previous && stores > 1) await sleep(BALANCERS_MS);
+          await (await connect(broker, { version: 5 })).publish('news', `of run ${at}`, { qos: 1 });
+          await broker.kill9();
+        }
+      },
+    );
+});
 
 /** Checks that client ids move between all pairs of nodes. Several ids make every node a registrar. */
 async function expectTakeovers(hosts: readonly ClusterHost[]): Promise<void> {

@@ -4,6 +4,7 @@ import {
   FIRST_RELEASE,
   FOURTH_RELEASE,
   SECOND_RELEASE,
+  SEVENTH_RELEASE,
   SIXTH_RELEASE,
   THIRD_RELEASE,
 } from '../old-releases.js';
@@ -151,4 +152,5 @@ export const RELEASES: readonly Release[] = [
     exceptions: [NEW_ROUTES, ...LATE_LISTENER],
   },
   { version: '0.6.0', commit: SIXTH_RELEASE, suites: RECENT_SUITES, exceptions: [NEW_ROUTES] },
+  { version: '0.7.0', commit: SEVENTH_RELEASE, suites: RECENT_SUITES, exceptions: [NEW_ROUTES] },
 ];

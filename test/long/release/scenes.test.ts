@@ -8,11 +8,11 @@ import { stringify } from 'yaml';
 import { usePortSlices } from '../../e2e/broker.js';
 import { lacksProgram } from '../../requirements.js';
 import { CASES, SEED, sized } from '../../seed.js';
-import { commandOf, FIFTH_RELEASE, lacksCommit, SIXTH_RELEASE } from '../old-releases.js';
+import { commandOf, FIFTH_RELEASE, lacksCommit, SEVENTH_RELEASE, SIXTH_RELEASE } from '../old-releases.js';
 import { type Build, Comparison } from './scenes/comparison.js';
 import { drawScene, SUBJECTS } from './scenes/scene.js';
 
-const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE];
+const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE];
 const PRESENT: Build = { name: 'the present build', cli: resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js') };
 const SCENES = sized(1, 2) * SUBJECTS.length;
 

@@ -4,20 +4,25 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { findAdmin } from '../../src/api/io/client.js';
-import { ByteReader } from '../../src/base/bytes.js';
-import { checkBackup, readBackup } from '../../src/cli/state/backup-file.js';
+import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cli/state/backup-file.js';
 import { importRecords } from '../../src/cli/state/cluster-state.js';
 import { loadConfig } from '../../src/config/config.js';
-import { RECORD, type StateRecord } from '../../src/contract/state.js';
-import { COPIES, expectEntries, expectStored } from '../cluster/stored/contents.js';
-import { unpack } from '../cluster/stored/data.js';
+import { RECORD, type StateRecord, writeRecord } from '../../src/contract/state.js';
+import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { KIND_TOPIC, SERVICE } from '../../src/kv/keys.js';
+import { databasesOfStopped } from '../../src/node/migrate/data-dir.js';
+import { topicKey } from '../../src/retain/topic-key.js';
+import { COPIES, expectEntries, expectStored, SHORT_EXPIRY_MS, store } from '../cluster/stored/contents.js';
+import { unpack, unpackBackup } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
 import { ApiClient } from '../e2e/api-client.js';
-import type { Broker } from '../e2e/broker.js';
+import { type Broker, runCli } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
+import { expectBusy, storeBusy } from './busy-state.js';
 
 /** A run with 100,000 sessions takes a minute and a half. */
 const SESSIONS = Number(process.env.E2E_BACKUP_SESSIONS ?? 2_000);
@@ -56,7 +61,98 @@ async function timed(broker: Broker, what: string, work: () => Promise<string>):
     console.info(`${what}: ${seconds} s, memory of the node up to ${memory}; ${output.trim()}`);
 }
 
+describe("a cluster's sessions with every optional field", () => {
+  async function openFilled(nodes: number): Promise<Broker> {
+    const [{ broker }] = await openCluster(Array(nodes).fill(undefined));
+    await store(broker, 'all');
+    await Promise.all([storeBusy(broker), sleep(SHORT_EXPIRY_MS)]);
+    return broker;
+  }
+
+  async function expectTaken(target: Broker, ...command: string[]): Promise<void> {
+    await run(target, ...command);
+    await expectBusy(target);
+    await expectStored(target, 'all', 0);
+  }
+
+  it('are restored from a backup', { tags: 'smoke' }, async () => {
+    const file = join(folder, 'all');
+    await run(await openFilled(2), 'backup', file);
+    const hosts = await openCluster([undefined, undefined]);
+    await expectTaken(hosts[1].broker, 'restore', file);
+  });
+
+  it('are imported and salvaged from the directory of a killed node', async () => {
+    const file = join(folder, 'all');
+    const first = await openFilled(1);
+    await first.kill9();
+    await expectTaken(await openAlone(), 'import', dataOf(first));
+    expect(await run(first, 'storage', 'salvage', file)).not.toContain('lost');
+    await expectTaken(await openAlone(), 'restore', file);
+  });
+});
+
 describe('a backup', () => {
+  for (const release of ['0.5.0', '0.6.0', '0.7.0'])
+    it(`that a cluster of ${release} has written is restored`, { tags: 'smoke' }, async () => {
+      const file = join(folder, 'old');
+      unpackBackup(release, file);
+      const broker = await openAlone();
+      await run(broker, 'restore', file);
+      await expectStored(broker, release, 0);
+    });
+
+  it('is checked whole, without a node and before a restore changes anything', {
+    tags: 'smoke',
+  }, async () => {
+    const [good, bad] = [join(folder, 'good'), join(folder, 'bad')];
+    unpackBackup('0.7.0', good);
+    const writer = await BackupWriter.create(bad);
+    const add = (record: StateRecord) => writer.write(writeRecord(new ByteWriter(), record).view());
+    for await (const record of readBackup(good)) if (record.kind < FILE_RECORD.HEAD) await add(record);
+    await add({ kind: RECORD.SESSION, body: new ByteWriter().text('acme').text('last').view() });
+    await writer.finish((await checkBackup(good)).counts);
+    await writer.close();
+    const stderr = expect.stringMatching(/SHOAL_BACKUP_FILE.*the session acme\/last/);
+    expect(await runCli(['restore', '--check', good])).toMatchObject({ code: 0 });
+    expect(await runCli(['restore', '--check', bad])).toMatchObject({ code: 1, stderr });
+    const broker = await openAlone();
+    expect(await refused(broker, 'restore', bad)).toEqual(stderr);
+    expect(await run(broker, 'backup', join(folder, 'after'))).toContain(
+      'has 0 sessions and 0 retained messages',
+    );
+  });
+
+  it('reports no success if a stored record cannot be restored, unless it may leave that out', async () => {
+    const file = join(folder, 'all');
+    const first = await openAlone();
+    const client = await connect(first, { version: 5 });
+    for (const topic of ['good', 'bad']) await client.publish(topic, 'x', { qos: 1, retain: true });
+    await first.stop();
+    const [[path]] = await databasesOfStopped(dataOf(first));
+    const engine = new LmdbEngine({ path, durability: 'flush' });
+    const key = topicKey(
+      new ByteWriter(),
+      SERVICE.RETAINED,
+      'default',
+      KIND_TOPIC,
+      Buffer.from('bad'),
+    ).view();
+    const value = Buffer.from(engine.get(key)!);
+    value.write('b#d', value.indexOf('bad'));
+    await new Promise(durable => engine.write(writer => writer.put(key, value), durable));
+    await engine.close();
+    const name = 'the retained message default/b#d';
+    const second = await openAlone();
+    expect(await refused(second, 'import', dataOf(first))).toContain(name);
+    expect(await run(first, 'storage', 'salvage', join(folder, 'salvaged'))).toContain(name);
+    await first.launch();
+    expect(await refused(first, 'backup', file)).toContain(name);
+    expect(readdirSync(folder)).toEqual(['salvaged']);
+    expect(await run(first, 'backup', '--partial', file)).toContain(`lacks ${name}`);
+    expect(await run(second, 'restore', file)).toContain('1 retained message of');
+  });
+
   it('of a single node is served whole by another', async () => {
     const file = join(folder, 'all');
     const first = await openAlone('2');

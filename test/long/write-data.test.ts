@@ -1,15 +1,15 @@
 /**
  * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
  *
- * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz. Use the build of the release whose
- * format is to be kept:
+ * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz, and a backup as NAME.backup.gz.
+ * Use the build of the release whose format is to be kept:
  *
  *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
  *
  * For measurements, E2E_STORE_MANY=N adds N sessions and 5 N retained messages, and leaves the directory at the path NAME.
  *
  * After a release that has raised STORAGE_VERSION (kv/io/data-dir.ts) or RANGE_VERSION, save its directory, and add the
- * name to the list in cluster/old-data.test.ts.
+ * name to the lists in cluster/old-data.test.ts and long/backup.test.ts.
  */
 import { cpSync } from 'node:fs';
 import { it } from 'vitest';
@@ -20,7 +20,7 @@ import {
   store,
   storeEntries,
 } from '../cluster/stored/contents.js';
-import { pack, settings } from '../cluster/stored/data.js';
+import { pack, packBackup, settings } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
 import { runCli, useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
@@ -42,6 +42,7 @@ it('writes a data directory', async () => {
   await store(broker, name);
   if ((await runCli(['kv', '--help'])).stdout.includes('kv put')) await storeEntries(host.dataDir, name);
   await sleep(SHORT_EXPIRY_MS);
+  if (NAME !== undefined && MANY === 0) await packBackup(host.dataDir, NAME);
   await broker.stop();
   if (NAME === undefined) {
     await broker.launch();

@@ -8,27 +8,26 @@ import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { type NodeRequestOptions, ofGroup, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
-import {
-  type Backup,
-  BackupWriter,
-  type Counts,
-  checkBackup,
-  FILE_RECORD,
-  readBackup,
-} from '../state/backup-file.js';
+import { type Backup, BackupWriter, type Counts, FILE_RECORD, readBackup } from '../state/backup-file.js';
 import { count, importRecords, importStatus, readRules, readState } from '../state/cluster-state.js';
 import { PlacementSnapshot } from '../state/placement-snapshot.js';
+import { checkRestorable, StreamCheck } from '../state/restorable.js';
 
 const HELP = `
   $ shoalmq backup shoalmq.backup                   # on any node of the cluster, or of a lone node
   $ shoalmq restore shoalmq.backup                  # on a node of an empty cluster
+  $ shoalmq restore --check shoalmq.backup          # needs no node
 
 A backup contains all persistent sessions with their subscriptions, waiting messages and half-finished handshakes, retained and
 delayed messages, the cluster's map and its rules. It is made while the broker serves. Elapsed time counts: what has expired
 when it is restored is gone. If a restore is interrupted, run it again: it continues.
 
+Both commands check every record of the file: a backup before it reports success, and a restore before it changes anything.
+
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
+const UNREADABLE_REMEDY =
+  'No backup was written. Delete that record, or add --partial to save all other data.';
 const PROGRESS_INTERVAL_MS = 5_000;
 
 export function addBackupCommands(program: Command): void {
@@ -38,7 +37,10 @@ export function addBackupCommands(program: Command): void {
       .description('write everything that the running cluster stores into one file'),
   )
     .addHelpText('after', HELP)
-    .option('--partial', 'leave out the keys of which no running node has a replica, and list them')
+    .option(
+      '--partial',
+      'leave out and list the keys of which no running node has a replica, and any unreadable record',
+    )
     .action((file: string, options: NodeRequestOptions & { partial?: true }) =>
       backup(file, portOf(options), options.partial === true),
     );
@@ -46,7 +48,10 @@ export function addBackupCommands(program: Command): void {
     program.command('restore <file>').description('restore a backup into a running cluster that is empty'),
   )
     .addHelpText('after', HELP)
-    .action((file: string, options: NodeRequestOptions) => restore(file, portOf(options)));
+    .option('--check', 'only check that the file can be restored, without a node')
+    .action((file: string, options: NodeRequestOptions & { check?: true }) =>
+      options.check ? checkFile(file) : restore(file, portOf(options)),
+    );
 }
 
 async function backup(file: string, port: AdminPort, isPartial: boolean): Promise<void> {
@@ -56,6 +61,7 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
   const progress = reportProgress(counts);
   try {
     const placements = await PlacementSnapshot.request(port);
+    const check = isPartial ? new StreamCheck() : undefined;
     const kept = new ByteWriter();
     for (const service of ['retained', 'sessions', 'map'] as const)
       for (const group of service === 'map' ? [''] : placements.groups) {
@@ -67,6 +73,11 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
           for (const record of records.take(piece)) {
             // A moved tenant's records may not have been deleted from its old group yet.
             if (service !== 'map' && placements.groupOf(record) !== group) continue;
+            const refusal = check?.refusalOf(record);
+            if (refusal !== undefined) {
+              lacks.push(refusal);
+              continue;
+            }
             count(counts, record.kind);
             writeRecord(kept, record);
           }
@@ -75,7 +86,7 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
       }
     await placements.confirm();
     await writer.json(FILE_RECORD.RULES, await readRules(port));
-    await writer.finish(counts, lacks);
+    await writer.finish(counts, lacks, part => checkRestorable(part, UNREADABLE_REMEDY));
   } finally {
     clearInterval(progress);
     await writer.close();
@@ -88,8 +99,14 @@ function printLacks(lacks: readonly string[]): void {
   for (const words of lacks) print(`The backup lacks ${clean(words)}.`);
 }
 
+async function checkFile(file: string): Promise<void> {
+  const { head, counts, lacks } = await checkRestorable(file);
+  print(`${file} can be restored: it has ${countsText(counts)} of ${new Date(head.atMs).toISOString()}`);
+  printLacks(lacks);
+}
+
 async function restore(file: string, port: AdminPort): Promise<void> {
-  const found = await checkBackup(file);
+  const found = await checkRestorable(file);
   await refuseFilled(found, port);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);

@@ -1,10 +1,12 @@
 import { statSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { AdminPort } from '../../api/io/client.js';
+import { ShoalError } from '../../base/errors.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import type { Counts } from '../state/backup-file.js';
 import { importRecords } from '../state/cluster-state.js';
+import { firstRefusal } from '../state/restorable.js';
 import { countsText, reportProgress } from './backup.js';
 import { importFromMosquitto } from './import-mosquitto.js';
 
@@ -72,6 +74,15 @@ async function importDirectories(paths: readonly string[], port: AdminPort): Pro
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);
   try {
+    const refusal = await firstRefusal(dataDir.records());
+    if (refusal !== undefined)
+      throw new ShoalError(
+        'SHOAL_DATA_DIR_UNUSABLE',
+        `${paths.join(', ')} cannot be imported because of ${refusal}`,
+        {
+          remedy: 'Nothing was changed. "shoalmq storage salvage" writes all other data into a backup.',
+        },
+      );
     await importRecords(port, dataDir.source, () => dataDir.records(), counts, complain);
   } finally {
     clearInterval(progress);

@@ -6,6 +6,7 @@ import { clean } from '../../control/finding.js';
 import { type ConfigOptions, configOf, print, withConfig } from '../node-requests.js';
 import { BackupWriter, type Counts } from '../state/backup-file.js';
 import { count } from '../state/cluster-state.js';
+import { checkRestorable, StreamCheck } from '../state/restorable.js';
 import { countsText } from './backup.js';
 
 const COMPACT_HELP = `
@@ -80,13 +81,19 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
   try {
     await salvage(dataDir, work, report, async records => {
       const piece = new ByteWriter();
+      const check = new StreamCheck();
       for (const record of records) {
+        const refusal = check.refusalOf(record);
+        if (refusal !== undefined) {
+          report.damaged(`a damaged record is lost: ${refusal}`);
+          continue;
+        }
         count(counts, record.kind);
         if (writeRecord(piece, record).length >= WRITE_BYTES) await writer.write(piece.take());
       }
       await writer.write(piece.take());
     });
-    await writer.finish(counts, isDamaged ? [`what was damaged in ${dataDir}`] : []);
+    await writer.finish(counts, isDamaged ? [`what was damaged in ${dataDir}`] : [], checkRestorable);
   } finally {
     rmSync(work, { recursive: true });
     await writer.close();

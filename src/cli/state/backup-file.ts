@@ -96,10 +96,15 @@ export class BackupWriter {
     this.bytes += bytes.length;
   }
 
-  /** Writes the END record and the checksum, syncs the file, and gives it its final name. */
-  async finish(counts: Counts, lacks: readonly string[] = []): Promise<void> {
+  /** Writes the END record and the checksum, syncs the file, and gives it its final name unless `verify` rejects it. */
+  async finish(
+    counts: Counts,
+    lacks: readonly string[] = [],
+    verify?: (part: string) => Promise<unknown>,
+  ): Promise<void> {
     await this.json(FILE_RECORD.END, { ...counts, ...(lacks.length > 0 && { lacks }) });
     await this.put(this.hash.digest());
+    await verify?.(this.part);
     refuseExisting(this.file);
     try {
       await this.handle.sync();

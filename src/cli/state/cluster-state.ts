@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call } from '../../api/io/client.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
 import { QUEUE } from '../../ops/queues/record.js';
@@ -13,6 +13,7 @@ import { ofGroup } from '../node-requests.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
 import { type ImportedRecord, RecordImport } from './record-import.js';
+import { readEntry } from './restorable.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
 
@@ -228,9 +229,8 @@ class Entries {
   }
 
   async put(body: Uint8Array): Promise<void> {
-    const reader = new ByteReader(body);
-    const key = reader.text();
-    const value = Buffer.from(reader.blob()).toString('base64');
+    const { key, value: bytes } = readEntry(body);
+    const value = Buffer.from(bytes).toString('base64');
     if (this.underWay.length >= ENTRIES_AT_ONCE) await Promise.all(this.underWay.splice(0));
     if (key.startsWith(prefixOf(QUEUE))) this.queues.push({ key, value });
     else if (key.startsWith(RECORD_PREFIX)) await this.records.add({ key, value });

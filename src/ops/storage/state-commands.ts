@@ -205,7 +205,10 @@ export async function importState(
   if (status?.state === STATE.LOST)
     return refusal(409, 'the store has restarted: run the command again, and it resumes where it stopped');
   if (status?.state === STATE.MALFORMED)
-    return refusal(400, 'the data has a record that this release cannot read; that record was not imported');
+    return refusal(
+      400,
+      'the data has a record that this release cannot read; the log of the importing node names it',
+    );
   const { held = 0, steps = 0, taken = at } = status ?? {};
   const state = status?.state === STATE.OK ? 'taken' : 'later';
   return ok<StateImported>({ state, store: requested.store, held, steps, taken });

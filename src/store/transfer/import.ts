@@ -1,18 +1,9 @@
 import { assert } from '../../base/assert.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { ownLimits, type QueueLimits } from '../../base/queue-limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import { readDelayedId } from '../../contract/delayed.js';
-import { Message, readMessage, remainingSeconds, writeMessage } from '../../contract/message.js';
-import {
-  bodyId,
-  isReference,
-  messageOffset,
-  REFERENCE_BYTES,
-  skipTarget,
-  splitBody,
-  withoutGroup,
-} from '../../contract/queue-entry.js';
+import { Message, remainingSeconds, writeMessage } from '../../contract/message.js';
+import { isReference, splitBody, withoutGroup } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import {
   type ImportStatus,
@@ -22,19 +13,14 @@ import {
   type StateRecord,
   type TransferState,
 } from '../../contract/state.js';
-import { readStoredWill, readWillOrigin } from '../../contract/will.js';
 import { INBOX_COMMAND } from '../../inbox/format/commands.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
 import {
-  readQueueExport,
-  readSessionExport,
   writeAddDelayed,
   writePin,
   writeQueueExport,
   writeSessionExport,
 } from '../../inbox/format/import-commands.js';
-import { readWillValue } from '../../inbox/format/values.js';
-import { referenceTo } from '../../inbox/state/bodies.js';
 import { NEVER_EXPIRES } from '../../inbox/state/session-record.js';
 import { writeStep } from '../../kv/coprocessor/import-progress.js';
 import { SERVICE } from '../../kv/keys.js';
@@ -44,8 +30,8 @@ import {
   DELAYED_VERSION,
   RETURNS_VERSION,
 } from '../../kv/replicated/records.js';
-import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 import type { StoreRanges } from '../store.js';
+import { type MessageRecord, type QueuePart, readChecked, recordName } from './record-check.js';
 
 /**
  * Imports the records of a backup, or of a node's data directory, into the cluster's ranges. Each record is a step that
@@ -64,9 +50,6 @@ export class StateImport {
   private readonly ranges: StoreRanges;
   private readonly nowMs: () => number;
   private readonly records = new RecordReader();
-  private readonly reader = new ByteReader();
-  private readonly stored = new ByteReader();
-  private readonly message = new Message();
   /** These steps are known to have been applied before this import began. Ranges ignore any others that they have. */
   private readonly done: number;
   private steps = 0;
@@ -102,64 +85,43 @@ export class StateImport {
 
   /** Imports the complete records of a piece. Returns false at a malformed record, which never reaches a replica. */
   private takeAll(piece: Uint8Array): boolean {
-    try {
-      for (const record of this.records.take(piece)) this.takeRecord(record);
-    } catch {
-      this.isMalformed = true;
-    }
-    return !this.isMalformed;
+    for (const record of this.records.take(piece))
+      try {
+        this.takeRecord(record);
+      } catch (error) {
+        const fields = { record: recordName(record), reason: (error as Error).message };
+        this.ranges.raft.env.log.warn(fields, 'an import has stopped at a record that it refuses');
+        this.isMalformed = true;
+        return false;
+      }
+    return true;
   }
 
-  private takeRecord({ kind, body }: StateRecord): void {
-    const input = this.reader.over(body);
+  private takeRecord(unchecked: StateRecord): void {
+    const record = readChecked(unchecked);
     const step = ++this.steps;
-    if (this.service === SERVICE.RETAINED) {
-      assert(kind === RECORD.RETAINED, 'a stream of retained messages holds no other records');
-      this.takeRetained(input, step);
-    } else if (kind === RECORD.SESSION) {
-      this.takeSession(readSessionExport(input), step);
-    } else if (kind === RECORD.DELAYED) {
-      this.takeDelayed(input.text(), input.raw(input.remaining), step);
-    } else {
-      assert(kind === RECORD.QUEUE, 'a stream of sessions holds no other records');
-      const { entries, ...session } = readQueueExport(input);
-      assert(input.remaining === 0, 'no bytes follow a queue');
-      this.takeQueue(session, entries, step);
-    }
+    assert(
+      (record.kind === RECORD.RETAINED) === (this.service === SERVICE.RETAINED),
+      'the record belongs to another stream',
+    );
+    if (record.kind === RECORD.SESSION) this.takeSession(record, step);
+    else if (record.kind === RECORD.QUEUE) this.takeQueue(record, step);
+    else if (record.kind === RECORD.DELAYED) this.takeDelayed(record, step);
+    else this.takeRetained(record, step);
   }
 
-  private takeRetained(input: ByteReader, step: number): void {
-    const { message, ranges, source } = this;
-    const tenant = input.text();
-    const at = input.position;
-    readMessage(input, message);
-    assert(input.remaining === 0, 'no bytes follow a message');
-    assert(
-      isTopic(message.topic) && isName(tenant) && message.payload.length > 0,
-      'a retained message has a tenant, a topic and a payload',
-    );
+  private takeRetained({ tenant, message, value }: MessageRecord, step: number): void {
+    const { ranges, source } = this;
     if (step <= this.done) return;
     // A leftover message of a tenant that has moved out does not count as present.
     const isThere = !ranges.retain.placements?.isMovedOut(tenant) && ranges.retain.has(tenant, message.topic);
     const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
-    ranges.retain.importMessage(
-      source,
-      step,
-      tenant,
-      isWanted ? input.bytes.subarray(at, input.position) : EMPTY_MESSAGE,
-    );
+    ranges.retain.importMessage(source, step, tenant, isWanted ? value : EMPTY_MESSAGE);
   }
 
   private takeSession(session: SessionExport, step: number): void {
-    const { tenant, clientId, subscriptions, will, expirySeconds } = session;
-    assert(isName(tenant) && isName(clientId), 'a session has a valid tenant and client id');
-    for (const { filter } of subscriptions)
-      assert(
-        parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind !== 'invalid',
-        'a subscription has a valid filter',
-      );
-    const queue = this.storable(tenant, session.queue);
-    if (will !== undefined) checkWill(will.value);
+    const { will, expirySeconds } = session;
+    const queue = this.storable(session);
     const nowMs = this.nowMs();
     const detachedAtMs = session.detachedAtMs || nowMs;
     const isExpired = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
@@ -182,32 +144,22 @@ export class StateImport {
     return queueLimits ?? (clientId.startsWith(BRIDGE_ID_PREFIX) ? ownLimits({}) : undefined);
   }
 
-  private takeQueue(
-    session: Pick<SessionExport, 'tenant' | 'clientId'>,
-    entries: readonly QueuedEntry[],
-    step: number,
-  ): void {
-    const queue = this.storable(session.tenant, entries);
+  private takeQueue(part: QueuePart, step: number): void {
+    const queue = this.storable(part);
     if (this.isSkipped) return this.skipStep(step);
-    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, session, queue));
+    this.submit(INBOX_COMMAND.ADD_QUEUED, step, command => writeQueueExport(command, part, queue));
   }
 
-  private takeDelayed(tenant: string, delayed: Uint8Array, step: number): void {
-    const { version } = this.ranges.inbox.proposer.directory;
-    assert(
-      isName(tenant) && version >= DELAYED_VERSION,
-      'a delayed message has a tenant, and ranges that know it',
-    );
-    this.check(delayed, checkDelayedId, readWillOrigin);
-    this.submit(INBOX_COMMAND.ADD_DELAYED, step, command => writeAddDelayed(command, tenant, delayed));
+  private takeDelayed({ tenant, value }: MessageRecord, step: number): void {
+    assert(this.ranges.inbox.proposer.directory.version >= DELAYED_VERSION, NEEDS_UPGRADE);
+    this.submit(INBOX_COMMAND.ADD_DELAYED, step, command => writeAddDelayed(command, tenant, value));
   }
 
-  /** Checks queued messages, and returns them in a form that all replicas can read. */
-  private storable(tenant: string, entries: readonly QueuedEntry[]): readonly QueuedEntry[] {
+  /** Returns queued messages in a form that all replicas can read. */
+  private storable({ tenant, queue }: QueuePart): readonly QueuedEntry[] {
     const { version } = this.ranges.inbox.proposer.directory;
-    return entries.map(({ seq, value }) => {
+    return queue.map(({ seq, value }) => {
       if (isReference(value)) return { seq, value: this.takeReference(tenant, value) };
-      this.check(value, skipTarget);
       return { seq, value: version >= RETURNS_VERSION ? value : withoutGroup(value) };
     });
   }
@@ -219,25 +171,9 @@ export class StateImport {
   private takeReference(tenant: string, value: Uint8Array): Uint8Array {
     const { requests, proposer } = this.ranges.inbox;
     const [entry, body] = splitBody(value);
-    assert(proposer.directory.version >= BODIES_VERSION, 'the ranges know references');
-    assert(entry.length === messageOffset(entry) + REFERENCE_BYTES, 'a reference is whole');
-    if (body.length === 0) return entry;
-    this.check(value, reader => reader.skip(entry.length));
-    assert(
-      isName(tenant) && bodyId(referenceTo(tenant, body)) === bodyId(entry),
-      'a body matches its reference',
-    );
-    requests.submit(command => writePin(command, tenant, value));
+    assert(proposer.directory.version >= BODIES_VERSION, NEEDS_UPGRADE);
+    if (body.length > 0) requests.submit(command => writePin(command, tenant, value));
     return entry;
-  }
-
-  /** Asserts that `value` holds exactly one valid message after the prefix that `skip` reads. */
-  private check(value: Uint8Array, skip: (reader: ByteReader) => void, skipEnd?: typeof skip): void {
-    const reader = this.stored.over(value);
-    skip(reader);
-    assert(isTopic(readMessage(reader, this.message).topic), 'a message has a topic');
-    skipEnd?.(reader);
-    assert(reader.remaining === 0, 'no bytes follow a message');
   }
 
   /** Proposes an empty step for a skipped record, because step numbers must have no gaps. */
@@ -257,28 +193,7 @@ function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillE
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
 }
 
-function checkWill(value: Uint8Array): void {
-  const { will } = readWillValue(value);
-  assert(isTopic(readStoredWill(will).message.topic), 'a will has a topic');
-  assert(will.remaining === 0, 'no bytes follow a will');
-}
-
-function checkDelayedId(reader: ByteReader): void {
-  const { dueMs, deduplicationId } = readDelayedId(reader);
-  assert(
-    Number.isSafeInteger(dueMs) && Number.isSafeInteger(deduplicationId),
-    'the id of a delayed message fits a key',
-  );
-}
-
-function isName(text: string): boolean {
-  return text.length > 0 && !text.includes('\0');
-}
-
-function isTopic(topic: Uint8Array): boolean {
-  return topicNameError(topic, 0, topic.length, PROTOCOL_TOPIC_LIMITS) === TOPIC_ERROR.none;
-}
-
+const NEEDS_UPGRADE = 'the cluster has an older storage format: finish its upgrade first';
 /** The address in an empty import step. No session has an empty tenant or client id. */
 const NO_SESSION = { tenant: '', clientId: '' };
 /** An empty message with time 0. It is older than every stored message, so importing it changes nothing. */

@@ -68,7 +68,7 @@ function bytes(count: number): Buffer {
   return Buffer.from(Array.from({ length: count }, (_, i) => (i * 7 + (i >> 8)) & 255));
 }
 
-const RICH: PublishProperties = {
+export const RICH: PublishProperties = {
   payloadFormatIndicator: true,
   messageExpiryInterval: FAR_SECONDS,
   contentType: 'text/plain; charset=utf-8',
@@ -77,7 +77,7 @@ const RICH: PublishProperties = {
   userProperties: { farbe: 'grün', 色: '緑' },
 };
 
-function expectRich(properties: PublishProperties | undefined): void {
+export function expectRich(properties: PublishProperties | undefined): void {
   const { messageExpiryInterval, ...rest } = RICH;
   expect(properties).toMatchObject(JSON.parse(JSON.stringify({ ...rest, correlationData: undefined })));
   expect(properties!.correlationData).toEqual(RICH.correlationData);

@@ -1,8 +1,9 @@
-/** Packs and unpacks the data directories that released builds have written: test/data/storage/NAME.tar.gz. */
+/** Packs and unpacks the data directories and backups that released builds have written, in test/data/storage. */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import { afterAll, expect } from 'vitest';
 import { runCli, type Settings } from '../../e2e/broker.js';
 import { SET, TENANT_USER } from './contents.js';
@@ -18,6 +19,18 @@ export function pack(dataDir: string, name: string): void {
 export function unpack(name: string, dataDir: string): void {
   mkdirSync(dataDir, { recursive: true });
   execFileSync('tar', ['xzf', join(FOLDER, `${name}.tar.gz`), '-C', dataDir]);
+}
+
+/** Saves a backup of the node that runs on `dataDir`. */
+export async function packBackup(dataDir: string, name: string): Promise<void> {
+  const file = join(FOLDER, `${name}.backup`);
+  const { code, stderr } = await runCli(['backup', file, '--set', `node.dataDir=${dataDir}`]);
+  expect(code, stderr).toBe(0);
+  execFileSync('gzip', ['-9nf', file]);
+}
+
+export function unpackBackup(name: string, file: string): void {
+  writeFileSync(file, gunzipSync(readFileSync(join(FOLDER, `${name}.backup.gz`))));
 }
 
 /** Returns settings with which a broker knows the users who own the stored data. */

@@ -14,6 +14,7 @@ import { KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { RangeProposer } from '../kv/propose/range-proposer.js';
 import type { RetainLimits } from './commands.js';
 import { messageBytesOf } from './fence.js';
+import { Leeway, type Usage } from './leeway.js';
 import type { RetainCoprocessor } from './retain.js';
 import { topicKey } from './topic-key.js';
 
@@ -48,6 +49,10 @@ export class Admissions {
   private readonly engine: KvReader;
   private readonly limits: RetainLimits;
   private readonly key = new ByteWriter(256);
+  /** The tenants that are at their quota of bytes. */
+  private readonly leeways = new Map<string, Leeway>();
+  /** Only a limit that was lowered below the usage has a leeway. Null once the usage has been within the limit. */
+  private limitLeeway: Leeway | null | undefined;
 
   constructor(engine: KvReader, limits: RetainLimits) {
     this.engine = engine;
@@ -62,6 +67,7 @@ export class Admissions {
     const { coprocessors } = proposer;
     let leftBytes = this.limits.bytesMax;
     for (const { bytes } of coprocessors) leftBytes -= bytes;
+    if (this.limitLeeway !== null && leftBytes >= 0 && proposer.hasAllRanges) this.limitLeeway = null;
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic);
     const hasCapacity = key.length + messageBytes + STORED_PER_PROPOSED * proposer.unappliedBytes < leftBytes;
     if (hasCapacity && quotas === undefined) return this.fitting;
@@ -69,35 +75,45 @@ export class Admissions {
     const isNew = previous === undefined;
     const growth = isNew ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
     if (growth <= 0) return this.fitting;
-    const quota = quotas && exceededQuota(quotas, usageOf(tenant, coprocessors), isNew, growth);
+    const quota = quotas && this.exceededQuota(tenant, quotas, coprocessors, isNew, growth);
     if (quota !== undefined) return quota;
-    if (hasCapacity) return this.fitting;
+    if (hasCapacity || (!isNew && this.fitsLoweredLimit(coprocessors, growth))) return this.fitting;
     // A deduplication id lets only one command take effect, so such a message is decided here.
     if (deduplicationId !== 0) return growth > leftBytes ? 'limit' : this.fitting;
     return { limits: isNew ? this.limits : { ...this.limits, messagesMax: UNLIMITED }, clearsFirst: true };
   }
+
+  private exceededQuota(
+    tenant: string,
+    { retainedMessagesMax, retainedBytesMax }: Required<RetainQuotas>,
+    coprocessors: readonly RetainCoprocessor[],
+    isNew: boolean,
+    growth: number,
+  ): RetainQuota | undefined {
+    const usage = sumOf(coprocessors.map(({ tenants }) => tenants.byTenant.get(tenant)));
+    if (isNew && usage.messages >= retainedMessagesMax) return 'retainedMessages';
+    if (usage.bytes <= retainedBytesMax) this.leeways.delete(tenant);
+    if (usage.bytes + growth <= retainedBytesMax) return undefined;
+    if (isNew) return 'retainedBytes';
+    let leeway = this.leeways.get(tenant);
+    if (leeway?.bytesMax !== retainedBytesMax) leeway = new Leeway(retainedBytesMax, usage.bytes);
+    // The usage is too low while a range is still being counted.
+    if (coprocessors.every(({ tenants }) => tenants.isComplete)) this.leeways.set(tenant, leeway);
+    return leeway.allows(usage, growth) ? undefined : 'retainedBytes';
+  }
+
+  private fitsLoweredLimit(coprocessors: readonly RetainCoprocessor[], growth: number): boolean {
+    if (this.limitLeeway === null) return false;
+    const usage = sumOf(coprocessors);
+    return (this.limitLeeway ??= new Leeway(this.limits.bytesMax, usage.bytes)).allows(usage, growth);
+  }
 }
 
-interface Usage {
-  readonly messages: number;
-  readonly bytes: number;
-}
-
-function usageOf(tenant: string, coprocessors: readonly RetainCoprocessor[]): Usage {
+function sumOf(parts: readonly (Usage | undefined)[]): Usage {
   let [messages, bytes] = [0, 0];
-  for (const { tenants } of coprocessors) {
-    messages += tenants.byTenant.get(tenant)?.messages ?? 0;
-    bytes += tenants.byTenant.get(tenant)?.bytes ?? 0;
+  for (const part of parts) {
+    messages += part?.messages ?? 0;
+    bytes += part?.bytes ?? 0;
   }
   return { messages, bytes };
-}
-
-function exceededQuota(
-  quotas: Required<RetainQuotas>,
-  { messages, bytes }: Usage,
-  isNew: boolean,
-  growth: number,
-): RetainQuota | undefined {
-  if (isNew && messages >= quotas.retainedMessagesMax) return 'retainedMessages';
-  return bytes + growth > quotas.retainedBytesMax ? 'retainedBytes' : undefined;
 }

@@ -81,3 +81,14 @@ it('a topic below $SYS loses its value too', () => {
   set(store, '$SYS/a', 'old');
   expect([set(store, '$SYS/a', 'x'.repeat(BYTES_MAX)), served(store, '$SYS/a')]).toEqual([STATUS.LIMIT, '']);
 });
+
+it('a limit that is lowered below the usage keeps states that change a little', () => {
+  const retain = { bytesMax: BYTES_MAX };
+  const before = new StoreHarness({ retain });
+  for (const topic of TOPICS) set(before, topic, 'online');
+  retain.bytesMax = 100;
+  const store = before.restarted();
+  for (const topic of TOPICS) set(store, topic, 'offline');
+  expect(TOPICS.map(topic => served(store, topic))).toEqual(TOPICS.map(() => 'offline'));
+  expect([set(store, 'new', 'x'), set(store, 'a', 'x'.repeat(100))]).toEqual([STATUS.LIMIT, STATUS.LIMIT]);
+});

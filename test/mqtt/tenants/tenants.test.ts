@@ -4,6 +4,7 @@ import { ShardMonitor } from '../../../src/mqtt/monitor/shard-monitor.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
 import { BAN, banId } from '../../../src/records/bans.js';
 import { prefixOf } from '../../../src/records/records.js';
+import { LEEWAY_BYTES } from '../../../src/retain/leeway.js';
 import { OTHER_TENANTS, RATE, STATISTIC, usageOf } from '../../../src/tenants/tenants.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { ConnectOptions, TestClient } from '../test-client.js';
@@ -195,6 +196,29 @@ describe('quotas of amounts', () => {
     clean.cut();
     expect(broker.connect({ clientId: 'absent', ...STORED }).messages()).toMatchObject([{ topic: 't' }]);
   });
+
+  it.each([0.5, 1])(
+    'of %d times the retained bytes keep states that change a little, within a bound',
+    share => {
+      start({});
+      const client = broker.connect();
+      const topics = [...'abcdefgh'];
+      const retain = (topic: string, payload: string) =>
+        client.publish(topic, payload, { qos: 1, retain: true }).reasonCode;
+      for (const topic of topics) retain(topic, 'online');
+      broker.advance(500);
+      configure({ quotas: { retainedBytesMax: usage().retainedBytes * share } });
+      for (const state of ['offline', 'online', 'offline']) for (const topic of topics) retain(topic, state);
+      expect(retain('new', 'x')).toBe(QUOTA_EXCEEDED);
+      const reader = broker.connect();
+      reader.subscribe('#');
+      expect(reader.payloads()).toEqual(topics.map(() => 'offline'));
+      const steps = Array.from({ length: topics.length + 1 }, (_, at) =>
+        retain('a', 'x'.repeat((at + 1) * LEEWAY_BYTES)),
+      );
+      expect(steps.indexOf(QUOTA_EXCEEDED)).toBe(topics.length - 1);
+    },
+  );
 
   it('refuse new and larger retained messages, but not replacements and deletions', () => {
     start({ quotas: { retainedMessagesMax: 2, retainedBytesMax: 200 } });

@@ -198,6 +198,12 @@ golden.lines('batch of queued messages', () => {
   return [`frame: ${textOf(batch.frame.view())}`];
 });
 
+golden.lines('batch whose last messages are skipped', () => {
+  const batch = new BatchWriter();
+  batch.skip(3, 4, 5);
+  return [`frame: ${textOf(batch.frame.view())}`];
+});
+
 // -- Messages between mqtt threads -------------------------------------------------------------------------------
 
 golden.codes(

@@ -38,18 +38,24 @@ export function unitOf(key: string): Unit {
 /** A comma must separate thousands, so that `1,5 MB` is refused and not taken for 15 MB. */
 const AMOUNT = /^(\d+|\d{1,3}(?:,\d{3})+)(?:\.(\d+))? *([a-z]*)$/i;
 
-/** Returns the whole number that a text such as `10MB` means, or undefined if it means none. */
+/** Minutes may be written as `m`, and a size may lack its `B`, as in the `512M` and `512Mi` of Kubernetes. */
+function factorOf(suffix: string, unit: Unit): number | undefined {
+  if (suffix === '') return 1;
+  const name = unit === 'bytes' ? suffix.replace(/b?$/i, 'B') : suffix.replace(/^m$/, 'min');
+  return Object.entries(FACTORS[unit]).find(([one]) => one.toLowerCase() === name.toLowerCase())?.[1];
+}
+
+/** Returns the whole number that a text such as `10MB` means, or undefined if it means none. A size is rounded down to bytes. */
 export function parseAmount(text: string, unit: Unit): number | undefined {
   const [, whole, fraction = '', suffix = ''] = AMOUNT.exec(text.trim()) ?? [];
-  // The options of commands write minutes as `m`.
-  const wanted = suffix === 'm' ? 'min' : suffix.toLowerCase();
-  const factor =
-    suffix === '' ? 1 : Object.entries(FACTORS[unit]).find(([name]) => name.toLowerCase() === wanted)?.[1];
+  const factor = factorOf(suffix, unit);
   // Many countries write a thousand as 1.000.
   if (whole === undefined || factor === undefined || (factor === 1 && fraction !== '')) return undefined;
   const scaled = BigInt(whole.replaceAll(',', '') + fraction) * BigInt(factor);
   const divisor = 10n ** BigInt(fraction.length);
-  return scaled % divisor === 0n ? Number(scaled / divisor) : undefined;
+  // Nothing is rounded to 0, which often switches a limit off.
+  const mayRound = unit === 'bytes' && scaled > divisor;
+  return mayRound || scaled % divisor === 0n ? Number(scaled / divisor) : undefined;
 }
 
 export function amountText(value: number, unit: Unit): string {

@@ -1,6 +1,6 @@
 import { InvalidArgumentError } from 'commander';
 import { ShoalError } from '../base/errors.js';
-import { EXAMPLES, parseAmount, unitOf } from '../base/units.js';
+import { EXAMPLES, parseAmount, type Unit, unitOf } from '../base/units.js';
 
 /** Parses the arguments and the standard input of commands. */
 
@@ -14,28 +14,28 @@ export function wholeNumber(words: string): number {
   return Number(words);
 }
 
-/**
- * Parses a number of bytes, which may have a unit.
- *
- * @throws InvalidArgumentError.
- */
-export function byteCount(words: string): number {
-  const bytes = parseAmount(words, 'bytes');
-  if (bytes !== undefined && Number.isSafeInteger(bytes)) return bytes;
-  throw new InvalidArgumentError(`It takes a whole number, or ${EXAMPLES.bytes}.`);
+/** Returns a parser of an amount as the configuration takes it. The parser throws InvalidArgumentError. */
+function amountOf(unit: Unit): (words: string) => number {
+  return words => {
+    const amount = parseAmount(words, unit);
+    if (amount !== undefined && Number.isSafeInteger(amount)) return amount;
+    throw new InvalidArgumentError(`It takes a whole number of ${unit}, or ${EXAMPLES[unit]}.`);
+  };
 }
 
-const UNIT_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 };
+export const byteCount = amountOf('bytes');
+export const secondCount = amountOf('seconds');
+export const millisecondCount = amountOf('milliseconds');
 
 /**
- * Parses a duration such as `15m` into seconds.
+ * Parses a duration such as `15min` into seconds. It needs a unit, because the name of its option states none.
  *
  * @throws InvalidArgumentError.
  */
 export function durationSeconds(words: string): number {
-  const [, amount, unit] = /^([1-9]\d{0,8})([smhd])$/.exec(words) ?? [];
-  if (unit === undefined) throw new InvalidArgumentError('It takes a number with s, m, h or d, such as 15m.');
-  return Number(amount) * UNIT_SECONDS[unit]!;
+  const seconds = /[a-z]/i.test(words) ? parseAmount(words, 'seconds') : undefined;
+  if (seconds && Number.isSafeInteger(seconds)) return seconds;
+  throw new InvalidArgumentError(`It takes ${EXAMPLES.seconds}, in whole seconds above 0.`);
 }
 
 /**

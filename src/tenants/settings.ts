@@ -1,5 +1,5 @@
 import { isObject } from '../base/json.js';
-import { parseAmount, unitOf } from '../base/units.js';
+import { EXAMPLES, parseAmount, unitOf } from '../base/units.js';
 import { type Domain, FEATURES, type Features, LIMITS, type OwnLimits } from '../config/limits.js';
 import { AMOUNTS, RATES, type Resource } from './tenants.js';
 
@@ -56,10 +56,14 @@ export function valueOfText(key: string, text: string): number | boolean | strin
   return parseAmount(text, unitOf(key)) ?? text;
 }
 
-export function describeDomain(domain: Domain): string {
-  return 'choices' in domain
-    ? domain.choices.join(' or ')
-    : `a whole number from ${domain.min} to ${domain.max}`;
+function describeDomain(key: string, domain: Domain): string {
+  if ('choices' in domain) return domain.choices.join(' or ');
+  const unit = unitOf(key);
+  const units =
+    unit === 'count'
+      ? ''
+      : `; the commands and the dashboard also take ${EXAMPLES[unit]}, with a point before decimals`;
+  return `a whole number from ${domain.min} to ${domain.max}${units}`;
 }
 
 function isIn(domain: Domain, value: unknown): boolean {
@@ -90,7 +94,7 @@ export function changeSettings(base: Settings, changes: unknown, skipsUnknown = 
       if (value === null) delete values[key];
       else if (isIn(domains[key]!, value)) values[key] = value;
       else if (value !== undefined && !skipsUnknown)
-        return `${section}.${key} must be ${describeDomain(domains[key]!)}`;
+        return `${section}.${key} must be ${describeDomain(key, domains[key]!)}`;
     }
   }
   return result as unknown as Settings;

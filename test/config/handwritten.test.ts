@@ -109,7 +109,7 @@ auth: {login: [{timeoutMs: 2s, cacheSeconds: 1h, kind: HTTP, url: 'http://a/', b
   });
 
   it.each([
-    ['limits.packetBytesMax=10M', 'a size such as 10 MB or 64 KiB, from 128 to 268435460'],
+    ['limits.packetBytesMax=10Mbit', 'a size such as 10 MB or 64 KiB, from 128 to 268435460'],
     ['limits.packetBytesMax=30d', 'a size such as'],
     ['node.memoryBytesMax=64MiB', 'from 128MiB to 1TiB'],
     ['limits.idleProbeSeconds=500ms', 'a time such as 90 s'],

@@ -3,7 +3,7 @@ import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/storage/map-commands.js';
-import { readAll, wholeNumber } from '../arguments.js';
+import { millisecondCount, readAll, wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
@@ -39,7 +39,12 @@ type Options = NodeRequestOptions & {
 export function addMapCommands(kv: Command): void {
   const one = (usage: string, description: string) =>
     withNodeOptions(kv.command(usage).description(description))
-      .option('--timeout <ms>', 'give up after so many milliseconds', wholeNumber, TIMEOUT_MS)
+      .option(
+        '--timeout <ms>',
+        'give up after so many milliseconds, or a time such as 5s',
+        millisecondCount,
+        TIMEOUT_MS,
+      )
       .addHelpText('after', MAP_HELP);
 
   const expecting = (command: Command) =>

@@ -3,7 +3,7 @@ import { ShoalError } from '../../base/errors.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
-import { readAll, wholeNumber } from '../arguments.js';
+import { readAll, secondCount } from '../arguments.js';
 import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -60,7 +60,7 @@ export function addMessageCommands(program: Command): void {
     )
     .addOption(new Option('-q, --qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
     .option('-r, --retain', 'keep it for later subscribers')
-    .option('--expiry <seconds>', 'Message Expiry Interval', wholeNumber)
+    .option('--expiry <seconds>', 'Message Expiry Interval, such as 90 or 1h', secondCount)
     .option('--content-type <type>', 'Content Type')
     .option('--response-topic <topic>', 'Response Topic')
     .option('--correlation-data <text>', 'Correlation Data')

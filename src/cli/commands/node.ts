@@ -4,7 +4,7 @@ import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
 import type { NodeRow } from '../../ops/maintenance/commands.js';
-import { wholeNumber } from '../arguments.js';
+import { secondCount, wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
 
@@ -50,7 +50,7 @@ export function addNodeCommands(program: Command): void {
     .option(
       '--notice <seconds>',
       'time from the first failing /readyz until clients are sent away',
-      wholeNumber,
+      secondCount,
       NOTICE_SECONDS,
     )
     .option('--for-good', 'the node will not come back: remove it as a voter of all ranges')

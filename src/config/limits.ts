@@ -126,7 +126,18 @@ export const LIMITS = {
     'let the queue of a connected persistent session grow within a share of the disk; by default false if queueMessagesMax, queueBytesMax or queueDropPolicy is set, or if connectedQueuesBytesMax is below its default',
   ),
   connectionBufferBytesMax: perTenant(
-    whole(MIB, 16 * KIB, GIB, 'bytes waiting for a slow socket before QoS 0 is dropped'),
+    whole(
+      MIB,
+      16 * KIB,
+      GIB,
+      'bytes waiting for a slow socket before QoS 0 needs burstBytesMax or is dropped',
+    ),
+  ),
+  burstBytesMax: whole(
+    128 * MIB,
+    0,
+    64 * GIB,
+    'bytes of QoS 0 messages that may wait up to ten seconds behind full buffers, whole node; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
   ),
   pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
   pendingPublishBytesMax: whole(
@@ -217,6 +228,7 @@ type PerTenant = {
 /** The node sets these bounds of queues, but a tenant's own queue limits take their place. */
 type OfQueues =
   | 'connectedQueuesBytesMax'
+  | 'burstBytesMax'
   | 'backlogAwaySecondsMax'
   | 'backlogWhileConnected'
   | 'deadLetterBytesMax';

@@ -1,11 +1,11 @@
 /** Resolves the keys that concern the length of queues, and says which of them end their growth. */
 import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT, QUEUE_LIMITS } from '../base/queue-limits.js';
 import { type QueueSettings, queuePolicyOf } from '../base/queue-policy.js';
-import { LIMITS } from './limits.js';
+import { LIMITS, type Limits } from './limits.js';
 
-type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull'>>;
+type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull'>> & Pick<Limits, 'burstBytesMax'>;
 /** The keys of `limits` that the operator has set. */
-export type GivenSettings = Partial<Resolved>;
+export type GivenSettings = Partial<Resolved & Pick<Limits, 'connectionBufferBytesMax'>>;
 
 export interface QueueHost {
   readonly hasDisk: boolean;
@@ -24,11 +24,13 @@ export function resolveQueueSettings(given: GivenSettings, host: QueueHost): Res
   const queueBytesMax = given.queueBytesMax ?? Math.max(LIMITS.queueBytesMax.initial, host.entryBytesMax);
   const defaultBudget = Math.max(Math.min(BUDGET_BYTES, Math.floor(host.memoryBytes / 4)), 2 * queueBytesMax);
   const budget = given.connectedQueuesBytesMax ?? (hasQueueLimits ? 0 : defaultBudget);
+  const burstBytes = Math.floor(Math.min(budget / 2, host.memoryBytes / 8));
   return {
     queueMessagesMax: given.queueMessagesMax ?? LIMITS.queueMessagesMax.initial,
     queueBytesMax,
     queueDropPolicy: given.queueDropPolicy ?? LIMITS.queueDropPolicy.initial,
     connectedQueuesBytesMax: budget,
+    burstBytesMax: given.burstBytesMax ?? (given.connectionBufferBytesMax === undefined ? burstBytes : 0),
     backlogAwaySecondsMax:
       given.backlogAwaySecondsMax ?? (mayGrow ? LIMITS.backlogAwaySecondsMax.initial : 0),
     backlogWhileConnected:

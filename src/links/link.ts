@@ -68,6 +68,8 @@ export class Link implements FrameSink {
   silentTicks = 0;
   /** Ticks in which it was congested and nothing was acknowledged. */
   stuckTicks = 0;
+  /** The ticks since the link became congested. */
+  congestedTicks = 0;
   /** Ticks since anything was acknowledged. Heartbeats are acknowledged too, so this stays low on an idle link. */
   unacknowledgedTicks = 0;
   /** The id of the last frame among all links of the thread, for `extend`. It is 0 if the last frame is an ACK. */
@@ -108,6 +110,10 @@ export class Link implements FrameSink {
     if (frame !== this.lastFrame || !this.outgoing.extend(bytes, start, end)) return false;
     this.checkCongested();
     return true;
+  }
+
+  get excessBytes(): number {
+    return Math.max(0, this.outgoing.pendingBytes - this.bytesMax);
   }
 
   private checkCongested(): void {
@@ -193,7 +199,7 @@ export class Link implements FrameSink {
   private checkDrained(): void {
     if (!this.congested || this.outgoing.pendingBytes * 2 > this.bytesMax) return;
     this.congested = false;
-    this.stuckTicks = 0;
+    this.stuckTicks = this.congestedTicks = 0;
     this.owner.onDrained(this);
   }
 
@@ -223,6 +229,7 @@ export class Link implements FrameSink {
     this.unacknowledgedTicks = acknowledged === this.acknowledgedAtTick ? this.unacknowledgedTicks + 1 : 0;
     this.acknowledgedAtTick = acknowledged;
     if (this.congested) {
+      this.congestedTicks++;
       if (acknowledged === this.stuckAt) this.stuckTicks++;
       else this.stuckTicks = 0;
       this.stuckAt = acknowledged;

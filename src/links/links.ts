@@ -338,6 +338,21 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
     return this.byPeer.get(peer)?.stuckTicks ?? 0;
   }
 
+  congestedTicks(peer: number): number {
+    return this.byPeer.get(peer)?.congestedTicks ?? 0;
+  }
+
+  /** Returns the bytes that the link holds beyond its limit. */
+  excessBytes(peer: number): number {
+    return this.byPeer.get(peer)?.excessBytes ?? 0;
+  }
+
+  totalExcessBytes(): number {
+    let bytes = 0;
+    for (const { own } of this.byNumber.values()) bytes += own.excessBytes;
+    return bytes;
+  }
+
   /** Stops reading from this peer until `release`. Frames that have already been read are still delivered. */
   hold(peer: number): void {
     this.byPeer.get(peer)?.hold();

@@ -74,7 +74,8 @@
  * **Bounds.** Reading from a client pauses while it has `pendingPublishMax` messages pending, a ring is full, 64
  * control packets are in progress, or it does not read the responses to its own packets. During a long pause,
  * server/read-ahead.ts still handles its acknowledgements, pings and close. Above `connectionBufferBytesMax` of output,
- * QoS 0 messages are dropped and counted, and the others wait in the queue. Queues in memory share the node's budget
+ * QoS 0 messages wait up to ten seconds (connection/overflow.ts), and the others wait in the queue.
+ * Queues in memory share the node's budget
  * (delivery/queue-budget.ts) or, without one, have their own limits. Retained messages are fetched page by page.
  *
  * **Work in progress.** A thread also bounds its requests to stores, and the sessions that open or end at once

@@ -13,6 +13,7 @@ import type { Io } from './connection/connection-output.js';
 import { TICKS_PER_ROUND } from './connection/connection-table.js';
 import { InputPacer } from './connection/input-pacer.js';
 import { ListenerAccess } from './connection/listener-access.js';
+import { OverflowBudget } from './connection/overflow-budget.js';
 import { Sender } from './connection/sender.js';
 import { SocketGuard } from './connection/socket-guard.js';
 import { SlowMembers } from './delivery/slow-members.js';
@@ -144,6 +145,7 @@ export class Shard {
       monotonicMs: () => turns.monotonicMs(),
       atNextTick: run => turns.atNextTick(run),
       isDraining: () => this.server.draining,
+      mayOverflow: peer => this.io.overflows.admitsToLink(peer),
       isCongested: () => this.wire.congested,
     });
   }
@@ -346,7 +348,7 @@ export class Shard {
 }
 
 function ioOf(
-  { env: { log }, limits, counters }: ShardOptions,
+  { env: { log }, limits, counters, remote, sharedUsage }: ShardOptions,
   parts: Pick<Io, 'turns' | 'outbox' | 'drops' | 'pressure' | 'workLimits'>,
 ): Io {
   const { turns, outbox, drops, pressure, workLimits } = parts;
@@ -358,6 +360,7 @@ function ioOf(
     turns,
     outbox,
     sender,
+    overflows: new OverflowBudget({ limits, pressure, remote, sharedUsage }),
     pressure,
     workLimits,
     limits,

@@ -249,6 +249,16 @@ it.each([
 });
 
 it.each([
+  ['node: {memoryBytesMax: 256MiB}', 32 * 2 ** 20],
+  ['limits: {connectedQueuesBytesMax: 5000}', 2500],
+  ['limits: {connectionBufferBytesMax: 1MiB}', 0],
+  ['limits: {queueMessagesMax: 1000}', 0],
+  ['limits: {connectionBufferBytesMax: 1MiB, burstBytesMax: 5000}', 5000],
+])('bursts lift no limit that is set: %s', (text, burstBytesMax) => {
+  expect(load(text).limits).toMatchObject({ burstBytesMax });
+});
+
+it.each([
   [[], []],
   [['limits.connectedQueuesBytesMax=1073741824'], []],
   [

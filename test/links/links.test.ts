@@ -160,6 +160,9 @@ describe('links between the threads of nodes', () => {
     }
     expect(sender!.linkSet.congested(peerOf(a!, b!))).toBe(true);
     expect(sender!.linkSet.stuckTicks(peerOf(a!, b!))).toBeGreaterThan(3);
+    expect(sender!.linkSet.congestedTicks(peerOf(a!, b!))).toBeGreaterThan(3);
+    expect(sender!.linkSet.excessBytes(peerOf(a!, b!))).toBeGreaterThan(0);
+    expect(sender!.linkSet.totalExcessBytes()).toBe(sender!.linkSet.excessBytes(peerOf(a!, b!)));
     expect(sender!.linkSet.congested(peerOf(a!, c!))).toBe(false);
     expect(sender!.drained).toBe(0);
     b!.mqtt[0]!.isFrozen = false;

@@ -185,6 +185,7 @@ export class InlineNode {
     this.limits = {
       ...DEFAULTS.limits,
       ...(hasQueueLimits && { connectedQueuesBytesMax: 0 }),
+      ...((hasQueueLimits || options.limits?.connectionBufferBytesMax) && { burstBytesMax: 0 }),
       ...((hasQueueLimits || !options.freeDiskBytes) && {
         backlogAwaySecondsMax: 0,
         backlogWhileConnected: false,

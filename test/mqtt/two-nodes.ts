@@ -37,6 +37,11 @@ export class Way implements Remote {
   has = () => !this.isGone;
   congested = () => this.isFull;
   overfull = () => this.isOverfull;
+  fullTicks = 0;
+  excess = 0;
+  congestedTicks = () => this.fullTicks;
+  excessBytes = () => this.excess;
+  totalExcessBytes = () => this.excess;
   stuckTicks = () => this.stuck;
   hold = (peer: number) => void this.held.add(peer);
   release = (peer: number) => void this.held.delete(peer);

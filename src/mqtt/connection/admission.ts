@@ -15,7 +15,8 @@
  * it, and is admitted while it lies less than a second ahead. A second's worth of CONNECTs may therefore arrive at
  * once.
  *
- * **Queues.** Each thread also publishes, in KiB, how much of the budget for queues it uses (mqtt/delivery/queue-budget.ts).
+ * **Queues.** Each thread also publishes, in KiB, how much it uses of the budgets for queues (mqtt/delivery/queue-budget.ts)
+ * and for overflows (overflow-budget.ts).
  */
 
 import { type ConnectionSlots, SLOT, type Slot } from '../../transport/transport.js';
@@ -25,19 +26,23 @@ export const REFUSALS_MAX = 64;
 /** Each thread's counter has a cache line to itself. */
 const LINE_BYTES = 64;
 const LINE_WORDS = LINE_BYTES / 4;
-/** The indexes of the queued KiB and of the refusals within a thread's line. */
+/** The indexes of the queued KiB, the refusals and the overflows' KiB within a thread's line. */
 const QUEUED_WORD = 1;
 const REFUSALS_WORD = 2;
+const OVERFLOW_WORD = 3;
 const NANOSECONDS = 1_000_000_000;
 /** Bounds the compare-and-swap loop. An attempt fails only if another thread has admitted a CONNECT meanwhile. */
 const RATE_ATTEMPTS_MAX = 1000;
 
-/** Lets the mqtt threads of a node learn how much of the budget the others use. */
+/** Lets the mqtt threads of a node learn how much of each budget the others use. */
 export interface SharedUsage {
   readonly threads: number;
-  /** Publishes this thread's bytes, and returns the sum of the other threads. */
+  /** These two publish this thread's bytes, and return the sum of the other threads. */
   exchangeQueued(bytes: number): number;
+  exchangeOverflow(bytes: number): number;
 }
+
+export const SINGLE_THREAD: SharedUsage = { threads: 1, exchangeQueued: () => 0, exchangeOverflow: () => 0 };
 
 export interface AdmissionLimits {
   readonly connectionsMax: number;
@@ -52,7 +57,7 @@ export function admissionMemory(threads: number): SharedArrayBuffer {
 /** Releases the connection slots and the queued bytes of a thread that has ended. */
 export function releaseThreadSlots(memory: SharedArrayBuffer, thread: number): void {
   const words = new Int32Array(memory);
-  for (const word of [0, QUEUED_WORD, REFUSALS_WORD])
+  for (const word of [0, QUEUED_WORD, REFUSALS_WORD, OVERFLOW_WORD])
     Atomics.store(words, (1 + thread) * LINE_WORDS + word, 0);
 }
 
@@ -91,11 +96,19 @@ export class Admission implements ConnectionSlots, SharedUsage {
   }
 
   exchangeQueued(bytes: number): number {
+    return this.exchange(QUEUED_WORD, bytes);
+  }
+
+  exchangeOverflow(bytes: number): number {
+    return this.exchange(OVERFLOW_WORD, bytes);
+  }
+
+  private exchange(word: number, bytes: number): number {
     const { words, own } = this;
-    Atomics.store(words, own + QUEUED_WORD, Math.ceil(bytes / 1024));
+    Atomics.store(words, own + word, Math.ceil(bytes / 1024));
     let others = 0;
     for (let line = LINE_WORDS; line < words.length; line += LINE_WORDS)
-      if (line !== own) others += Atomics.load(words, line + QUEUED_WORD);
+      if (line !== own) others += Atomics.load(words, line + word);
     return others * 1024;
   }
 

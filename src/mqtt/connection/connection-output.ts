@@ -11,6 +11,7 @@ import type { Publication } from '../message/publication.js';
 import type { Backlog } from '../output/backlog.js';
 import type { Extent } from '../output/extent.js';
 import type { Outbox } from '../output/outbox.js';
+import type { TenantAccount } from '../policy/account.js';
 import type { Policy } from '../policy/policy.js';
 import type { Turns } from '../thread/turns.js';
 import type { WorkLimits } from '../thread/work-limits.js';
@@ -18,7 +19,9 @@ import type { Backpressure } from './backpressure.js';
 import type { ClientLog } from './client-log.js';
 import type { ConnectionSocket } from './connection-socket.js';
 import { ConnectionStats } from './connection-stats.js';
-import type { Receiver, Sender } from './sender.js';
+import type { Overflow, Reader } from './overflow.js';
+import type { OverflowBudget } from './overflow-budget.js';
+import { type Sender, takesUnchanged } from './sender.js';
 
 /** A plain acknowledgement has the bytes of this version in all versions. */
 const WITHOUT_REASON_CODES = 4;
@@ -28,6 +31,7 @@ export interface Io {
   readonly turns: Turns;
   readonly outbox: Outbox;
   readonly sender: Sender;
+  readonly overflows: OverflowBudget;
   readonly pressure: Backpressure;
   readonly workLimits: WorkLimits;
   readonly limits: NodeLimits;
@@ -40,7 +44,7 @@ export interface Io {
 }
 
 /** The output of one connection: what the client accepts, how much waits for it, and the writing of small packets. */
-export abstract class ConnectionOutput extends ConnectionStats implements Receiver {
+export abstract class ConnectionOutput extends ConnectionStats implements Reader {
   readonly io: Io;
   /** The same as `socket` while the connection is open, and null once it is closed. */
   openSocket: ClientSocket | null;
@@ -48,6 +52,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
   tail: Extent | null = null;
   lastPatch = 0;
   backlog: Backlog | null = null;
+  overflow: Overflow | null = null;
   version: ProtocolVersion = 4;
   packetBytesMax = 0xffff_ffff;
   aliases: Map<string, number> | null = null;
@@ -66,7 +71,10 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
     this.policy = policy;
   }
 
+  abstract readonly account: TenantAccount | null;
   abstract onWritable(): void;
+  /** Sends the messages that have waited for the socket or for a rate. */
+  abstract resumeSending(): void;
   /** Ends `isQuiet`. */
   abstract wake(): void;
 
@@ -91,9 +99,46 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
   get isFull(): boolean {
     return (
       this.openSocket === null ||
-      this.waitingBytes >= this.bufferBytesMax ||
+      (this.overflow === null ? this.waitingBytes : this.overflow.committedBytes) >= this.bufferBytesMax ||
       this.throttle?.holdsOutput === true
     );
+  }
+
+  get isBufferFull(): boolean {
+    return this.waitingBytes >= this.bufferBytesMax;
+  }
+
+  /** True if a new message cannot enter the output buffer now. */
+  get isBehind(): boolean {
+    return this.overflow !== null || this.isFull;
+  }
+
+  /** Lets the output pass that of other connections, and refills the buffer. Returns whether that ends `isBehind`. */
+  catchUp(): boolean {
+    this.io.outbox.hurry(this);
+    this.overflow?.pump();
+    return !this.isBehind;
+  }
+
+  /** True if QoS 0 messages may wait behind the full buffer. */
+  get mayOverflow(): boolean {
+    if (this.openSocket === null || this.throttle?.holdsOutput) return false;
+    return this.policy.limits.burstBytesMax > 0 && this.io.overflows.isOpenTo(this);
+  }
+
+  /** Lets a live QoS 0 message wait behind the full buffer. Returns false if it may not. */
+  keepQos0(publication: Publication, retain: number, ids: readonly number[] | null): boolean {
+    const overflow = this.mayOverflow ? this.io.overflows.admit(this, publication) : null;
+    overflow?.keep(publication, retain, ids);
+    return overflow !== null;
+  }
+
+  /** Counts and reports a QoS 0 message or a burst that the client misses. */
+  dropQos0(publication: Publication): void {
+    const isOverRate = this.throttle?.holdsOutput === true;
+    if (isOverRate) this.account!.countRefusal();
+    this.sentDropped += publication.count;
+    this.io.drops.drop(isOverRate ? 'rate_quota' : 'slow_consumer', publication, this);
   }
 
   /**
@@ -101,6 +146,10 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
    * all of it.
    */
   sendBurst(burst: Publication, ids: readonly number[] | null): boolean {
+    if (this.overflow !== null && !this.catchUp()) {
+      const staysWhole = this.throttle === null && takesUnchanged(this, this.version === 5, burst, ids);
+      return staysWhole && this.keepQos0(burst, 0, ids);
+    }
     const { sender } = this.io;
     const waitingMax = this.bufferBytesMax - (burst.passEnd - burst.passStart);
     if (this.backlog !== null && this.waitingBytes > waitingMax) this.io.outbox.hurry(this);
@@ -120,6 +169,7 @@ export abstract class ConnectionOutput extends ConnectionStats implements Receiv
     const capacity = Math.min(this.packetBytesMax, this.bufferBytesMax - this.waitingBytes);
     return (
       this.openSocket !== null &&
+      this.overflow === null &&
       bytes <= capacity &&
       passIsV5 === (this.version === 5) &&
       this.aliases === null

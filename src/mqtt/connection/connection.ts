@@ -126,8 +126,6 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   abstract onPacket(packet: ControlPacket): void;
   abstract onViolation(violation: Violation): void;
   abstract onClose(cause: CloseCause | undefined): void;
-  /** Sends the messages that have waited for the socket or for a rate. */
-  abstract resumeSending(): void;
   /** Closes the connection after a violation or a failure of the broker. The client is told why if its version allows. */
   abstract fail(reasonCode: number, clause: string, reason: string, willPolicy?: WillPolicy): void;
   /** Sends DISCONNECT to an MQTT 5 client that has a session, and closes the connection. `by` is one of ENDED_BY. */

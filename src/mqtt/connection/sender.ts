@@ -85,7 +85,7 @@ export class Sender {
   /**
    * Appends the message to the receiver's output. `retain` and `dup` are the flags to send (0 or 1). Returns false if
    * the message exceeds the client's Maximum Packet Size and so counts as delivered [MQTT-3.1.2-25], or has expired
-   * [MQTT-3.3.2-5].
+   * [MQTT-3.3.2-5]. Neither happens to a message that has passed `approve`.
    */
   send(
     publication: Publication,
@@ -95,14 +95,21 @@ export class Sender {
     dup: number,
     retain: number,
     ids: readonly number[] | null,
+    isApproved = false,
   ): boolean {
     const isV5 = receiver.version === 5;
     // A redelivery is sent even if the message has expired [MQTT-4.3.3-7].
-    if (dup === 0 && publication.expirySeconds >= 0 && this.dropIfExpired(publication, receiver))
+    if (
+      dup === 0 &&
+      publication.expirySeconds >= 0 &&
+      !isApproved &&
+      this.dropIfExpired(publication, receiver)
+    )
       return false;
     const passes = publication.passEnd > 0 && (qos === 0) === (publication.passIdAt === 0);
     if (passes && qos === 0 && this.passThrough(publication, receiver, isV5, retain, ids)) return true;
-    const alias = isV5 && receiver.aliases !== null ? aliasOf(receiver, publicationTopic(publication)) : 0;
+    const alias =
+      isV5 && receiver.aliases !== null && !isApproved ? aliasOf(receiver, publicationTopic(publication)) : 0;
     const subscriptions = isV5 ? ids : null;
     const expiry = isV5 ? publication.remainingSeconds(this.turns.wallMs()) : -1;
     const { outbox } = this;
@@ -127,8 +134,7 @@ export class Sender {
     }
     const { start, end, packetBytes } = encoding;
     if (packetBytes > receiver.packetBytesMax) {
-      this.drops.drop('too_large', publication, receiver);
-      receiver.sentDropped++;
+      this.drop('too_large', publication, receiver);
       return false;
     }
     // A new alias is valid from this packet on.
@@ -141,6 +147,29 @@ export class Sender {
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
+  }
+
+  /** Makes the checks of `send` for a message that is sent later. It will have no alias, which would change its size. */
+  approve(
+    publication: Publication,
+    receiver: Receiver,
+    qos: number,
+    dup: number,
+    ids: readonly number[] | null,
+  ): boolean {
+    if (dup === 0 && this.dropIfExpired(publication, receiver)) return false;
+    const outgoing = this.describe(
+      publication,
+      receiver.version === 5,
+      qos,
+      ids,
+      0,
+      publication.expirySeconds,
+    );
+    const fits = publishLength(outgoing) <= receiver.packetBytesMax;
+    outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
+    if (!fits) this.drop('too_large', publication, receiver);
+    return fits;
   }
 
   private appendBody(publication: Publication, receiver: Receiver, isV5: boolean): void {
@@ -170,9 +199,13 @@ export class Sender {
 
   private dropIfExpired(publication: Publication, receiver: Receiver): boolean {
     if (publication.remainingSeconds(this.turns.wallMs()) !== 0) return false;
-    this.drops.drop('expired', publication, receiver);
-    receiver.sentDropped++;
+    this.drop('expired', publication, receiver);
     return true;
+  }
+
+  private drop(reason: 'expired' | 'too_large', publication: Publication, receiver: Receiver): void {
+    this.drops.drop(reason, publication, receiver);
+    receiver.sentDropped++;
   }
 
   /** Sends a QoS 0 message or a burst in its received bytes. Returns false if the receiver needs another encoding. */
@@ -183,10 +216,9 @@ export class Sender {
     retain: number,
     ids: readonly number[] | null,
   ): boolean {
-    if (publication.passIsV5 !== isV5 || publication.retain !== (retain === 1)) return false;
-    if (isV5 && (ids !== null || receiver.aliases !== null)) return false;
+    if (publication.retain !== (retain === 1) || !takesUnchanged(receiver, isV5, publication, ids))
+      return false;
     const { passStart, passEnd } = publication;
-    if (passEnd - passStart > receiver.packetBytesMax) return false;
     this.outbox.freeCapacity();
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
     this.count(receiver, publication.qos, passEnd - passStart, publication);
@@ -203,23 +235,18 @@ export class Sender {
     values[BYTES_SENT + PUBLISH]! += bytes;
   }
 
-  private encode(
+  /** Fills the fields of `outgoing` on which the packet's length depends. */
+  private describe(
     publication: Publication,
     isV5: boolean,
     qos: number,
-    packetId: number,
-    dup: number,
-    retain: number,
     ids: readonly number[] | null,
     alias: number,
     expiry: number,
-  ): void {
+  ): OutgoingPublish {
     const { outgoing } = this;
     outgoing.version = isV5 ? 5 : 4;
     outgoing.qos = qos;
-    outgoing.dup = dup;
-    outgoing.retain = retain;
-    outgoing.packetId = packetId;
     outgoing.topic = publication.topicBytes;
     outgoing.topicEnd = alias > 0 ? 0 : publication.topicBytes.length;
     outgoing.topicAlias = alias < 0 ? -alias : alias;
@@ -231,6 +258,24 @@ export class Sender {
     outgoing.payload = publication.buffer;
     outgoing.payloadStart = publication.payloadStart;
     outgoing.payloadEnd = publication.payloadEnd;
+    return outgoing;
+  }
+
+  private encode(
+    publication: Publication,
+    isV5: boolean,
+    qos: number,
+    packetId: number,
+    dup: number,
+    retain: number,
+    ids: readonly number[] | null,
+    alias: number,
+    expiry: number,
+  ): void {
+    const outgoing = this.describe(publication, isV5, qos, ids, alias, expiry);
+    outgoing.dup = dup;
+    outgoing.retain = retain;
+    outgoing.packetId = packetId;
     const length = publishLength(outgoing);
     const bodyBytes = publishBodyLength(outgoing);
     const isInline = bodyBytes < SHARED_BYTES_MIN;
@@ -244,6 +289,17 @@ export class Sender {
     encoding.packetBytes = length;
     if (!isInline) outgoing.topic = outgoing.properties = outgoing.payload = NO_BYTES;
   }
+}
+
+/** Returns whether a receiver can take a message or a burst in its received bytes. */
+export function takesUnchanged(
+  receiver: Receiver,
+  isV5: boolean,
+  { passIsV5, passStart, passEnd }: Publication,
+  ids: readonly number[] | null,
+): boolean {
+  if (passIsV5 !== isV5 || (isV5 && (ids !== null || receiver.aliases !== null))) return false;
+  return passEnd - passStart <= receiver.packetBytesMax;
 }
 
 /**

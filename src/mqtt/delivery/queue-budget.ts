@@ -10,8 +10,8 @@
 
 import { type CounterBlock, QUEUE_BUDGET_BYTES } from '../../base/metrics.js';
 import type { NodeLimits } from '../../config/limits.js';
-import type { SharedUsage } from '../connection/admission.js';
-import { costOf } from '../message/message-content.js';
+import { type SharedUsage, SINGLE_THREAD } from '../connection/admission.js';
+import { COPY_BYTES, CopyMemory, ENTRY_BYTES } from '../message/copy-memory.js';
 import type { Publication } from '../message/publication.js';
 import { countQueueDrop } from './queue-drop.js';
 import type { QueuedMessage, SendQueue } from './send-queue.js';
@@ -27,12 +27,6 @@ const LAGGING_SHARE = 3 / 4;
 const FILLING_SHARE = 1 / 8;
 /** Room is made for this share of the budget at once, so that the queues are not ranked for every message. */
 const RECLAIMED_SHARE = 1 / 64;
-/** The memory of a `QueuedMessage` and of its slot in the queue. */
-const ENTRY_BYTES = 80;
-/** The memory of a `Publication` that `costBytes` leaves out. Counting it there would tighten `queueBytesMax`. */
-const COPY_BYTES = 256;
-
-const SINGLE_THREAD: SharedUsage = { threads: 1, exchangeQueued: () => 0 };
 
 export class QueueBudget {
   /** Time is counted in ticks, so that a pause of this thread makes no client seem stalled. */
@@ -40,8 +34,7 @@ export class QueueBudget {
   private usedBytes = 0;
   /** The queues that hold messages. */
   private readonly queues = new Set<SendQueue>();
-  /** The number of queued publications in each buffer. A buffer is counted whole, and once. */
-  private readonly buffers = new Map<ArrayBufferLike, number>();
+  private readonly copies = new CopyMemory();
   /** No queue lags more than this in the current tick. It is infinite until the queues have been ranked. */
   private lagMax = Number.POSITIVE_INFINITY;
   private readonly limits: NodeLimits;
@@ -59,27 +52,25 @@ export class QueueBudget {
     return this.usedBytes > this.equalShare * FILLING_SHARE;
   }
 
+  /** Returns the share of the budget that the queues of all threads leave free. */
+  freeShare(): number {
+    const { connectedQueuesBytesMax: bytesMax } = this.limits;
+    const nodeBytes = this.usedBytes + this.shared.exchangeQueued(this.usedBytes);
+    return bytesMax === 0 ? 1 : Math.max(0, 1 - nodeBytes / bytesMax);
+  }
+
   /** Counts a message that has entered a queue. A copy that several queues hold is counted once. */
   add(queue: SendQueue, { publication }: QueuedMessage): void {
     this.usedBytes += ENTRY_BYTES;
-    if (publication.queueCount++ === 0) this.countCopy(publication, 1);
+    if (publication.queueCount++ === 0) this.usedBytes += this.copies.count(publication, 1);
     if (queue.count === 1) this.queues.add(queue);
   }
 
   /** Counts a message that has left a queue. */
   remove(queue: SendQueue, { publication }: QueuedMessage): void {
     this.usedBytes -= ENTRY_BYTES;
-    if (--publication.queueCount === 0) this.countCopy(publication, -1);
+    if (--publication.queueCount === 0) this.usedBytes += this.copies.count(publication, -1);
     if (queue.count === 0) this.queues.delete(queue);
-  }
-
-  private countCopy({ buffer: { buffer }, topicBytes }: Publication, change: 1 | -1): void {
-    const before = this.buffers.get(buffer) ?? 0;
-    const after = before + change;
-    if (after === 0) this.buffers.delete(buffer);
-    else this.buffers.set(buffer, after);
-    const bufferBytes = before === 0 || after === 0 ? buffer.byteLength : 0;
-    this.usedBytes += change * (COPY_BYTES + costOf(topicBytes.length + bufferBytes));
   }
 
   /** Returns whether a queue may take a message. Queues that lag more may lose messages to make room for it. */

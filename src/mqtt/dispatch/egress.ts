@@ -28,7 +28,7 @@ const { LIVE, QUEUED } = WANTS;
  * message.
  */
 export const REPLY_TIMEOUT_MS = 750;
-/** QoS 0 messages are dropped once a full link has made no progress for this many tenths of a second. */
+/** Publishers of QoS 0 no longer pause for a full link that has made no progress for this many tenths of a second. */
 const STUCK_TICKS = 2;
 
 /** Messages of one source in one frame, whose answer is waited for until `dueMs`, by the monotonic clock. */
@@ -67,8 +67,9 @@ interface Waiting {
  * If the link has capacity, the message is sent. If a subscriber there wants QoS 1 or 2, the node replies when it has
  * queued the message. If the link is full, the outcome depends on those subscribers:
  *
- * - If all want QoS 0, the message is sent, and the publisher's reading pauses for at most 200 ms. The message is
- *   dropped and counted if the link has made no progress for that long, or holds twice its limit.
+ * - If all want QoS 0, the message is sent, and the publisher's reading pauses for at most 200 ms. If the link has made
+ *   no progress for that long, or holds twice its limit, the message needs the node's memory for bursts
+ *   (connection/overflow-budget.ts). Without that it is dropped and counted.
  * - If one wants QoS 1 or 2, the message waits here in order, and `pendingPublishMax` eventually pauses its publisher.
  *
  * A reply is awaited for at most 750 ms after the link has taken the message. After that the message is lost only if
@@ -89,6 +90,7 @@ export class Egress {
   private readonly drops: Drops;
   private readonly wallMs: () => number;
   private readonly monotonicMs: () => number;
+  private readonly mayOverflow: (peer: number) => boolean;
   /** The last frame to each peer since the last flush. */
   private readonly frames = new Map<number, OpenFrame>();
   /** The messages that wait for a full link, by peer. A peer without any has no entry. */
@@ -103,8 +105,10 @@ export class Egress {
     drops: Drops,
     wallMs: () => number,
     monotonicMs: () => number,
+    mayOverflow: (peer: number) => boolean,
   ) {
     this.remote = remote;
+    this.mayOverflow = mayOverflow;
     this.caller = caller;
     this.counters = counters;
     this.drops = drops;
@@ -214,10 +218,11 @@ export class Egress {
    * Returns whether the link to a node can take a shared-group offer. A full link takes it only if `isLast` says that
    * no other destination can.
    */
-  admits(peer: number, isLast: boolean): boolean {
+  admits(peer: number, isLast: boolean, qos: number): boolean {
     if (!this.remote.has(peer)) return false;
     if (!this.remote.congested(peer)) return true;
-    if (!isLast || this.remote.overfull(peer)) return false;
+    if (!isLast) return false;
+    if (this.remote.overfull(peer)) return qos === 0 && this.admitsQos0(peer);
     this.hitFullLink = true;
     return true;
   }
@@ -250,8 +255,9 @@ export class Egress {
 
   /** Returns whether a QoS 0 message may be added to a full link. */
   private admitsQos0(peer: number): boolean {
-    if (this.remote.stuckTicks(peer) >= STUCK_TICKS || this.remote.overfull(peer)) return false;
-    this.hitFullLink = true;
+    const isStuck = this.remote.stuckTicks(peer) >= STUCK_TICKS;
+    if ((isStuck || this.remote.overfull(peer)) && !this.mayOverflow(peer)) return false;
+    if (!isStuck) this.hitFullLink = true;
     return true;
   }
 

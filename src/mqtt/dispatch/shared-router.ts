@@ -119,7 +119,8 @@ export class SharedRouter {
   private offerHost(publication: Publication, offer: Offer, publisher: Source, peer: number): void {
     const egress = this.egress();
     const mayExceed = offer.isLast && !publisher.isMove && !this.waiting.has(peer);
-    if (!egress.admits(peer, mayExceed)) return this.refused(publication, offer.without(peer), publisher);
+    if (!egress.admits(peer, mayExceed, publication.qos))
+      return this.refused(publication, offer.without(peer), publisher);
     const needsResponse = publication.qos > 0;
     if (needsResponse) publication.waits++;
     const names = requestsName(publication, offer.group);
@@ -193,6 +194,8 @@ export class SharedRouter {
 
   /** Handles a message that no destination has queued, because its members have left or its link is full or lost. */
   private waitOrStore(publication: Publication, { group, refused }: Offer, publisher: Source): void {
+    if (publication.qos === 0 && [...refused!].some(peer => isRemote(peer) && this.egress().isFull(peer)))
+      return this.drops.drop('link_congested', publication, publisher);
     const mayWait = publication.qos > 0 && (!group.isStored || publisher.isMove);
     const hosts = mayWait ? [...refused!].filter(isRemote) : [];
     const full = hosts.find(peer => this.egress().isFull(peer));
@@ -203,7 +206,8 @@ export class SharedRouter {
       return;
     }
     // The source of a returned message repeats it until the link is back, or the node has left the group.
-    const isCutOff = !group.isStored && hosts.some(peer => !this.egress().admits(peer, false));
+    const isCutOff =
+      !group.isStored && hosts.some(peer => !this.egress().admits(peer, false, publication.qos));
     if (isCutOff && publication.kind.isBacklog) publication.refuse(FAILURE.UNAVAILABLE);
     else this.deliverOffline(publication, group, publisher);
   }

@@ -97,12 +97,12 @@ export class MessageContent {
   }
 
   /**
-   * Copies a message into a small slab. A large one is copied with its header, so that it can be passed on without
-   * being copied again. `ownTopic` is the topic's name if a buffer of its own holds it already.
+   * Copies a message into a small slab. A large one or a burst is copied with its header, so that it can be passed on
+   * without being copied again. `ownTopic` is the topic's name if a buffer of its own holds it already.
    */
   protected copyCompactly(from: MessageContent, ownTopic: Buffer | undefined): void {
     const { propertiesStart, propertiesEnd, payloadStart, payloadEnd } = from;
-    const isPassed = from.passEnd > 0 && from.payloadBytes >= PASSED_BYTES_MIN;
+    const isPassed = from.passEnd > 0 && (from.count > 1 || from.payloadBytes >= PASSED_BYTES_MIN);
     const start = isPassed ? from.passStart : payloadStart;
     const topicBytes = ownTopic ?? from.topicBytes;
     const copiesTopic = ownTopic === undefined || topicBytes.length > UNPOOLED_BYTES_MAX;
@@ -124,6 +124,8 @@ export class MessageContent {
       this.passEnd = this.payloadEnd;
       this.passIdAt = from.passIdAt === 0 ? 0 : from.passIdAt + shift;
       this.passIsV5 = from.passIsV5;
+      this.count = from.count;
+      this.innerHeadBytes = from.innerHeadBytes;
     }
     this.copyAttributes(from);
     this.origin = from.origin;

@@ -73,6 +73,8 @@ export class Publication extends MessageContent {
   loan: Loans | null = null;
   /** The number of queue entries in the `QueueBudget` that hold this object. */
   queueCount = 0;
+  /** The number of entries in the `OverflowBudget` that hold this object. */
+  overflowCount = 0;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 

@@ -244,7 +244,7 @@ export class Forecaster {
         'the client is not connected, and messages at QoS 0 are not queued',
         'Publish and subscribe at QoS 1 or 2.',
       );
-    if (!connection.isFull) return this.tooLarge(copy) ?? this.passedOn(0);
+    if (!connection.isBehind || connection.mayOverflow) return this.tooLarge(copy) ?? this.passedOn(0);
     const [reason, remedy] = connection.throttle?.holdsOutput
       ? (['rate_quota', RAISE_RATES] as const)
       : (['slow_consumer', READ_FASTER] as const);

@@ -20,10 +20,15 @@ export interface Remote {
   mqttPeers(): number[];
   /** Returns whether the peer's link is full. `Shard.onLinkDrained` is called when it has drained. */
   congested(peer: number): boolean;
-  /** Returns whether the peer's link is so full that only replies may be added. */
+  /** Returns whether the peer's link holds twice its limit. */
   overfull(peer: number): boolean;
   /** Returns how long the peer's link has been full without progress, in tenths of a second. */
   stuckTicks(peer: number): number;
+  /** Returns how long the peer's link has been full, in tenths of a second. */
+  congestedTicks(peer: number): number;
+  /** These two return the bytes beyond the limit, of the peer's link and of the links to all nodes. */
+  excessBytes(peer: number): number;
+  totalExcessBytes(): number;
   /** Pauses the frames from this peer until `release`. */
   hold(peer: number): void;
   release(peer: number): void;

@@ -99,6 +99,7 @@ export function policyOver(node: NodeSettings, own: Settings, refusal: string | 
   const hasQueueLimits = QUEUE_LIMITS.some(key => key in own.limits);
   // A tenant's own queue limits hold for its connected sessions too.
   if (hasQueueLimits) limits.connectedQueuesBytesMax = 0;
+  if (hasQueueLimits || 'connectionBufferBytesMax' in own.limits) limits.burstBytesMax = 0;
   const { topicLevelsMax: levelsMax, topicLevelBytesMax: levelBytesMax, topicBytesMax } = limits;
   const lowersTopics =
     levelsMax < node.limits.topicLevelsMax ||

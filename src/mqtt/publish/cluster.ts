@@ -11,6 +11,8 @@ export interface ClusterOptions extends Pick<FenceOptions, 'monotonicMs' | 'atNe
   readonly memory: ReceiveMemory;
   /** Returns whether a ring to another thread of this node is full. */
   readonly isCongested: () => boolean;
+  /** Returns whether the full link to a node may take a further QoS 0 message. */
+  readonly mayOverflow: (peer: number) => boolean;
 }
 
 /** The parts of an mqtt thread that a standalone node does not have. */
@@ -22,11 +24,14 @@ export class Cluster implements ClusterOutput {
   private readonly dispatcher: Dispatcher;
 
   /** Connects the dispatcher to the other nodes, and makes the router's cache depend on its lease. */
-  constructor(dispatcher: Dispatcher, { remote, memory, isCongested, ...thread }: ClusterOptions) {
+  constructor(
+    dispatcher: Dispatcher,
+    { remote, memory, isCongested, mayOverflow, ...thread }: ClusterOptions,
+  ) {
     const { router, drops, retains, deduplicationIds, wallMs } = dispatcher;
     this.dispatcher = dispatcher;
     this.remote = remote;
-    this.egress = new Egress(remote, router, drops, wallMs, thread.monotonicMs);
+    this.egress = new Egress(remote, router, drops, wallMs, thread.monotonicMs, mayOverflow);
     this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
     this.fence = new Fence({ router, drops, retains, deduplicationIds, ...thread });
     dispatcher.cluster = this;

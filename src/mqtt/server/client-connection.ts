@@ -221,6 +221,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   resumeSending(): void {
+    this.overflow?.pump();
     this.session?.queue.resume();
   }
 
@@ -279,6 +280,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   private onClosed(willPolicy: WillPolicy): void {
+    this.overflow?.close();
     this.openSocket = null;
     this.stopped = true;
     this.decoder.close();

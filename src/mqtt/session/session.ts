@@ -339,6 +339,7 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   hasCapacity(qos: number): boolean {
+    if (this.connection.overflow !== null) return false;
     return this.queue.canSendNow(qos) && (qos === 0 || this.queue.hasCapacityForShared);
   }
 
@@ -395,6 +396,8 @@ export class Session extends Publisher implements OrderedSession {
     retain: number,
     ids: readonly number[] | null,
   ): boolean {
+    const { overflow } = this.connection;
+    if (overflow !== null) return overflow.commit(publication, qos, packetId, dup, retain, ids);
     return this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
   }
 

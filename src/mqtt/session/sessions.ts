@@ -112,6 +112,7 @@ export class Sessions extends SessionIndex<Session> {
   tick(): void {
     this.memoryQueues.moves.tick();
     this.memoryQueues.budget.tick();
+    this.io.overflows.tick(this.memoryQueues.budget.freeShare());
     this.inboxQueues.tick();
   }
 }

@@ -266,10 +266,13 @@ describe('a link that is full', () => {
     a.advance(400);
     expect(publisher.socket.paused).toBe(false);
     there.stuck = 3;
+    publisher.publish('t', 'kept as part of a burst');
+    expect([count(a, HOST_HOPS), publisher.socket.paused]).toEqual([before + 3, false]);
+    there.fullTicks = 100;
     publisher.publish('t', 'dropped there');
     expect(publisher.socket.paused).toBe(false);
     expect(count(a, LINK_DROPS)).toBe(1);
-    expect(local.messages()).toHaveLength(3);
+    expect(local.messages()).toHaveLength(4);
   });
 
   it('lets QoS 1 wait, in order, and its publisher with it', () => {

@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
-import { DROP, MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
+import { DROP, LINK_DROPS, MOVING_MESSAGES, QUEUE_BUDGET_BYTES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { WINDOW_MESSAGES } from '../../../src/mqtt/delivery/group-moves.js';
 import { TopicGroup } from '../../../src/mqtt/message/topic-group.js';
@@ -296,6 +296,19 @@ it('acknowledges no message for a group while its only link is overfull', () => 
   a.shards[0]!.onLinkDrained(B);
   carry();
   expect([acks(publisher), member.receive()]).toEqual([3, ['1', '2', '3']]);
+});
+
+it('keeps a QoS 0 burst for a group in an overfull link, and blames the link for the rest', () => {
+  const { a, b, there, publisher, announce, carry } = open(1);
+  const member = b.connect();
+  member.subscribe('$share/g/t');
+  announce();
+  there.isFull = there.isOverfull = true;
+  send(publisher, 1, 0);
+  there.excess = 40 * 2 ** 20;
+  send(a.connect(), 1, 0);
+  carry();
+  expect([member.receive(), a.counter(LINK_DROPS)]).toEqual([['1'], 1]);
 });
 
 describe('a persistent member on another node', () => {

@@ -1,4 +1,3 @@
-import { isIP } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
   Base,
@@ -14,6 +13,7 @@ import { hostOf, textOf } from '../../base/io/remote-host.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
+import { connectionOptionsOf } from './kafka-connection.js';
 import { certificateRemedy, loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
@@ -59,8 +59,7 @@ export class KafkaTarget implements Target {
   private partitions = 0;
 
   constructor(options: TargetOptions) {
-    const { name, settings, url, password = '', tls } = options;
-    const { username, saslMechanism: mechanism, serverName, timeoutMs } = settings;
+    const { name, url } = options;
     const host = hostOf(url);
     const port = Number(url.port) || 9092;
     this.options = options;
@@ -73,11 +72,9 @@ export class KafkaTarget implements Target {
       clientId: `shoalmq.${name}`,
       // The library asks the first server that accepts a connection. That one may be frozen, so the servers take turns.
       bootstrapBrokers: rotated([{ host, port }, ...others], this.cluster.connects++),
-      ...(url.protocol === 'kafkas:' && { tls, tlsServerName: serverName ?? isIP(host) === 0 }),
-      ...(username !== undefined && { sasl: { mechanism, username, password } }),
+      ...connectionOptionsOf(options),
       retries: RETRIES,
       retryDelay: RETRY_MS,
-      requestTimeout: timeoutMs,
       autocreateTopics: true,
     });
   }

@@ -4,11 +4,14 @@
  * keep-alive is so long that no ping can bring a stuck message to light.
  */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import mqtt, { type MqttClient } from 'mqtt';
+import { generate } from 'mqtt-packet';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { WebSocket } from 'ws';
 import { RunningCommand } from '../cli/command.js';
 import { Broker, freePort } from '../e2e/broker.js';
 import { until } from '../e2e/deadline.js';
@@ -35,6 +38,8 @@ const urls = {} as Record<'ShoalMQ' | 'mosquitto', Urls>;
 const cleanUps: (() => unknown)[] = [];
 let folder: string;
 let caFile: string;
+/** The listeners of both WebSocket libraries that ping every second. */
+let pingedUrls: string[];
 let topics = 0;
 
 async function behindNginx(broker: Broker, { dataDir, tcp, ws, proxied }: Backend): Promise<Urls> {
@@ -64,11 +69,19 @@ interface Backend {
 
 async function startBrokers(): Promise<void> {
   const proxied = await freePort();
+  const pinged = { default: await freePort(), ws: await freePort() };
+  pingedUrls = Object.values(pinged).map(port => `ws://127.0.0.1:${port}/mqtt`);
   const broker = new Broker({
     transports: ['tcp', 'ws', 'tls'],
     set: {
       ...listenerSettings(),
-      'listeners.ws.pingSeconds': 600,
+      'listeners.pinged.kind': 'ws',
+      'listeners.pinged.port': pinged.default,
+      'listeners.pinged.pingSeconds': 1,
+      'listeners.pinged-ws.kind': 'ws',
+      'listeners.pinged-ws.library': 'ws',
+      'listeners.pinged-ws.port': pinged.ws,
+      'listeners.pinged-ws.pingSeconds': 1,
       'listeners.proxied.kind': 'tcp',
       'listeners.proxied.port': proxied,
       'listeners.proxied.proxyProtocol': true,
@@ -154,6 +167,28 @@ async function expectToSend(direct: Urls, run: Run): Promise<void> {
   expect(await linesOf(writer, () => received, sent.length)).toEqual(sent);
 }
 
+/** A client that had reconnected would have got the retained message again. */
+async function expectToOutlastPings(url: string, pings: number): Promise<void> {
+  const writer = await counterpart(urls.ShoalMQ);
+  const topic = `scene/${++topics}`;
+  await writer.publishAsync(topic, 'first', { qos: 1, retain: true });
+  const readers = PROGRAMS.map(program => start('subscribe', { program, url, version: 4, qos: 1, topic }));
+  const linesOfAll = (count: number) =>
+    Promise.all(readers.map(reader => linesOf(reader, () => reader.stdout.match(/\w+(?=\n)/g) ?? [], count)));
+  await linesOfAll(1);
+  // This socket is younger than the readers, so their pings precede its own.
+  const witness = new WebSocket(url, 'mqtt', { ca: readFileSync(caFile) });
+  onTestFinished(() => witness.terminate());
+  await once(witness, 'open');
+  witness.send(generate({ cmd: 'connect', clientId: 'witness', keepalive: 600 }));
+  for (let ping = 0; ping < pings; ping++) await once(witness, 'ping');
+  for (const [at, text] of ['second', 'third'].entries()) {
+    await writer.publishAsync(topic, text, { qos: 1 });
+    await linesOfAll(2 + at);
+  }
+  expect(await linesOfAll(3)).toEqual(PROGRAMS.map(() => ['first', 'second', 'third']));
+}
+
 const lacksAny =
   lacksProgram('mosquitto', 'nginx', 'openssl', 'python3', 'paho_c_sub', 'paho_c_pub', 'stdbuf') ||
   lacksStreamModule();
@@ -169,6 +204,13 @@ describe.skipIf(lacksAny)('real clients', { tags: 'long' }, () => {
   afterAll(async () => {
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
   });
+
+  it('outlast a ping every second', async () => {
+    for (const url of pingedUrls) await expectToOutlastPings(url, 3);
+  });
+
+  it("outlast a ping of the manual's recipe for nginx", () =>
+    expectToOutlastPings(urls.ShoalMQ['WebSocket through nginx'], 1));
 
   describe.each(PROGRAMS.flatMap(program => ROUTES.map(route => [program, route] as const)))(
     '%s over %s',

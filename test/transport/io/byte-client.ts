@@ -199,7 +199,7 @@ async function handshakes(raw: Socket, options: ConnectOptions): Promise<ByteCli
 }
 
 async function upgrade(socket: Socket, options: ConnectOptions): Promise<void> {
-  const key = randomBytes(16).toString('base64');
+  const key = options.headers?.['sec-websocket-key'] ?? randomBytes(16).toString('base64');
   const headers = {
     host: 'localhost',
     upgrade: 'websocket',

@@ -4,6 +4,7 @@ import { lacksProc } from '../../requirements.js';
 import { until } from '../transport.contract.js';
 import { hasKeepAliveTimer } from './keep-alive-timer.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from './listener-rig.js';
+import { PAHO } from './ws/requests.js';
 
 const { open } = useListeners();
 const ON_NODE = IMPLEMENTATIONS.filter(isOnNode);
@@ -31,6 +32,25 @@ it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
     server.socket.write(Buffer.from('a'));
     await client.untilReceived(1);
     expect(Buffer.concat(frames).toString('hex')).toBe('8900820161');
+  },
+);
+
+it.each(IMPLEMENTATIONS.filter(name => !isOnNode(name)))(
+  'neither a probe nor the search for long queues pings Paho (%s)',
+  async name => {
+    const { client, server } = await (await open(name)).pair({ headers: PAHO.Python });
+    const frames: Buffer[] = [];
+    client.socket.on('data', bytes => frames.push(bytes));
+    const queuedBytes = () =>
+      server.socket.queuesIn!({ find: () => ({ sendBytes: 1e6, receiveBytes: 0 }) })!.sendBytes;
+    server.socket.probe!(3600);
+    expect(queuedBytes()).toBe(0);
+    server.socket.write(Buffer.from('d000', 'hex'));
+    await client.untilReceived(2);
+    expect([Buffer.concat(frames).toString('hex'), queuedBytes()]).toEqual(['82008202d000', 2]);
+    client.send(Buffer.from('a'));
+    await until(() => server.receivedBytes === 1, 'the byte');
+    expect(queuedBytes()).toBe(0);
   },
 );
 

@@ -59,6 +59,19 @@ export function needsSinglePackets(header: HeaderOf): boolean {
   return header('origin') !== '' && !isBrowser(header) && header('sec-websocket-extensions') === '';
 }
 
+/**
+ * Returns whether a ping would end a client's connection: Paho for Java fails at the frame, and Paho for Python answers
+ * without a mask. Neither names itself, but their keys are random UUIDs, as text and as bytes.
+ *
+ * They get an empty message instead. That does not suit all clients: Paho C leaves a packet that directly follows one unread
+ * until the next frame.
+ */
+export function failsAtPing(header: HeaderOf): boolean {
+  const key = Buffer.from(header('sec-websocket-key'), 'base64');
+  if (/^[\da-f]{8}-[\da-f]{4}-4/.test(key.toString('latin1'))) return true;
+  return needsSinglePackets(header) && /^.{12}4...[89ab]/.test(key.toString('hex'));
+}
+
 function isBrowser(header: HeaderOf): boolean {
   return header('user-agent').startsWith('Mozilla/');
 }

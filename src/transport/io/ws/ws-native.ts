@@ -27,6 +27,7 @@ import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
+  failsAtPing,
   forwardedAddress,
   type HeaderOf,
   type HttpRefusal,
@@ -80,6 +81,8 @@ class NativeWsSocket extends WsSocket {
   #pingedSecond: number | undefined = undefined;
   /** The state of the last ping that `queuesIn` has sent. */
   #ping: 'none' | 'sent' | 'answered' = 'none';
+  /** The output since the client's last message. It is counted only for a client that fails at a ping. */
+  #unansweredBytes = 0;
 
   open(ws: WebSocket<UserData>, accept: Accept): void {
     this.#ws = ws;
@@ -97,16 +100,21 @@ class NativeWsSocket extends WsSocket {
     const second = Math.floor(performance.now() / 1000);
     if (!this.acceptsInput || second - (this.#pingedSecond ?? -seconds) < seconds) return;
     this.#pingedSecond = second;
-    this.#ws!.ping();
+    this.ping();
   }
 
   /**
    * uWS does not tell the client's port, so the table gives only the longest queue to its address. That is not this
-   * client's if it has answered the previous call's ping, which it finds behind all earlier output.
+   * client's if it has answered the previous call's ping, which it finds behind all earlier output. If a client cannot be
+   * pinged, any message counts as its answer until its socket blocks.
    */
   queuesIn(sockets: SocketTable): SocketQueues | undefined {
     if (!this.acceptsInput) return undefined;
     const longest = sockets.find(this.owner.port, this.readAddress(), 0);
+    if (this.failsAtPing) {
+      if (longest === undefined || this.bufferedBytes() > 0) return longest;
+      return { ...longest, sendBytes: Math.min(longest.sendBytes, this.#unansweredBytes) };
+    }
     const ping = this.#ping;
     if (longest === undefined || ping === 'sent') return longest;
     this.#ping = 'sent';
@@ -118,6 +126,11 @@ class NativeWsSocket extends WsSocket {
     if (this.#ping !== 'sent') return;
     this.#ping = 'answered';
     this.caughtUp();
+  }
+
+  override write(bytes: Buffer): number {
+    if (this.failsAtPing) this.#unansweredBytes += bytes.length;
+    return super.write(bytes);
   }
 
   protected bufferedBytes(): number {
@@ -160,6 +173,10 @@ class NativeWsSocket extends WsSocket {
   received(message: ArrayBuffer, isBinary: boolean): void {
     const length = message.byteLength;
     if (!this.acceptsInput || (isBinary && length === 0)) return;
+    if (this.#unansweredBytes > 0 && this.bufferedBytes() === 0) {
+      this.#unansweredBytes = 0;
+      this.caughtUp();
+    }
     if (!isBinary) this.refuseText();
     else if (length <= GATHERED_MESSAGE_BYTES_MAX) this.owner.gathering.add(this, new Uint8Array(message));
     else {
@@ -459,6 +476,7 @@ class NativeListener implements Listener, WsSocketOwner {
       address,
       slices: this.#slicesFor(header),
       needsSinglePackets: needsSinglePackets(header),
+      failsAtPing: failsAtPing(header),
     });
     response.upgrade({ socket }, request.getHeader('sec-websocket-key'), result, '', context);
   }

@@ -30,6 +30,7 @@ import { TlsSlices } from '../tls/tls-slices.js';
 import type { WsListenOptions } from './ws.js';
 import { GATHERED_MESSAGE_BYTES_MAX, Gathering } from './ws-gathering.js';
 import {
+  failsAtPing,
   forwardedAddress,
   HEADER_BYTES_MAX,
   type HttpRefusal,
@@ -360,6 +361,7 @@ class NodeListener implements Listener, WsSocketOwner {
       address: address ?? origin.source?.address,
       slices,
       needsSinglePackets: onePacketPerMessage || needsSinglePackets(header),
+      failsAtPing: failsAtPing(header),
     });
     this.counters.accepted++;
     this.#sockets++;

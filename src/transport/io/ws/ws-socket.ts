@@ -2,6 +2,7 @@
  * The part of a WebSocket socket that is common to both libraries. `ws.ts` describes its behaviour and limits, and a
  * subclass implements the abstract methods for its library.
  */
+import { NO_BYTES } from '../../../base/bytes.js';
 import type { ReceiveMemory } from '../../receive-memory.js';
 import {
   type Accept,
@@ -47,6 +48,7 @@ export interface WsClient {
   /** Undefined without TLS. */
   readonly slices: TlsSlices | undefined;
   readonly needsSinglePackets: boolean;
+  readonly failsAtPing: boolean;
 }
 
 export abstract class WsSocket implements ClientSocket, Gathered {
@@ -57,6 +59,7 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   protected closingHere = false;
   /** Undefined without TLS. */
   protected readonly slices: TlsSlices | undefined;
+  protected readonly failsAtPing: boolean;
   /** Undefined if packets may share a message. */
   readonly #singlePackets: SinglePackets | undefined;
   #handler: SocketHandler | undefined = undefined;
@@ -76,9 +79,10 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   #timer: NodeJS.Timeout | undefined = undefined;
   #pingTimer: NodeJS.Timeout | undefined = undefined;
 
-  constructor(owner: WsSocketOwner, { slot, address, slices, needsSinglePackets }: WsClient) {
+  constructor(owner: WsSocketOwner, { slot, address, slices, needsSinglePackets, failsAtPing }: WsClient) {
     this.#singlePackets = needsSinglePackets ? new SinglePackets() : undefined;
     this.slices = slices;
+    this.failsAtPing = failsAtPing;
     this.owner = owner;
     this.slot = slot;
     this.#address = address;
@@ -194,7 +198,9 @@ export abstract class WsSocket implements ClientSocket, Gathered {
 
   /** The client need not answer. A ping is left out while output waits, so pings cannot pile up. */
   ping(): void {
-    if (this.acceptsInput && this.bufferedBytes() === 0) this.sendPing();
+    if (!this.acceptsInput || this.bufferedBytes() > 0) return;
+    if (this.failsAtPing) this.sendMessage(NO_BYTES);
+    else this.sendPing();
   }
 
   protected get acceptsInput(): boolean {

@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { parseRange } from '../../../../src/base/address.js';
 import { pattern, pause, until } from '../../transport.contract.js';
 import { IMPLEMENTATIONS, isOnNode, isSecure, isWeb, useListeners } from '../listener-rig.js';
-import { CLIENTS, PROXIED } from './requests.js';
+import { CLIENTS, PAHO, PROXIED } from './requests.js';
 
 const { open } = useListeners();
 const KEY = [
@@ -52,14 +52,18 @@ describe.each(IMPLEMENTATIONS.filter(isWeb))('the handshake of %s', name => {
     expect(listener.counters.handshakeFailed).toBe(2);
   });
 
-  it('is followed by pings only if the listener has an interval', async () => {
+  it('is followed by pings only if the listener has an interval, or by empty messages if a ping ends the client', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
     onTestFinished(() => void vi.useRealTimers());
-    for (const [settings, pings] of [
-      [{}, ''],
-      [{ pingMs: 30_000 }, '89008900'],
+    for (const [settings, headers, pings] of [
+      [{}, {}, ''],
+      [{ pingMs: 30_000 }, {}, '89008900'],
+      [{ pingMs: 30_000 }, PAHO.C, '89008900'],
+      [{ pingMs: 30_000 }, { ...PAHO.Python, ...CLIENTS.Chrome }, '89008900'],
+      [{ pingMs: 30_000 }, PAHO.Python, '82008200'],
+      [{ pingMs: 30_000 }, PAHO.Java, '82008200'],
     ] as const) {
-      const { client, server } = await (await open(name, settings)).pair();
+      const { client, server } = await (await open(name, settings)).pair({ headers });
       let output = '';
       client.socket.on('data', (chunk: Buffer) => (output += chunk.toString('hex')));
       for (let round = 1; round <= 2; round++) {

@@ -40,6 +40,13 @@ export const CLIENTS = {
   },
 } as const;
 
+/** These keys were captured from the libraries. */
+export const PAHO = {
+  Java: { 'sec-websocket-key': 'NDdjMzM0OWItM2E1MS00Zg==' },
+  Python: { 'sec-websocket-key': '3yo8oaBfT8ypksgXkqdS6w==', Origin: 'http://localhost:8080' },
+  C: { 'sec-websocket-key': 'IeS7ZeNWAL/rIHYPD2uebQ==', Origin: 'http://localhost:8080' },
+} as const;
+
 const KEY = 'dGhlIHNhbXBsZSBub25jZQ==';
 const OFFER = ['Sec-WebSocket-Version: 13', `Sec-WebSocket-Key: ${KEY}`, 'Sec-WebSocket-Protocol: mqtt'];
 

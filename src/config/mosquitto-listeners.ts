@@ -298,6 +298,9 @@ function writeListener(
     if (NOTES.has(name)) notes.push(`${source}: ${name} has no match: ${NOTES.get(name)}`);
 }
 
+/** mosquitto's default of `max_topic_alias`. */
+const TOPIC_ALIASES_DEFAULT = 10;
+
 const VERSION_KEYS = [
   ['3', 'features.mqtt31'],
   ['4', 'features.mqtt311'],
@@ -320,7 +323,8 @@ function writeSharedLimits(listeners: readonly Listener[], { settings, problems 
   if (qosMax < 2) settings.set('limits.qosMax', qosMax);
   if (qosMax < 2 && !qos.isUniform) qos.given.forEach(report);
   const aliases = linesOf('max_topic_alias').given.map(integerOf);
-  if (aliases.length > 0) settings.set('limits.topicAliasMax', Math.min(...aliases));
+  const ofOthers = aliases.length < listeners.length ? TOPIC_ALIASES_DEFAULT : 0;
+  if (aliases.length > 0) settings.set('limits.topicAliasMax', Math.max(ofOthers, ...aliases));
   const versions = linesOf('accept_protocol_versions');
   for (const [version, key] of VERSION_KEYS)
     if (versions.given.some(({ value }) => !value.split(/[,\s]+/).includes(version)))

@@ -1,15 +1,19 @@
+import { LIMITS } from './limits.js';
 import { translateBridges } from './mosquitto-bridges.js';
 import {
   type Directive,
   firstWord,
   flagOf,
   integerOf,
+  type Listener,
   lastOf,
   type MosquittoConf,
   secondsOf,
+  wordOf,
 } from './mosquitto-conf.js';
 import type { DynamicSecurity } from './mosquitto-dynsec.js';
 import { type AccessFiles, translateListeners } from './mosquitto-listeners.js';
+import { QUEUE_OPTIONS, translateQueues } from './mosquitto-queues.js';
 
 /**
  * Maps a parsed mosquitto.conf (mosquitto-conf.ts) to configuration keys. A default of mosquitto that differs noticeably
@@ -29,6 +33,13 @@ export interface Translation {
   dynamicSecurity?: DynamicSecurity;
 }
 
+/** The machine on which the import runs. */
+export interface Machine {
+  readonly memoryBytes: number;
+  /** The address of each network interface, by its name. */
+  readonly interfaces: ReadonlyMap<string, string>;
+}
+
 const PACKET_BYTES_MIN = 128;
 const PACKET_BYTES_MAX = 268_435_460;
 /** mosquitto's `message_size_limit` counts only the payload, so the packet gets this space for topic and properties. */
@@ -36,6 +47,18 @@ const HEADER_BYTES = 65_536;
 const FOREVER_SECONDS = 0xffff_ffff;
 /** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each answer. */
 const INFLIGHT_DEFAULT = 20;
+
+/** mosquitto has no options for these limits, and accepts more than our defaults. Its topics may have 200 separators. */
+const WIDER_LIMITS = {
+  topicLevelsMax: 201,
+  topicBytesMax: LIMITS.topicBytesMax.max,
+  topicLevelBytesMax: LIMITS.topicLevelBytesMax.max,
+  clientIdBytesMax: LIMITS.clientIdBytesMax.max,
+  subscriptionsPerSessionMax: LIMITS.subscriptionsPerSessionMax.max,
+};
+
+const OTHER_DIFFERENCES =
+  'wills, IPv6, topics under $delayed/ and a few limits differ: see "Differences" in docs/from-mosquitto.md';
 
 type Conversion = readonly [key: string, value: (line: Directive) => number | boolean];
 
@@ -45,13 +68,14 @@ const KEYS: ReadonlyMap<string, Conversion> = new Map<string, Conversion>([
   ['max_inflight_messages', ['limits.inflightOutboundMax', line => limit(line, 65_535)]],
   ['max_keepalive', ['limits.keepAliveSecondsMax', line => limit(line, 65_535)]],
   ['max_packet_size', ['limits.packetBytesMax', line => limit(line, PACKET_BYTES_MAX, PACKET_BYTES_MIN)]],
-  ['max_queued_bytes', ['limits.queueBytesMax', line => limit(line, 64 * 1024 ** 3, 1024)]],
-  ['max_queued_messages', ['limits.queueMessagesMax', line => limit(line, 10_000_000)]],
   [
     'message_size_limit',
     ['limits.packetBytesMax', line => limit(line, PACKET_BYTES_MAX - HEADER_BYTES) + HEADER_BYTES],
   ],
-  ['persistent_client_expiration', ['limits.sessionExpirySecondsMax', secondsOf]],
+  [
+    'persistent_client_expiration',
+    ['limits.sessionExpirySecondsMax', line => secondsOf(line) || FOREVER_SECONDS],
+  ],
   ['retain_available', ['features.retain', flagOf]],
   ['sys_interval', ['sys.intervalSeconds', line => Math.min(3600, integerOf(line))]],
 ]);
@@ -85,13 +109,15 @@ const NOTES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Translates a mosquitto.conf. */
-export function translate(conf: MosquittoConf, files: AccessFiles): Translation {
+export function translate(conf: MosquittoConf, files: AccessFiles, machine: Machine): Translation {
   const result: Translation = { settings: new Map(), problems: [], notes: [] };
   const { settings, problems, notes } = result;
   const obstacles = [...conf.doubts, ...conf.general.flatMap(obstaclesOf)];
   problems.push(...obstacles);
-  translateListeners(conf.listeners, obstacles.length > 0, files, result);
+  const listeners = conf.listeners.map(listener => withAddress(listener, machine, notes));
+  translateListeners(listeners, obstacles.length > 0, files, result);
   settings.set('limits.sessionExpirySecondsMax', FOREVER_SECONDS);
+  for (const [key, value] of Object.entries(WIDER_LIMITS)) settings.set(`limits.${key}`, value);
   for (const [name, [key, convert]] of KEYS) {
     const line = lastOf(conf.general, name);
     if (line === undefined) continue;
@@ -113,14 +139,24 @@ export function translate(conf: MosquittoConf, files: AccessFiles): Translation 
   translateBridges(conf.bridges, obstacles.length > 0, result);
   if (!settings.has('limits.packetBytesMax'))
     notes.push('packets may have 1 MiB, where mosquitto takes larger ones: see limits.packetBytesMax');
+  translateQueues(conf.general, machine.memoryBytes, result);
+  notes.push(OTHER_DIFFERENCES);
   return result;
+}
+
+/** A WebSocket listener of mosquitto may name a network interface instead of a host. */
+function withAddress(listener: Listener, { interfaces }: Machine, notes: string[]): Listener {
+  const address = interfaces.get(listener.address ?? '');
+  if (address === undefined || wordOf(listener.options, 'protocol') !== 'websockets') return listener;
+  notes.push(`${listener.source}: the interface ${listener.address} becomes its present address ${address}`);
+  return { ...listener, address };
 }
 
 /** Returns the reason why a global line keeps all listeners closed, if it does. */
 function obstaclesOf({ name, source }: Directive): string[] {
   if (name === 'clientid_prefixes')
     return [`${source}: clientid_prefixes has no match: auth.plugin can check client ids`];
-  const isKnown = KEYS.has(name) || NEEDLESS.has(name) || NOTES.has(name);
+  const isKnown = KEYS.has(name) || QUEUE_OPTIONS.includes(name) || NEEDLESS.has(name) || NOTES.has(name);
   return isKnown ? [] : [`${source}: ${name.slice(0, 40)} is not a known option, and may restrict access`];
 }
 

@@ -8,6 +8,8 @@ import { eventually } from '../e2e/deadline.js';
 import { COMMAND, RunningCommand } from './command.js';
 import { runInProcess } from './in-process.js';
 
+const LOOPBACK = process.platform === 'darwin' ? 'lo0' : 'lo';
+
 let directory: string;
 let running: RunningCommand[];
 beforeEach(() => {
@@ -91,6 +93,28 @@ it('imports the configuration, sessions and retained messages of a mosquitto', a
     'jobs/2: two',
     'jobs/3: new',
   ]);
+
+  const topic = `long/${'a/'.repeat(199)}`.padEnd(65_535, 'b');
+  const session = { clientId: 'c'.repeat(65_535), ...back };
+  const device = await mqtt.connectAsync({ host: '127.0.0.1', port, protocolVersion: 5, ...session });
+  await device.subscribeAsync(topic, { qos: 1 });
+  await device.endAsync();
+  const sender = await mqtt.connectAsync({ host: '127.0.0.1', port });
+  await sender.publishAsync(topic, 'x', { qos: 1, retain: true });
+  await sender.endAsync();
+  expect(await received(port, 2, session, 'long/#')).toEqual(Array(2).fill(`${topic}: x`));
+});
+
+it.each([
+  [`18883 ${LOOPBACK}\nprotocol websockets`, 0, 'becomes its present address 127.0.0.1'],
+  // A label of this length is invalid, so no name server is asked.
+  [`1883 ${'x'.repeat(64)}`, 1, 'has no address here: set listeners.tcp.host'],
+  ['1883 203.0.113.77', 0, 'starts only on a machine with the address 203.0.113.77'],
+  ['0 gone/mqtt.sock', 0, 'gone exists: create it'],
+])('checks the address of the listener %j', async (listener, code, text) => {
+  writeFileSync(join(directory, 'a.conf'), `allow_anonymous true\nlistener ${listener}\n`);
+  const outcome = await runInProcess(['import', 'a.conf'], directory);
+  expect(outcome).toMatchObject({ code, stdout: expect.stringContaining(text) });
 });
 
 it('exits with 1 if the result cannot start or lacks data, and still imports what it finds', async () => {

@@ -1,8 +1,11 @@
 import { describe, expect, it } from 'vitest';
+import { queuePolicyOf } from '../../src/base/queue-policy.js';
 import { loadConfig } from '../../src/config/config.js';
 import { authOf, listenersOf } from '../../src/config/listeners.js';
 import { translate } from '../../src/config/mosquitto.js';
 import { isSessionOf, parseMosquittoConf } from '../../src/config/mosquitto-conf.js';
+
+const MACHINE = { memoryBytes: 2 ** 32, interfaces: new Map([['lo', '127.0.0.1']]) };
 
 /** Parses lines that are separated by `;` or newlines. `included` holds the files of every `include_dir`. */
 function parse(text: string, included?: Record<string, string>) {
@@ -16,7 +19,7 @@ function read(text: string, included?: Record<string, string>, dynamic?: object)
     withoutRevocationList: () => [],
     read: () => dynamic && JSON.stringify(dynamic),
   };
-  const { settings, problems, notes, dynamicSecurity } = translate(parse(text, included), files);
+  const { settings, problems, notes, dynamicSecurity } = translate(parse(text, included), files, MACHINE);
   const open = [...settings]
     .filter(([key, value]) => /^listeners\..*\.enabled$/.test(key) && value)
     .map(([key]) => key.split('.')[1])
@@ -33,6 +36,45 @@ const CERTIFICATE = `${TLS}; cafile ca.pem; require_certificate true; crlfile cr
 describe('a mosquitto.conf', () => {
   it("keeps mosquitto's window of messages in flight", () => {
     expect(read('').settings).toMatchObject({ 'limits.inflightOutboundMax': 20 });
+  });
+
+  const limitsOf = (text: string) => loadConfig({ set: [], env: {}, values: read(text).settings }).limits;
+
+  it.each([
+    'max_queued_messages 0',
+    'max_queued_messages 1000',
+    'max_queued_messages 5000',
+    'max_queued_bytes 0',
+    'max_queued_messages 0; max_queued_bytes 0',
+    'max_queued_messages 0; max_queued_bytes 100000000',
+  ])('has no shorter queues with "%s" than without', text => {
+    const boundsOf = (node: ReturnType<typeof limitsOf>) =>
+      (['clean', 'connected', 'away'] as const).flatMap(kind => {
+        const { limits, budgetBytes, growthSeconds } = queuePolicyOf(node, kind);
+        return [
+          limits.queueMessagesMax,
+          limits.queueBytesMax,
+          budgetBytes,
+          growthSeconds,
+          node.burstBytesMax,
+        ];
+      });
+    const without = boundsOf(limitsOf(''));
+    expect(boundsOf(limitsOf(text)).filter((bound, at) => bound < without[at]!)).toEqual([]);
+  });
+
+  it.each([
+    ['max_queued_messages 100', { queueMessagesMax: 100, queueBytesMax: 2 ** 36, backlogAwaySecondsMax: 0 }],
+    ['max_queued_bytes 50000', { queueMessagesMax: 1000, queueBytesMax: 50_000, backlogAwaySecondsMax: 0 }],
+    ['persistent_client_expiration 0d', { sessionExpirySecondsMax: 0xffff_ffff }],
+    ['allow_anonymous true; listener 1; max_topic_alias 0; listener 2', { topicAliasMax: 10 }],
+  ])('keeps and accepts what mosquitto does with "%s"', (text, limits) => {
+    expect(limitsOf(text)).toMatchObject(limits);
+  });
+
+  it('may name an interface for WebSocket', () => {
+    const { open } = read('allow_anonymous true; listener 18883 lo; protocol websockets');
+    expect(open).toEqual(['ws 127.0.0.1:18883']);
   });
 
   it('becomes listeners, users, rights and limits', () => {
@@ -55,7 +97,12 @@ describe('a mosquitto.conf', () => {
       'auth.widerSubscriptions': 'filter',
       'limits.inflightOutboundMax': 40,
       'limits.packetBytesMax': 100_000,
-      'limits.queueMessagesMax': 10_000_000,
+      'limits.backlogAwaySecondsMax': 0xffff_ffff,
+      'limits.clientIdBytesMax': 65_535,
+      'limits.subscriptionsPerSessionMax': 1_000_000,
+      'limits.topicBytesMax': 65_535,
+      'limits.topicLevelBytesMax': 65_535,
+      'limits.topicLevelsMax': 201,
       'limits.sessionExpirySecondsMax': 90,
       'listeners.tcp.enabled': true,
       'listeners.tcp.host': '0.0.0.0',
@@ -77,7 +124,10 @@ describe('a mosquitto.conf', () => {
       'log.level': 'info',
       'sys.intervalSeconds': 60,
     });
-    expect([problems, notes]).toEqual([[], []]);
+    expect([problems, notes]).toEqual([
+      [],
+      ['clean sessions', 'unlimited queues', 'wills'].map(text => expect.stringContaining(text)),
+    ]);
     expect(parse(text).database).toBe('/var/lib/mosquitto/mosquitto.db');
   });
 
@@ -163,7 +213,7 @@ describe('a mosquitto.conf', () => {
       withoutRevocationList: (...names: string[]) => [names.join()],
     };
     const text = `listener 1; ${CERTIFICATE}; tls_version tlsv1.1; use_identity_as_username true`;
-    expect(translate(parse(text), files).problems).toEqual([
+    expect(translate(parse(text), files, MACHINE).problems).toEqual([
       expect.stringContaining('versions before TLS 1.2 are refused'),
       expect.stringContaining('crl.pem has no revocation list of the authority "ca.pem,crl.pem"'),
     ]);

@@ -9,6 +9,7 @@ import { UNREAD_REMEDY, writtenLines, writtenText } from '../../base/written-tex
 import { type Config, loadConfig, nest } from '../../config/config.js';
 import { factsOf } from '../../config/keys.js';
 import { authOf, listenersOf } from '../../config/listeners.js';
+import { usableMemoryBytesOf } from '../../config/memory.js';
 import { type Translation, translate } from '../../config/mosquitto.js';
 import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mosquitto-conf.js';
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
@@ -20,6 +21,7 @@ import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js'
 import { print } from '../node-requests.js';
 import { complain } from '../report.js';
 import { reportProgress } from './backup.js';
+import { checkAddress, interfaceAddresses } from './import-addresses.js';
 
 /** Runs `shoalmq import` for a mosquitto.conf or a mosquitto.db. */
 
@@ -81,7 +83,11 @@ async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Fi
     throw new ShoalError('SHOAL_CONFIG_INVALID', `${output} exists already`, {
       remedy: 'Name another file with --output, or overwrite this one with --force.',
     });
-  const result = translate(conf, { faults: fileErrors, read: readIfPossible, withoutRevocationList });
+  const result = translate(
+    conf,
+    { faults: fileErrors, read: readIfPossible, withoutRevocationList },
+    { memoryBytes: usableMemoryBytesOf('auto'), interfaces: interfaceAddresses() },
+  );
   const { problems } = result;
   const settings = new Map([['node.dataDir', dataDir], ...result.settings]);
   // A service manager starts the broker in another directory.
@@ -183,6 +189,7 @@ async function checkStart(
 ): Promise<void> {
   const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(settings) });
   if (listenersOf(config).length === 0) problems.push('no listener is open, so no client can connect');
+  for (const listener of listenersOf(config)) await checkAddress(listener, { problems, notes });
   assertSecure(config);
   const auths = [config.auth, ...listenersOf(config).map(listener => authOf(config, listener))];
   const filesOf = (key: 'passwordFile' | 'aclFile') => new Set(auths.flatMap(auth => auth[key] ?? []));

@@ -72,7 +72,7 @@ export interface DecoderLimits {
 /** The initial buffer size for a packet that arrives in parts, unless the packet is smaller. */
 const PARTIAL_BYTES_FIRST = 16 * 1024; // @tiny 16 256
 /** A fixed header has at most one type byte and four length bytes (MQTT 5, 2.1.4). */
-const HEADER_BYTES_MAX = 5;
+export const HEADER_BYTES_MAX = 5;
 /** All decoders of a thread share the buffers for partial packets. */
 const SPARE = new SpareBuffers();
 /** They also share one view, which a decoder keeps only while its sink is stopped. */

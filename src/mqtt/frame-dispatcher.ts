@@ -1,5 +1,4 @@
 import { ByteReader } from '../base/bytes.js';
-import { TAKEOVERS } from '../base/metrics.js';
 import { OP, STATUS } from '../contract/contract.js';
 import { isNewer } from '../contract/fence.js';
 import { MODULE } from '../contract/hosts.js';
@@ -124,8 +123,7 @@ export class FrameDispatcher {
     closing.hurry(id);
     if (connection === undefined) return;
     if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
-    this.router.counters.values[TAKEOVERS]! += 1;
-    connection.takenOver();
+    connection.yieldClientId();
   }
 
   /**

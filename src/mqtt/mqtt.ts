@@ -141,4 +141,6 @@ export interface ShardOptions extends ServerOptions {
   readonly reads?: ReadScope;
   /** Without it, a resumed queue follows its CONNACK at once. */
   readonly setTimer?: SetTimer | undefined;
+  /** Calls `run` when the event loop has read the sockets that have input now. Without it, the next tick does. */
+  readonly afterPoll?: (run: () => void) => void;
 }

@@ -1,5 +1,5 @@
 import { type MemoryGauge, PRESSURE } from '../base/memory-pressure.js';
-import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES, TAKEOVERS } from '../base/metrics.js';
+import { type CounterBlock, PENDING_BYTES, SOCKET_WRITES } from '../base/metrics.js';
 import type { Features, Limits } from '../config/limits.js';
 import type { ClientPresence } from '../contract/client-presence.js';
 import type { Observer } from '../plugin/plugin.js';
@@ -73,8 +73,16 @@ export class Shard {
   private socketGuard: SocketGuard | null = null;
 
   constructor(options: ShardOptions) {
-    const { env, limits, features, counters, links, remote, keys, schedule, reads, setTimer } = options;
-    const turns = new Turns({ clock: env.clock, schedule, reads, setTimer, onBegin: ms => this.onBegin(ms) });
+    const { env, limits, features, counters, links, remote, keys, schedule, reads, setTimer, afterPoll } =
+      options;
+    const turns = new Turns({
+      clock: env.clock,
+      schedule,
+      reads,
+      setTimer,
+      afterPoll,
+      onBegin: ms => this.onBegin(ms),
+    });
     const wallMs = () => turns.wallMs();
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);
@@ -153,9 +161,7 @@ export class Shard {
   private openStandaloneIds(presence: ClientPresence, keys: HashKeys): StandaloneIds {
     const { caller, links } = this;
     const takeOver = (id: number) => {
-      const connection = this.server.connections.get(id);
-      if (connection !== undefined) this.counters.values[TAKEOVERS]! += 1;
-      connection?.takenOver();
+      this.server.connections.get(id)?.yieldClientId();
       this.sessions.closing.hurry(id);
     };
     return new StandaloneIds({
@@ -216,6 +222,7 @@ export class Shard {
     this.io.workLimits.serve();
     this.standaloneIds?.turn();
     turns.input.handleResumed();
+    this.server.dismissals.turn();
     this.sessions.inboxQueues.flushFinished();
     this.caller.endUnreached();
     this.io.outbox.flush();

@@ -36,6 +36,7 @@ export class FakeSocket implements ClientSocket {
   private untaken: { readonly bytes: Buffer; readonly copy: Buffer }[] = [];
   private readonly later: (call: () => void) => void;
   private arrived: Buffer[] = [];
+  private isFinished = false;
   private readonly parsers = new Map<Version, ReturnType<typeof parser>>();
 
   constructor(later: (call: () => void) => void) {
@@ -120,6 +121,13 @@ export class FakeSocket implements ClientSocket {
         this.handler!.onData(memory.bytes, start, start + read.length);
       }
     }
+    if (this.isFinished && !this.paused) this.cut();
+  }
+
+  /** The client closes its end, which the broker sees when it has read the bytes before it. */
+  finish(): void {
+    this.isFinished = true;
+    this.hand();
   }
 
   /** The other side reads again: all that was pending leaves. */

@@ -284,6 +284,10 @@ export class InlineNode {
       ).takeConnect,
       schedule: () => this.mesh.schedule(peer),
       setTimer: this.options.setTimer,
+      afterPoll: run => {
+        this.later.push(() => this.shards[shard] === made && !this.dead.has(peer) && run());
+        this.mesh.schedule(peer);
+      },
     });
     mesh.onDrained = () => made.onDrained();
     return made;

@@ -153,7 +153,7 @@ export class ConnectionTable<C extends Connection = Connection> {
     for (const connection of this.byId.values()) {
       if (countMax !== undefined && connection.identity === null) continue;
       if (left-- <= 0) break;
-      connection.disconnect(reasonCode, reason, willPolicy);
+      connection.dismiss(reasonCode, reason, willPolicy);
     }
   }
 

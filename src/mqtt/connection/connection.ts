@@ -29,6 +29,10 @@ export const PAUSE = {
   /** The thread has reached its limit of requests to stores, and the client waits for its turn. */
   TURN: 512,
 } as const;
+/** The next packet cannot be handled before the authorizer has answered. */
+const AUTHORIZING = PAUSE.DECIDING | PAUSE.REDECIDING;
+/** The pauses that only slow a client down. A dismissed connection skips them (server/dismissals.ts). */
+const PACING = ~(AUTHORIZING | PAUSE.CONNECTING);
 /** SUBSCRIBE and UNSUBSCRIBE packets that may wait for their routes before reading stops. */
 const CONTROLS_MAX = 64; // @tiny 1 2
 /** Deliveries stop at connectionBufferBytesMax; answers to the client's own packets may add as much again. */
@@ -136,6 +140,14 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     by?: number,
     otherServer?: string,
   ): void;
+  /** Like `disconnect`, but first handles the input that has arrived. A DISCONNECT in it ends the connection instead. */
+  abstract dismiss(...ending: Parameters<Connection['disconnect']>): void;
+  /** Disconnects the client at once, because another connection has its client id [MQTT-3.1.4-3]. */
+  abstract takenOver(): void;
+  /** Reads the socket although the connection is paused. Call it about once a second during a long pause. */
+  abstract readWhilePaused(nowMs: number): void;
+  /** True if no pause of `PACING` may begin. */
+  protected abstract get skipsPacing(): boolean;
   /** Flushes the output and closes. With `afterDetach`, the socket stays open until the session has left the shard. */
   abstract close(willPolicy?: WillPolicy, afterDetach?: boolean): void;
 
@@ -144,6 +156,11 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** The bytes of input that have been handled. While reading is paused, more may have been received. */
   get decodedBytes(): number {
     return this.receivedBytes - this.decoder.bufferedBytes - (this.readAhead?.bytes ?? 0);
+  }
+
+  /** True if input has been read, and waits for the end of a pause. */
+  get hasKeptInput(): boolean {
+    return this.decoder.holds || this.readAhead !== null || this.awaitsAuthorizer;
   }
 
   get missingBytes(): number {
@@ -202,8 +219,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     if (io.pressure.congested) io.pressure.pause(this);
     if (this.waitingBytes >= BUFFERS_MAX * this.policy.limits.connectionBufferBytesMax) {
       this.starved = true;
-      this.pause(PAUSE.OUTPUT);
-      this.readAhead?.stopReading();
+      if (this.pause(PAUSE.OUTPUT)) this.readAhead?.stopReading();
     }
     turns.endTurn();
   }
@@ -218,14 +234,16 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   // -- pausing and resuming input ----------------------------------------------------------------------------
 
-  protected pause(reason: number): void {
-    if (this.openSocket === null) return;
+  /** Returns false if the connection is closed, or skips such pauses. */
+  protected pause(reason: number): boolean {
+    if (this.openSocket === null || ((reason & PACING) !== 0 && this.skipsPacing)) return false;
     if (this.pauseReasons === 0) {
       this.io.counters.values[READ_PAUSES]! += reason === PAUSE.CONNECTING ? 0 : 1;
       this.stopped = true;
       if (this.readAhead === null) this.openSocket.pause();
     }
     this.pauseReasons |= reason;
+    return true;
   }
 
   /** Ends one reason for a pause. It may be called from anywhere, because it handles no packet. */
@@ -247,6 +265,10 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
       this.decoder.resume(this);
     } else this.readAhead.advance();
     this.afterInput();
+  }
+
+  skipPacing(): void {
+    this.resume(PACING);
   }
 
   /** Pauses reading because the client has too many messages pending. */
@@ -285,17 +307,13 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     this.resume(PAUSE.RATE);
   }
 
-  /** Pauses reading because a ring or link is full. Returns false if it is already paused for that, or closed. */
+  /** Pauses reading because a ring or link is full. Returns whether that pause has begun now. */
   pauseForBackpressure(): boolean {
-    if (this.openSocket === null || (this.pauseReasons & PAUSE.RING) !== 0) return false;
-    this.pause(PAUSE.RING);
-    return true;
+    return (this.pauseReasons & PAUSE.RING) === 0 && this.pause(PAUSE.RING);
   }
 
   pauseForMemory(): boolean {
-    if (this.openSocket === null || (this.pauseReasons & PAUSE.MEMORY) !== 0) return false;
-    this.pause(PAUSE.MEMORY);
-    return true;
+    return (this.pauseReasons & PAUSE.MEMORY) === 0 && this.pause(PAUSE.MEMORY);
   }
 
   resumeAfterMemory(): void {
@@ -310,6 +328,10 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** True if the client waits only for a rate or for its turn. Such a wait always ends, and must cost it nothing. */
   get isOnlyThrottled(): boolean {
     return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.TURN)) === 0;
+  }
+
+  get awaitsAuthorizer(): boolean {
+    return (this.pauseReasons & AUTHORIZING) !== 0;
   }
 
   /** True if reading is paused because the client does not read its output. */
@@ -360,13 +382,6 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
 
   // -- closing -----------------------------------------------------------------------------------------------
 
-  /** Disconnects the client because another connection has claimed its client id [MQTT-3.1.4-3]. */
-  takenOver(): void {
-    const reason = 'another connection has this client identifier';
-    this.io.clientLog.rejected(this, { reasonCode: REASON.sessionTakenOver }, reason);
-    this.disconnect(REASON.sessionTakenOver, reason, 'keep-will', ENDED_BY.TAKEOVER);
-  }
-
   /**
    * Disconnects the client so that it reconnects, because other nodes declared this node dead and have published its
    * will.
@@ -378,13 +393,12 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   /** Disconnects the client at an operator's request, and refers it to `otherServer` if that is given. */
   kick(reason = 'the connection is ended by the operator', otherServer?: string): void {
     const reasonCode = otherServer === undefined ? REASON.administrativeAction : REASON.useAnotherServer;
-    this.disconnect(reasonCode, reason, 'keep-will', ENDED_BY.SERVER, otherServer);
-    this.turns.endTurn();
+    this.dismiss(reasonCode, reason, 'keep-will', ENDED_BY.SERVER, otherServer);
   }
 
   /** Refers the client to another server, through no fault of its own. */
   redirect(reasonCode: number, reason: string, otherServer: string): void {
-    this.disconnect(reasonCode, reason, 'defer-will', ENDED_BY.SERVER, otherServer);
+    this.dismiss(reasonCode, reason, 'defer-will', ENDED_BY.SERVER, otherServer);
   }
 
   /**

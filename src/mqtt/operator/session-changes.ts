@@ -67,6 +67,7 @@ export function changeConnected(shard: Shard, request: SessionChange): Promise<C
     if (change.kind === 'end') {
       session.expirySeconds = 0;
       connection.kick('the session is ended by the operator');
+      shard.sessions.closing.begin(connection.id);
       shard.sessions.closing.hurry(connection.id);
       return shard.sessions.closing.whenGone(connection.id, () => resolve(changed(change, [])));
     }

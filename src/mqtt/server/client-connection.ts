@@ -1,4 +1,4 @@
-import { DISCONNECTS, ENDED_BY, VIOLATION, VIOLATIONS } from '../../base/metrics.js';
+import { DISCONNECTS, ENDED_BY, TAKEOVERS, VIOLATION, VIOLATIONS } from '../../base/metrics.js';
 import {
   AUTH,
   CONNECT,
@@ -33,7 +33,7 @@ import { Unsubscribing } from '../subscriptions/unsubscribe.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
 import { Connect } from './connect.js';
 import { onDisconnect } from './disconnect.js';
-import { ReadAhead } from './read-ahead.js';
+import { countMessages, ReadAhead } from './read-ahead.js';
 import { reauthenticate } from './reauthentication.js';
 import type { Server } from './server.js';
 import { endSession } from './session-end.js';
@@ -117,10 +117,14 @@ export class ClientConnection extends Connection implements WorkWaiter {
     if (!storeRequests.isReachedWithout(session.pendingCount)) return false;
     if (!needsStore(session, buffer, start, bodyStart, end)) return this.stopped;
     session.published?.forgetLast();
-    this.pause(PAUSE.TURN);
+    if (!this.pause(PAUSE.TURN)) return false;
     // A fleet that has just connected subscribes, which must not delay the messages of its tenant.
     storeRequests.wait(buffer[start]! >> 4 === PUBLISH ? session.tenant.name : session.tenant, this);
     return true;
+  }
+
+  protected get skipsPacing(): boolean {
+    return this.server.dismissals.skipsPacing(this);
   }
 
   onTurn(): void {
@@ -200,24 +204,33 @@ export class ClientConnection extends Connection implements WorkWaiter {
    * for less than a quarter of its keep-alive, unless it owes acknowledgements. Its pings are then answered in time.
    */
   needsReadAhead(session: Session, silentMs: number): boolean {
-    if (this.readAhead !== null) return true;
+    if (this.readAhead !== null || (this.stopped && this.socket.holdsClose)) return true;
     if (!this.isPaused || silentMs <= LONG_PAUSE_MS) return false;
     if (this.pauseReasons !== PAUSE.TURN || session.queue.inflightCount > 0) return true;
     const keepAliveMs = this.silenceMsMax / 1.5 || Number.POSITIVE_INFINITY;
     return silentMs > Math.min(TURN_PAUSE_MS_MAX, keepAliveMs / 4 - 1000);
   }
 
-  /** Reads ahead for a client whose socket has been paused for a while. Call it about once a second. */
-  checkPause(session: Session, nowMs: number): void {
+  readWhilePaused(nowMs: number): void {
+    const { session } = this;
+    if (session === null) return void this.watchForClose();
+    const isClosed = this.socket.holdsClose || this.readAhead?.isClosed;
     // The pacer's turns never stop, and reading ahead would take the memory that it protects.
-    if ((this.pauseReasons & PAUSE.MEMORY) === 0) {
-      this.readAhead ??= new ReadAhead(session, this.decoder);
-      // A closed socket reports no drain.
-      if (this.readAhead.isClosed) this.resume(PAUSE.OUTPUT);
+    if ((this.pauseReasons & PAUSE.MEMORY) === 0 || isClosed) {
+      this.keepInput(session);
+      if (isClosed) {
+        // A closed socket reports no drain.
+        this.io.outbox.discard(this);
+        this.resume(PAUSE.OUTPUT);
+      }
       this.readAhead?.check(nowMs);
       this.afterInput();
     }
     this.lastReceivedMs = nowMs;
+  }
+
+  private keepInput(session: Session): void {
+    this.readAhead ??= new ReadAhead(session, this.decoder, this.server.dismissals);
   }
 
   resumeSending(): void {
@@ -234,6 +247,26 @@ export class ClientConnection extends Connection implements WorkWaiter {
       return this.connect.refuse(reasonCode, reason, clause);
     this.io.clientLog.rejected(this, { reasonCode, clause }, reason);
     this.disconnect(reasonCode, reason, willPolicy);
+  }
+
+  dismiss(...ending: Parameters<Connection['disconnect']>): void {
+    if (this.session === null && this.connect === null) this.disconnect(...ending);
+    else this.server.dismissals.begin(this, () => this.disconnect(...ending));
+  }
+
+  /** Dismisses the client for a newer connection, which waits until this one has released the client id. */
+  yieldClientId(): void {
+    this.sessions.closing.begin(this.id);
+    this.server.dismissals.begin(this, () => {
+      this.io.counters.values[TAKEOVERS]! += 1;
+      this.takenOver();
+    });
+  }
+
+  takenOver(): void {
+    const reason = 'another connection has this client identifier';
+    this.io.clientLog.rejected(this, { reasonCode: REASON.sessionTakenOver }, reason);
+    this.disconnect(REASON.sessionTakenOver, reason, 'keep-will', ENDED_BY.TAKEOVER);
   }
 
   disconnect(
@@ -269,9 +302,8 @@ export class ClientConnection extends Connection implements WorkWaiter {
   onClose(cause: CloseCause | undefined): void {
     this.io.outbox.discard(this);
     if (this.openSocket === null) return;
-    // A failed write reports the close of a socket that is not being read.
-    if (this.isOnlyThrottled && this.decoder.holds)
-      this.readAhead ??= new ReadAhead(this.session!, this.decoder);
+    // A transport may report the close of a socket that is not being read.
+    if (this.session !== null && this.decoder.holds) this.keepInput(this.session);
     if (this.readAhead !== null) return this.readAhead.onClose(cause);
     this.server.disconnects.closed(this, cause);
     this.io.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
@@ -283,9 +315,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.overflow?.close();
     this.openSocket = null;
     this.stopped = true;
-    this.decoder.close();
-    const discardsWill = this.readAhead?.discardsWill === true;
-    this.readAhead?.discard();
+    const discardsWill = this.discardInput();
     this.hooks.monitor?.closed(this);
     const { session, connect } = this;
     if (session !== null) this.io.clientLog.lifecycle(this, 'a client is disconnected');
@@ -299,6 +329,21 @@ export class ClientConnection extends Connection implements WorkWaiter {
       endSession(session, discardsWill ? 'drop-will' : willPolicy);
       this.hooks.observer?.disconnected?.(session.identity, this.ending);
     } else connect?.abandon();
+  }
+
+  /** Drops and counts the messages that have not been handled. Returns true if a DISCONNECT among them discards the will. */
+  private discardInput(): boolean {
+    const { session, decoder } = this;
+    // The input behind a packet that has ended the connection has no meaning.
+    if (decoder.holds && this.turns.input.source !== this) {
+      if (session !== null) this.keepInput(session);
+      else if (this.client.tenant !== undefined)
+        this.io.drops.count('publisher_waiting', countMessages(Buffer.concat(decoder.takeInput())));
+    }
+    decoder.close();
+    const { readAhead } = this;
+    readAhead?.discard();
+    return readAhead?.discardsWill === true;
   }
 
   /** Closes a connection that has not opened a session within `limits.connectTimeoutMs`. */

@@ -20,13 +20,14 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import { DISCONNECT, PINGREQ, PUBACK, PUBCOMP, PUBLISH, PUBREC, REASON } from '../../codec/codec.js';
-import type { Decoder } from '../../codec/decoder.js';
+import { type Decoder, HEADER_BYTES_MAX } from '../../codec/decoder.js';
 import { PublishView } from '../../codec/publish-view.js';
 import type { CloseCause } from '../../transport/transport.js';
 import type { Connection } from '../connection/connection.js';
 import { dropReceived } from '../session/publish-in.js';
 import type { Session } from '../session/session.js';
 import { leaveGroups } from './disconnect.js';
+import type { Dismissals } from './dismissals.js';
 
 /** The bound is this share of `limits.pendingPublishBytesMax`, and never below `BYTES_MIN`. */
 const PENDING_SHARE = 1 / 4;
@@ -43,6 +44,7 @@ export class ReadAhead {
   private readonly connection: Connection;
   private readonly session: Session;
   private readonly decoder: Decoder;
+  private readonly dismissals: Dismissals;
   /** The kept packets are [head, scanned), and the beginning of the next packet is [scanned, end). */
   private buffer: Buffer = NO_BYTES;
   private head = 0;
@@ -61,10 +63,11 @@ export class ReadAhead {
   /** The last time at which no ping or acknowledgement seemed to wait behind unread input. */
   private caughtUpMs: number;
 
-  constructor(session: Session, decoder: Decoder) {
+  constructor(session: Session, decoder: Decoder, dismissals: Dismissals) {
     this.connection = session.connection;
     this.session = session;
     this.decoder = decoder;
+    this.dismissals = dismissals;
     this.advancedMs = this.caughtUpMs = this.connection.lastReceivedMs;
     for (const bytes of decoder.takeInput()) this.append(bytes, 0, bytes.length);
   }
@@ -214,7 +217,13 @@ export class ReadAhead {
       if (this.head === this.scanned || this.buffer[this.head]! >> 4 === DISCONNECT) this.endConnection();
     } else if (session.dispatcher.gates.holds(session)) {
       if (waitedMs >= GATE_WAIT_MS) session.skipGates();
-    } else if (waitedMs >= this.pingTimeoutMs && this.isEndUrgent) this.endConnection();
+    } else if (waitedMs >= this.pingTimeoutMs && this.isEndUrgent) {
+      if (connection.awaitsAuthorizer) this.endConnection();
+      else
+        this.dismissals.begin(connection, () =>
+          session.turns.input.handle(connection, () => this.endConnection()),
+        );
+    }
   }
 
   /** True if a will or a time-out is due, or if the client does not read and so may never be resumed. */
@@ -245,12 +254,16 @@ export class ReadAhead {
   /** Drops and counts the kept messages. Returns the offset of a kept DISCONNECT, or -1. */
   discard(): number {
     this.connection.readAhead = null;
-    for (let at = this.head; at < this.scanned; ) {
-      const type = this.buffer[at]! >> 4;
-      if (type === DISCONNECT) return at;
-      const end = packetEndOf(this.buffer, at);
-      if (type === PUBLISH && this.read(at, end)) this.drop();
-      at = end;
+    // A scan that is under way has moved the bytes behind `scanned`.
+    for (const [type, start, end] of packetsIn(
+      this.buffer,
+      this.head,
+      this.isBusy ? this.scanned : this.end,
+    )) {
+      if (type === PUBLISH && this.read(start, end)) this.drop();
+      if (type !== DISCONNECT) continue;
+      this.disconnectCode ??= reasonCodeOf(this.buffer, start, end);
+      return start;
     }
     return -1;
   }
@@ -325,6 +338,23 @@ export class ReadAhead {
 
 const UNHEARD =
   'the unacknowledged messages of this waiting client exceed limits.pendingPublishBytesMax; send fewer at a time';
+
+/** Returns the number of complete PUBLISH packets in input that no decoder has checked. */
+export function countMessages(input: Buffer): number {
+  let count = 0;
+  for (const [type] of packetsIn(input, 0, input.length)) if (type === PUBLISH) count++;
+  return count;
+}
+
+/** Yields the type, start and end of each packet, up to the first that is incomplete or has an invalid length. */
+function* packetsIn(buffer: Buffer, start: number, end: number): Iterable<[number, number, number]> {
+  for (let at = start; bodyStartOf(buffer, at) <= Math.min(end, at + HEADER_BYTES_MAX); ) {
+    const packetEnd = packetEndOf(buffer, at);
+    if (packetEnd > end) return;
+    yield [buffer[at]! >> 4, at, packetEnd];
+    at = packetEnd;
+  }
+}
 
 /** Returns the reason code of a DISCONNECT. */
 function reasonCodeOf(buffer: Buffer, start: number, end: number): number {

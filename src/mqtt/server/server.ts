@@ -14,6 +14,7 @@ import type { Sessions } from '../session/sessions.js';
 import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
+import { Dismissals } from './dismissals.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
@@ -42,6 +43,7 @@ export class Server implements Sweeper<ClientConnection> {
   readonly records: LoginRecords;
   readonly connections: ConnectionTable<ClientConnection>;
   readonly disconnects: DisconnectLog;
+  readonly dismissals: Dismissals;
   private readonly io: Io;
   private readonly turns: Turns;
   private readonly random: Env['random'];
@@ -60,6 +62,7 @@ export class Server implements Sweeper<ClientConnection> {
     this.turns = sessions.turns;
     this.connections = new ConnectionTable(this.io.counters, this);
     this.disconnects = new DisconnectLog(options.limits);
+    this.dismissals = new Dismissals(this.io);
   }
 
   /** Returns the function that accepts the connections of a listener. */
@@ -90,7 +93,7 @@ export class Server implements Sweeper<ClientConnection> {
     this.listeners.delete(access);
     this.turns.beginTurn();
     for (const connection of this.connections.of(access))
-      connection.disconnect(REASON.serverShuttingDown, 'the listener is closed', willPolicy);
+      connection.dismiss(REASON.serverShuttingDown, 'the listener is closed', willPolicy);
     this.turns.endTurn();
   }
 
@@ -176,7 +179,7 @@ export class Server implements Sweeper<ClientConnection> {
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.needsReadAhead(session, silentMs))
-      this.turns.input.handle(connection, () => connection.checkPause(session, nowMs));
+      this.turns.input.handle(connection, () => connection.readWhilePaused(nowMs));
     else if (this.keepAlive.hasExpired(connection, nowMs, limits.idleProbeSeconds))
       connection.onKeepAliveTimeout();
   }

@@ -137,7 +137,8 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
     connection.pauseForChangedTopic();
   }
   whenDecided(turns, response, isAllowed => {
-    if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
+    if (session.ended) return dropReceived(session, view, topic, 'publisher_waiting');
+    if (closesUndecided(session, view, topic, isAllowed)) return;
     if (isAllowed) route(session, view, topic, false);
     else deny(session, view, topic);
     connection.resumeAfterChangedTopic();
@@ -214,7 +215,8 @@ function awaitDecision(
     connection.pauseForAuthorizer();
   }
   whenDecided(turns, response, isAllowed => {
-    if (session.ended || closesUndecided(session, view, topic, isAllowed)) return;
+    if (session.ended) return dropReceived(session, view, topic, 'publisher_waiting');
+    if (closesUndecided(session, view, topic, isAllowed)) return;
     receivePublish(session, view, false, !isAllowed);
     connection.resumeAfterAuthorizer();
   });

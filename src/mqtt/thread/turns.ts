@@ -19,6 +19,7 @@ interface TurnOptions {
   readonly schedule: () => void;
   readonly reads: ReadScope | undefined;
   readonly setTimer?: SetTimer | undefined;
+  readonly afterPoll?: ((run: () => void) => void) | undefined;
   /** Is given the monotonic time before each input, and returns it. */
   readonly onBegin: (nowMs: number) => number;
 }
@@ -32,6 +33,7 @@ export class Turns {
   readonly resumeHolds: ResumeHolds | null;
   private readonly clock: Env['clock'];
   private readonly onBegin: TurnOptions['onBegin'];
+  private readonly requestPoll: (run: () => void) => void;
   private nowMs = 0;
   /** True if the wall clock was read in this turn. */
   private hasReadClock = false;
@@ -39,11 +41,12 @@ export class Turns {
   private gatherers: Gatherer[] = [];
   private readonly dueAtTick: (() => void)[] = [];
 
-  constructor({ clock, schedule, reads, setTimer, onBegin }: TurnOptions) {
+  constructor({ clock, schedule, reads, setTimer, afterPoll, onBegin }: TurnOptions) {
     this.clock = clock;
     this.schedule = schedule;
     this.reads = reads;
     this.onBegin = onBegin;
+    this.requestPoll = afterPoll ?? (run => this.atNextTick(run));
     this.nowMs = clock.wallMs();
     this.resumeHolds =
       setTimer === undefined
@@ -111,6 +114,17 @@ export class Turns {
   /** Notes that the turn's output is written. */
   onFlushed(): void {
     this.hasReadClock = false;
+  }
+
+  /** Calls `run` with the monotonic time, in a turn of its own, when the input that the sockets have now is handled. */
+  afterPoll(run: (nowMs: number) => void): void {
+    this.requestPoll(() =>
+      this.runAsTurn(() => {
+        this.deliverGathered();
+        this.input.handleResumed();
+        run(this.monotonicMs());
+      }),
+    );
   }
 
   atNextTick(run: () => void): void {

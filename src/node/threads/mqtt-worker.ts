@@ -239,6 +239,8 @@ class MqttWorker implements ThreadContext {
       schedule: () => this.loop.schedule(),
       reads: this.readScope(),
       setTimer: (ms, run) => setTimeout(run, ms).unref(),
+      // The first immediate may run before the loop polls again.
+      afterPoll: run => setImmediate(setImmediate, run),
     });
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.mesh.onDrained = () => this.shard.onDrained();

@@ -92,6 +92,6 @@ export class Disconnector {
           ]
         : [UNSERVED.UNREACHED, REASON.useAnotherServer, 'this node does not reach the store of this session'];
     shard.counters.values[UNSERVED_CLIENTS + label]! += 1;
-    connection.disconnect(reasonCode, reason, willPolicy);
+    connection.dismiss(reasonCode, reason, willPolicy);
   }
 }

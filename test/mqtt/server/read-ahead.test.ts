@@ -155,8 +155,9 @@ describe.each(STALLING)('a client that waits for %s', (name, pause) => {
       const readings = arrived.filter(payload => payload !== 'will').map(Number);
       expect(arrived.length - readings.length).toBe(Number(ending === 'closes' || ending === 'falls silent'));
       expect(readings).toEqual([...new Set(readings)].sort((a, b) => a - b));
-      expect(readings.length + broker.drops(DROP.PUBLISHER_WAITING)).toBe(sizes.length);
-      const keepsAll = name === 'a full queue' || ending === 'stays' || ending === 'disconnects';
+      const undecided = Number(hasEnded && name === 'an authorizer');
+      expect(readings.length + broker.drops(DROP.PUBLISHER_WAITING)).toBe(sizes.length + undecided);
+      const keepsAll = name !== 'an authorizer' || !hasEnded;
       if (keepsAll && bytes.length < KEPT_BYTES_MAX / 2) expect(readings.length).toBe(sizes.length);
       expect(connection.readAhead).toBeNull();
       broker.close();
@@ -319,7 +320,7 @@ describe('a client that waits for a rate for longer than its keep-alive', () => 
     device.disconnect();
     broker.advance(4000);
     broker.connect({ clientId: device.clientId });
-    expect([watcher.payloads(), broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([[], 1]);
+    expect([watcher.payloads(), broker.drops(DROP.PUBLISHER_WAITING)]).toEqual([['a'], 0]);
   });
 
   it('gives up its kept messages after it has left, if the node is short of memory', () => {

@@ -282,6 +282,7 @@ export class WholeNode {
       takeConnect: () => true,
       schedule: thread.schedule,
       setTimer: (ms, run) => thread.after(ms, run),
+      afterPoll: run => thread.post(run),
     });
     thread.endTurn = () => {
       shard.flushTurn();

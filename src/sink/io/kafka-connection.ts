@@ -6,7 +6,8 @@ import {
   saslPlain,
   saslScramSha,
 } from '@platformatic/kafka';
-import { type TargetOptions, tlsOptionsOf } from './target.js';
+import { tlsOptionsOf } from '../../base/io/remote-host.js';
+import type { TargetOptions } from './target.js';
 
 /** Within one `timeoutMs`, a batch may try a dead server, ask another for the leaders, and then connect to those. */
 const CONNECTS_PER_BATCH = 3;

@@ -202,6 +202,10 @@ export const VIOLATIONS = counter(
   reasons(VIOLATION),
 );
 export const WILLS = counter('wills_published_total', 'Will messages published.');
+export const STOP_ABANDONED = counter(
+  'stop_abandoned_sessions_total',
+  'Sessions that the previous stop of this node could neither end nor leave to others. Their wills may be lost or early.',
+);
 
 // -- Packets and messages ----------------------------------------------------------------------------------
 export const PACKETS_RECEIVED = counter('packets_received_total', 'MQTT packets received.', packet);

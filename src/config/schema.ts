@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import { loginLinks, rightsLinks } from './auth-links.js';
 import { bridges } from './bridges.js';
@@ -350,6 +351,18 @@ export const configSchema = z.strictObject({
     .strictObject({
       name: text.max(255).default('auto').describe('name of this node; auto is the host name'),
       dataDir: path.default('./data').describe('directory of the databases; made if missing'),
+      reconnectGraceMs: whole(
+        DEFAULT_GRACE.reconnectGraceMs,
+        DEFAULT_GRACE.reconnectGraceMs,
+        3_600_000,
+        'time for which the wills of a lost node wait for its clients; it begins again whenever one of them returns',
+      ),
+      reconnectGraceMsMax: whole(
+        DEFAULT_GRACE.reconnectGraceMsMax,
+        0,
+        3_600_000,
+        'time after the loss of a node from which returning clients no longer extend node.reconnectGraceMs; with 0 they never do',
+      ),
       zone: z
         .string()
         .max(128)

@@ -28,7 +28,7 @@ export class Message {
   origin: Uint8Array | null = null;
 }
 
-const FLAG_RETAIN = 4;
+export const FLAG_RETAIN = 4;
 const FLAG_EXPIRY = 8;
 const FLAG_ORIGIN = 16;
 

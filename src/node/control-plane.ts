@@ -60,6 +60,8 @@ export interface ControlPlaneOptions {
  */
 export class ControlPlane implements Closable {
   readonly mesh: Mesh;
+  readonly loop: TurnLoop;
+  readonly dict: SessionDict;
   readonly groups: StoreGroups;
   readonly data: StoredData;
   readonly remote: RemoteHosts;
@@ -71,8 +73,6 @@ export class ControlPlane implements Closable {
   private readonly stores: readonly Config[];
   private readonly env: Env;
   private readonly scope = new Scope();
-  private readonly loop: TurnLoop;
-  private readonly dict: SessionDict;
   private readonly options: ControlPlaneOptions;
 
   constructor(options: ControlPlaneOptions) {
@@ -145,7 +145,9 @@ export class ControlPlane implements Closable {
     const { makeCluster } = await import('./cluster/cluster.js');
     const publishers = Array.from({ length: options.mqttThreads }, (_, at) => at + 1);
     const clock = { wallMs: () => time.tell().nowMs, monotonicMs: () => env.clock.monotonicMs() };
-    const clientIds = scope.own(new ClientIds(this.dict, { ...env, clock }, publishers, this.loop.schedule));
+    const clientIds = scope.own(
+      new ClientIds(this.dict, { ...env, clock }, publishers, this.loop.schedule, config.node),
+    );
     return makeCluster(config, env, {
       id: nodes.self.id,
       time,

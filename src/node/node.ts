@@ -12,6 +12,7 @@
  * | reload.ts | the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
+ * | stop/ | the orderly stop, its record in the data directory, and the part of it that the next start finishes |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
  * | metrics/ | Prometheus, `/healthz` and `/readyz`, the vitals of each thread |
@@ -64,6 +65,7 @@ import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
+import type { NodeStop } from '../contract/stop.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
@@ -85,6 +87,9 @@ import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/
 import { PersistentClock } from './process/persistent-clock.js';
 import { RefusalWatch } from './refusal-watch.js';
 import { Reloads } from './reload.js';
+import { finishPreviousStop } from './stop/previous-stop.js';
+import { stopServing } from './stop/stop.js';
+import { StopFile } from './stop/stop-file.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
@@ -97,14 +102,7 @@ import {
   type StandaloneMemory,
   standaloneMemory,
 } from './threads/standalone-memory.js';
-import {
-  errorOf,
-  type OpenPool,
-  type Role,
-  sendClientsAway,
-  type TaskPool,
-  Thread,
-} from './threads/threads.js';
+import { errorOf, type OpenPool, type Role, type TaskPool, Thread } from './threads/threads.js';
 import { Watchdog } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */
@@ -195,6 +193,7 @@ class Node {
   /** One watch for each store group. */
   private readonly quorumWatches: readonly QuorumWatch[];
   private stopping: Promise<void> | undefined;
+  private stopFile: StopFile | undefined;
   private cause: unknown;
   private hasFailed = false;
   private onFailed: (error: ShoalError) => void = () => undefined;
@@ -312,7 +311,8 @@ class Node {
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
     const stored = this.watchStores();
-    await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread)));
+    const previous = await this.stopFile?.read();
+    await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread, previous?.stop)));
     // The balancers of a lone node run only if it has stores to balance.
     if (cluster === undefined && this.extra.length > 0)
       control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });
@@ -331,8 +331,15 @@ class Node {
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.features.open());
     await scope.own(this.listeners).bind(config);
+    if (previous !== undefined) await this.unlessDead(finishPreviousStop(previous, control, env));
+    await this.stopFile?.remove(true);
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
+    return this.running(metrics, admin);
+  }
+
+  private running(metrics: HttpListener | undefined, admin: AdminListener | undefined): RunningNode {
+    const { config } = this;
     return {
       listeners: this.listeners.all.map(({ name, kind, host, port }) => ({
         name,
@@ -343,7 +350,7 @@ class Node {
       })),
       metricsPort: metrics?.port ?? 0,
       admin,
-      clusterAddress: cluster?.address,
+      clusterAddress: this.control.cluster?.address,
       failed: new Promise(resolve => (this.onFailed = resolve)),
       isHealthy: () => this.status().healthy,
       reload: () => this.reloads.reload(),
@@ -371,6 +378,7 @@ class Node {
     const { DataDir } = await import('../kv/io/data-dir.js');
     scope.own(await DataDir.open(dataDir, log));
     if (!isKept) return undefined;
+    this.stopFile = new StopFile(dataDir, log);
     prepareStoreFolders(
       dataDir,
       this.extra.map(({ number }) => number),
@@ -423,11 +431,14 @@ class Node {
     return this.threads.filter(({ role }) => roles.includes(role));
   }
 
-  private async launch(thread: Thread): Promise<void> {
+  private async launch(thread: Thread, previousStop?: NodeStop): Promise<void> {
     const { admission, control } = this;
     const { origin } = this.time;
     const { list } = control.remote;
-    await control.threads.start(thread, this.inputs.of(thread, { admission, origin, hosts: list }));
+    await control.threads.start(
+      thread,
+      this.inputs.of(thread, { admission, origin, hosts: list, previousStop }),
+    );
     const onEnd = (error: unknown) => this.onEnd(thread, error);
     thread.ended.then(end => onEnd(end.kind === 'failed' ? errorOf(end, thread.name) : 'it ended'), onEnd);
   }
@@ -559,15 +570,16 @@ class Node {
 
   private async stop(): Promise<void> {
     this.control.features.notify('stop');
-    const endMs = performance.now() + this.config.shutdown.timeoutMs;
-    /** Each step gets a fraction of the remaining time, because the nodes that it waits for may be stopping too. */
-    const timeLeft = (part: number) => Math.max(0, endMs - performance.now()) * part;
-    // Leaderships move first, so that reconnecting clients find leaders elsewhere and local clients notice nothing.
-    await this.control.cluster?.handOver(timeLeft(1 / 4));
-    // Without a quorum, pending requests may never finish, so they get less time.
-    const hasQuorum = this.noQuorumReason === undefined;
-    await sendClientsAway(this.threadsOf('mqtt'), timeLeft(hasQuorum ? 1 / 2 : 1 / 4));
-    await this.control.cluster?.leave(timeLeft(2 / 3));
+    const { timeoutMs, publishWills } = this.config.shutdown;
+    await stopServing({
+      stop: { atMs: Math.floor(this.time.tell().nowMs), defersWills: publishWills !== true },
+      timeoutMs,
+      control: this.control,
+      shards: this.threadsOf('mqtt'),
+      file: this.stopFile,
+      log: this.log,
+      hasQuorum: () => this.noQuorumReason === undefined,
+    });
     await this.abort();
   }
 

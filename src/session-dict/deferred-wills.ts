@@ -1,3 +1,4 @@
+import { FLAG_RETAIN } from '../contract/message.js';
 import type { WillQuota } from './will-quota.js';
 
 export interface DeferredWill {
@@ -5,6 +6,11 @@ export interface DeferredWill {
   /** The time at which the will's client connected. */
   readonly sinceMs: number;
   readonly dueMs: number;
+}
+
+/** Returns for how long a stop defers a will. A retained will does not wait, so that no device stays "online". */
+export function waitAtStopMs(message: string, unretainedMs: number): number {
+  return (message.charCodeAt(0) & FLAG_RETAIN) === 0 ? unretainedMs : 0;
 }
 
 /** The due wills are searched for at this interval. */
@@ -21,6 +27,7 @@ export class DeferredWills {
   /** The wills that may belong on another host. */
   private readonly unplaced = new Set<string>();
   private searchAtMs = 0;
+  private unsearched: Iterator<[string, DeferredWill]> | undefined;
 
   constructor(quota: WillQuota) {
     this.quota = quota;
@@ -28,6 +35,10 @@ export class DeferredWills {
 
   get size(): number {
     return this.wills.size;
+  }
+
+  get all(): ReadonlyMap<string, DeferredWill> {
+    return this.wills;
   }
 
   get hasUnplaced(): boolean {
@@ -72,13 +83,19 @@ export class DeferredWills {
   /** Passes up to `count` due wills to `publish`. If more are due, the next call goes on at once. */
   takeDue(nowMs: number, count: number, publish: (key: string, message: string) => void): void {
     if (nowMs < this.searchAtMs) return;
-    let left = count;
-    for (const [key, will] of this.wills) {
+    this.unsearched ??= this.wills.entries();
+    for (let left = count; left > 0; ) {
+      const { done, value } = this.unsearched.next();
+      if (done === true) {
+        this.unsearched = undefined;
+        this.searchAtMs = nowMs + SEARCH_MS;
+        return;
+      }
+      const [key, will] = value;
       if (will.dueMs > nowMs) continue;
-      if (left-- === 0) return;
+      left--;
       this.drop(key, will);
       publish(key, will.message);
     }
-    this.searchAtMs = nowMs + SEARCH_MS;
   }
 }

@@ -20,6 +20,8 @@ export interface DictHost {
   readonly answersChecks?: boolean;
   /** True if the host keeps deferred wills, which release 0.5.0 does not. */
   readonly defersWills?: boolean;
+  /** True if the host understands STOPPING, which release 0.7.0 does not. */
+  readonly finishesStops?: boolean;
 }
 
 /**
@@ -162,9 +164,10 @@ export class HostLinks {
     return count;
   }
 
-  /** Returns whether a message of some kind is queued or in flight. */
-  hasPending(isWanted: (message: DictMessage) => boolean): boolean {
-    return [...this.busy].some(({ queued, inFlight }) => queued.some(isWanted) || inFlight?.some(isWanted));
+  /** Yields the messages that are queued or in flight, each with its host. */
+  *unconfirmed(): Generator<readonly [host: number, message: DictMessage]> {
+    for (const { host, queued, inFlight } of this.busy)
+      for (const messages of [inFlight ?? [], queued]) for (const message of messages) yield [host, message];
   }
 
   /** Opens and closes links to match the other hosts of the view. */

@@ -21,6 +21,7 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | WILLS_PUBLISHED | backup → owner | epoch | The owner was declared dead, and that epoch's wills are published. |
  * | CHECK | any → all | key, check id, cluster time of a CONNECT | That connection's will is due (will-checks.ts). |
  * | SUPERSEDED, NOT_SUPERSEDED | the answers | check id | The host has a newer connection of the client, or has none. |
+ * | STOPPING | owner → all | ms for which unretained wills wait | The backups take over the wills that remain when the owner is gone. |
  *
  * A key is the tenant, a zero byte and the client id. A claim is a number that the owner increments for each
  * connection.
@@ -37,6 +38,7 @@ export const MESSAGE = {
   CHECK: 8,
   SUPERSEDED: 9,
   NOT_SUPERSEDED: 10,
+  STOPPING: 11,
 } as const;
 
 export const RESPONSE = {
@@ -133,7 +135,7 @@ function readMessages(reader: VarintReader): DictMessage[] {
   for (let at = 0; at < count && !reader.broken; at++) {
     const kind = reader.byte();
     const claim = reader.number();
-    if (kind > MESSAGE.NOT_SUPERSEDED) reader.broken = true;
+    if (kind > MESSAGE.STOPPING) reader.broken = true;
     if (isWithoutKey(kind)) messages.push({ kind, key: '', claim, value: 0 });
     else {
       const key = readKey(reader);

@@ -47,6 +47,15 @@ export class OwnWills {
     return this.wills.size;
   }
 
+  get all(): ReadonlyMap<string, Readonly<Pick<Will, 'message' | 'backup'>>> {
+    return this.wills;
+  }
+
+  /** False if a will may be missing for lack of memory. */
+  get isComplete(): boolean {
+    return !this.quota.hasRefused;
+  }
+
   /** Sets the will of the client id's new owner. An empty message means that it has no will. */
   set(key: string, message: string): void {
     this.remove(key);

@@ -33,6 +33,10 @@ export class PendingWills {
     return this.inFlight.size;
   }
 
+  get all(): Iterable<PendingWill> {
+    return this.inFlight.values();
+  }
+
   /** The number of wills that can still be added. */
   get capacity(): number {
     return IN_FLIGHT_MAX - this.inFlight.size;

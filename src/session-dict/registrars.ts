@@ -1,4 +1,5 @@
 import type { Clock, Log } from '../base/env.js';
+import { DEFAULT_GRACE, type GraceSettings } from '../base/reconnect-grace.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { isNewer } from '../contract/fence.js';
 import { type DeferredWill, DeferredWills } from './deferred-wills.js';
@@ -20,6 +21,7 @@ export interface DictCluster {
   readonly publishers: readonly number[];
   /** The memory limit for the wills of local clients. Copies from other hosts get the same amount again. */
   readonly willBytesMax: number;
+  readonly grace?: GraceSettings;
   /** Requests a call of `SessionDict.turn` as soon as the current work is done. */
   schedule(): void;
 }
@@ -39,7 +41,7 @@ export interface OwnerEvents {
 export class Registrars {
   private readonly cluster: DictCluster;
   private readonly events: OwnerEvents;
-  private readonly links: HostLinks;
+  readonly links: HostLinks;
   private readonly local = new Registrar((host, message) => this.reply(host, message));
   readonly willBackup: WillBackup;
   readonly deferredWills: DeferredWills;
@@ -50,6 +52,10 @@ export class Registrars {
   private willBackups: readonly number[] = [];
   /** The other hosts that keep deferred wills. */
   private deferringHosts: readonly number[] = [];
+  /** The other hosts that understand STOPPING. */
+  private finishingHosts: readonly number[] = [];
+  /** This host's STOPPING, with which each new link begins. */
+  private stopMessage: DictMessage | undefined;
   private isStopping = false;
   /** Messages that may not have reached a registrar before it left the view. */
   private orphans: readonly DictMessage[] = [];
@@ -63,7 +69,13 @@ export class Registrars {
     this.selfLink = new OutboundLink(self, 0);
     this.selfInbound = new InboundLink(self, 0);
     const quota = new WillQuota(willBytesMax, clock, log);
-    this.willBackup = new WillBackup(quota);
+    this.willBackup = new WillBackup(
+      quota,
+      clock,
+      cluster.grace ?? DEFAULT_GRACE,
+      (key, will, value, claim) =>
+        this.keepWill({ kind: MESSAGE.WILL, key, will, value, claim }, !this.isStopping),
+    );
     this.deferredWills = new DeferredWills(quota);
     const sendAndDrain: SendBatch = (host, batch, done) =>
       sendBatch(host, batch, response => {
@@ -78,7 +90,10 @@ export class Registrars {
         this.local.onInboundClosed(inbound);
         this.willBackup.onInboundClosed(inbound, this.links.linkTo(inbound.host) === undefined);
       },
-      onLinkOpened: link => this.reportPublishedWills(link),
+      onLinkOpened: link => {
+        this.reportPublishedWills(link);
+        this.reportStop(link);
+      },
       onLinkClosed: (link, unconfirmed, unsent) => {
         const { host } = link;
         if (this.links.linkTo(host) === undefined) this.orphans = this.orphans.concat(unconfirmed, unsent);
@@ -116,6 +131,7 @@ export class Registrars {
     this.ids = ids;
     this.willBackups = others.filter(({ takesWills }) => takesWills).map(({ id }) => id);
     this.deferringHosts = others.filter(({ defersWills }) => defersWills).map(({ id }) => id);
+    this.finishingHosts = others.filter(({ finishesStops }) => finishesStops).map(({ id }) => id);
     this.deferredWills.recheckAll();
     this.links.hosts(others);
     this.forwardOrphans();
@@ -208,7 +224,8 @@ export class Registrars {
   placeWills(count: number): void {
     const { deferringHosts, deferredWills, cluster } = this;
     if (!deferredWills.hasUnplaced) return;
-    const hosts = this.isStopping ? deferringHosts : [cluster.self, ...deferringHosts];
+    const others = deferringHosts.filter(host => !this.willBackup.isStopping(host));
+    const hosts = this.isStopping ? others : [cluster.self, ...others];
     deferredWills.place(count, (key, { message, sinceMs, dueMs }: DeferredWill) => {
       const link = this.links.linkTo(rendezvousPick(key, hosts) ?? cluster.self);
       if (link === undefined) return false;
@@ -219,12 +236,32 @@ export class Registrars {
     if (deferredWills.hasUnplaced) this.wake();
   }
 
-  /** Makes the other hosts keep all deferred wills from now on. Returns true when they have confirmed them. */
+  /** Makes the other hosts keep all deferred wills from now on. Returns true when they have confirmed every will. */
   handOver(): boolean {
     if (!this.isStopping) this.deferredWills.recheckAll();
     this.isStopping = true;
     this.wake();
-    return !this.deferredWills.hasUnplaced && !this.links.hasPending(isDeferred);
+    for (const [, { kind }] of this.links.unconfirmed()) if (kind === MESSAGE.WILL) return false;
+    return !this.deferredWills.hasUnplaced;
+  }
+
+  /** Tells the other hosts that this one stops, and for how long its unretained wills wait. */
+  announceStop(waitMs: number): void {
+    this.stopMessage = { kind: MESSAGE.STOPPING, key: '', claim: waitMs, value: 0 };
+    for (const host of this.finishingHosts) this.reportStop(this.links.linkTo(host)!);
+  }
+
+  private reportStop(link: OutboundLink): void {
+    if (this.stopMessage !== undefined && this.finishingHosts.includes(link.host))
+      this.enqueue(link, this.stopMessage);
+  }
+
+  /** Returns the links whose hosts were sent this host's STOPPING, and with `mustConfirm` only if they have confirmed it. */
+  finishingLinks(mustConfirm: boolean): ReadonlySet<OutboundLink | null> {
+    const hosts = new Set(this.finishingHosts);
+    for (const [host, { kind }] of mustConfirm ? this.links.unconfirmed() : [])
+      if (kind === MESSAGE.STOPPING) hosts.delete(host);
+    return new Set(Array.from(hosts, host => this.links.linkTo(host)!));
   }
 
   /** Notifies a host that was wrongly declared dead that the wills of its clients were published. */
@@ -236,6 +273,7 @@ export class Registrars {
 
   private onControlMessage(host: number, message: DictMessage): void {
     if (message.kind === MESSAGE.CLOSED) this.local.onClosed(message.claim);
+    else if (message.kind === MESSAGE.STOPPING) this.willBackup.onStopping(host, message.claim);
     else this.events.onControlMessage(host, message);
   }
 
@@ -278,6 +316,6 @@ export class Registrars {
   }
 }
 
-function isDeferred({ kind, claim }: DictMessage): boolean {
+export function isDeferred({ kind, claim }: DictMessage): boolean {
   return kind === MESSAGE.WILL && claim > 0;
 }

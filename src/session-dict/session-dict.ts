@@ -16,6 +16,7 @@
  * | own-wills.ts, will-backup.ts | wills without a stored session: this node's own, and copies from other nodes |
  * | deferred-wills.ts | such wills of clients that a stop has disconnected, until they had time to return |
  * | will-checks.ts | asks all hosts whether a newer connection has superseded a will |
+ * | host-stop.ts | leaves this node's wills to the others when it stops |
  * | pending-wills.ts, will-quota.ts | wills of dead nodes that are being published; the memory limit for wills |
  *
  * Within a node, the mqtt threads send these frames (contract/session-dict.ts):
@@ -36,7 +37,7 @@
  * contract/fence.ts describes what stops the late effects of a connection for which a claim has not waited.
  *
  * A will without a stored session is copied to another host, its *backup*, within a tick or two. When the client's node
- * dies, the backup waits `TIMINGS.reconnectGraceMs`, claims the client id as if it were the oldest possible connection,
+ * dies, the backup waits (base/reconnect-grace.ts), claims the client id as if it were the oldest possible connection,
  * and has the will published. A client that has reconnected therefore keeps its id, and a client that reconnects
  * meanwhile waits. The backup does this only while at least half of the hosts answer. A host that was wrongly declared
  * dead receives WILLS_PUBLISHED and disconnects those clients. This needs neither a quorum nor a disk.
@@ -61,6 +62,8 @@ import { TIMINGS } from '../base/timings.js';
 import { OP, STATUS, type Status } from '../contract/contract.js';
 import { isNewer } from '../contract/fence.js';
 import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js';
+import type { LeftWill } from '../contract/stop.js';
+import { HostStop, type UnplacedWills } from './host-stop.js';
 import type { DictHost, OutboundLink } from './links.js';
 import { type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
@@ -128,6 +131,9 @@ const ENTRIES_PER_TURN = 1_000; // @tiny 1 2
 const LONG_AGO_MS = 1e12;
 
 export class SessionDict {
+  /** The wills that remained with this host when it left the cluster during its stop. */
+  unplacedWills: UnplacedWills = { due: [], waitingCount: 0 };
+  private stop: HostStop | undefined;
   private entries = new Map<string, Owner>();
   /** Unanswered claims by claim number, and therefore oldest first. */
   private waiting = new Map<number, PendingClaim>();
@@ -220,7 +226,7 @@ export class SessionDict {
       else {
         const owner = this.entries.get(key);
         if (owner?.peer === peer && owner.connection === connection)
-          this.release(key, owner, reader.remaining > 0);
+          this.release(key, owner, reader.remaining > 0 ? STOP_GRACE_MS : undefined);
       }
     }
     this.registrars?.drainLocal();
@@ -292,14 +298,14 @@ export class SessionDict {
     this.response(owner, waiting.callId, STATUS.OK);
   }
 
-  /** Removes the entry of a connection that has ended. */
-  private release(key: string, owner: Owner, defersWill = false): void {
-    const will = defersWill ? this.wills?.get(key) : undefined;
+  /** Removes the entry of a connection that has ended. With `willWaitMs`, its will is deferred for that time. */
+  private release(key: string, owner: Owner, willWaitMs?: number): void {
+    const will = willWaitMs === undefined ? undefined : this.wills?.get(key);
     if (will !== undefined) {
       const { deferredWills, nowMs } = this.registrars!;
       deferredWills.keep(
         key,
-        { message: will.message, sinceMs: will.sinceMs, dueMs: nowMs + STOP_GRACE_MS },
+        { message: will.message, sinceMs: will.sinceMs, dueMs: nowMs + willWaitMs! },
         false,
       );
     }
@@ -383,13 +389,38 @@ export class SessionDict {
     this.registrars?.gone(host, isDead);
   }
 
-  /** Hands the deferred wills to other hosts, because this one stops. Call it until it returns true. */
+  /** Announces that this host stops. Returns whether its threads may leave the wills of clean sessions unpublished. */
+  announceStop(defersWills: boolean): boolean {
+    const { registrars, wills } = this;
+    if (registrars === undefined || wills === undefined) return false;
+    this.stop = new HostStop(registrars, wills, defersWills);
+    return wills.isComplete;
+  }
+
+  /** Publishes the wills that this node's previous stop has left, unless their clients connect within `waitMs`. */
+  adopt(wills: readonly LeftWill[], waitMs: number): void {
+    const { registrars } = this;
+    if (registrars === undefined) return;
+    const times = { sinceMs: registrars.nowMs - LONG_AGO_MS, dueMs: registrars.nowMs + waitMs };
+    for (const { key, message } of wills) registrars.deferredWills.keep(key, { message, ...times }, true);
+    registrars.wake();
+  }
+
+  /** The number of wills that are deferred or being published. */
+  get unpublishedCount(): number {
+    return (this.registrars?.deferredWills.size ?? 0) + (this.pendingWills?.size ?? 0);
+  }
+
+  /** Hands the wills to other hosts, because this one leaves. Call it until it returns true. */
   handOver(): boolean {
-    return this.registrars?.handOver() ?? true;
+    const areOwnPlaced = this.stop?.handOver() ?? true;
+    return (this.registrars?.handOver() ?? true) && areOwnPlaced;
   }
 
   /** Leaves the cluster for good. From now on, claims are decided on this node alone. */
   part(): void {
+    if (this.stop !== undefined) this.unplacedWills = this.stop.unplaced(this.pendingWills!.all);
+    this.stop = undefined;
     for (const owner of this.entries.values()) owner.registeredAt = null;
     this.willChecks?.close();
     this.registrars = this.wills = this.willChecks = undefined;
@@ -538,6 +569,7 @@ export class SessionDict {
     if (!registrars.isFull) {
       if (this.isMoving && this.cursor === undefined) this.moveWaitingClaims(registrars);
       if (this.isMoving && this.sweep(registrars)) this.isMoving = false;
+      this.stop?.turn(ENTRIES_PER_TURN, (key, waitMs) => this.release(key, this.entries.get(key)!, waitMs));
       registrars.placeWills(ENTRIES_PER_TURN);
       const areWillsChecked = this.wills!.turn(ENTRIES_PER_TURN);
       if (this.isMoving || !areWillsChecked) registrars.wake();
@@ -547,9 +579,10 @@ export class SessionDict {
       this.claimForWill(key, message, isRetry),
     );
     if (isMore && count > 0) registrars.wake();
-    registrars.deferredWills.takeDue(registrars.nowMs, this.pendingWills!.capacity, (key, message) =>
-      this.claimForWill(key, message, false),
-    );
+    if (this.stop === undefined)
+      registrars.deferredWills.takeDue(registrars.nowMs, this.pendingWills!.capacity, (key, message) =>
+        this.claimForWill(key, message, false),
+      );
     this.willChecks!.turn();
     registrars.drainLocal();
     registrars.flush();

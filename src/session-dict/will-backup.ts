@@ -1,10 +1,15 @@
+import type { Clock } from '../base/env.js';
+import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
+import { waitAtStopMs } from './deferred-wills.js';
 import { InboundLink } from './links.js';
 import type { DictMessage } from './messages.js';
 import type { WillQuota } from './will-quota.js';
 
 /** Limits how many dead hosts are remembered in case they turn out to be alive. */
 const DEAD_HOSTS_MAX = 1_024;
+/** The wills of a stopped host wait at least this long, until no registrar takes its clients for connected. */
+const SETTLE_MS = TIMINGS.claimWaitMs;
 
 interface WillCopy {
   readonly inbound: InboundLink;
@@ -13,14 +18,29 @@ interface WillCopy {
   readonly sinceMs: number;
 }
 
+/** Takes over the will of a host that has stopped. It is due after `waitMs`. */
+type Defer = (key: string, message: string, sinceMs: number, waitMs: number) => void;
+
 /**
  * Stores copies of other hosts' wills, and publishes them when such a host dies. It first waits a grace period in which
  * clients can reconnect. It also requires at least half of the hosts to answer, because otherwise this host may be the
  * one that is cut off.
+ *
+ * A host that has announced its stop needs no such decision. When it is gone, its remaining copies become deferred wills.
  */
 export class WillBackup {
   private readonly wills = new Map<string, WillCopy>();
   private readonly quota: WillQuota;
+  private readonly clock: Clock;
+  private readonly grace: GraceSettings;
+  private readonly defer: Defer;
+  /** The hosts that have announced their stop, each with the time for which its unretained wills wait. */
+  private readonly stopping = new Map<number, number>();
+  /** The same for the last links of those that are gone, until their wills are deferred. */
+  private readonly stopped = new Map<InboundLink, number>();
+  /** The times at which a host was last lost, and at which a client of a lost host last returned. */
+  private lostMs = Number.NEGATIVE_INFINITY;
+  private lastReturnMs = Number.NEGATIVE_INFINITY;
   /** The hosts that are out of the view, each with its last inbound link. */
   private readonly absent = new Map<number, InboundLink>();
   /** The hosts that failed instead of leaving gracefully, until they are declared dead or return. */
@@ -40,7 +60,10 @@ export class WillBackup {
   /** True if some wills may be void or due for publication. */
   private needsSweep = false;
 
-  constructor(quota: WillQuota) {
+  constructor(quota: WillQuota, clock: Clock, grace: GraceSettings, defer: Defer) {
+    this.clock = clock;
+    this.grace = grace;
+    this.defer = defer;
     this.quota = quota;
     this.unstored.isClosed = true;
     this.absent.set(this.unstored.host, this.unstored);
@@ -73,7 +96,29 @@ export class WillBackup {
   /** Drops the will that a client left on another host before it connected to `host`. */
   onConnected(host: number, key: string, sinceMs: number): void {
     const copy = this.wills.get(key);
-    if (copy !== undefined && copy.inbound.host !== host && copy.sinceMs < sinceMs) this.drop(key, copy);
+    if (copy === undefined || copy.inbound.host === host || copy.sinceMs >= sinceMs) return;
+    this.drop(key, copy);
+    if (this.lost.has(copy.inbound.host)) this.lastReturnMs = this.clock.monotonicMs();
+  }
+
+  // -- stops -------------------------------------------------------------------------------------------------
+
+  /** Handles STOPPING. */
+  onStopping(host: number, waitMs: number): void {
+    this.stopping.set(host, waitMs);
+  }
+
+  isStopping(host: number): boolean {
+    return this.stopping.has(host);
+  }
+
+  /** Yields the copies that their hosts leave to this one, each with the time until it is due. */
+  *owed(): Generator<readonly [key: string, message: string, waitMs: number]> {
+    for (const [key, { inbound, message }] of this.wills) {
+      const waitMs = inbound.isClosed ? this.stopped.get(inbound) : this.stopping.get(inbound.host);
+      if (waitMs !== undefined) yield [key, message, waitAtStopMs(message, waitMs)];
+      else if (this.dead.has(inbound)) yield [key, message, 0];
+    }
   }
 
   // -- failure decisions -------------------------------------------------------------------------------------
@@ -90,14 +135,20 @@ export class WillBackup {
 
   /** Voids the wills of a closed link. If the host `isAbsent` from the view, they are kept until its fate is known. */
   onInboundClosed(inbound: InboundLink, isAbsent: boolean): void {
-    if (isAbsent) this.absent.set(inbound.host, inbound);
-    else this.requestSweep();
+    if (!isAbsent) return this.requestSweep();
+    const waitMs = this.stopping.get(inbound.host);
+    if (waitMs === undefined) return void this.absent.set(inbound.host, inbound);
+    this.stopping.delete(inbound.host);
+    this.stopped.set(inbound, waitMs);
+    this.requestSweep();
   }
 
   /** Records that a host has left the cluster: by failure if `isDead`, and otherwise gracefully. */
   gone(host: number, isDead: boolean, nowMs: number): void {
-    if (isDead) this.lost.add(host);
-    else this.forget(host);
+    if (isDead) {
+      this.lost.add(host);
+      this.lostMs = nowMs;
+    } else this.forget(host);
     this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
   }
 
@@ -112,7 +163,10 @@ export class WillBackup {
 
   /** Returns whether the grace period has ended and the lost hosts can be declared dead. */
   isDue(nowMs: number): boolean {
-    return this.dueMs !== undefined && nowMs >= this.dueMs;
+    return (
+      this.dueMs !== undefined &&
+      nowMs >= Math.max(this.dueMs, graceEndMs(this.grace, this.lostMs, this.lastReturnMs))
+    );
   }
 
   /** Declares the lost hosts dead, provided that this host and the `responsive` ones are at least half of all. */
@@ -162,6 +216,7 @@ export class WillBackup {
         this.cursor = undefined;
         this.needsSweep = false;
         this.dead.clear();
+        this.stopped.clear();
         return false;
       }
       const [key, copy] = value;
@@ -169,7 +224,10 @@ export class WillBackup {
       const isDue = this.dead.has(inbound);
       if (!isDue && (!inbound.isClosed || this.absent.get(inbound.host) === inbound)) continue;
       this.drop(key, copy);
+      const waitMs = this.stopped.get(inbound);
       if (isDue) publish(key, message, inbound === this.unstored);
+      else if (waitMs !== undefined)
+        this.defer(key, message, copy.sinceMs, Math.max(SETTLE_MS, waitAtStopMs(message, waitMs)));
     }
     return true;
   }

@@ -21,6 +21,10 @@ export class WillQuota {
     this.log = log;
   }
 
+  get hasRefused(): boolean {
+    return this.refused > 0;
+  }
+
   /** Reserves memory for a will. Returns false if the will does not fit. */
   reserve(key: string, will: string): boolean {
     const bytes = sizeOf(key, will);

@@ -114,6 +114,8 @@ export interface StoreRangesOptions {
   readonly flush: () => void;
   /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
+  readonly grace?: InboxServiceOptions['grace'];
+  readonly previousStop?: InboxServiceOptions['previousStop'];
   /** Returns the statuses of all stores, from which this one learns of the ranges that it does not hold. */
   readonly clusterView?: () => ClusterView | undefined;
   readonly isDiskFull?: () => boolean;

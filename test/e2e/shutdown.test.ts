@@ -2,7 +2,8 @@ import { mkdtempSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, it } from 'vitest';
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
+import { ENDS_AT_STOP_MAX } from '../../src/mqtt/session/closing.js';
 import { Broker, type BrokerOptions, get, runCli, type Settings, useBroker, useBrokers } from './broker.js';
 import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
@@ -146,6 +147,50 @@ describe('the wills of connected clients at a stop', () => {
       else await back.expectNoMore();
     });
   }
+});
+
+describe('a stop with more clients than it ends itself', () => {
+  it('leaves their wills to the next start, which publishes each once before it serves anybody', async () => {
+    const broker = await start({ set: { 'threads.mqtt': 1 } });
+    const topics = Array.from({ length: ENDS_AT_STOP_MAX + 40 }, (_, at) => `state/${at}`);
+    const willOn = (topic: string) => ({ topic, payload: topic, qos: 1, retain: true }) as const;
+    await offline(broker, 'backend', 'state/#', 5, 1);
+    await Promise.all(topics.map(topic => connect(broker, { version: 5, will: willOn(topic) })));
+    await broker.restart();
+    expect(await broker.metric('shoalmq_wills_published_total')).toBeGreaterThanOrEqual(40);
+    expect(await broker.metric('shoalmq_stop_abandoned_sessions_total')).toBe(0);
+    expect(readdirSync(join(broker.dataDir, 'data'))).not.toContain('stop');
+    const backend = await resume(broker, 'backend', { expiry: 0 });
+    expect((await backend.receiveTexts(topics.length)).sort()).toEqual(topics.sort());
+    await backend.expectNoMore();
+  });
+
+  it('has stored the wills before it closes a connection', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'shoalmq-stop-'));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const plugin = join(folder, 'plugin.mjs');
+    writeFileSync(
+      plugin,
+      "export const hooks = { observer: { disconnected: () => process.kill(process.pid, 'SIGKILL') } };",
+    );
+    const broker = await start({ set: { 'auth.plugin': plugin, 'auth.anonymous': true } });
+    await connect(broker, { version: 5, will: { topic: 'state', payload: 'offline', qos: 1, retain: true } });
+    broker.process!.kill('SIGTERM');
+    expect(await broker.exited).toMatchObject({ signal: 'SIGKILL' });
+    await broker.launch();
+    const reader = await connect(broker);
+    await reader.subscribe('state');
+    await reader.receive({ payload: 'offline' });
+  });
+
+  it('does not keep the node from starting if its record is damaged', LONG, async () => {
+    const broker = await start();
+    await broker.stop();
+    writeFileSync(join(broker.dataDir, 'data', 'stop'), 'damaged');
+    await broker.launch();
+    await (await connect(broker)).ping();
+    expect(broker.log()).toContain('the record of a stop cannot be read');
+  });
 });
 
 // test/cli/start.test.ts covers the common refusals in CI.

@@ -1,14 +1,16 @@
 /** The files of a data directory, backups, and the records of operators. */
+
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { open } from 'lmdb';
 import { afterEach, beforeEach, vi } from 'vitest';
 import { restoreLogin, saveLogin } from '../../src/auth/saved-login.js';
-import { ByteWriter } from '../../src/base/bytes.js';
+import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { recordTopicOf, SyncRecord } from '../../src/bridge/sync-record.js';
 import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cli/state/backup-file.js';
 import { RECORD, writeRecord } from '../../src/contract/state.js';
+import { type LeftWill, type NodeStop, readLeftWills, writeLeftWill } from '../../src/contract/stop.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { encodeRecord, readLog } from '../../src/kv/engine/redo-record.js';
 import { WriteBuffer } from '../../src/kv/engine/write-buffer.js';
@@ -18,6 +20,7 @@ import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { MembersFile } from '../../src/node/cluster/members-file.js';
 import { RulesFile } from '../../src/node/cluster/rules-file.js';
 import { PersistentClock } from '../../src/node/process/persistent-clock.js';
+import { decodeStopRecord, encodeStopRecord } from '../../src/node/stop/stop-file.js';
 import { ApiKeys } from '../../src/ops/access/keys.js';
 import { hashOf } from '../../src/ops/access/secrets.js';
 import { QUEUE } from '../../src/ops/queues/record.js';
@@ -125,6 +128,22 @@ golden.value('marker of a bootstrapped service', () => {
 });
 
 const CLUSTER = { env: 'production', seeds: ['seed.example:4800'] };
+
+golden.format<{ stop: NodeStop; abandoned: number; wills: LeftWill[] }>(
+  'record of a stop',
+  {
+    write(record) {
+      const wills = new ByteWriter();
+      for (const { key, message } of record.wills) writeLeftWill(wills, key, utf8(message));
+      return encodeStopRecord({ ...record, wills: wills.view() });
+    },
+    read(bytes) {
+      const record = decodeStopRecord(bytes);
+      return { ...record, wills: readLeftWills(new ByteReader(record.wills)) };
+    },
+  },
+  { stop: { atMs: 3, defersWills: true }, abandoned: 4, wills: [{ key: 'tenant\0client', message: 'will' }] },
+);
 
 golden.format(
   'members of the cluster',

@@ -776,3 +776,16 @@ world.step(
   },
   also('read', READ.EARLIER),
 );
+
+world.step(
+  'a store detaches the sessions that its stop has left',
+  () => {
+    attach('left', { willDelaySeconds: 44 });
+    world.forget();
+    holder.start({ previousStop: { atMs: world.nowMs, defersWills: true } });
+    holder.ranges.journal.stop();
+    world.gossip();
+    world.pass(3000);
+  },
+  also('read', READ.EARLIER),
+);

@@ -556,9 +556,14 @@ for (let flag = 0; flag < 5; flag++)
     },
   );
 
-for (const isFull of [false, true])
+for (const [name, isFull, stop] of [
+  ['draining store', false],
+  ['full store', true],
+  ['store that stops and defers wills', false, { defersWills: true }],
+  ['store that stops and publishes wills', false, { defersWills: false }],
+] as const)
   golden.format(
-    `status of a ${isFull ? 'full' : 'draining'} store`,
+    `status of a ${name}`,
     { write: encodeStore, read: decodeStore },
     {
       host: 3,
@@ -569,6 +574,7 @@ for (const isFull of [false, true])
       cores: 6,
       draining: !isFull,
       isFull,
+      ...(stop && { stop }),
       delays: { flushMs: 7, stallMs: 8, slow: 2 },
       capacityBytes: 9,
       services: [SERVICE.MAP, SERVICE.SESSIONS],

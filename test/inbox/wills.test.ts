@@ -140,3 +140,84 @@ describe('a will', () => {
     expect(published(next, 100_000)).toBe(0);
   });
 });
+
+describe('the grace after a crash', () => {
+  function crashed(reconnectGraceMs: number, reconnectGraceMsMax: number, will = PROMPT): StoreHarness {
+    const store = new StoreHarness({ grace: { reconnectGraceMs, reconnectGraceMsMax } });
+    for (let at = 0; at < 10; at++) attach(store, { clientId: `${at}`, will });
+    const next = store.restarted();
+    next.settle();
+    return next;
+  }
+
+  /** Lets a client return every two seconds, and returns the number of wills after each. */
+  const whileReturning = (store: StoreHarness, count: number) =>
+    Array.from({ length: count }, (_, at) => {
+      attach(store, { clientId: `${at}` });
+      return published(store, 2000);
+    });
+
+  it.each([PROMPT, DELAYED])('lasts while clients return, with a will delay of $delaySeconds s', will => {
+    const store = crashed(3000, 60_000, will);
+    expect(whileReturning(store, 7)).toEqual([0, 0, 0, 0, 0, 0, 0]);
+    expect(published(store, 2000)).toBe(3);
+  });
+
+  it('ends at its bound', () => {
+    expect(whileReturning(crashed(3000, 7000), 4)).toEqual([0, 0, 0, 6]);
+  });
+
+  it('has the configured length, and holds back no other will', () => {
+    const store = crashed(20_000, 0);
+    detach(store, attach(store, { clientId: 'other', will: DELAYED }).attachment);
+    expect([11_000, 8900, 1100].map(ms => published(store, ms))).toEqual([1, 0, 10]);
+  });
+});
+
+describe('the sessions that a stop has left attached', () => {
+  const DOWN_MS = 200_000;
+
+  function startedAgain(store: StoreHarness, defersWills: boolean, atMs = store.nowMs): StoreHarness {
+    const next = new StoreHarness(
+      { engine: store.engine, previousStop: { atMs, defersWills } },
+      store.nowMs + DOWN_MS,
+      2,
+    );
+    next.settle();
+    return next;
+  }
+
+  function withSessions(...expiries: number[]): StoreHarness {
+    const store = new StoreHarness();
+    for (const expirySeconds of expiries)
+      attach(store, { clientId: `${expirySeconds}`, will: PROMPT, expirySeconds });
+    return store;
+  }
+
+  it('get their minute at the next start, like those that it has detached', () => {
+    const store = withSessions(3600);
+    const { attachment } = attach(store, { clientId: 'detached', will: PROMPT });
+    detach(store, attachment, { will: WILL.DEFER, expirySeconds: 3600 });
+    const next = startedAgain(store, true);
+    expect([STOP_GRACE_MS - 1000, 2000].map(ms => published(next, ms))).toEqual([0, 2]);
+  });
+
+  it('keep their wills for as long as the start holds them', () => {
+    const next = startedAgain(withSessions(3600), true);
+    next.ranges.inbox.heldWills.holdUntil(next.nowMs + 3 * STOP_GRACE_MS);
+    expect([3 * STOP_GRACE_MS - 1000, 2000].map(ms => published(next, ms))).toEqual([0, 1]);
+  });
+
+  it('get no grace if the stop was to publish all wills', () => {
+    expect(published(startedAgain(withSessions(3600), false), 100)).toBe(1);
+  });
+
+  it('expire as if the stop had detached them', () => {
+    const next = startedAgain(withSessions(100, 230), true);
+    expect([2000, 27_000, 2000].map(ms => published(next, ms))).toEqual([1, 0, 1]);
+  });
+
+  it('do not expire by the record of an earlier stop', () => {
+    expect(published(startedAgain(withSessions(100), true, 1), 30_000)).toBe(0);
+  });
+});

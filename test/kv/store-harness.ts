@@ -21,7 +21,7 @@ export interface Sent {
   readonly body: Buffer;
 }
 
-export interface HarnessOptions {
+export interface HarnessOptions extends Pick<StoreRangesOptions, 'grace' | 'previousStop'> {
   readonly engine?: SnapshotEngine & { flush?(): void };
   readonly inbox?: Partial<QueueSettings>;
   readonly retain?: Partial<RetainLimits>;
@@ -96,6 +96,8 @@ export class StoreHarness {
         ...options.network?.tuning,
       },
       flush: () => undefined,
+      grace: options.grace,
+      previousStop: options.previousStop,
       isGone: () => false,
       freeDiskBytes: () => this.freeDiskBytes,
       isLone: options.network === undefined,

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
+import { DEFAULT_GRACE } from '../../src/base/reconnect-grace.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { KICK, STOP_GRACE_MS, writeOwnership } from '../../src/contract/session-dict.js';
 import {
@@ -15,6 +16,8 @@ import { SessionDict } from '../../src/session-dict/session-dict.js';
 const [SELF, OTHER, THIRD] = [1, 2, 3];
 /** A node of release 0.5.0. */
 const OLD = 9;
+/** A node of release 0.7.0. */
+const PREVIOUS = 8;
 const THREAD = 1;
 const GRACE_MS = 3_000;
 const WILL_BYTES_MAX = 1_048_576;
@@ -54,7 +57,9 @@ class Node {
   }
 
   sees(...others: number[]): void {
-    this.dict.hosts(others.map(id => ({ id, takesWills: true, defersWills: id !== OLD })));
+    this.dict.hosts(
+      others.map(id => ({ id, takesWills: true, defersWills: id !== OLD, finishesStops: id < PREVIOUS })),
+    );
     this.run();
   }
 
@@ -207,7 +212,9 @@ describe('copies of the wills of other nodes', () => {
     node.run(GRACE_MS - 200);
     expect(node.published.size).toBe(0);
     node.claim('c', 3);
-    node.run(300);
+    node.run(GRACE_MS - 100);
+    expect(node.takePublished()).toEqual([]);
+    node.run(100);
     expect(node.takePublished()).toEqual(['a is off', 'd is off']);
     node.loses(THIRD, [], false);
     node.run(2 * GRACE_MS);
@@ -396,5 +403,99 @@ describe('deferred wills', () => {
     node.run();
     expect(node.dict.handOver()).toBe(true);
     expect(handedOver(node)).toEqual([]);
+  });
+});
+
+it('extends the grace of a dead node while its clients return, up to the bound', () => {
+  const node = new Node(OTHER, THIRD);
+  const seconds = DEFAULT_GRACE.reconnectGraceMsMax / 1000;
+  for (let at = 0; at <= seconds; at++) node.backUp(OTHER, `${at}`, `${at} is off`);
+  node.loses(OTHER, [THIRD]);
+  for (let at = 1; at <= seconds; at++) {
+    node.run(900);
+    node.claim(`${at}`, at);
+    expect(node.takePublished()).toEqual([]);
+    node.run(100);
+  }
+  expect(node.takePublished()).toEqual(['0 is off']);
+});
+
+describe('the wills that a stop leaves', () => {
+  /** The first byte of a will has its flags. */
+  const [RETAINED, PLAIN] = ['\x04retained', '\x00plain'];
+  const UNPLACED = { due: [{ key: 't\0a', message: RETAINED }], waitingCount: 1 };
+
+  function withOwnWills(...others: number[]): Node {
+    const node = new Node(...others);
+    node.claim('a', 1, RETAINED);
+    node.claim('b', 2, PLAIN);
+    node.run(200);
+    node.sent.length = 0;
+    return node;
+  }
+
+  function withCopies(waitMs: number): Node {
+    const node = new Node(OTHER);
+    for (const clientId of ['a', 'ended']) node.backUp(OTHER, clientId, RETAINED);
+    node.backUp(OTHER, 'b', PLAIN);
+    node.receive(OTHER, [{ kind: MESSAGE.STOPPING, claim: waitMs }]);
+    node.backUp(OTHER, 'ended', '');
+    return node;
+  }
+
+  function stop(node: Node) {
+    node.dict.announceStop(true);
+    node.dict.handOver();
+    node.run(100);
+    const isHandedOver = node.dict.handOver();
+    node.dict.part();
+    return { isHandedOver, ...node.dict.unplacedWills };
+  }
+
+  it('cost one message', () => {
+    const node = withOwnWills(OTHER);
+    expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
+    expect(node.sent).toMatchObject([{ kind: MESSAGE.STOPPING, claim: STOP_GRACE_MS }]);
+  });
+
+  it('go one by one to a node of the previous release', () => {
+    const node = withOwnWills(PREVIOUS);
+    expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
+    expect(node.sent.filter(({ kind, will }) => will || kind === MESSAGE.STOPPING)).toMatchObject([
+      { will: RETAINED, claim: 1 },
+      { will: PLAIN, claim: STOP_GRACE_MS },
+    ]);
+  });
+
+  it.each([[[]], [[OTHER]], [[PREVIOUS]]])('stay with the node if none of %j confirms them', others => {
+    const node = withOwnWills(...others);
+    for (const host of others) node.silent.add(host);
+    expect(stop(node)).toMatchObject(UNPLACED);
+  });
+
+  it('stay with a backup that stops too', () => {
+    expect(stop(withCopies(STOP_GRACE_MS))).toMatchObject(UNPLACED);
+  });
+
+  it.each([false, true])(
+    'are published by the backup, the unretained ones after a minute (killed meanwhile: %s)',
+    isDead => {
+      const node = withCopies(STOP_GRACE_MS);
+      node.loses(OTHER, [], isDead);
+      node.run(2000);
+      expect(node.takePublished()).toEqual([RETAINED]);
+      node.run(STOP_GRACE_MS - 2100);
+      expect(node.takePublished()).toEqual([]);
+      node.run(1000);
+      expect(node.takePublished()).toEqual([PLAIN]);
+      expect(node.dict.counts()).toMatchObject({ willCopies: 0, entries: 0 });
+    },
+  );
+
+  it('do not wait if the node publishes its wills at a stop', () => {
+    const node = withCopies(0);
+    node.loses(OTHER, [], false);
+    node.run(2000);
+    expect(node.takePublished().sort()).toEqual([PLAIN, RETAINED]);
   });
 });

@@ -1,4 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { WaitGroup } from '../../base/wait-group.js';
+import type { NodeStop } from '../../contract/stop.js';
 import { SERVICE } from '../../kv/keys.js';
 import { type Boundary, wholeService } from '../../kv/kv.js';
 import { STEP_UNITS } from '../../kv/propose/due-work.js';
@@ -8,17 +10,20 @@ import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import { DETACH_LOST_VERSION } from '../../kv/replicated/records.js';
 import { READ } from '../format/read-kinds.js';
 import {
+  detachLeftCommand,
   detachLostCommand,
   detachStoreCommand,
   readAttachments,
   writeAttachments,
 } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
+import { NEVER_EXPIRES, type SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 
 export interface RestartContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly reads: RangeReads;
+  readonly previousStop?: NodeStop | undefined;
   store(): number;
   sessions(): Sessions;
   nowMs(): number;
@@ -26,6 +31,20 @@ export interface RestartContext {
 
 /** Commands of an earlier incarnation may still be applied for a minute, so the ranges are asked again and again. */
 const ROUND_SECONDS: ReadonlySet<number> = new Set([1, 2, 3, 5, 8, 12, 20, 35, 60]);
+
+/**
+ * READ.EARLIER has the body: u53 incarnation, [u53 time of the previous stop]. Its response begins with one of these
+ * kinds and u8 isAlone. A replica of release 0.7.0 or older ignores the time, and never responds with LEFT.
+ */
+const EARLIER = {
+  NONE: 0,
+  /** Some attachments follow, unless the range is too old for DETACH_LOST. */
+  LOST: 1,
+  /** Some sessions follow, each as u53 attachment and u32 seconds until its expiry. */
+  LEFT: 2,
+} as const;
+/** A DETACH_STORE for this store detaches nothing, and only restarts the grace of deferred wills. */
+const NO_STORE = 0;
 
 /**
  * Detaches the sessions of this thread's earlier incarnations, in all ranges. It proposes nothing to a range that has
@@ -58,54 +77,92 @@ export class Restart {
   }
 
   private request(isFirst: boolean, within = wholeService(SERVICE.SESSIONS)): void {
-    const { proposer, reads, store, nowMs } = this.context;
-    const { incarnation } = proposer;
-    const body = new ByteWriter(8).u53(incarnation).view();
+    const { proposer, reads, previousStop } = this.context;
+    const body = new ByteWriter(16).u53(proposer.incarnation);
+    if (previousStop !== undefined) body.u53(previousStop.atMs);
     this.openRounds++;
     reads.requestEach(
-      { kind: READ.EARLIER, span: within, body, timeoutMs: Number.POSITIVE_INFINITY },
-      ({ span, body }) => {
-        const response = new ByteReader(body);
-        const hasAny = response.u8() === 1;
-        const isAlone = response.u8() === 1 && isFirst;
-        const attachments = readAttachments(response);
-        // Deferred wills must get their new grace period before they are due, so they cannot wait for steps.
-        if (attachments.length > 0 && !isAlone) this.detachSome(span, attachments);
-        else if (hasAny || isAlone)
-          proposer.submitIn(
-            span,
-            detachStoreCommand({ store: store(), incarnation, nowMs: nowMs(), isAlone }),
-          );
-      },
+      { kind: READ.EARLIER, span: within, body: body.view(), timeoutMs: Number.POSITIVE_INFINITY },
+      ({ span, body }) => this.onResponse(span, new ByteReader(body), isFirst),
       () => this.openRounds--,
     );
   }
 
+  private onResponse(span: Boundary, response: ByteReader, isFirst: boolean): void {
+    const { proposer, previousStop } = this.context;
+    const nowMs = this.context.nowMs();
+    const kind = response.u8();
+    // Deferred wills must get their new grace period before they are due, so they cannot wait for steps.
+    const isAlone = response.u8() === 1 && isFirst;
+    const detachStore = (store: number) =>
+      proposer.submitIn(
+        span,
+        detachStoreCommand({ store, incarnation: proposer.incarnation, nowMs, isAlone }),
+      );
+    if (kind === EARLIER.LEFT) {
+      if (isAlone) detachStore(NO_STORE);
+      const commands: Uint8Array[] = [];
+      while (response.remaining > 0) {
+        const session = { attachment: response.u53(), expirySeconds: response.u32() };
+        commands.push(detachLeftCommand(session, previousStop!.defersWills, nowMs));
+      }
+      this.detachSome(span, commands);
+    } else if (response.remaining > 0 && !isAlone)
+      this.detachSome(span, [detachLostCommand({ nowMs, attachments: readAttachments(response) })]);
+    else if (kind === EARLIER.LOST || isAlone) detachStore(this.context.store());
+  }
+
   /** Asks for the next sessions only when these are detached, so that the range serves other clients in between. */
-  private detachSome(span: Boundary, attachments: readonly number[]): void {
-    const command = detachLostCommand({ nowMs: this.context.nowMs(), attachments });
-    this.context.proposer.scatter(
-      new RangeRequest(NO_CALLER, 0, command),
-      span,
-      part => part.raw(command),
-      () => this.request(false, span),
-    );
+  private detachSome(span: Boundary, commands: readonly Uint8Array[]): void {
+    const all = new WaitGroup(() => this.request(false, span));
+    for (const command of commands)
+      this.context.proposer.scatter(
+        new RangeRequest(NO_CALLER, 0, command),
+        span,
+        part => part.raw(command),
+        all.add(),
+      );
+    all.close();
   }
 
   private describe({ from, body, replica, respond }: ServedRead): void {
-    const incarnation = new ByteReader(body).u53();
+    const request = new ByteReader(body);
+    const incarnation = request.u53();
     const { meta } = replica.state!.coprocessor as InboxCoprocessor;
     const { members, version } = replica.descriptor!;
     const { attached, gateways, deferredWills } = this.context.sessions();
-    const earlier: number[] = [];
+    const earlier: SessionRecord[] = [];
     for (const session of gateways.hasOtherIncarnation(from, incarnation) ? attached.values() : []) {
       if (session.store !== from || session.storeIncarnation === incarnation || !meta.holds(session))
         continue;
-      if (earlier.push(session.attachment) === STEP_UNITS) break;
+      if (earlier.push(session) === STEP_UNITS) break;
     }
     // No client could reconnect while the range's only store was down.
     const isAlone = members.every(({ store }) => store === from) && deferredWills.size > 0;
-    const response = new ByteWriter(64).u8(Number(earlier.length > 0)).u8(Number(isAlone));
-    respond(writeAttachments(response, version >= DETACH_LOST_VERSION ? earlier : []).view());
+    const kind = earlier.length === 0 ? EARLIER.NONE : request.remaining > 0 ? EARLIER.LEFT : EARLIER.LOST;
+    const response = new ByteWriter(64).u8(kind).u8(Number(isAlone));
+    if (kind === EARLIER.LEFT) {
+      const [stoppedMs, nowMs] = [request.u53(), this.context.nowMs()];
+      for (const session of earlier)
+        response.u53(session.attachment).u32(secondsLeft(session, stoppedMs, nowMs));
+    } else if (version >= DETACH_LOST_VERSION)
+      writeAttachments(
+        response,
+        earlier.map(({ attachment }) => attachment),
+      );
+    respond(response.view());
   }
+}
+
+/**
+ * Returns the rest of an expiry interval that began at a stop. A session can be younger than the stop if an older
+ * release has run in between, because that leaves the record in place.
+ */
+function secondsLeft(
+  { expirySeconds, connectedMs }: SessionRecord,
+  stoppedMs: number,
+  nowMs: number,
+): number {
+  if (expirySeconds === NEVER_EXPIRES || connectedMs > stoppedMs) return expirySeconds;
+  return Math.max(0, expirySeconds - Math.floor(Math.max(0, nowMs - stoppedMs) / 1000));
 }

@@ -9,11 +9,13 @@ import type { InboxCoprocessor } from '../inbox.js';
 import type { Deadlines } from '../state/deadlines.js';
 import { BACKLOG_COLLECT_MAX, collectedMaxOf, FEW_SESSIONS, RETURN_ENTRIES_MAX } from '../state/garbage.js';
 import type { Sessions } from '../state/sessions.js';
+import type { HeldWills } from './held-wills.js';
 
 export interface WalkContext {
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly engine: KvReader;
   readonly sessions: () => Sessions;
+  readonly heldWills: HeldWills;
   readonly nowMs: () => number;
 }
 
@@ -69,7 +71,7 @@ export class DeadlineWalk {
         this.unvisited = undefined;
         break;
       }
-      const replica = dueMsOf(key) <= nowMs ? this.leaderOf(key) : undefined;
+      const replica = this.isDue(dueMsOf(key), nowMs) ? this.leaderOf(key) : undefined;
       if (replica === undefined) step.left -= PASSED_UNITS;
       else {
         taken++;
@@ -77,6 +79,10 @@ export class DeadlineWalk {
       }
     }
     return byReplica;
+  }
+
+  private isDue(dueMs: number, nowMs: number): boolean {
+    return dueMs <= nowMs && !(this.kind === KIND.WILL_DUE && this.context.heldWills.isHeld(dueMs, nowMs));
   }
 
   /** Returns the replica that takes care of an entry, if it is local. Only garbage is deleted after its tenant has moved out. */

@@ -1,9 +1,9 @@
-import { type ClusterView, statusOf } from '../../kv/balance/cluster-view.js';
+import { type ClusterView, type StopStatus, statusOf } from '../../kv/balance/cluster-view.js';
 import type { DueJob, DueStep, DueWork } from '../../kv/propose/due-work.js';
 import { DETACH_LOST_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { InboxKeys } from '../format/keys.js';
-import { detachLostCommand, detachStoreCommand } from '../format/session-commands.js';
+import { detachLeftCommand, detachLostCommand, detachStoreCommand } from '../format/session-commands.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
 import type { WalkContext } from './deadline-walk.js';
@@ -24,13 +24,15 @@ const PASSED_UNITS = 1 / 16;
 
 /**
  * Detaches the sessions of gateways that are gone, in the ranges that this store leads. That is a job of
- * kv/propose/due-work.ts, so the clients of other nodes are served meanwhile.
+ * kv/propose/due-work.ts, so the clients of other nodes are served meanwhile. If a gateway's last status announced a
+ * stop, its sessions end as that stop would have ended them (contract/stop.ts).
  */
 export class GoneGateways {
   private readonly context: GatewaysContext;
   /** The stores that have attached sessions, each with the number of ticks for which it has not been seen alive. */
   private absentTicks = new Map<number, number>();
-  private readonly gone = new Set<number>();
+  /** The stores that are gone, each with the stop that it has announced. */
+  private readonly gone = new Map<number, StopStatus | undefined>();
   private readonly keys = new InboxKeys();
 
   constructor(context: GatewaysContext) {
@@ -49,10 +51,11 @@ export class GoneGateways {
     this.absentTicks = new Map();
     this.gone.clear();
     for (const store of gateways.stores) {
-      const isAbsent = view !== undefined && statusOf(view, store)?.alive !== true;
+      const status = view && statusOf(view, store);
+      const isAbsent = view !== undefined && status?.alive !== true;
       const ticks = isAbsent ? (before.get(store) ?? 0) + 1 : 0;
       this.absentTicks.set(store, ticks);
-      if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) this.gone.add(store);
+      if (ticks > UNKNOWN_TICKS_MAX || this.context.isGone(store)) this.gone.set(store, status?.stop);
     }
     if (this.gone.size > 0) this.context.dueWork.add('deadline', this, this.walk(attached.values()));
   }
@@ -67,8 +70,10 @@ export class GoneGateways {
         const session = next.value;
         const replica = this.gone.has(session.store) ? this.leaderOf(session) : undefined;
         step.left -= replica === undefined ? PASSED_UNITS : 1;
-        if (replica !== undefined && lost.get(replica)?.push(session) === undefined)
-          lost.set(replica, [session]);
+        if (replica === undefined) continue;
+        const stop = this.gone.get(session.store);
+        if (stop !== undefined) this.detachLeft(step, replica, session, stop);
+        else if (lost.get(replica)?.push(session) === undefined) lost.set(replica, [session]);
       }
       for (const [replica, sessions] of lost) this.detach(step, replica, sessions, proposed);
       return next?.done !== true && this.gone.size > 0;
@@ -79,6 +84,11 @@ export class GoneGateways {
     const { directory } = this.context.proposer;
     const replica = directory.replicaAt(this.keys.client(tenant, clientId));
     return directory.leads(replica) ? replica : undefined;
+  }
+
+  private detachLeft(step: DueStep, replica: Replica, session: SessionRecord, stop: StopStatus): void {
+    const { proposer, nowMs } = this.context;
+    step.propose(proposer, replica.heldBoundary!, detachLeftCommand(session, stop.defersWills, nowMs()));
   }
 
   /** An older range detaches all sessions of a gateway at once. `proposed` names the pairs that have had their command. */

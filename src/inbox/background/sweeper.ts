@@ -111,6 +111,8 @@ export class Sweeper {
       const known = before.get(replica);
       const isAlone = configuration.voters.length + configuration.learners.length === 1;
       const publishesMs = isAlone ? 0 : monotonicMs() + TIMINGS.newLeaderPauseMs;
+      // No client could resume its session while the range had no leader.
+      if (known?.term !== term && !isAlone) this.context.heldWills.extend(this.context.nowMs());
       this.led.set(replica, known?.term === term ? known : { term, publishesMs });
     }
   }

@@ -3,7 +3,14 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Status } from '../../contract/contract.js';
 import { STATUS } from '../../contract/contract.js';
 import type { Attached } from '../../contract/inbox.js';
-import { NOT_ATTACHED, readAttached, writeAttached, writeAttachment } from '../../contract/inbox.js';
+import {
+  NOT_ATTACHED,
+  readAttached,
+  WILL,
+  writeAttached,
+  writeAttachment,
+  writeDetach,
+} from '../../contract/inbox.js';
 import type { Placement } from '../../contract/placement.js';
 import { readPlacement, writePlacement } from '../../contract/placement.js';
 import { readDeduplicationId } from '../../contract/will.js';
@@ -121,6 +128,24 @@ export function detachLostCommand({ nowMs, attachments }: DetachLost): Uint8Arra
 
 export function readDetachLost(reader: ByteReader): DetachLost {
   return { nowMs: reader.u53(), attachments: readAttachments(reader) };
+}
+
+/** A session that a stop has left attached. */
+export interface LeftSession {
+  readonly attachment: number;
+  readonly expirySeconds: number;
+}
+
+/** Returns the DETACH that the stop has not proposed. Its connection may have sent any of the queued messages. */
+export function detachLeftCommand(
+  { attachment, expirySeconds }: LeftSession,
+  defersWill: boolean,
+  nowMs: number,
+): Uint8Array {
+  const writer = new ByteWriter(32).u8(INBOX_COMMAND.DETACH);
+  const will = defersWill ? WILL.DEFER : WILL.KEEP;
+  writeDetach(writer, { attachment, expirySeconds, nowMs, will, sentSeq: Number.MAX_SAFE_INTEGER });
+  return writer.view();
 }
 
 export function writeAttachments(writer: ByteWriter, attachments: readonly number[]): ByteWriter {

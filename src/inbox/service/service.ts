@@ -3,10 +3,12 @@ import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
 import { type CounterBlock, DROP, DROPS, type Drop, UNDELETED_ENTRIES } from '../../base/metrics.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
+import { DEFAULT_GRACE, type GraceSettings } from '../../base/reconnect-grace.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { DELAYED_ADDRESS } from '../../contract/delayed.js';
 import { writeSeqs } from '../../contract/inbox-messages.js';
 import type { Placement } from '../../contract/placement.js';
+import type { NodeStop } from '../../contract/stop.js';
 import type { ClientCounters } from '../../contract/stored-clients.js';
 import type { ClusterView } from '../../kv/balance/cluster-view.js';
 import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
@@ -27,6 +29,7 @@ import { ServedReports } from '../announce/served-reports.js';
 import { Restart } from '../attach/restart.js';
 import { DueMessages } from '../background/due-messages.js';
 import { GroupReturns } from '../background/group-returns.js';
+import { HeldWills } from '../background/held-wills.js';
 import { Sweeper } from '../background/sweeper.js';
 import { ThreadCalls } from '../background/thread-calls.js';
 import { Backlogs, type BacklogsContext } from '../backlog/backlogs.js';
@@ -76,6 +79,9 @@ export interface InboxServiceOptions
   readonly seed: number;
   /** Returns true if a store of the cluster is known to be gone. */
   readonly isGone: (store: number) => boolean;
+  readonly grace?: GraceSettings | undefined;
+  /** The orderly stop that ended this store's previous incarnation, if it left sessions attached. */
+  readonly previousStop?: NodeStop | undefined;
   /** Returns the statuses of all stores. */
   readonly clusterView?: () => ClusterView | undefined;
   /** The shared filter that tells mqtt threads which clients have nothing stored. It is omitted in a cluster. */
@@ -123,6 +129,7 @@ export class InboxService implements ApplyListener {
   private dueMessages!: DueMessages;
   private readBarrier!: ReadBarrier;
   readonly memory: Sessions;
+  readonly heldWills: HeldWills;
   private readonly options: InboxServiceOptions;
   private readonly dispatcher: Dispatcher;
   readonly keySpaceReports: KeySpaceReports;
@@ -145,6 +152,7 @@ export class InboxService implements ApplyListener {
   constructor(options: InboxServiceOptions) {
     const { send, congested } = options;
     this.options = options;
+    this.heldWills = new HeldWills(options.grace ?? DEFAULT_GRACE);
     this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
     this.memory = new Sessions(options.journal, options.hashKeys, () => this.reset(), options.stored);
     this.dispatcher = new Dispatcher({
@@ -191,8 +199,8 @@ export class InboxService implements ApplyListener {
     this.attachments = attachments;
     this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
     this.restart = new Restart({ ...options, proposer, reads, sessions });
-    const { threads } = this;
-    this.sweeper = new Sweeper({ ...options, proposer, threads, sessions });
+    const { threads, heldWills } = this;
+    this.sweeper = new Sweeper({ ...options, proposer, threads, sessions, heldWills });
     const publishesFor = (client: Client) => this.sweeper.publishesFor(client);
     this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
     this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
@@ -297,6 +305,14 @@ export class InboxService implements ApplyListener {
 
   sessionLost(attachment: number): void {
     this.lost.push(attachment);
+  }
+
+  graceBegan(willDueMs: number): void {
+    this.heldWills.add(willDueMs, this.options.nowMs());
+  }
+
+  clientReturned(willDueMs: number): void {
+    this.heldWills.onReturned(willDueMs, this.options.nowMs());
   }
 
   /** Every replica sees the drop, so only the leader counts it. */
@@ -417,6 +433,7 @@ export class InboxService implements ApplyListener {
     this.threads.tick();
     this.capacityGrants.second();
     this.backlogs.second();
+    this.heldWills.prune(nowMs);
     if (this.proposer.isBehind) return;
     this.sweeper.tick(this.localSessions, nowMs);
     this.groupReturns.tick();

@@ -55,6 +55,10 @@ export interface LifecycleListener {
   sessionLost(attachment: number): void;
   /** Reports that a session ends. Its queue has not been deleted yet. */
   sessionEnded(session: SessionRecord, reason: SessionEnd): void;
+  /** Reports the deadline of a will whose connection has ended through no fault of its client. */
+  graceBegan(willDueMs: number): void;
+  /** Reports that a client has connected while its will was scheduled. */
+  clientReturned(willDueMs: number): void;
   readonly dropped: DropSink;
 }
 
@@ -91,6 +95,7 @@ export class SessionLifecycle {
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
+    else if (session?.hasWill) this.listener.clientReturned(session.willDueMs);
     if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
       this.listener.sessionEnded(session, session.isExpired(nowMs) ? 'expired' : 'discarded');
       this.end(session, writer);
@@ -267,6 +272,7 @@ export class SessionLifecycle {
       if (session === undefined || !session.isWillDeferred || session.isAttached) continue;
       this.unscheduleWill(session, writer);
       this.scheduleWill(session, nowMs + STOP_GRACE_MS, writer);
+      this.listener.graceBegan(session.willDueMs);
     }
   }
 
@@ -287,6 +293,7 @@ export class SessionLifecycle {
     if (!session.hasWill) return;
     if (delayMs + graceMs === 0) this.fireWill(session, writer);
     else this.scheduleWill(session, nowMs + Math.max(delayMs, graceMs), writer);
+    if (graceMs > 0) this.listener.graceBegan(session.willDueMs);
   }
 
   /** Schedules the expiry of a detached session. */

@@ -26,6 +26,7 @@ export interface StoreStatus {
   readonly draining: boolean;
   /** True while the store's disk is too full for new messages. */
   readonly isFull: boolean;
+  readonly stop?: StopStatus | undefined;
   /** Undefined for a store of release 0.4.0 or older. */
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
@@ -43,6 +44,11 @@ export interface StoreStatus {
   readonly version: number;
   /** The store's replicas, sorted by range id. */
   readonly replicas: readonly ReplicaStatus[];
+}
+
+/** Says that a store's node stops in order, or has done so (contract/stop.ts). */
+export interface StopStatus {
+  readonly defersWills: boolean;
 }
 
 export const SLOW = { NONE: 0, DISK: 1, PROCESS: 2 } as const;

@@ -11,6 +11,7 @@ import {
   type Member,
   type MemberRole,
   type ReplicaStatus,
+  type StopStatus,
 } from './cluster-view.js';
 
 /**
@@ -34,6 +35,7 @@ export interface PublishedStore {
   readonly draining: boolean;
   /** True while the store's disk is too full for new messages (store/io/disk-guard.ts). */
   readonly isFull: boolean;
+  readonly stop?: StopStatus | undefined;
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
   readonly capacityBytes?: number | undefined;
@@ -141,10 +143,26 @@ function writeReplica(builder: MessageBuilder, status: PublishedReplica, parts: 
   return ReplicaRecord.endReplicaRecord(builder);
 }
 
+const STOP = { NONE: 0, DEFERS_WILLS: 1, PUBLISHES_WILLS: 2 } as const;
+
 const stores = table<PublishedStore>({
   write(
     builder,
-    { host, node, thread, zone, name, cores, draining, isFull, delays, capacityBytes, services, version },
+    {
+      host,
+      node,
+      thread,
+      zone,
+      name,
+      cores,
+      draining,
+      isFull,
+      stop,
+      delays,
+      capacityBytes,
+      services,
+      version,
+    },
   ) {
     const words = builder.createString(name);
     const place = builder.createString(zone);
@@ -165,6 +183,7 @@ const stores = table<PublishedStore>({
       delays?.stallMs ?? 0,
       delays?.slow ?? 0,
       capacityBytes ?? -1,
+      stop === undefined ? STOP.NONE : stop.defersWills ? STOP.DEFERS_WILLS : STOP.PUBLISHES_WILLS,
     );
   },
   read(buffer) {
@@ -178,6 +197,7 @@ const stores = table<PublishedStore>({
       cores: found.cores(),
       draining: found.draining(),
       isFull: found.full(),
+      stop: found.stop() === STOP.NONE ? undefined : { defersWills: found.stop() === STOP.DEFERS_WILLS },
       delays:
         found.flushMs() === 0
           ? undefined

@@ -113,6 +113,11 @@ export class StoreManager {
     this.status = { ...status, host, node: host, name, cores };
   }
 
+  /** Publishes that the store's node stops. */
+  setStop(stop: PublishedStore['stop']): void {
+    this.status = { ...this.status, stop };
+  }
+
   /** Publishes the state of the store's disk. Returns true if that is a change. */
   setDisk(isFull: boolean, capacityBytes: number | undefined): boolean {
     if (isFull === this.status.isFull && capacityBytes === this.status.capacityBytes) return false;

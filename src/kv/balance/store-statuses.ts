@@ -249,6 +249,7 @@ export class StoreStatuses {
       changedMs: known.changedMs,
       draining: store?.draining ?? false,
       isFull: store?.isFull ?? false,
+      stop: store?.stop,
       delays: store?.delays,
       capacityBytes: store?.capacityBytes,
       cores: store?.cores ?? 1,

@@ -55,7 +55,7 @@ export const RECORDS_VERSION = 2;
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
- *  12  the stop of a node is recorded once for all its sessions (inbox/background/gone-gateways.ts)
+ *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts)
  */
 export const RANGE_VERSION = 12;
 export const BACKLOG_VERSION = 8;
@@ -70,5 +70,6 @@ export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;
 export const DETACH_LOST_VERSION = 11;
+export const STOP_VERSION = 12;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

@@ -1,7 +1,9 @@
 import type { Access } from '../../auth/auth.js';
+import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
+import type { StopPlan, StopReport } from '../../contract/stop.js';
 import type { Accept, OnRejected } from '../../transport/transport.js';
 import type { LoginRecords } from '../auth/ban-check.js';
 import type { WillPolicy } from '../connection/connection.js';
@@ -15,6 +17,7 @@ import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
 import { Dismissals } from './dismissals.js';
+import { writeCleanWill } from './session-end.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
@@ -111,12 +114,31 @@ export class Server implements Sweeper<ClientConnection> {
   /**
    * Closes all connections. MQTT 5 clients get reason code 0x8B, or a redirection if a Server Reference is configured.
    */
-  drain(willPolicy: WillPolicy): void {
+  drain(willPolicy: WillPolicy, plan: StopPlan = { stores: [], willKeeper: 'none' }): void {
     if (this.draining) return;
     this.draining = true;
+    this.sessions.closing.stopPlan = plan;
     const isPointed = this.serverReference !== undefined;
     const reason = isPointed ? REASON.useAnotherServer : REASON.serverShuttingDown;
     this.sendAway(reason, 'the server shuts down', willPolicy);
+  }
+
+  /** Returns the wills of clean sessions that `drain` would make due on a lone node, as a sequence of LeftWill. */
+  listWills(willPolicy: WillPolicy): Uint8Array {
+    const writer = new ByteWriter(256);
+    this.sessions.closing.writeWills(writer);
+    for (const { session } of this.connections.all())
+      if (session !== null && (session.will?.retain || willPolicy === 'keep-will'))
+        writeCleanWill(writer, session, false);
+    return writer.copy();
+  }
+
+  /** Closes the connections that are still being read after `drain`, and reports the sessions that have not ended. */
+  endDrain(willPolicy: WillPolicy): StopReport {
+    for (const connection of this.connections.all())
+      connection.disconnect(REASON.serverShuttingDown, 'the server shuts down', willPolicy);
+    this.turns.endTurn();
+    return this.sessions.closing.report();
   }
 
   /** Disconnects the `countMax` oldest clients that have a session, or every connection if `countMax` is left out. */

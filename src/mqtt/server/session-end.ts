@@ -1,16 +1,22 @@
 import { assert } from '../../base/assert.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS } from '../../contract/contract.js';
 import { WILL } from '../../contract/inbox.js';
+import { type StopPlan, writeLeftWill } from '../../contract/stop.js';
+import { writeStoredWill } from '../../contract/will.js';
 import type { WillPolicy } from '../connection/connection.js';
+import { InboxQueue } from '../delivery/inbox-queue.js';
+import type { UnfinishedEnd } from '../session/closing.js';
 import type { Session } from '../session/session.js';
 import { detach } from '../subscriptions/attach.js';
 import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
-import type { WorkWaiter } from '../thread/work-limit.js';
 
 /** A will is published, or has one of the fates WILL, which concern the inbox's copy. */
 type Fate = number | 'publish';
+
+const WILL_WRITER = new ByteWriter(256);
 
 /** Removes the session of a closed connection from its shard, and releases the client id when that is complete. */
 export function endSession(session: Session, willPolicy: WillPolicy): void {
@@ -20,18 +26,19 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   removeSession(session);
   // The will is judged at once, because a plugin may forget its client after the disconnection.
   decideWill(session, willPolicy, fate => end.beginInTurn(fate));
-  if (!end.isComplete) sessions.closing.begin(connection.id);
+  if (!end.isComplete) sessions.closing.begin(connection.id).end = end;
 }
 
 /**
  * The work that the broker owes for a closed connection: it publishes the will, detaches the stored session, and releases
  * the client id. Until its turn comes, the work is only this object.
  */
-class SessionEnd implements WorkWaiter {
+class SessionEnd implements UnfinishedEnd {
   isComplete = false;
-  /** Null once the work has begun. */
-  private session: Session | null;
-  private fate: Fate = WILL.DISCARD;
+  private readonly session: Session;
+  private hasBegun = false;
+  /** Undefined while the authorizer judges the will. */
+  private fate: Fate | undefined;
   /** The delay of the will and the expiry of the session count from this time. */
   private readonly closedMs: number;
   private readonly defersWill: boolean;
@@ -47,23 +54,42 @@ class SessionEnd implements WorkWaiter {
   }
 
   beginInTurn(fate: Fate): void {
-    const { sessions, io, tenant, connection, queue, will } = this.session!;
+    const { sessions, io, tenant, connection, queue } = this.session;
     const { endings } = io.workLimits;
     this.fate = fate;
-    const mustWait =
-      endings.isReached &&
-      // A will with a delayed topic needs a permit from the plugin, which may forget its client.
-      (fate === 'publish'
-        ? delayOf(sessions.tenants, tenant.name, will!.topic) === undefined
-        : queue.isStored);
+    const mustWait = endings.isReached && (fate === 'publish' ? !this.hasDelayedTopic : queue.isStored);
     if (mustWait && sessions.closing.postpone(connection.id, this)) endings.wait(tenant.name, this);
     else this.onTurn();
   }
 
+  /** Such a will cannot wait: it needs a permit from the plugin, which may forget its client. */
+  private get hasDelayedTopic(): boolean {
+    const { sessions, tenant, will } = this.session;
+    return delayOf(sessions.tenants, tenant.name, will!.topic) !== undefined;
+  }
+
+  isCoveredBy({ stores, willKeeper }: StopPlan): boolean {
+    const { queue, will, connection, expirySeconds } = this.session;
+    const discardsWill = will !== null && this.fate === WILL.DISCARD;
+    if (queue instanceof InboxQueue) {
+      // A DISCONNECT may have changed the expiry, and the next owner of an internal session needs its exact position.
+      const isAsStored = expirySeconds > 0 && !connection.sentDisconnect && connection.policy.rules.hasLogin;
+      return isAsStored && !discardsWill && stores.includes(queue.store);
+    }
+    if (will === null) return true;
+    if (willKeeper === 'directory') return !discardsWill || this.defersWill;
+    return willKeeper === 'file' && !discardsWill && !this.hasDelayedTopic;
+  }
+
+  writeWill(writer: ByteWriter): void {
+    writeCleanWill(writer, this.session, this.fate === 'publish');
+  }
+
   onTurn(): void {
-    const { session, fate } = this;
-    if (session === null) return;
-    this.session = null;
+    const { session } = this;
+    const fate = this.fate!;
+    if (this.hasBegun || session.sessions.closing.leaves(session.connection.id, this)) return;
+    this.hasBegun = true;
     const { sessions, tenant, clientId, stamp } = session;
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || stamp === null) return this.carryOut(session, fate, ticket);
@@ -140,8 +166,10 @@ function publishWill(session: Session, done: (fate: number) => void): void {
     sessions.willRights.originOf(session.connection, session.identity, will!),
   );
   if (publication.retain) publication.stamp = session.stamp;
+  // During a stop the end waits until the will is stored, so that the will is otherwise left to others.
+  const isStopping = sessions.closing.stopPlan !== null;
   // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
-  if (publication.stamp !== null && !session.queue.isStored) {
+  if (publication.stamp !== null && !session.queue.isStored && !isStopping) {
     session.publishWill(publication, () => undefined);
     return done(WILL.DISCARD);
   }
@@ -149,4 +177,17 @@ function publishWill(session: Session, done: (fate: number) => void): void {
   session.publishWill(publication, () =>
     done(publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD),
   );
+}
+
+/** Appends the will of a clean session as a LeftWill. */
+export function writeCleanWill(writer: ByteWriter, session: Session, isAllowed: boolean): void {
+  const { sessions, connection, identity, queue, will, stamp } = session;
+  if (will === null || queue.isStored) return;
+  const { tenant, clientId, user } = identity;
+  // A will that has been allowed names no listener, so that no rules apply to it again.
+  const origin = isAllowed
+    ? { clientId, user, address: connection.socket.remoteAddress, listener: '', login: '' }
+    : sessions.willRights.originOf(connection, identity, will);
+  writeStoredWill(WILL_WRITER.reset(), { message: will.toStoredMessage(), origin, stamp });
+  writeLeftWill(writer, `${tenant}\0${clientId}`, WILL_WRITER.view());
 }

@@ -1,6 +1,24 @@
+import { ByteWriter } from '../../base/bytes.js';
+import type { StopPlan, StopReport } from '../../contract/stop.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
 
+/**
+ * A thread that stops ends this many sessions itself, and leaves the others (contract/stop.ts). Its own ends are sooner
+ * and know which messages were sent, so a small node leaves nothing.
+ */
+export const ENDS_AT_STOP_MAX = 256;
+
+/** The work that the broker owes for a closed connection. */
+export interface UnfinishedEnd extends WorkWaiter {
+  /** Returns whether the readers of the stop's record would do the same. */
+  isCoveredBy(plan: StopPlan): boolean;
+  /** Appends a LeftWill if only this thread has the will. */
+  writeWill(writer: ByteWriter): void;
+}
+
 interface Closing {
+  /** Null if the connection had no session yet. */
+  end: UnfinishedEnd | null;
   callbacks: (() => void)[] | null;
   /** The end of the session, if that waits for its turn. */
   postponed: WorkWaiter | null;
@@ -10,12 +28,18 @@ interface Closing {
 
 /** Tracks closed connections that still own their client ids, and the callbacks that wait for their release. */
 export class ClosingSessions {
+  /** Null until the node stops. */
+  stopPlan: StopPlan | null = null;
+  private endsAtStop = 0;
   private readonly byConnection = new Map<number, Closing>();
 
   begin(connection: number): Closing {
     let closing = this.byConnection.get(connection);
     if (closing === undefined)
-      this.byConnection.set(connection, (closing = { callbacks: null, postponed: null, isUrgent: false }));
+      this.byConnection.set(
+        connection,
+        (closing = { end: null, callbacks: null, postponed: null, isUrgent: false }),
+      );
     return closing;
   }
 
@@ -24,6 +48,31 @@ export class ClosingSessions {
     const closing = this.begin(connection);
     if (!closing.isUrgent) closing.postponed = end;
     return !closing.isUrgent;
+  }
+
+  /** Returns true if a stop leaves an end to others. The end still takes place here if its client returns meanwhile. */
+  leaves(connection: number, end: UnfinishedEnd): boolean {
+    const { stopPlan } = this;
+    if (stopPlan === null || !end.isCoveredBy(stopPlan)) return false;
+    return ++this.endsAtStop > ENDS_AT_STOP_MAX && this.postpone(connection, end);
+  }
+
+  /** Describes the ends that a stop has not finished. Those that it reports as left no longer begin. */
+  report(): StopReport {
+    const plan = this.stopPlan!;
+    const wills = new ByteWriter(256);
+    const counts = { left: 0, abandoned: 0 };
+    this.endsAtStop = ENDS_AT_STOP_MAX;
+    for (const { end } of this.byConnection.values())
+      if (end !== null) counts[end.isCoveredBy(plan) ? 'left' : 'abandoned']++;
+    if (plan.willKeeper === 'file') this.writeWills(wills);
+    return { ...counts, wills: wills.copy() };
+  }
+
+  /** Appends the unpublished wills that the file of a stop can keep. */
+  writeWills(writer: ByteWriter): void {
+    const plan: StopPlan = { stores: [], willKeeper: 'file' };
+    for (const { end } of this.byConnection.values()) if (end?.isCoveredBy(plan)) end.writeWill(writer);
   }
 
   /** Ends a closed connection's session out of turn, because a newer connection or an operator waits for it. */

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { getHeapStatistics } from 'node:v8';
 import type { Env } from '../../base/env.js';
+import type { GraceSettings } from '../../base/reconnect-grace.js';
 import type { Closable } from '../../base/scope.js';
 import type { ClusterContext, ClusterPart } from '../../control/cluster.js';
 import type { AgentOutput } from '../../overlay/agent.js';
@@ -25,12 +26,20 @@ export class ClientIds implements ClusterPart, Closable {
   private readonly publishers: readonly number[];
   /** Requests a turn of the main thread's loop. */
   private readonly schedule: () => void;
+  private readonly grace: GraceSettings;
   private streams: BatchStreams | undefined;
   private rpc: Rpc | undefined;
   private self = 0;
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(dict: SessionDict, env: Env, publishers: readonly number[], schedule: () => void) {
+  constructor(
+    dict: SessionDict,
+    env: Env,
+    publishers: readonly number[],
+    schedule: () => void,
+    grace: GraceSettings,
+  ) {
+    this.grace = grace;
     this.dict = dict;
     this.env = env;
     this.publishers = publishers;
@@ -49,6 +58,7 @@ export class ClientIds implements ClusterPart, Closable {
       log: env.log,
       publishers,
       schedule,
+      grace: this.grace,
       sendBatch: (host, batch, done) => streams.send(host, batch, done),
       willBytesMax: Math.floor(getHeapStatistics().heap_size_limit / WILL_HEAP_DIVISOR),
     });
@@ -59,7 +69,7 @@ export class ClientIds implements ClusterPart, Closable {
     const handlers = batchHandlers(batch => dict.receive(batch));
     const attributes = {
       level: String(BATCH_VERSION),
-      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes' }),
+      ...(publishers.length > 0 && { wills: 'yes', checks: 'yes', defers: 'yes', stops: 'yes' }),
     };
     own(rpc.serve(dictService, handlers, { id: String(self), attributes }));
     this.updateHosts();
@@ -85,6 +95,7 @@ export class ClientIds implements ClusterPart, Closable {
         takesWills: attributes.wills !== undefined,
         answersChecks: attributes.checks !== undefined,
         defersWills: attributes.defers !== undefined,
+        finishesStops: attributes.stops !== undefined,
       }));
     this.streams?.keepOnly(others.map(({ id }) => id));
     this.dict.hosts(others);

@@ -2,6 +2,7 @@ import type { TimeOrigin } from '../../base/io/steady-clock.js';
 import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import { forGroup, type HostList } from '../../contract/hosts.js';
+import type { NodeStop } from '../../contract/stop.js';
 import { backlogUsageMemory } from '../../inbox/backlog/backlog-usage.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../rings/mesh.js';
@@ -35,6 +36,7 @@ export interface ThreadStartState {
   readonly admission: AdmissionInput;
   readonly origin: TimeOrigin;
   readonly hosts: HostList;
+  readonly previousStop?: NodeStop | undefined;
 }
 
 /** Builds the start-up input of each worker thread, and sends the threads later changes of the host list. */
@@ -51,7 +53,7 @@ export class ThreadInputs {
     return this.options.threads.filter(thread => thread.role === role).map(({ peer }) => peer);
   }
 
-  of(thread: Thread, { admission, origin, hosts }: ThreadStartState): object {
+  of(thread: Thread, { admission, origin, hosts, previousStop }: ThreadStartState): object {
     const { config, stores, plan, memory, hashSeed, standalone, memoryWatch } = this.options;
     const { role, index, peer, linkedAs } = thread;
     const remote = isClustered(config) && linkedAs !== undefined ? this.remoteOf(thread, hosts) : undefined;
@@ -79,6 +81,7 @@ export class ThreadInputs {
       mqttPeers: this.peersOf('mqtt'),
       matchPeer: this.peersOf('match')[0] ?? 0,
       storePeers,
+      previousStop,
       extra,
       siblings,
       sharedUsage: siblings && { memory: this.backlogUsage, index },

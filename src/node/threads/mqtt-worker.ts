@@ -11,6 +11,7 @@ import type { Closable } from '../../base/scope.js';
 import { REASON } from '../../codec/codec.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
+import type { StopPlan } from '../../contract/stop.js';
 import {
   type Envelope,
   MainThread,
@@ -37,6 +38,7 @@ import { startVitals } from '../metrics/vitals.js';
 import { limitGrowthFor } from '../process/garbage.js';
 import { createLog, setLogLevel } from '../process/log.js';
 import { MemoryWatch, type MemoryWatchInput } from '../process/memory-watch.js';
+import { LIST_WILLS, REPORT_STOP } from '../stop/messages.js';
 import { ClaimBatches } from './claim-batches.js';
 import { HelperThreads } from './helper-threads.js';
 import {
@@ -98,7 +100,7 @@ export type MqttControl =
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
   /** Stop accepting and disconnect all clients. The thread answers with `drained`. */
-  | { readonly kind: 'drain' }
+  | { readonly kind: 'drain'; readonly plan: StopPlan }
   | { readonly kind: 'stop' };
 
 export type MqttReport =
@@ -181,6 +183,8 @@ class MqttWorker implements ThreadContext {
   private readonly watch: ListenerWatch;
   private readonly listeners: ListenerSet;
   private readonly features: readonly ThreadHooks[];
+  /** Resolves when a stop has disconnected the clients. */
+  private disconnected = Promise.resolve();
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
   readonly fileStates = () => [...this.auth.fileStates(), ...this.listeners.fileStates];
@@ -266,6 +270,8 @@ class MqttWorker implements ThreadContext {
     });
     main.on(PREPARE_RELOAD, config => this.prepareReload(config));
     main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
+    main.on(LIST_WILLS, () => this.shard.server.listWills(this.willPolicy));
+    main.on(REPORT_STOP, () => this.disconnected.then(() => this.shard.server.endDrain(this.willPolicy)));
     main.on(REFUSING, isRefusing => {
       this.shard.server.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
       if (isRefusing)
@@ -377,7 +383,7 @@ class MqttWorker implements ThreadContext {
         );
         return;
       case 'drain':
-        this.drain().catch(this.fail);
+        this.disconnected = this.drain(control.plan).catch(this.fail);
         return;
       case 'stop':
         this.stop();
@@ -425,9 +431,9 @@ class MqttWorker implements ThreadContext {
     return publishWills ? 'keep-will' : 'defer-will';
   }
 
-  private async drain(): Promise<void> {
+  private async drain(plan: StopPlan): Promise<void> {
     await this.listeners.stopAccepting();
-    this.shard.server.drain(this.willPolicy);
+    this.shard.server.drain(this.willPolicy, plan);
     const polling = setInterval(() => {
       if (!this.shard.idle) return;
       clearInterval(polling);

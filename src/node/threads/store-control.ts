@@ -3,6 +3,7 @@ import type { MessagePort } from 'node:worker_threads';
 import type { Env } from '../../base/env.js';
 import type { SteadyClock, TimeOrigin } from '../../base/io/steady-clock.js';
 import type { Config } from '../../config/config.js';
+import type { NodeStop } from '../../contract/stop.js';
 import type { Envelope, ResponseEnvelope } from '../../control/worker.js';
 import type { SharedUsageSlot } from '../../inbox/backlog/backlog-usage.js';
 import { pinThread } from '../../rings/io/pin.js';
@@ -45,6 +46,8 @@ export interface StoreWorkerInput {
   readonly sharedUsage?: SharedUsageSlot | undefined;
   /** The number of stores that share the node's memory. The default is 1. */
   readonly stores?: number;
+  /** Set for the thread's first incarnation if the node's previous stop has left work. */
+  readonly previousStop?: NodeStop | undefined;
   /** Omitted in a cluster. */
   readonly standalone?: StandaloneMemory | undefined;
   /** The input for links to other nodes. Omitted on a standalone node. */

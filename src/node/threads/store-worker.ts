@@ -37,6 +37,7 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { MemoryWatch } from '../process/memory-watch.js';
+import { ANNOUNCE_STOP, HOLD_WILLS } from '../stop/messages.js';
 import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
@@ -138,6 +139,10 @@ class StoreWorker {
     if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
+    // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
+    const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
+    this.main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
+    this.main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -258,6 +263,8 @@ class StoreWorker {
         mesh.publish(MAIN);
       },
       isGone: store => this.host.statuses.isGone(store),
+      grace: input.config.node,
+      previousStop: input.previousStop,
       clusterView: () => this.statuses?.view(),
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: () => this.diskGuard?.spareBytes ?? 0,

@@ -4,6 +4,7 @@ import type { Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { CounterBlock } from '../../base/metrics.js';
 import { SOLE_THREAD } from '../../contract/hosts.js';
+import type { StopPlan } from '../../contract/stop.js';
 import type { WorkerThread } from '../../control/threads.js';
 import type { MqttControl, MqttReport } from './mqtt-worker.js';
 import type { LimitsControl, StoreControl, StoreReport } from './store-control.js';
@@ -137,13 +138,17 @@ export class Thread implements WorkerThread {
 }
 
 /** Tells `shards` to disconnect their clients, and waits for their pending work. */
-export async function sendClientsAway(shards: readonly Thread[], timeoutMs: number): Promise<void> {
+export async function sendClientsAway(
+  shards: readonly Thread[],
+  plan: StopPlan,
+  timeoutMs: number,
+): Promise<void> {
   const late = sleep(timeoutMs, undefined, { ref: false });
   // A thread that is dead or dies now has nothing to drain.
   const drained = shards.map(shard =>
     Promise.race([shard.next('drained'), shard.ended, late]).catch(() => undefined),
   );
-  for (const shard of shards) shard.send({ kind: 'drain' });
+  for (const shard of shards) shard.send({ kind: 'drain', plan });
   await Promise.all(drained);
 }
 

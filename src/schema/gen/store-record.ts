@@ -106,8 +106,13 @@ room():number {
   return offset ? this.bb!.readFloat64(this.bb_pos + offset) : -1.0;
 }
 
+stop():number {
+  const offset = this.bb!.__offset(this.bb_pos, 32);
+  return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(14);
+  builder.startObject(15);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -178,6 +183,10 @@ static addRoom(builder:flatbuffers.Builder, room:number) {
   builder.addFieldFloat64(13, room, -1.0);
 }
 
+static addStop(builder:flatbuffers.Builder, stop:number) {
+  builder.addFieldInt8(14, stop, 0);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -191,7 +200,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -207,6 +216,7 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addStallMs(builder, stallMs);
   StoreRecord.addSlow(builder, slow);
   StoreRecord.addRoom(builder, room);
+  StoreRecord.addStop(builder, stop);
   return StoreRecord.endStoreRecord(builder);
 }
 }

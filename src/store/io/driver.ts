@@ -2,6 +2,7 @@ import type { Env } from '../../base/env.js';
 import type { Closable } from '../../base/scope.js';
 import { VarintReader } from '../../base/varint.js';
 import type { HostList } from '../../contract/hosts.js';
+import type { NodeStop } from '../../contract/stop.js';
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import { StoreManager } from '../../kv/balance/store-manager.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
@@ -11,7 +12,7 @@ import type { AttemptCaller, StoreHandler } from '../../kv/client/store-server.j
 import { type Boundary, NO_HINTS, type RangeHints } from '../../kv/kv.js';
 import { readFrameHead } from '../../kv/replicated/frames.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import { RANGE_VERSION } from '../../kv/replicated/records.js';
+import { RANGE_VERSION, STOP_VERSION } from '../../kv/replicated/records.js';
 import type { RangeState } from '../../kv/replicated/state.js';
 import type { HostId } from '../../underlay/message.js';
 
@@ -220,6 +221,14 @@ export class StoreDriver implements Closable, StoreHandler {
   /** Tells the other stores whether this one's disk is full, and how much capacity it has for backlogs. */
   setDisk(isFull: boolean, capacityBytes: number | undefined): void {
     if (this.manager.setDisk(isFull, capacityBytes)) this.scheduleManager(0);
+  }
+
+  /** Tells the other stores that this one's node stops. Returns false if one of them is too old to understand that. */
+  announceStop({ defersWills }: NodeStop): boolean {
+    this.manager.setStop({ defersWills });
+    this.scheduleManager(0);
+    const { stores } = this.statuses.view();
+    return stores.every(({ alive, version }) => !alive || version >= STOP_VERSION);
   }
 
   // -- Timers --------------------------------------------------------------------------------------------------

@@ -182,7 +182,15 @@ export class WholeNode {
 
   #tellThreads(): void {
     const { hostList, threads } = this;
-    this.dict.hosts(hostList.hosts.map(({ id }) => ({ id, takesWills: true, answersChecks: true })));
+    this.dict.hosts(
+      hostList.hosts.map(({ id }) => ({
+        id,
+        takesWills: true,
+        answersChecks: true,
+        defersWills: true,
+        finishesStops: true,
+      })),
+    );
     for (const [peer, linkSet] of this.linkSets) threads[peer]!.post(() => linkSet.hosts(hostList));
     threads[PEER.MATCH]!.post(() => this.#routes.hosts(hostList));
     threads[PEER.STORE]!.post(() => this.store.wire.hosts(hostList));

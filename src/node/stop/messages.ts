@@ -1,0 +1,12 @@
+/** The messages with which the main thread records a stop in its workers, and finishes the previous one. */
+import type { NodeStop, StopReport } from '../../contract/stop.js';
+import { threadMessage } from '../../control/worker.js';
+
+/** A store publishes the stop, and responds whether the sessions that are attached through it may stay so. */
+export const ANNOUNCE_STOP = threadMessage<NodeStop, boolean>('announce-stop');
+/** An mqtt thread lists the wills that the stop is about to make due, and that only it has. */
+export const LIST_WILLS = threadMessage<undefined, Uint8Array>('list-wills');
+/** An mqtt thread reports the sessions that it has not ended. */
+export const REPORT_STOP = threadMessage<undefined, StopReport>('report-stop');
+/** A store holds the deferred wills for this many milliseconds, because their clients cannot connect yet. */
+export const HOLD_WILLS = threadMessage<number>('hold-wills');

@@ -1,0 +1,94 @@
+import { readFile, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { crc32 } from 'node:zlib';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Log } from '../../base/env.js';
+import { syncDirectory, writeDurably } from '../../base/io/durable-file.js';
+import type { NodeStop } from '../../contract/stop.js';
+
+export interface StopRecord {
+  readonly stop: NodeStop;
+  /** The number of sessions that the stop has abandoned. The next start counts them, because metrics end with a process. */
+  readonly abandoned: number;
+  /** A sequence of LeftWill. */
+  readonly wills: Uint8Array;
+}
+
+const CHECKSUM_BYTES = 4;
+
+/** The layout is: u32 CRC-32 of the rest, u53 atMs, u8 defersWills, u32 abandoned, blob wills. Later fields are ignored. */
+export function encodeStopRecord({ stop, abandoned, wills }: StopRecord): Uint8Array {
+  const body = new ByteWriter(32)
+    .u53(stop.atMs)
+    .u8(Number(stop.defersWills))
+    .u32(abandoned)
+    .blob(wills)
+    .view();
+  return new ByteWriter(CHECKSUM_BYTES + body.length).u32(crc32(body)).raw(body).view();
+}
+
+export function decodeStopRecord(bytes: Uint8Array): StopRecord {
+  const reader = new ByteReader(bytes);
+  if (bytes.length <= CHECKSUM_BYTES || reader.u32() !== crc32(bytes.subarray(CHECKSUM_BYTES)))
+    throw new Error('the checksum is wrong');
+  const stop = { atMs: reader.u53(), defersWills: reader.u8() === 1 };
+  return { stop, abandoned: reader.u32(), wills: reader.blob() };
+}
+
+/**
+ * The file `stop` in the data directory. It exists from the beginning of a stop until that stop, or the next start, has
+ * finished its work. Older releases ignore it. A failure is logged, and prevents neither a stop nor a start.
+ */
+export class StopFile {
+  private readonly file: string;
+  private readonly log: Log;
+  /** The last write, for which a stop on a slow disk has not waited. */
+  private writing = Promise.resolve(true);
+
+  constructor(dataDir: string, log: Log) {
+    this.file = join(dataDir, 'stop');
+    this.log = log;
+  }
+
+  async read(): Promise<StopRecord | undefined> {
+    try {
+      return decodeStopRecord(await readFile(this.file));
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'read');
+      return undefined;
+    }
+  }
+
+  /** Returns whether the record is on the disk. */
+  write(record: StopRecord): Promise<boolean> {
+    return (this.writing = this.writing.then(() => this.writeNow(record)));
+  }
+
+  private async writeNow(record: StopRecord): Promise<boolean> {
+    try {
+      await writeDurably(this.file, encodeStopRecord(record));
+      return true;
+    } catch (error) {
+      this.warn(error, 'written');
+      return false;
+    }
+  }
+
+  /** `mustFlush` is needed if a power cut could otherwise bring back wills that have been published. */
+  async remove(mustFlush: boolean): Promise<void> {
+    await this.writing;
+    try {
+      await rm(this.file);
+      if (mustFlush) syncDirectory(dirname(this.file));
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'removed');
+    }
+  }
+
+  private warn(error: unknown, verb: string): void {
+    this.log.warn(
+      { file: this.file, err: String(error) },
+      `the record of a stop cannot be ${verb}, so some wills may be lost, early or repeated; check the disk`,
+    );
+  }
+}

@@ -1,0 +1,119 @@
+/** The steps of an orderly stop that concern clients. contract/stop.ts describes who finishes their sessions. */
+import { performance } from 'node:perf_hooks';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import type { Log } from '../../base/env.js';
+import {
+  type NodeStop,
+  readLeftWills,
+  type StopPlan,
+  type StopReport,
+  writeLeftWill,
+} from '../../contract/stop.js';
+import type { ControlPlane } from '../control-plane.js';
+import { sendClientsAway, type Thread } from '../threads/threads.js';
+import { ANNOUNCE_STOP, LIST_WILLS, REPORT_STOP } from './messages.js';
+import type { StopFile } from './stop-file.js';
+
+export interface StopContext {
+  readonly stop: NodeStop;
+  readonly timeoutMs: number;
+  readonly control: ControlPlane;
+  readonly shards: readonly Thread[];
+  /** Undefined if the node stores nothing. */
+  readonly file: StopFile | undefined;
+  readonly log: Log;
+  hasQuorum(): boolean;
+}
+
+const HAND_OVER_POLL_MS = 10;
+const REMEDY = 'run "shoalmq node drain" before a stop, or raise shutdown.timeoutMs';
+
+/** Records the stop, disconnects the clients and leaves the cluster. The threads still run afterwards. */
+export async function stopServing(context: StopContext): Promise<void> {
+  const { control, shards } = context;
+  const { cluster, dict, threads } = control;
+  const endMs = performance.now() + context.timeoutMs;
+  /** Each step gets a fraction of the remaining time, because the nodes that it waits for may be stopping too. */
+  const timeLeft = (part: number) => Math.max(0, endMs - performance.now()) * part;
+  const listed = await listWills(context, timeLeft(1 / 2));
+  // Leaderships move first, so that reconnecting clients find leaders elsewhere and local clients notice nothing.
+  const [plan] = await Promise.all([
+    announce(context, Buffer.concat(listed), timeLeft(1 / 4)),
+    cluster?.handOver(timeLeft(1 / 4)),
+  ]);
+  // Without a quorum, pending requests may never finish, so they get less time.
+  await sendClientsAway(shards, plan, timeLeft(context.hasQuorum() ? 1 / 2 : 1 / 4));
+  const reports = shards.map(shard =>
+    threads.request(shard, REPORT_STOP, undefined, timeLeft(3 / 4)).catch(() => undefined),
+  );
+  const handedOverMs = performance.now() + timeLeft(1 / 4);
+  while (!dict.handOver() && performance.now() < handedOverMs) await sleep(HAND_OVER_POLL_MS);
+  await cluster?.leave(timeLeft(2 / 3));
+  await recordRest(context, listed, await Promise.all(reports));
+}
+
+/**
+ * Returns the wills of each thread of a lone node. They are stored before any socket is closed, because closing very many
+ * sockets can take longer than the whole stop may.
+ */
+async function listWills({ control, shards, file }: StopContext, timeoutMs: number): Promise<Uint8Array[]> {
+  if (control.cluster !== undefined || file === undefined) return [];
+  return Promise.all(
+    shards.map(shard =>
+      control.threads.request(shard, LIST_WILLS, undefined, timeoutMs).catch(() => NO_BYTES),
+    ),
+  );
+}
+
+/** Records the stop wherever that is possible, and returns what the threads may therefore leave. */
+async function announce(
+  { stop, control, file }: StopContext,
+  wills: Uint8Array,
+  timeoutMs: number,
+): Promise<StopPlan> {
+  const { cluster, dict, threads } = control;
+  const hasCopies = dict.announceStop(stop.defersWills);
+  // A disk or a store that misses the time-out still records the stop, and would be too slow to end all sessions.
+  const [isWritten, ...areAnnounced] = await Promise.all([
+    file && Promise.race([file.write({ stop, abandoned: 0, wills }), sleep(timeoutMs, true, { ref: false })]),
+    ...threads.stores.map(store => threads.request(store, ANNOUNCE_STOP, stop, timeoutMs).catch(() => true)),
+  ]);
+  return {
+    stores: threads.stores.filter((_, at) => areAnnounced[at] && isWritten !== false).map(({ peer }) => peer),
+    willKeeper: hasCopies ? 'directory' : cluster === undefined && isWritten ? 'file' : 'none',
+  };
+}
+
+/** Stores the wills that nobody else has, and logs what is left or abandoned. A silent thread keeps its `listed` wills. */
+async function recordRest(
+  { stop, control, file, log }: StopContext,
+  listed: readonly Uint8Array[],
+  responses: readonly (StopReport | undefined)[],
+): Promise<void> {
+  const { due, waitingCount } = control.dict.unplacedWills;
+  const reports = responses.filter(report => report !== undefined);
+  const silentThreads = responses.length - reports.length;
+  const left = reports.reduce((sum, report) => sum + report.left, 0);
+  let abandoned = reports.reduce((sum, report) => sum + report.abandoned, waitingCount);
+  const writer = new ByteWriter(256);
+  for (const [at, report] of responses.entries()) writer.raw(report?.wills ?? listed[at] ?? NO_BYTES);
+  for (const { key, message } of due) writeLeftWill(writer, key, Buffer.from(message, 'latin1'));
+  const wills = writer.view();
+  if (left + abandoned + silentThreads + wills.length > 0) {
+    const isWritten = await file?.write({ stop, abandoned, wills });
+    if (!isWritten) abandoned += readLeftWills(new ByteReader(wills)).length;
+    else if (due.length > 0)
+      log.warn(
+        { wills: due.length },
+        'no other node has taken over some wills; start this node again to publish them',
+      );
+  } else await file?.remove(false);
+  if (left > 0)
+    log.info({ sessions: left }, 'the stop leaves some sessions to the other nodes or to the next start');
+  if (abandoned + silentThreads > 0)
+    log.warn(
+      { sessions: abandoned, silentThreads },
+      `the stop abandons some sessions, whose wills may be lost or early; ${REMEDY}`,
+    );
+}

@@ -1,0 +1,80 @@
+import { TIMINGS } from '../base/timings.js';
+import { STOP_GRACE_MS } from '../contract/session-dict.js';
+import type { LeftWill } from '../contract/stop.js';
+import { waitAtStopMs } from './deferred-wills.js';
+import { MESSAGE } from './messages.js';
+import type { OwnWills } from './own-wills.js';
+import { isDeferred, type Registrars } from './registrars.js';
+
+/** The wills that no other host has taken over from a host that stops. */
+export interface UnplacedWills {
+  readonly due: readonly LeftWill[];
+  /** The number of wills whose clients still had time to return. */
+  readonly waitingCount: number;
+}
+
+/**
+ * Leaves the wills of this host's clean sessions to the other hosts (contract/stop.ts). One message suffices for all
+ * wills whose backups understand it. Only the other wills are handed over one by one, as in a drain.
+ */
+export class HostStop {
+  private readonly registrars: Registrars;
+  private readonly wills: OwnWills;
+  private readonly unretainedMs: number;
+  /** The wills whose backups have yet to be checked. It is undefined until the hand-over begins. */
+  private unchecked: Iterator<string> | undefined;
+  private areAllChecked = false;
+
+  constructor(registrars: Registrars, wills: OwnWills, defersWills: boolean) {
+    this.registrars = registrars;
+    this.wills = wills;
+    this.unretainedMs = defersWills ? STOP_GRACE_MS : 0;
+    registrars.announceStop(this.unretainedMs);
+  }
+
+  /** Begins the hand-over. Returns true when the backups of all remaining wills know of the stop. */
+  handOver(): boolean {
+    const { registrars, wills } = this;
+    this.unchecked ??= wills.all.keys();
+    if (wills.size === 0) return true;
+    return (
+      this.areAllChecked && registrars.finishingLinks(true).size === registrars.finishingLinks(false).size
+    );
+  }
+
+  /** Checks up to `count` wills, and passes those to `defer` that no backup would publish. */
+  turn(count: number, defer: (key: string, waitMs: number) => void): void {
+    if (this.unchecked === undefined || this.areAllChecked) return;
+    const finishing = this.registrars.finishingLinks(false);
+    for (let left = count; left > 0; left--) {
+      const { done, value: key } = this.unchecked.next();
+      this.areAllChecked = done === true;
+      if (done === true) return;
+      const { backup, message } = this.wills.all.get(key)!;
+      if (!finishing.has(backup)) defer(key, waitAtStopMs(message, this.unretainedMs));
+    }
+    this.registrars.wake();
+  }
+
+  /** Returns the wills for which this host is still responsible. `publishing` are those that its threads have not finished. */
+  unplaced(publishing: Iterable<LeftWill>): UnplacedWills {
+    const { registrars, wills } = this;
+    const { nowMs } = registrars;
+    const due = [...publishing];
+    let waitingCount = 0;
+    const add = (key: string, message: string, waitMs: number) => {
+      if (waitAtStopMs(message, waitMs) <= TIMINGS.claimWaitMs) due.push({ key, message });
+      else waitingCount++;
+    };
+    const uncopied = new Set<string>();
+    for (const [, message] of registrars.links.unconfirmed())
+      if (isDeferred(message)) add(message.key, message.will!, message.claim);
+      else if (message.kind === MESSAGE.WILL) uncopied.add(message.key);
+    const finishing = registrars.finishingLinks(true);
+    for (const [key, { backup, message }] of wills.all)
+      if (!finishing.has(backup) || uncopied.has(key)) add(key, message, this.unretainedMs);
+    for (const [key, { message, dueMs }] of registrars.deferredWills.all) add(key, message, dueMs - nowMs);
+    for (const copy of registrars.willBackup.owed()) add(...copy);
+    return { due, waitingCount };
+  }
+}

@@ -1,0 +1,124 @@
+/** The wills of a fleet whose node stops or dies, on three whole nodes. All times are virtual. */
+import { expect, it } from 'vitest';
+import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
+import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
+import type { AnyPacket } from '../../mqtt/fake-socket.js';
+import { randomFor } from '../../seed.js';
+import { PEER } from '../sessions/front.js';
+import type { WholeNode } from './node.js';
+import { ClientSocket } from './socket.js';
+import { DeviceWorld } from './world.js';
+
+const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };
+/** The others notice the loss of a node, and publish its due wills, within this time. */
+const NOTICED_MS = 25_000;
+
+function connect(at: WholeNode, clientId: string, options: AnyPacket = {}): ClientSocket {
+  const socket = new ClientSocket(at);
+  socket.up({ cmd: 'connect', protocolVersion: 5, clientId, clean: true, keepalive: 0, ...options });
+  return socket;
+}
+
+/** Connects a device whose name says what kind it is. */
+function device(at: WholeNode, name: string): ClientSocket {
+  const will = { topic: name, payload: 'offline', qos: 1, retain: !name.includes('plain') };
+  return connect(at, name.includes('assigned') ? '' : name, {
+    will,
+    ...(name.includes('stored') && PERSISTENT),
+  });
+}
+
+function begin(name: string) {
+  const world = new DeviceWorld(randomFor(name).u32(), 3).form();
+  const [lost, other, third] = world.random.sample(world.nodes, 3) as [WholeNode, WholeNode, WholeNode];
+  const watcher = connect(third, 'watcher');
+  watcher.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '#', qos: 0 }] });
+  const willsWithin = (ms: number): string[] => {
+    world.time.run(ms);
+    return watcher.received
+      .splice(0)
+      .flatMap(({ topic }) => topic ?? [])
+      .sort();
+  };
+  return { world, lost, other, willsWithin };
+}
+
+/** Stops a node after it has used up the ends that it does itself, so that all devices are left. */
+function stopWith(names: readonly string[], defersWills: boolean) {
+  const scene = begin('stop');
+  const { world, lost } = scene;
+  for (let at = 0; at < ENDS_AT_STOP_MAX; at++) connect(lost, `filler ${at}`);
+  for (const name of names) device(lost, name);
+  world.time.run(3000);
+  const policy = defersWills ? 'defer-any-will' : 'keep-will';
+  lost.store.manager.setStop({ defersWills });
+  lost.dict.announceStop(defersWills);
+  lost.threads[PEER.MQTT]!.post(() =>
+    lost.shard.server.drain(policy, { stores: [PEER.STORE], willKeeper: 'directory' }),
+  );
+  world.time.run(2000);
+  expect(lost.shard.idle).toBe(true);
+  return { ...scene, report: lost.shard.server.endDrain(policy) };
+}
+
+it('the other nodes finish the sessions that a stop has left', () => {
+  const returning = ['stored back', 'plain back'];
+  const names = [
+    'stored',
+    'retained',
+    'plain',
+    'assigned retained',
+    'assigned plain',
+    'retained quick',
+    ...returning,
+  ];
+  const { world, lost, other, willsWithin, report } = stopWith(names, true);
+  expect(report).toMatchObject({ left: names.length - 1, abandoned: 0 });
+  device(other, 'retained quick');
+  expect(willsWithin(1000)).toEqual(['retained quick']);
+  world.freeze(lost);
+  expect(willsWithin(NOTICED_MS)).toEqual(['assigned retained', 'retained']);
+  for (const name of returning) device(other, name);
+  expect(willsWithin(STOP_GRACE_MS - NOTICED_MS)).toEqual([]);
+  expect(willsWithin(NOTICED_MS)).toEqual(['plain', 'stored']);
+});
+
+it('the other nodes publish all wills at once if the stop was to do so', () => {
+  const names = ['assigned plain', 'plain', 'retained', 'stored'];
+  const { world, lost, willsWithin, report } = stopWith(names, false);
+  expect(report).toMatchObject({ left: names.length, abandoned: 0 });
+  world.freeze(lost);
+  expect(willsWithin(NOTICED_MS)).toEqual(names);
+});
+
+it.each(['stored', 'clean'])(
+  'a %s fleet that is admitted slowly after the death of its node gets no wills',
+  kind => {
+    const { world, lost, other, willsWithin } = begin('death');
+    const names = Array.from({ length: 200 }, (_, at) => `${kind} ${at}`);
+    for (const name of [...names, `${kind} absent`]) device(lost, name);
+    world.time.run(3000);
+    world.freeze(lost);
+    for (const [at, name] of names.entries()) world.time.after(at * 100, () => device(other, name));
+    expect(willsWithin(names.length * 100 + NOTICED_MS)).toEqual([`${kind} absent`]);
+  },
+);
+
+it('a stop without a majority keeps the retained wills, and counts the sessions that nobody can finish', () => {
+  const { world, lost } = begin('no majority');
+  for (const name of ['retained', 'stored']) device(lost, name);
+  const leaving = device(lost, 'stored leaving');
+  world.time.run(3000);
+  for (const other of world.others([lost])) world.freeze(other);
+  world.time.run(NOTICED_MS);
+  leaving.up({ cmd: 'disconnect' });
+  world.time.run(100);
+  lost.dict.announceStop(true);
+  lost.threads[PEER.MQTT]!.post(() =>
+    lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], willKeeper: 'directory' }),
+  );
+  world.time.run(4000);
+  expect(lost.shard.server.endDrain('defer-any-will')).toMatchObject({ left: 2, abandoned: 1 });
+  lost.dict.part();
+  expect(lost.dict.unplacedWills.due).toMatchObject([{ key: expect.stringMatching(/retained$/) }]);
+});

@@ -19,6 +19,7 @@
  *   micro.ts        a program of its own: the benchmark.js suites in micro/
  *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
  *   fleet-day/      `npm run perf -- fleet-day`: 200,000 persistent devices that connect, report and vanish at once
+ *                   `npm run perf -- fleet-loss`: the wills of such a fleet when its node is stopped or killed
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
  *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
@@ -57,6 +58,7 @@ import { measureDeployments } from './deployments.js';
 import { measureFirmware } from './firmware.js';
 import { measureFleet } from './fleet/fleet.js';
 import { measureFleetDay } from './fleet-day/fleet-day.js';
+import { measureFleetLoss } from './fleet-day/fleet-loss.js';
 import { measureKv } from './kv.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
@@ -219,6 +221,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   cores: measureCores,
   fleet: measureFleet,
   'fleet-day': measureFleetDay,
+  'fleet-loss': measureFleetLoss,
   firmware: measureFirmware,
   offline: measureOffline,
   wear: measureWear,

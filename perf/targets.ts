@@ -241,7 +241,7 @@ async function stop(child: ChildProcess, directory: string): Promise<void> {
 export async function startServer(
   directory: string,
   launch: Launch,
-): Promise<{ pid: number; stop(): Promise<void> }> {
+): Promise<{ pid: number; exited: Promise<number | null>; stop(): Promise<void> }> {
   const logFile = path.join(directory, 'log');
   const log = openSync(logFile, 'w');
   const child = spawn(launch.command, launch.args, { cwd: directory, stdio: ['ignore', log, log] });
@@ -249,6 +249,7 @@ export async function startServer(
   const kill = () => child.kill('SIGKILL');
   process.once('exit', kill);
   child.once('exit', () => process.off('exit', kill));
+  const exited = new Promise<number | null>(resolve => child.once('exit', resolve));
   const failure = new Promise<never>((_, reject) => child.once('error', reject));
   failure.catch(() => undefined);
   const deadline = Date.now() + START_TIMEOUT_MS;
@@ -262,7 +263,7 @@ export async function startServer(
       await sleep(50);
     }
   }
-  return { pid: child.pid!, stop: () => stop(child, directory) };
+  return { pid: child.pid!, exited, stop: () => stop(child, directory) };
 }
 
 /** Starts a target on free ports with a directory of its own. */

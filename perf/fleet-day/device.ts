@@ -1,6 +1,6 @@
-/** A device with a persistent session and a retained will, which speaks MQTT 3.1.1 and stands in for its own socket. */
+/** A device with a retained will, which speaks MQTT 3.1.1 and stands in for its own socket. */
 import type { Accept, ClientSocket, SocketHandler } from '../../src/transport/transport.js';
-import type { Counts } from './orders.js';
+import type { Counts, FleetKind } from './orders.js';
 
 const CONNACK = 2;
 const PUBLISH = 3;
@@ -8,8 +8,9 @@ const PUBACK = 4;
 const SUBACK = 9;
 /** No device pings during a run. */
 const KEEP_ALIVE = '\x70\x00';
-/** A will at QoS 1 that is retained, and no clean session. */
-const CONNECT_FLAGS = '\x2c';
+/** A will at QoS 1 that is retained, without and with a clean session. */
+const PERSISTENT_FLAGS = '\x2c';
+const CLEAN_FLAGS = '\x2e';
 const READING = 'x'.repeat(64);
 const SCRATCH = Buffer.alloc(1024);
 const NO_BYTES = Buffer.alloc(0);
@@ -17,10 +18,11 @@ const NO_BYTES = Buffer.alloc(0);
 /** The part of a thread's fleet that its devices use. */
 export interface DeviceOwner {
   readonly prefix: string;
+  readonly fleet: FleetKind;
   readonly counts: Counts;
   /** Has `Device.read` called in a later turn, as the kernel reports a readable socket. */
   markReadable(device: Device): void;
-  onHandshakeEnded(admitted: Device | undefined): void;
+  onHandshakeEnded(device: Device, isAdmitted: boolean): void;
 }
 
 const field = (text: string): string => `\0${String.fromCharCode(text.length)}${text}`;
@@ -36,7 +38,7 @@ export class Device implements ClientSocket {
   /** The beginning of a packet from the node. */
   private partial = NO_BYTES;
   private readonly owner: DeviceOwner;
-  private readonly number: number;
+  readonly number: number;
   private readonly handler: SocketHandler;
 
   constructor(owner: DeviceOwner, number: number, accept: Accept) {
@@ -44,7 +46,8 @@ export class Device implements ClientSocket {
     this.number = number;
     this.handler = accept(this);
     const will = field(`state/${this.id}`) + field('offline');
-    this.send(packet(0x10, `${field('MQTT')}\x04${CONNECT_FLAGS}${KEEP_ALIVE}${field(this.id)}${will}`));
+    const flags = owner.fleet === 'mixed' && number % 2 === 0 ? CLEAN_FLAGS : PERSISTENT_FLAGS;
+    this.send(packet(0x10, `${field('MQTT')}\x04${flags}${KEEP_ALIVE}${field(this.id)}${will}`));
   }
 
   private get id(): string {
@@ -105,9 +108,11 @@ export class Device implements ClientSocket {
   }
 
   private endHandshake(state: 'ready' | 'closed'): void {
-    if (this.state === 'connecting') this.owner.onHandshakeEnded(state === 'ready' ? this : undefined);
+    if (this.state === 'connecting') this.owner.onHandshakeEnded(this, state === 'ready');
     if (state === 'ready') this.owner.counts.admitted++;
     this.state = state;
+    if (state === 'ready' && this.owner.fleet !== 'silent')
+      this.send(packet(0x33, `${field(`state/${this.id}`)}\0\x03online`));
   }
 
   private close(): void {

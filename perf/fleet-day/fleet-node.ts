@@ -42,30 +42,35 @@ export class FleetNode {
   readonly pid: number;
   readonly ports: Ports;
   readonly stop: () => Promise<void>;
-  private readonly directory: string;
+  /** Resolves with the exit code, or with null after a signal. */
+  readonly exited: Promise<number | null>;
+  readonly directory: string;
   private readonly threads: readonly Socket[];
 
   private constructor(
-    parts: Pick<FleetNode, 'pid' | 'ports' | 'stop'>,
+    parts: Pick<FleetNode, 'pid' | 'ports' | 'stop' | 'exited'>,
     directory: string,
     threads: Socket[],
   ) {
     this.pid = parts.pid;
     this.ports = parts.ports;
     this.stop = parts.stop;
+    this.exited = parts.exited;
     this.directory = directory;
     this.threads = threads;
     for (const socket of threads) onMessage<Counts>(socket, counts => socket.emit('counts', counts));
   }
 
-  static async start(options: FleetNodeOptions): Promise<FleetNode> {
-    const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-fleet-day-'));
-    copyBuild(options, directory);
+  /** Starts a new node, or one on the data of a node that has `ended`. */
+  static async start(options: FleetNodeOptions, ended?: FleetNode): Promise<FleetNode> {
+    const directory = ended?.directory ?? mkdtempSync(path.join(tmpdir(), 'shoalmq-fleet-day-'));
+    if (ended === undefined) copyBuild(options, directory);
     const threads: Socket[] = [];
     const control: Server = createServer({ noDelay: true }, socket => threads.push(socket.unref()));
     await once(control.listen(0, '127.0.0.1').unref(), 'listening');
-    process.env.FLEET_DAY_PORT = String((control.address() as AddressInfo).port);
     const ports = { own: await freePort(), other: await freePort() };
+    // Nothing may be awaited between this line and the spawn, because the nodes of a cluster start together.
+    process.env.FLEET_DAY_PORT = String((control.address() as AddressInfo).port);
     const server = await startServer(directory, {
       command: process.execPath,
       args: [path.join(options.bundle, 'src/cli/cli.js'), 'start', ...argumentsOf(options, ports)],

@@ -2,9 +2,21 @@
 import type { Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 
+/**
+ * Devices with a status connect until they are admitted, and then retain "online" on their will's topic. So do those of a
+ * `mixed` fleet, in which the devices with even numbers have clean sessions.
+ */
+export type FleetKind = 'silent' | 'with-status' | 'mixed';
+
 export type Order =
   /** Connects `devices` devices, of which at most `atOnce` are between their CONNECT and their SUBACK. */
-  | { readonly kind: 'connect'; readonly prefix: string; readonly devices: number; readonly atOnce: number }
+  | {
+      readonly kind: 'connect';
+      readonly prefix: string;
+      readonly devices: number;
+      readonly atOnce: number;
+      readonly fleet?: FleetKind;
+    }
   /** Has each connected device publish one message. */
   | { readonly kind: 'report' }
   /** Closes all connections without a DISCONNECT. */

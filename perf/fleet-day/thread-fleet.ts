@@ -2,14 +2,16 @@
 import { connect } from 'node:net';
 import type { Accept } from '../../src/transport/transport.js';
 import { Device, type DeviceOwner } from './device.js';
-import { Counts, type Order, onMessage, send } from './orders.js';
+import { Counts, type FleetKind, type Order, onMessage, send } from './orders.js';
 
 /** The event loop takes this many ready sockets from the kernel at once. */
 const READS_PER_TURN = 1024;
 const ACCEPTS_PER_TURN = 64;
+const RETRY_MS = 1000;
 
 class ThreadFleet implements DeviceOwner {
   prefix = '';
+  fleet: FleetKind = 'silent';
   readonly counts = new Counts();
   private readonly accept: Accept;
   /** The devices that the node has admitted. A refused one is garbage, as its socket would be. */
@@ -31,6 +33,7 @@ class ThreadFleet implements DeviceOwner {
   follow(order: Order): void {
     if (order.kind === 'connect') {
       this.prefix = order.prefix;
+      this.fleet = order.fleet ?? 'silent';
       this.wanted = order.devices;
       this.begun = 0;
       this.freeHandshakes = order.atOnce;
@@ -47,8 +50,10 @@ class ThreadFleet implements DeviceOwner {
     this.schedule();
   }
 
-  onHandshakeEnded(admitted: Device | undefined): void {
-    if (admitted !== undefined) this.devices.push(admitted);
+  onHandshakeEnded(device: Device, isAdmitted: boolean): void {
+    if (isAdmitted) this.devices.push(device);
+    else if (this.fleet !== 'silent')
+      return void setTimeout(() => new Device(this, device.number, this.accept), RETRY_MS).unref();
     this.freeHandshakes++;
     this.schedule();
   }

@@ -391,7 +391,9 @@ describe('files', () => {
 describe('words', () => {
   it('uses no retired word in a name', () => {
     const faults = offenders(everything, function* (file) {
-      for (const name of new Set([file.path, ...identifiers(file)]))
+      // The word is retired as a name for an incarnation. The test of an operator's life has it only in its paths.
+      const path = file.path.replace(/^test\/(model|long)\/life\b/, '');
+      for (const name of new Set([path, ...identifiers(file)]))
         if (wordsOf(name).some(word => RETIRED_WORD.test(word))) yield name;
     });
     expect(faults).toEqual([]);

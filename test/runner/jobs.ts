@@ -1,4 +1,5 @@
 /** The jobs of `npm run fuzz`. They follow from the scenarios, the mutants and the test files, so a new one needs no entry. */
+import { TOPOLOGIES } from '../model/life/plan.js';
 import { filesIn, isTestFile } from '../project-files.js';
 import { MUTABLE_SUITES, mutationsOf } from '../sim/mutants.js';
 import { PLANS, TINY_SCENARIOS, type Variant } from '../sim/plans.js';
@@ -10,6 +11,10 @@ import type { Job } from './search.js';
 const SIM = 'node dist/test/sim/run.js';
 const VITEST = 'npx vitest run --config test/vitest.config.ts --maxWorkers=1';
 const WITH_PROCESSES = /^test\/(e2e|cluster|long)\//;
+const OPERATOR_TEST = 'test/long/life.test.ts';
+
+const searchIn = (selection: string) => (seed: number) =>
+  `SHOALMQ_SEED=${seed} SHOALMQ_CASES=10 SHOALMQ_TIME_SCALE=1 ${VITEST} ${selection}`;
 
 /** Returns the variants of each plan at their full length, and each scenario that no plan has. */
 function simulations(): Job[] {
@@ -42,15 +47,20 @@ function mutants(): Job[] {
 /** Returns a job for each file with real processes, and one for the unit tests of each component. */
 function tests(): Job[] {
   const names = filesIn('test')
-    .filter(isTestFile)
+    .filter(path => isTestFile(path) && path !== OPERATOR_TEST)
     .map(path => (WITH_PROCESSES.test(path) ? path : /^test\/[^/]+\/?/.exec(path)![0]));
   return [...new Set(names)].map(name => ({
     kind: name.includes('model-tiny') ? 'tiny' : WITH_PROCESSES.test(name) ? 'processes' : 'units',
     name,
-    command: seed => `SHOALMQ_SEED=${seed} SHOALMQ_CASES=10 SHOALMQ_TIME_SCALE=1 ${VITEST} ${name}`,
+    command: searchIn(name),
   }));
 }
 
+/** An operator's life combines all features, so it gets a part of the time for itself. */
+function operations(): Job[] {
+  return TOPOLOGIES.map(name => ({ kind: 'life', name, command: searchIn(`${OPERATOR_TEST} -t ${name}`) }));
+}
+
 export function allJobs(): Job[] {
-  return [...simulations(), ...mutants(), ...tests()];
+  return [...simulations(), ...mutants(), ...tests(), ...operations()];
 }

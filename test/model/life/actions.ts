@@ -1,0 +1,164 @@
+/** The operator's actions, each done as the manual describes it. An action returns its effects on the guarantees. */
+import { expect } from 'vitest';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
+import type { RangesReport } from '../../../src/ops/storage/ranges.js';
+import { sleep } from '../../e2e/client/client.js';
+import type { ClusterHost } from '../../e2e/cluster-host.js';
+import { eventually } from '../../e2e/deadline.js';
+import type { SeededRandom } from '../../sim/random.js';
+import { now } from './client.js';
+import type { Effects } from './history.js';
+import { type Action, SMALL_TENANT, TENANTS } from './plan.js';
+import type { Records } from './records.js';
+import { GROUP, type Site } from './site.js';
+import type { Traffic } from './traffic.js';
+
+export interface ActionContext {
+  readonly site: Site;
+  readonly host: ClusterHost;
+  readonly traffic: Traffic;
+  readonly records: Records;
+  readonly random: SeededRandom;
+  readonly beganAt: number;
+  /** A later step goes back to the previous release. */
+  readonly willGoBack: boolean;
+}
+
+const STOPPED: Effects = { closesConnections: true, losesCounts: true, defersWills: true };
+const CRASHED: Effects = { ...STOPPED, hasGaps: true, losesCleanWills: true };
+
+export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promise<Effects>>> = {
+  async restore(context) {
+    const { site, host } = context;
+    const [file, from] = [site.newPath(), now()];
+    await site.run(host, 'backup', file);
+    await site.onAll(one => site.kill(one));
+    await site.launchEmpty();
+    await site.run(host, 'restore', file);
+    return continueFromCopy(context, from);
+  },
+
+  async import(context) {
+    const { site, host } = context;
+    await site.onAll(one => site.stop(one));
+    await site.run(host, 'import', ...(await site.launchEmpty()));
+    return continueFromCopy(context, now());
+  },
+
+  async salvage(context) {
+    const { site, host, beganAt } = context;
+    const file = site.newPath();
+    await site.onAll(one => site.kill(one));
+    await site.run(host, 'storage', 'salvage', file);
+    await site.launchEmpty();
+    await site.run(host, 'restore', file);
+    // One node of a cluster may lack the latest writes.
+    return continueFromCopy(context, site.isCluster ? beganAt : now());
+  },
+
+  async move({ site, host, random }) {
+    await site.run(host, 'traffic', 'place', random.pick(TENANTS), GROUP);
+    return { hasGaps: true, defersWills: true };
+  },
+
+  async reload({ site, random }) {
+    const limits = {
+      inflightOutboundMax: random.pick([64, 1000]),
+      clientMessagesPerSecondMax: random.pick([0, 15, 1000]),
+      sessionExpirySecondsMax: random.pick(['1h', '30d']),
+      connectionBufferBytesMax: random.pick(['2MiB', '8MiB']),
+    };
+    site.note(`the limits become ${JSON.stringify(limits)}`);
+    site.writeLimits(limits);
+    for (const node of site.hosts.keys()) await site.api(node).ask('POST /config/reload');
+    return {};
+  },
+
+  /** A quota below the usage takes nothing away, and a rate only delays. */
+  async quotas({ records, random }) {
+    await records.setQuotas(SMALL_TENANT, { retainedBytesMax: 100, retainedMessagesMax: 5 });
+    await records.setQuotas('acme', {
+      persistentSessionsMax: 10,
+      messagesInPerSecondMax: random.pick([800, 5000]),
+    });
+    return {};
+  },
+
+  stop: restart,
+
+  async drain(context) {
+    const { site, host } = context;
+    site.serving.delete(host);
+    await site.run(host, 'node', 'drain', '--notice', '0');
+    return restart(context);
+  },
+
+  async kill({ site, host, random }) {
+    await site.kill(host);
+    // The other nodes either declare the node dead, or learn of its end from its next start.
+    if (site.isCluster) await sleep(random.pick([0, 8000]));
+    await site.launch(host);
+    return { hasGaps: true, losesCounts: true, losesCleanWills: !site.isCluster };
+  },
+
+  /** The node is late for every answer, but is not declared dead. */
+  async stall({ site, host }) {
+    await freeze(site, [host], 2500);
+    return { closesConnections: site.isCluster };
+  },
+
+  /** The majority is away for longer than the ten seconds for which requests wait. */
+  async outage({ site, host, random }) {
+    await freeze(
+      site,
+      site.hosts.filter(one => one !== host),
+      random.between(11_000, 14_000),
+    );
+    return { hasGaps: true, defersWills: true };
+  },
+
+  async upgrade(context) {
+    const { site, host, willGoBack } = context;
+    if (site.isCluster) await host.ask('POST', '/kv/balancers', { name: 'upgrade', running: !willGoBack });
+    await installOnAll(context, 'today');
+    if (site.isCluster && !willGoBack)
+      await eventually(async () => {
+        const { ranges } = await host.ask<RangesReport>('GET', '/kv/ranges');
+        expect(ranges.map(({ level }) => level)).toEqual(ranges.map(() => RANGE_VERSION));
+      });
+    return CRASHED;
+  },
+
+  async 'go-back'(context) {
+    await installOnAll(context, 'previous');
+    return CRASHED;
+  },
+};
+
+async function restart({ site, host }: ActionContext): Promise<Effects> {
+  const isOrderly = await site.stop(host);
+  await site.launch(host);
+  return isOrderly ? STOPPED : CRASHED;
+}
+
+async function installOnAll(context: ActionContext, release: 'previous' | 'today'): Promise<void> {
+  const { site, random } = context;
+  for (const host of random.sample(site.hosts, site.hosts.length)) {
+    site.install(host, release);
+    await restart({ ...context, host });
+  }
+}
+
+async function freeze(site: Site, hosts: readonly ClusterHost[], ms: number): Promise<void> {
+  site.note(`${hosts.map(({ name }) => name).join(' and ')}: frozen for ${Math.round(ms)} ms`);
+  for (const host of hosts) host.signal('SIGSTOP');
+  await sleep(ms);
+  for (const host of hosts) host.signal('SIGCONT');
+  await site.whole();
+}
+
+function continueFromCopy({ site, traffic }: ActionContext, from: number): Effects {
+  for (const client of traffic.clients) client.forgetPacketIds();
+  site.admitClients();
+  return { ...CRASHED, rewind: { from, to: now() } };
+}

@@ -1,0 +1,111 @@
+/** The record of a run, which the clients write and the oracle reads. All times are milliseconds of one monotonic clock. */
+import type { QoS } from 'mqtt-packet';
+import type { Profile } from './plan.js';
+
+export interface Connection {
+  readonly node: number;
+  /** The time of the CONNACK, or of the SUBACK if the client had to subscribe. */
+  readyAt?: number;
+  isSessionPresent?: boolean;
+  endedAt?: number;
+  /** The client has sent DISCONNECT, the client has given the connection up, or the broker has closed it. */
+  end?: 'disconnect' | 'cut' | 'broker';
+  will?: Message;
+  /** A device's latest "online" on this connection. */
+  online?: Message;
+}
+
+export interface Message {
+  readonly from: Profile;
+  /** The connection on which the message was first sent. */
+  readonly connection: Connection;
+  readonly topic: string;
+  /** A word and the message's index in `History.messages`. */
+  readonly payload: string;
+  readonly qos: QoS;
+  readonly retain: boolean;
+  readonly sentAt: number;
+  acceptedAt?: number;
+  isRefused?: boolean;
+  isResent?: boolean;
+}
+
+export interface Arrival {
+  readonly topic: string;
+  readonly payload: string;
+  readonly at: number;
+  /** The broker has sent a retained message because of a SUBSCRIBE. */
+  readonly isRetained?: boolean;
+  /** MQTT 5 only: whether the properties of the message, and the identifier of the subscription, are intact. */
+  readonly hasProperties?: boolean;
+  readonly hasIdentifier?: boolean;
+}
+
+export interface Party {
+  readonly profile: Profile;
+  /** The connections that the broker has accepted. */
+  readonly connections: readonly Connection[];
+}
+
+/** A subscriber, or the target of a sink or a bridge. */
+export interface Receiver extends Party {
+  /** The first levels of the topics that it receives. */
+  readonly roots: readonly string[];
+  /** The messages that have arrived in the present round. */
+  readonly arrivals: Arrival[];
+}
+
+/** The ways in which an action limits the guarantees. */
+export interface Effects {
+  /** A node may have closed connections without reading their input. */
+  closesConnections?: boolean;
+  /** Messages that are not stored may be lost without a count ("What clean subscribers miss"). */
+  hasGaps?: boolean;
+  /** A node has ended, and its counts of drops with it. */
+  losesCounts?: boolean;
+  losesCleanWills?: boolean;
+  /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */
+  defersWills?: boolean;
+  /** The system has continued at `to` with a copy of the data that had been acknowledged at `from`. */
+  rewind?: { readonly from: number; readonly to: number };
+}
+
+/** One step of a plan, from its beginning until the traffic has settled. */
+export interface Round extends Effects {
+  readonly beganAt: number;
+  readonly awaitsWills?: boolean;
+  readonly hasOldRelease?: boolean;
+}
+
+export interface History {
+  readonly isCluster: boolean;
+  readonly rounds: Round[];
+  readonly messages: Message[];
+  readonly publishers: Party[];
+  readonly devices: Party[];
+  readonly receivers: Receiver[];
+}
+
+/** The answers of the nodes at the end of a round. */
+export interface Observation {
+  /** The retained payloads by `tenant/topic`. */
+  readonly retained: ReadonlyMap<string, string>;
+  /** The drops that all nodes have counted in this round, by reason. */
+  readonly drops: Readonly<Record<string, number>>;
+}
+
+export function emptyHistory(isCluster: boolean): History {
+  return { isCluster, rounds: [], messages: [], publishers: [], devices: [], receivers: [] };
+}
+
+/** Adds a message. Its index has a fixed width, so that only the word decides how much of a quota it takes. */
+export function record(history: History, word: string, fields: Omit<Message, 'payload'>): Message {
+  const message = { ...fields, payload: `${word} ${String(history.messages.length).padStart(7, '0')}` };
+  history.messages.push(message);
+  return message;
+}
+
+export function messageOf({ messages }: History, payload: string): Message | undefined {
+  const message = messages[Number(payload.slice(-7))];
+  return message?.payload === payload ? message : undefined;
+}

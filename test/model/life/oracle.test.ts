@@ -1,0 +1,197 @@
+/** Shows that each rule of the oracle can fail, and that each exception applies only where it should. */
+import { describe, expect, it } from 'vitest';
+import { type Arrival, type Connection, emptyHistory, type Message, type Round, record } from './history.js';
+import { judge } from './oracle.js';
+import { type Profile, SMALL_TENANT } from './plan.js';
+
+const PROFILE: Profile = { tenant: 'default', id: 'c', version: 5, isPersistent: true, qos: 1, node: 0 };
+const CLEAN = { isPersistent: false };
+
+/** One round with one sender and one receiver, which have both connected before it. */
+class Scene {
+  readonly history = emptyHistory(true);
+  readonly round: Round = { beganAt: 10 };
+  readonly retained = new Map<string, string>();
+  readonly drops: Record<string, number> = {};
+  readonly sending: Connection[] = [{ node: 0, readyAt: 1 }];
+  readonly receiving: Connection[] = [{ node: 0, readyAt: 1 }];
+  private readonly arrivals: Arrival[] = [];
+  private readonly from: Profile;
+  private time = 10;
+
+  constructor(sender: Partial<Profile> = {}, receiver: Partial<Profile> = {}) {
+    this.from = { ...PROFILE, ...sender };
+    this.history.rounds.push(this.round);
+    this.history.receivers.push({
+      profile: { ...PROFILE, ...receiver },
+      connections: this.receiving,
+      roots: ['data', 'status', 'will'],
+      arrivals: this.arrivals,
+    });
+  }
+
+  send(fields: Partial<Message> = {}, word = 'value'): Message {
+    const { from } = this;
+    const sent = { from, connection: this.sending.at(-1)!, topic: 'data/c', qos: from.qos, retain: false };
+    return record(this.history, word, { ...sent, sentAt: ++this.time, acceptedAt: ++this.time, ...fields });
+  }
+
+  /** Makes the sender a device, and returns its two statuses. */
+  announce(): { will: Message; online: Message } {
+    const status = { topic: 'status/c', retain: true };
+    this.history.devices[0] = { profile: this.from, connections: this.sending };
+    return Object.assign(this.sending.at(-1)!, {
+      will: this.send(status, 'offline'),
+      online: this.send(status, 'online'),
+    });
+  }
+
+  end(end: Connection['end']): void {
+    Object.assign(this.sending.at(-1)!, { end, endedAt: ++this.time });
+  }
+
+  reconnect(): void {
+    this.end('cut');
+    this.sending.push({ node: 1, readyAt: ++this.time, isSessionPresent: this.from.isPersistent });
+  }
+
+  receive(...messages: readonly Omit<Arrival, 'at'>[]): this {
+    for (const message of messages) this.arrivals.push({ ...message, at: ++this.time });
+    return this;
+  }
+
+  retain({ topic, payload }: Message): this {
+    this.retained.set(`default/${topic}`, payload);
+    return this;
+  }
+
+  /** Returns the rules that are broken if the round has these properties. */
+  broken(effects: Partial<Round> = {}): string[] {
+    return judge({ ...this.history, rounds: [{ ...this.round, ...effects }] }, this).map(({ rule }) => rule);
+  }
+}
+
+describe('messages', () => {
+  it('misses a stored message, whatever has been counted or killed', () => {
+    const scene = new Scene();
+    const message = scene.send();
+    scene.send({ acceptedAt: undefined });
+    scene.drops.slow_consumer = 5;
+    expect(scene.broken({ hasGaps: true, losesCounts: true })).toEqual(['loss']);
+    expect(scene.receive(message, message).broken()).toEqual([]);
+  });
+
+  it('demands of a restore what was acknowledged before the backup or sent after the restore', () => {
+    const scene = new Scene();
+    scene.send({ sentAt: 20, acceptedAt: 30 });
+    expect(scene.broken({ rewind: { from: 25, to: 40 } })).toEqual([]);
+    expect(scene.broken({ rewind: { from: 35, to: 40 } })).toEqual(['loss']);
+    expect(scene.broken({ rewind: { from: 11, to: 15 } })).toEqual(['loss']);
+  });
+
+  it('misses a live message before a DISCONNECT, unless its receiver was too slow', () => {
+    const scene = new Scene({ qos: 0 }, CLEAN);
+    scene.send();
+    scene.end('disconnect');
+    scene.drops.publisher_waiting = 1;
+    expect(scene.broken()).toEqual(['loss']);
+    expect(scene.broken({ closesConnections: true })).toEqual([]);
+    scene.drops.slow_consumer = 1;
+    expect(scene.broken()).toEqual([]);
+  });
+
+  it.each([
+    [1, ['count']],
+    [2, []],
+    [3, ['count']],
+  ])('compares two missed messages with a count of %i', (count, rules) => {
+    const scene = new Scene({ tenant: SMALL_TENANT }, { tenant: SMALL_TENANT });
+    scene.send();
+    scene.send();
+    scene.drops.queue_full = count;
+    expect(scene.broken()).toEqual(rules);
+  });
+
+  it.each([
+    ['stored', 'one connection', ['order']],
+    ['stored', 'two connections', ['order']],
+    ['live', 'one connection', ['order']],
+    ['live', 'two connections', []],
+  ])('judges the order of %s messages of %s', (path, connections, rules) => {
+    const scene = new Scene({}, { isPersistent: path === 'stored' });
+    const first = scene.send();
+    if (connections === 'two connections') scene.reconnect();
+    expect(scene.receive(scene.send(), first).broken()).toEqual(rules);
+  });
+
+  it('finds a second copy at QoS 2', () => {
+    const scene = new Scene({ qos: 2 }, { qos: 2 });
+    const message = scene.send();
+    expect(scene.receive(message, message).broken({ hasGaps: true })).toEqual(['twice']);
+  });
+
+  it("finds another tenant's message, live and retained", () => {
+    const scene = new Scene({ tenant: 'acme' });
+    const message = scene.send();
+    expect(scene.receive(message).retain(message).broken()).toEqual(['tenant', 'tenant']);
+  });
+
+  it.each([{ topic: 'data/d' }, { payload: 'other' }, { hasProperties: false }, { hasIdentifier: false }])(
+    'finds the damage %o',
+    damage => {
+      const scene = new Scene();
+      expect(scene.receive({ ...scene.send(), ...damage }).broken()).toContain('damage');
+    },
+  );
+
+  it('finds a retained message that is missing or outdated', () => {
+    const scene = new Scene();
+    const [older, newer] = [scene.send({ retain: true }), scene.send({ retain: true })];
+    expect(scene.receive(older, newer).broken()).toEqual(['retained']);
+    expect(scene.retain(older).broken()).toEqual(['retained']);
+    expect(scene.retain(newer).broken()).toEqual([]);
+  });
+
+  it('finds a lost session', () => {
+    const scene = new Scene();
+    scene.receiving.push({ node: 0, readyAt: 20, isSessionPresent: false });
+    expect(scene.broken()).toEqual(['session']);
+  });
+});
+
+describe('statuses', () => {
+  it('finds a will that follows a DISCONNECT', () => {
+    const scene = new Scene();
+    const { will } = scene.announce();
+    scene.end('disconnect');
+    expect(scene.receive(will).retain(will).broken()).toEqual(['false-will']);
+  });
+
+  it('finds a late will, until the true status has followed it', () => {
+    const scene = new Scene({ qos: 0 }, CLEAN);
+    const { will } = scene.announce();
+    scene.reconnect();
+    const { online } = scene.announce();
+    expect(scene.receive(online, will).retain(will).broken()).toEqual(['status', 'last-status']);
+    expect(scene.retain(online).broken()).toEqual(['last-status']);
+    expect(scene.receive(online).broken()).toEqual([]);
+  });
+
+  it('misses the will of a clean session after a stop, but not after the kill of a lone node', () => {
+    const scene = new Scene(CLEAN);
+    const { online } = scene.announce();
+    scene.receive(online).retain(online).end('broker');
+    expect(scene.broken({ defersWills: true })).toEqual(['status', 'last-status']);
+    expect(scene.broken({ losesCleanWills: true })).toEqual([]);
+  });
+
+  it('expects the will of a persistent session a minute after a stop', () => {
+    const scene = new Scene();
+    const { will, online } = scene.announce();
+    scene.receive(online).retain(online).end('broker');
+    expect(scene.broken({ defersWills: true })).toEqual([]);
+    expect(scene.broken({ defersWills: true, awaitsWills: true })).toEqual(['status', 'last-status']);
+    expect(scene.receive(will).retain(will).broken({ defersWills: true })).toEqual(['early-will']);
+    expect(scene.broken({ defersWills: true, beganAt: -60_000 })).toEqual([]);
+  });
+});

@@ -1,0 +1,53 @@
+/** The records that the operator stores in the cluster. Every action must leave them as they are. */
+import { writeFileSync } from 'node:fs';
+import { expect } from 'vitest';
+import { passwordsOf } from '../../e2e/config-file.js';
+import { eventually } from '../../e2e/deadline.js';
+import { LOGIN } from './client.js';
+import { SMALL_TENANT, TENANTS, type Tenant } from './plan.js';
+import type { Site } from './site.js';
+
+const SMALL_LIMITS = { queueMessagesMax: 5 };
+
+export class Records {
+  private readonly site: Site;
+  /** The part of the answer that each path of the API must have. */
+  private readonly expected = new Map<string, object>();
+
+  constructor(site: Site) {
+    this.site = site;
+  }
+
+  async create(): Promise<void> {
+    const api = this.site.api();
+    await this.setQuotas(SMALL_TENANT, { connectionsMax: 1000 });
+    // Imported users keep their cheap hash, so the fleet's logins take no time.
+    const file = this.site.newPath();
+    const rows = TENANTS.map(tenant => `${tenant},${passwordsOf(LOGIN.username).replace(':', ',')}`);
+    writeFileSync(file, `tenant,user_id,password_hash\n${rows.join('')}`);
+    await this.site.run(this.site.hosts[0]!, 'users', 'import', file);
+    for (const tenant of TENANTS)
+      this.expected.set(`/users?tenant=${tenant}`, { items: [{ name: LOGIN.username }] });
+    await api.ask('POST /keys', {}, { name: 'monitor', role: 'viewer' });
+    this.expected.set('/keys', { items: [{ name: 'monitor' }] });
+    await api.ask('POST /publish', {}, { topic: '$delayed/86400/later', payload: 'tomorrow', qos: 1 });
+    this.expected.set('/delayed', { items: [{ topic: 'later' }] });
+    await this.check();
+  }
+
+  async setQuotas(tenant: Tenant, quotas: object): Promise<void> {
+    const settings = tenant === SMALL_TENANT ? { quotas, limits: SMALL_LIMITS } : { quotas };
+    this.site.note(`the tenant ${tenant} gets ${JSON.stringify(settings)}`);
+    await this.site.api().ask(`PUT /tenants/${tenant}`, {}, settings);
+    this.expected.set(`/tenants/${tenant}`, settings);
+  }
+
+  async check(): Promise<void> {
+    for (const node of this.site.hosts.keys())
+      for (const [path, part] of this.expected)
+        await eventually(async () => {
+          const { body } = await this.site.api(node).once(`GET ${path}`);
+          expect(body, `${path} on node ${node} answers ${JSON.stringify(body)}`).toMatchObject(part);
+        });
+  }
+}

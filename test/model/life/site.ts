@@ -1,0 +1,189 @@
+/** The real nodes of a plan, with their disks, their configuration file and the load balancer in front of them. */
+import { mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { expect } from 'vitest';
+import { freePort, get, type Settings } from '../../e2e/broker.js';
+import type { Target } from '../../e2e/client/wire.js';
+import {
+  ClusterHost,
+  expectReplicated,
+  expectSessionDictionary,
+  expectWhole,
+} from '../../e2e/cluster-host.js';
+import { Operator } from '../../e2e/operator.js';
+import { spreadTestSessions } from '../../e2e/shapes.js';
+import { SlowDisk } from '../../e2e/slow-disk.js';
+import { commandOf, SEVENTH_RELEASE } from '../../long/old-releases.js';
+import { now } from './client.js';
+import { timeOf } from './oracle.js';
+import { type Plan, TENANTS, type Tenant } from './plan.js';
+
+export const GROUP = 'gold';
+
+export class Site {
+  readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-site-'));
+  readonly disk = new SlowDisk(this.folder, 'all');
+  readonly hosts: ClusterHost[] = [];
+  /** The nodes to which the load balancer sends clients. */
+  readonly serving = new Set<ClusterHost>();
+  /** The operator's actions with their times, for the report of a failure. */
+  readonly events: string[] = [];
+  readonly isCluster: boolean;
+  private readonly plan: Plan;
+  private readonly configFile = join(this.folder, 'shoalmq.yaml');
+  private todaysCommand = '';
+  private copies = 0;
+
+  constructor(plan: Plan) {
+    this.plan = plan;
+    this.isCluster = plan.topology === 'cluster';
+  }
+
+  async start(): Promise<void> {
+    const { nodes, steps, stopTimeoutMs } = this.plan;
+    this.writeLimits({});
+    for (const [at, { mqtt, stores }] of nodes.entries()) {
+      const set: Record<string, Settings[string]> = {
+        'cluster.enabled': this.isCluster,
+        'threads.mqtt': mqtt,
+        'threads.apply': stores,
+        'shutdown.timeoutMs': stopTimeoutMs,
+      };
+      if (steps.some(({ action }) => action === 'move')) set['storage.groups'] = GROUP;
+      for (const tenant of TENANTS) {
+        set[`listeners.${tenant}.port`] = await freePort();
+        set[`listeners.${tenant}.kind`] = 'tcp';
+        set[`listeners.${tenant}.host`] = '127.0.0.1';
+        set[`listeners.${tenant}.tenant`] = tenant;
+      }
+      const env = { ...this.disk.env, SHOALMQ_CONFIG: this.configFile };
+      const host = await ClusterHost.make(`n${at}`, this.hosts[0], set, env, []);
+      this.hosts.push(host);
+      this.todaysCommand = host.broker.cli;
+      if (steps[0]!.hasOldRelease) this.install(host, 'previous');
+    }
+    await this.onAll(({ broker }) => broker.start());
+    await this.whole();
+    await spreadTestSessions(this.hosts[0]!.dataDir, Math.max(...nodes.map(({ stores }) => stores)));
+    await this.whole();
+    this.admitClients();
+  }
+
+  note(event: string): void {
+    this.events.push(`${timeOf(now())} ${event}`);
+  }
+
+  route(tenant: Tenant, preferred: number): { node: number; target: Target } | undefined {
+    const order = this.hosts.map((_, at) => (preferred + at) % this.hosts.length);
+    const node = order.find(at => this.serving.has(this.hosts[at]!));
+    if (node === undefined) return undefined;
+    const { host, options } = this.hosts[node]!.broker;
+    return { node, target: { host, ports: { tcp: Number(options.set![`listeners.${tenant}.port`]) } } };
+  }
+
+  admitClients(): void {
+    for (const host of this.hosts) this.serving.add(host);
+  }
+
+  api(node = 0): Operator {
+    return new Operator(this.hosts[node]!);
+  }
+
+  /** Waits for all nodes even if one fails, so that no process starts after the site is removed. */
+  async onAll(work: (host: ClusterHost) => Promise<unknown>): Promise<void> {
+    const results = await Promise.allSettled(this.hosts.map(work));
+    for (const result of results) if (result.status === 'rejected') throw result.reason;
+  }
+
+  /** Runs a command of `shoalmq`, which must succeed. */
+  async run(host: ClusterHost, ...args: string[]): Promise<void> {
+    this.note(`${host.name}: shoalmq ${args.join(' ')}`);
+    const { code, stdout, stderr } = await host.run(...args);
+    if (code !== 0) throw new Error(`"shoalmq ${args.join(' ')}" ended with ${code}: ${stdout}${stderr}`);
+    this.note(stdout.trim());
+  }
+
+  writeLimits(limits: Settings): void {
+    writeFileSync(this.configFile, JSON.stringify({ limits }));
+  }
+
+  /** Chooses the release of a node's next start. */
+  install({ broker }: ClusterHost, release: 'previous' | 'today'): void {
+    broker.cli = release === 'today' ? this.todaysCommand : commandOf(SEVENTH_RELEASE);
+  }
+
+  /** Returns false if the node has killed itself at `shutdown.timeoutMs`, as it may on a slow disk or a busy machine. */
+  async stop(host: ClusterHost): Promise<boolean> {
+    this.takeOut(host, 'SIGTERM');
+    const { code, signal } = await host.broker.stop();
+    this.note(`${host.name} has ended with ${code ?? signal}`);
+    expect([0, 137, 'SIGKILL'], `the end of ${host.name}`).toContain(code ?? signal);
+    return code === 0;
+  }
+
+  async kill(host: ClusterHost): Promise<void> {
+    this.takeOut(host, 'SIGKILL');
+    await host.broker.kill9();
+  }
+
+  private takeOut(host: ClusterHost, signal: string): void {
+    if (host.broker.process === undefined) throw new Error(`${host.name} has ended by itself`);
+    this.note(`${host.name} gets ${signal}`);
+    this.serving.delete(host);
+  }
+
+  async launch(host: ClusterHost): Promise<void> {
+    await host.broker.launch();
+    this.note(`${host.name} is ready`);
+    this.serving.add(host);
+    await this.whole();
+  }
+
+  /** Starts the stopped nodes on empty directories, without clients. Returns the paths of their former directories. */
+  async launchEmpty(): Promise<string[]> {
+    const copies = this.hosts.map(({ dataDir }) => {
+      const copy = this.newPath();
+      renameSync(dataDir, copy);
+      return copy;
+    });
+    this.disk.setDelay(0);
+    await this.onAll(({ broker }) => broker.launch());
+    await this.whole();
+    return copies;
+  }
+
+  newPath(): string {
+    return join(this.folder, `copy-${++this.copies}`);
+  }
+
+  async whole(): Promise<void> {
+    if (!this.isCluster) return;
+    await expectWhole(this.hosts);
+    await expectReplicated(this.hosts);
+    await expectSessionDictionary(this.hosts);
+  }
+
+  /** Returns the counts of drops by `process id/reason`. */
+  async drops(): Promise<Map<string, number>> {
+    const counts = new Map<string, number>();
+    for (const { broker } of this.hosts) {
+      const { body } = await get(broker.metricsPort, '/metrics');
+      for (const [line, value] of body.matchAll(/^shoalmq_(?:link_|limit_)?drops_total\S* (\S+)$/gm)) {
+        const key = `${broker.process!.pid}/${/reason="(\w+)"/.exec(line)?.[1] ?? 'link_congested'}`;
+        counts.set(key, (counts.get(key) ?? 0) + Number(value));
+      }
+    }
+    return counts;
+  }
+
+  logs(): string {
+    return this.hosts.map(({ name, broker }) => `The log of ${name}:\n${broker.log()}`).join('\n');
+  }
+
+  async remove(): Promise<void> {
+    await this.onAll(({ broker }) => broker.kill9());
+    for (const { broker } of this.hosts) broker.removeFiles();
+    if (process.env.E2E_KEEP === undefined) rmSync(this.folder, { recursive: true });
+  }
+}

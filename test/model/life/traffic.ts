@@ -1,0 +1,119 @@
+/** Drives all clients of a plan through its steps. */
+import { cutAllClients, sleep } from '../../e2e/client/client.js';
+import { eventually } from '../../e2e/deadline.js';
+import { type Client, type ClientContext, now } from './client.js';
+import type { Round } from './history.js';
+import type { Plan, Step } from './plan.js';
+import { Device, Publisher, Subscriber } from './roles.js';
+
+const FIRST_MESSAGES = 4;
+const TICK_MS = 2;
+/** A later tick is not made up for, so an overloaded machine gets a lighter load. */
+const TICK_MS_MAX = 50;
+/** A roaming subscriber keeps a connection for about this long. */
+const ROAM_MS = 2500;
+
+export class Traffic {
+  readonly clients: readonly Client[];
+  private readonly context: ClientContext;
+  private readonly publishers: readonly Publisher[];
+  private readonly subscribers: readonly Subscriber[];
+  private readonly devices: readonly Device[];
+  private absent = new Set<Device>();
+  private timer: NodeJS.Timeout | undefined;
+
+  constructor(plan: Plan, context: ClientContext) {
+    this.context = context;
+    this.publishers = plan.publishers.map(profile => new Publisher(profile, context));
+    this.subscribers = plan.subscribers.map(profile => new Subscriber(profile, context));
+    this.devices = plan.devices.map(profile => new Device(profile, context));
+    this.clients = [...this.subscribers, ...this.publishers, ...this.devices];
+    context.history.publishers.push(...this.publishers);
+    context.history.receivers.push(...this.subscribers);
+    context.history.devices.push(...this.devices);
+  }
+
+  async connect(): Promise<void> {
+    for (const group of [this.subscribers, this.clients]) {
+      for (const client of group) client.join();
+      await this.answered();
+    }
+  }
+
+  /** Starts the publishers, lets the absent devices return, and chooses those that will stay away in this step. */
+  async begin({ absentShare, messagesPerSecond }: Step): Promise<void> {
+    const { random } = this.context;
+    for (const device of this.absent) device.join();
+    this.absent = new Set(this.devices.filter(device => device.isReady && random.chance(absentShare)));
+    for (const device of this.absent) device.stayAway();
+    for (const subscriber of this.subscribers.filter(({ profile }) => profile.habit === 'sleeping')) {
+      subscriber.stayAway();
+      subscriber.hangUp();
+    }
+    // On a machine of any speed, the action finds acknowledged messages in the queues.
+    for (const publisher of this.publishers)
+      for (let at = 0; at < FIRST_MESSAGES; at++) publisher.publishNext();
+    await this.answered(this.publishers);
+    const roaming = this.subscribers.filter(({ profile }) => profile.habit === 'roaming');
+    let [credit, tickedAt] = [0, now()];
+    this.timer = setInterval(() => {
+      const elapsedMs = Math.min(TICK_MS_MAX, now() - tickedAt);
+      tickedAt = now();
+      for (credit += (messagesPerSecond * elapsedMs) / 1000; credit >= 1; credit--)
+        random.pick(this.publishers).publishNext();
+      for (const subscriber of roaming) {
+        if (!subscriber.isReady || !random.chance(elapsedMs / ROAM_MS)) continue;
+        subscriber.roam();
+        subscriber.hangUp();
+      }
+    }, TICK_MS);
+  }
+
+  async storm({ storm, stormMs, readings }: Step): Promise<void> {
+    const { random } = this.context;
+    const play = async (device: Device) => {
+      await sleep(random.fraction() * stormMs);
+      device.retainReadings(readings);
+      if (storm === 'none' || !device.isReady) return;
+      device.roam();
+      if (this.absent.has(device)) {
+        // The others stay away only if the action ends their connections.
+        if (random.chance(0.5)) device.hangUp();
+      } else if (storm === 'reconnect' || device.changesId) device.hangUp();
+      else device.takeOver();
+    };
+    await Promise.all(this.devices.map(play));
+  }
+
+  /** Stops the publishers, wakes the sleeping subscribers, and waits for all answers. */
+  async end(): Promise<void> {
+    clearInterval(this.timer);
+    for (const subscriber of this.subscribers) subscriber.join();
+    await this.answered();
+  }
+
+  /** Repeats each "online" that the broker has refused or was allowed to lose. */
+  async repeatStatuses({ beganAt, hasGaps, hasOldRelease }: Round): Promise<void> {
+    for (const device of this.devices) {
+      const { sentAt, qos, isRefused } = device.connections.at(-1)!.online!;
+      // The previous release lets a will overwrite the "online" of another client id.
+      const isUnsure = (hasGaps && qos === 0) || (hasOldRelease && device.changesId);
+      if (isRefused || (isUnsure && sentAt > beganAt)) device.announce();
+    }
+    await this.answered();
+  }
+
+  answered(clients = this.clients): Promise<void> {
+    return eventually(() => {
+      const waits = clients.flatMap(client => client.awaited ?? []);
+      if (waits.length > 0)
+        throw new Error(`${waits.length} clients have no answer:\n${waits.slice(0, 5).join('\n')}`);
+    });
+  }
+
+  close(): void {
+    clearInterval(this.timer);
+    for (const client of this.clients) client.stayAway();
+    cutAllClients();
+  }
+}

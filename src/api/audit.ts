@@ -23,7 +23,7 @@ export function audit(log: Log, route: Route, request: AuditedRequest, status: n
   const what = {
     method: route.method,
     url: url.slice(0, TEXT_LENGTH_MAX * 4),
-    body: boundedSummaryOf(body),
+    body: route.hasSecretBody ? undefined : boundedSummaryOf(body),
     status,
   };
   log.info({ audit: true, caller: name, role, tenant, address, ...what }, `audit: ${route.summary}`);

@@ -11,6 +11,7 @@
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | io/retained-reader.ts | reads this broker's retained messages |
+ * | io/broker-test.ts | tests settings before they are stored |
  * | io/remote-stream.ts | the connection to the other broker: TCP, TLS or WebSocket |
  *
  * ops/bridges/feature.ts chooses the node and the thread that run a bridge, and config/bridges.ts declares its settings.
@@ -221,6 +222,7 @@ export class Bridge {
 
   private connectIfDue(): void {
     if (this.local === undefined && this.nowMs >= this.localDueMs) this.connectLocal();
+    if (this.settings.paused) return;
     if (this.isLocalReady && this.remote === undefined && this.backoff.isDue) this.connectRemote();
   }
 
@@ -294,7 +296,8 @@ export class Bridge {
       client.subscribe(subscriptions, nextId, refusals => {
         this.localRefusals = refusals.map(refusal => `at this broker, ${refusal}`);
         this.isLocalReady = true;
-        if (this.reporter.state === 'starting') this.reporter.setState('connecting', undefined);
+        if (this.settings.paused) this.reporter.setState('paused', undefined);
+        else if (this.reporter.state === 'starting') this.reporter.setState('connecting', undefined);
         if (this.remote === undefined) this.connectIfDue();
         else this.start();
       }),
@@ -310,7 +313,7 @@ export class Bridge {
 
   /** Returns the reason why an outgoing message does not even enter its flow. */
   private dropOf(flow: Flow, qos: number): 'offline' | 'congested' | undefined {
-    const mayWait = qos > 0 && this.settings.queueWhileDisconnected;
+    const mayWait = qos > 0 && (this.settings.queueWhileDisconnected || this.settings.paused);
     if (!flow.isStarted && !mayWait) return 'offline';
     return qos === 0 && flow.isFull ? 'congested' : undefined;
   }

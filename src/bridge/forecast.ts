@@ -23,7 +23,9 @@ export function forecastOf(
   settings: BridgeSettings,
   { url, problem }: BridgeStatus,
 ): Forecast {
-  const down = `the bridge is not connected to ${url}${problem === undefined ? '' : ` (${problem})`}`;
+  const down = settings.paused
+    ? 'the bridge is paused'
+    : `the bridge is not connected to ${url}${problem === undefined ? '' : ` (${problem})`}`;
   if (drop === 'offline')
     return refused(
       'bridge-down',

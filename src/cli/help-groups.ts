@@ -7,7 +7,7 @@ const TASKS: Readonly<Record<string, readonly string[]>> = {
   'Send and pass on messages:': ['publish', 'retained', 'delayed', 'bridges', 'queues', 'dead-letters'],
   'Operate a cluster:': ['cluster', 'node', 'kv', 'services', 'traffic'],
   'Save and move data:': ['backup', 'restore', 'import', 'storage'],
-  'Control access:': ['passwd', 'users', 'acl', 'ban', 'tenants', 'keys'],
+  'Control access:': ['passwd', 'users', 'acl', 'chains', 'ban', 'tenants', 'keys'],
   'Get help:': ['completion', 'version'],
 };
 

@@ -5,7 +5,7 @@ import { HASH_ALGORITHMS, SALT_POSITIONS } from '../auth/foreign-hashes.js';
 import { EXAMPLES, unitOf } from '../base/units.js';
 import { sinkKindOf, urlError } from './bridge-urls.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
-import { text, whole, withFacts } from './values.js';
+import { pem, text, whole, withFacts } from './values.js';
 
 /** Declares the links of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
 
@@ -44,6 +44,7 @@ const http = (cacheSeconds: number) => ({
   body: z.record(z.string(), z.json()).default({}),
   responseFormat: z.enum(RESPONSE_FORMATS).default('emqx'),
   caFile: text.optional(),
+  caPem: pem.optional(),
   ...serverLimits(128, cacheSeconds),
 });
 
@@ -73,6 +74,7 @@ const postgres = (purpose: QueryPurpose, cacheSeconds: number) => ({
   password: text.optional(),
   passwordFile: text.optional(),
   caFile: text.optional(),
+  caPem: pem.optional(),
   serverName: text.optional(),
   ...serverLimits(4, cacheSeconds),
 });
@@ -95,13 +97,16 @@ const jwt = z
   .strictObject({
     kind: z.literal('jwt'),
     from: z.enum(['password', 'username']).default('password'),
+    secret: text.optional(),
     secretFile: text.optional(),
     secretEncoding: z.enum(['text', 'base64']).default('text'),
     publicKeyFile: text.optional(),
+    publicKeyPem: pem.optional(),
     jwksUrl: url.optional(),
     jwksRefreshSeconds: whole(300, 1, 86_400),
     jwksStaleSeconds: whole(86_400, 0, 31_536_000),
     caFile: text.optional(),
+    caPem: pem.optional(),
     algorithms: z
       .array(z.string().regex(ALGORITHM, 'must be a signature algorithm such as RS256'))
       .min(1)
@@ -115,21 +120,21 @@ const jwt = z
     leewaySeconds: whole(0, 0, 3_600),
   })
   .refine(
-    ({ secretFile, publicKeyFile, jwksUrl }) =>
-      [secretFile, publicKeyFile, jwksUrl].filter(Boolean).length === 1,
-    'needs exactly one of secretFile, publicKeyFile and jwksUrl',
+    ({ secret, secretFile, publicKeyPem, publicKeyFile, jwksUrl }) =>
+      [secret, secretFile, publicKeyPem, publicKeyFile, jwksUrl].filter(Boolean).length === 1,
+    'needs exactly one of secretFile, publicKeyFile and jwksUrl, or a pasted secret or publicKeyPem instead',
   )
   .refine(
-    ({ caFile, jwksUrl }) => caFile === undefined || jwksUrl !== undefined,
-    'takes a caFile only for a jwksUrl',
+    ({ caFile, caPem, jwksUrl }) => (caFile ?? caPem) === undefined || jwksUrl !== undefined,
+    'takes a caFile only for a jwksUrl; the same holds for caPem',
   )
   .refine(
-    ({ algorithms = [], secretFile }) =>
-      algorithms.every(name => name.startsWith('HS') === (secretFile !== undefined)),
+    ({ algorithms = [], secret, secretFile }) =>
+      algorithms.every(name => name.startsWith('HS') === ((secret ?? secretFile) !== undefined)),
     'needs HS algorithms for a secret, and others for public keys',
   );
 
-const LINKS_MAX = 16;
+export const LINKS_MAX = 16;
 
 const chainOf = <Link extends z.ZodType>(link: Link) =>
   withFacts({ isSecret: true, redactItem: withoutLinkSecrets, holds: 'items' }, z.array(link).max(LINKS_MAX));
@@ -178,7 +183,7 @@ export function linkErrors(key: string, source: string, { issues }: z.ZodError):
 /** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
 function withoutLinkSecrets(link: object): object {
   const shown = Object.entries(link).map(([name, value]) => {
-    if (name === 'password') return [name, HIDDEN];
+    if (name === 'password' || name === 'secret') return [name, HIDDEN];
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
     return [name, name === 'url' || name === 'jwksUrl' ? shownUrl(value) : value];
   });

@@ -2,8 +2,9 @@ import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
-import { type SinkKind, sinkKindOf, takesTlsKeys, URL_ERROR, urlError } from './bridge-urls.js';
-import { choice, file, flag, optionalWhole, secret, text, whole, withFacts } from './values.js';
+import { sinkKindOf, takesTlsKeys, URL_ERROR, urlError } from './bridge-urls.js';
+import { shownKey } from './redaction.js';
+import { choice, file, flag, optionalWhole, pem, secret, text, whole, withFacts } from './values.js';
 
 /** Declares the keys inside `bridges`. docs/bridges.md and docs/sinks.md explain them. */
 
@@ -71,6 +72,7 @@ const keys = z.strictObject({
     'filters with direction, QoS and prefixes (docs/bridges.md)',
   ),
   tenant: text.max(255).default('default').describe('tenant whose topics are bridged'),
+  paused: z.boolean().optional().describe('collect outgoing messages, but do not connect to the target'),
   version: z
     .preprocess(String, z.enum(['5', '3.1.1']))
     .default('5')
@@ -84,6 +86,10 @@ const keys = z.strictObject({
   certFile: file('client certificate, PEM'),
   keyFile: file('private key, PEM'),
   passphraseFile: file('file holding the passphrase of the private key'),
+  caPem: pem.optional().describe("authorities of the target's certificate, as PEM text"),
+  certPem: secret(pem.optional()).describe('client certificate, as PEM text'),
+  keyPem: secret(pem.optional()).describe('private key, as PEM text'),
+  passphrase: secret(optional('passphrase of the private key')),
   serverName: optional("name for SNI and for the check of the certificate; by default the url's host"),
   alpn: text.max(255).optional().describe('protocol name that TLS offers'),
   cleanStart: flag(false, 'keep no session at the other broker'),
@@ -164,7 +170,8 @@ const keys = z.strictObject({
     .describe('further headers of HTTP requests'),
 });
 
-type Kind = SinkKind | 'mqtt';
+export const BRIDGE_KINDS = ['mqtt', 'postgres', 'kafka', 'http'] as const;
+type Kind = (typeof BRIDGE_KINDS)[number];
 type Keys = z.infer<typeof keys>;
 
 const KIND_NAMES: Readonly<Record<Kind, string>> = {
@@ -203,10 +210,16 @@ const OWN_KEYS: Readonly<Record<Kind, readonly (keyof Keys)[]>> = {
   http: [...SINK_KEYS, 'format', 'gzip', 'headers'],
 };
 
+/** Returns whether a key has an effect on a kind of bridge. */
+export function appliesTo(kind: Kind, key: string): boolean {
+  const isOwnOf = (one: Kind) => OWN_KEYS[one].includes(key as keyof Keys);
+  return isOwnOf(kind) || !BRIDGE_KINDS.some(isOwnOf);
+}
+
 const kindsOf = ({ url }: Pick<Keys, 'url'>): Kind[] => [url].flat().map(one => sinkKindOf(one) ?? 'mqtt');
 const kindOf = (settings: Pick<Keys, 'url'>): Kind => kindsOf(settings)[0]!;
 
-const bridge = keys
+export const bridgeSchema = keys
   .refine(
     ({ password, passwordFile }) => password === undefined || passwordFile === undefined,
     'takes only one of password and passwordFile',
@@ -226,8 +239,18 @@ const bridge = keys
     'needs both certFile and keyFile, or neither',
   )
   .refine(
-    ({ url, caFile, caDir, certFile, serverName, alpn }) =>
-      (caFile ?? caDir ?? certFile ?? serverName ?? alpn) === undefined || [url].flat().every(takesTlsKeys),
+    ({ certPem, keyPem }) => (certPem === undefined) === (keyPem === undefined),
+    'needs both certPem and keyPem, or neither',
+  )
+  .refine(
+    ({ certFile, certPem, passphrase, passphraseFile }) =>
+      !(certFile && certPem) && !(passphrase && passphraseFile),
+    'takes its certificate and its passphrase either as text or from a file',
+  )
+  .refine(
+    ({ url, caFile, caDir, caPem, certFile, certPem, serverName, alpn }) =>
+      (caFile ?? caDir ?? caPem ?? certFile ?? certPem ?? serverName ?? alpn) === undefined ||
+      [url].flat().every(takesTlsKeys),
     'has keys for TLS, so its url must begin with mqtts://, wss://, kafkas://, https:// or postgres://',
   )
   .refine(
@@ -262,16 +285,21 @@ const bridge = keys
     'needs a user, as in postgres://shoal@127.0.0.1:5432/iot',
   );
 
-const BRIDGES_MAX = 64;
+export const BRIDGES_MAX = 64;
 
-export const bridges = z.object({}).catchall(bridge);
+export const bridges = z.object({}).catchall(bridgeSchema);
 
 /** Returns the faults of the bridges, each with its key. They show no value, because that may be a secret. */
 export function bridgeErrors(all: object = {}): string[] {
   const { data = {}, error } = bridges.safeParse(all);
-  const errors = (error?.issues ?? []).map(({ path, message }) => {
+  const errors = (error?.issues ?? []).map(issue => {
+    const { path } = issue;
+    const message =
+      issue.code === 'unrecognized_keys'
+        ? `has no key ${issue.keys.map(shownKey).join(', ')}`
+        : issue.message;
     const isMissing = path.length === 2 && !(path[1]! in all[path[0] as never]);
-    return `bridges.${path.join('.')}${isMissing ? ' is missing' : `: ${message}`}`;
+    return `bridges.${path.map(step => shownKey(String(step))).join('.')}${isMissing ? ' is missing' : `: ${message}`}`;
   });
   for (const [name, settings] of Object.entries(data)) errors.push(...strayKeys(name, settings));
   return Object.keys(all).length > BRIDGES_MAX ? [`there are more than ${BRIDGES_MAX} bridges`] : errors;
@@ -281,11 +309,11 @@ export function bridgeErrors(all: object = {}): string[] {
 function strayKeys(name: string, settings: Keys): string[] {
   const kind = kindOf(settings);
   return [...new Set(Object.values(OWN_KEYS).flat())]
-    .filter(key => !OWN_KEYS[kind].includes(key) && settings[key] !== keys.shape[key].parse(undefined))
+    .filter(key => !appliesTo(kind, key) && settings[key] !== keys.shape[key].parse(undefined))
     .map(key => `bridges.${name}.${key} does not apply to a bridge to ${KIND_NAMES[kind]}; remove it`);
 }
 
-export type BridgeSettings = z.infer<typeof bridge>;
+export type BridgeSettings = z.infer<typeof bridgeSchema>;
 export type BridgeTopic = z.infer<typeof topic>;
 /** The settings of each bridge, by its name. */
 export type Bridges = Readonly<Record<string, BridgeSettings>>;

@@ -44,6 +44,7 @@ import type { KeyFacts } from './values.js';
  * | readings.ts | reads amounts such as `2GiB`, and the fields inside lists |
  * | redaction.ts | quotes keys and values in errors without the secrets that they may contain |
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |
+ * | stored-chains.ts | the access settings together with the chains that the cluster stores |
  * | listener-checks.ts | the rules between the keys of the listeners |
  * | reload.ts | which changes a running node can take, and which need a restart |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |

@@ -1,6 +1,7 @@
 import type { z } from 'zod';
 import type { Config } from './config.js';
 import type { namedListener } from './schema.js';
+import { type ChainName, configuredSources } from './stored-chains.js';
 
 /** Lists the configured listeners, and works out the access settings of each. */
 
@@ -16,7 +17,7 @@ export type ListenerSettings = Declared & { readonly name: string };
 export type TlsListenerSettings = Extract<ListenerSettings, { kind: 'tls' | 'wss' }>;
 
 /** The keys of `auth` as they apply to one listener. */
-export type ListenerAuth = Omit<Config['auth'], 'staleRecords'> & {
+export type ListenerAuth = Omit<Config['auth'], 'staleRecords' | 'requireLogins'> & {
   readonly tenant: string | undefined;
   readonly requiresCertificates: boolean;
   /** The section that names the sources of logins: `auth`, or `listeners.NAME.auth`. */
@@ -72,7 +73,7 @@ export function authOf({ auth }: Pick<Config, 'auth'>, listener: ListenerSetting
     loginSection: hasLogins ? section : 'auth',
     anonymous: hasLogins ? anonymous : (anonymous ?? auth.anonymous),
     passwordFile: hasLogins ? passwordFile : auth.passwordFile,
-    login: hasLogins ? (login ?? []) : auth.login,
+    login: hasLogins ? (login ?? []) : sharedLoginOf(auth),
     certificateLogin: certificateLogin ?? auth.certificateLogin,
     rightsSection: hasRights ? section : 'auth',
     aclFile: hasRights ? aclFile : auth.aclFile,
@@ -81,20 +82,42 @@ export function authOf({ auth }: Pick<Config, 'auth'>, listener: ListenerSetting
   };
 }
 
+/** With `requireLogins`, the stored users decide until another source does. */
+function sharedLoginOf({ login, passwordFile, requireLogins }: Config['auth']): Config['auth']['login'] {
+  return requireLogins && passwordFile === undefined && login.length === 0 ? [{ kind: 'users' }] : login;
+}
+
+/** Returns the names of the listeners that would use one of these stored chains, because they have no other sources. */
+export function listenersUsing(
+  config: Pick<Config, 'auth' | 'listeners'>,
+  chains: readonly ChainName[],
+): string[] {
+  const used = chains.filter(chain => configuredSources(config, chain).length === 0);
+  return listenersOf(config)
+    .filter(listener => used.some(chain => authOf(config, listener)[`${chain}Section`] === 'auth'))
+    .map(({ name }) => name);
+}
+
 /** Returns the settings from which a thread opens the hooks of all listeners. */
 export function authSettingsOf(config: Config): Pick<Config, 'auth' | 'limits'> & {
   readonly byListener: ReadonlyMap<string, ListenerAuth>;
 } {
   const byListener = new Map(listenersOf(config).map(listener => [listener.name, authOf(config, listener)]));
-  return { auth: config.auth, limits: config.limits, byListener };
+  return { auth: { ...config.auth, login: sharedLoginOf(config.auth) }, limits: config.limits, byListener };
 }
 
 /** Returns the names of the listeners that refuse clients while the node's copy of the records is stale. */
-export function strictListenersOf(config: Pick<Config, 'auth' | 'listeners'>): string[] {
+export function strictListenersOf(
+  config: Pick<Config, 'auth' | 'listeners'>,
+  storedChains: readonly ChainName[] = [],
+): string[] {
   const { staleRecords } = config.auth;
+  const withStoredChain = listenersUsing(config, storedChains);
   const isStrict = (listener: ListenerSettings) => {
     const { login, rights } = authOf(config, listener);
-    const usesRecords = [...login, ...rights].some(({ kind }) => kind === 'users' || kind === 'rules');
+    const usesRecords =
+      withStoredChain.includes(listener.name) ||
+      [...login, ...rights].some(({ kind }) => kind === 'users' || kind === 'rules');
     return staleRecords === 'refuse' || (staleRecords === 'auto' && usesRecords);
   };
   return listenersOf(config)

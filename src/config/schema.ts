@@ -412,6 +412,10 @@ export const configSchema = z.strictObject({
         .boolean()
         .optional()
         .describe('let clients in without a user name; needed to serve other machines without passwords'),
+      requireLogins: flag(
+        false,
+        'without a source of logins here, admit clients only by the stored chain or else as stored users; listeners may then serve other machines',
+      ),
       passwordFile: file('users and password hashes, written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .default('fallback')
@@ -502,6 +506,10 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')
         .describe('port; 0 takes any free one; auto is 9465, or a free one if that is in use'),
+      definitions: flag(
+        true,
+        'use the bridges and chains that are stored in the cluster; false allows only those of this configuration',
+      ),
       keysFile: file('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
       tls: z
         .strictObject({

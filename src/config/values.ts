@@ -34,6 +34,11 @@ export const secret = <Schema extends z.ZodType>(schema: Schema) => withFacts({ 
 export const text = z.string().min(1).max(4096);
 export const path = withFacts({ holds: 'path' }, text);
 export const address = withFacts({ holds: 'host' }, text);
+/** A certificate or a key that is written in place of the name of its file. */
+export const pem = z
+  .string()
+  .max(32_768)
+  .refine(value => value.includes('-----BEGIN '), 'must be PEM text, which has a line -----BEGIN');
 export const file = (meaning: string) => path.optional().describe(meaning);
 
 export const flag = (initial: boolean, meaning: string) => z.boolean().default(initial).describe(meaning);

@@ -8,9 +8,16 @@ export const BRIDGE_PROPERTY = 'shoalmq-bridge';
 
 /**
  * `starting` waits for the local session, and `connecting` for the first answer of the target. `disconnected`
- * tries again after a failure. `unassigned` means that no node runs the bridge.
+ * tries again after a failure. `unassigned` means that no node runs the bridge. A `paused` bridge only collects.
  */
-export const BRIDGE_STATES = ['connected', 'starting', 'connecting', 'disconnected', 'unassigned'] as const;
+export const BRIDGE_STATES = [
+  'connected',
+  'paused',
+  'starting',
+  'connecting',
+  'disconnected',
+  'unassigned',
+] as const;
 export type BridgeState = (typeof BRIDGE_STATES)[number];
 
 export const BRIDGE_DROPS = [
@@ -92,6 +99,17 @@ export interface BridgesReport {
   readonly leftovers?: readonly Leftover[] | undefined;
   /** The names of the nodes that did not answer. */
   readonly missing: readonly string[];
+}
+
+/** A target has this long to answer a test. */
+export const TEST_MS_MAX = 8_000;
+
+/** The answer of one URL to a test of a bridge's settings. */
+export interface TestResult {
+  readonly url: string;
+  readonly isOk: boolean;
+  readonly response: string;
+  readonly remedy?: string | undefined;
 }
 
 export function noFlowCounts(): FlowCounts {

@@ -53,6 +53,8 @@ export interface Definition<Params = unknown, Query = unknown, Body = unknown, R
   readonly isStream?: boolean;
   /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */
   readonly isReadOnly?: boolean;
+  /** True if any field of the body may hold a secret. The audit log then leaves the body out. */
+  readonly hasSecretBody?: boolean;
   handle(request: ApiRequest<Params, Query, Body>): Awaitable<Reply<NoInfer<Frozen<Result>>>>;
 }
 

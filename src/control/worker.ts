@@ -42,6 +42,8 @@ export interface ThreadHooks {
   beforeListening?(): Promise<void>;
   /** Called when a reload has replaced `config` and `auth`. */
   reload?(): void;
+  /** Returns the hooks to use in place of those that `config` names, which it then owns. It must not fail. */
+  extendAuth?(config: Config, configured: Auth): Promise<Auth>;
   close?(): Promise<void>;
 }
 
@@ -57,6 +59,10 @@ export interface ThreadContext {
   readonly willPolicy: WillPolicy;
   /** The secrets from which the listeners derive the keys of TLS session tickets. */
   readonly ticketSecrets: { all: readonly Uint8Array[] };
+  /** Opens the hooks of a configuration beside those in force. The caller closes them. */
+  openAuth(config: Config): Promise<Auth>;
+  /** Replaces `auth`, because `extendAuth` has another result now, and checks the connected clients. */
+  renewAuth(): Promise<void>;
   readonly openSinkPool: () => Promise<SinkPool>;
   /** Returns the state of each file that this thread watches. */
   readonly fileStates: () => FileState[];

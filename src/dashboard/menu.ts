@@ -2,6 +2,7 @@ import type { VNode } from 'preact';
 import type { Caller } from '../control/route.js';
 import { BansPage } from './pages/bans.js';
 import { BridgesPage } from './pages/bridges.js';
+import { ChainsPage } from './pages/chains.js';
 import { ClientPage } from './pages/client.js';
 import { ClientsPage } from './pages/clients.js';
 import { ClusterPage } from './pages/cluster.js';
@@ -19,7 +20,7 @@ import { TenantsPage } from './pages/tenants.js';
 import { TopicsPage } from './pages/topics.js';
 import { TracePage } from './pages/trace.js';
 import { UsersPage } from './pages/users.js';
-import { type PageProps, seesCluster } from './session.js';
+import { administersCluster, type PageProps, seesCluster } from './session.js';
 
 type View = (props: PageProps) => VNode;
 
@@ -133,6 +134,13 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       icon: 'M8 8a4 4 0 1 0 8 0 4 4 0 1 0-8 0M4 21a8 6 0 0 1 16 0',
     },
     {
+      name: 'logins',
+      title: 'Logins and rights',
+      View: ChainsPage,
+      isFor: administersCluster,
+      icon: 'M5 11h14v10H5zm3 0V7a4 4 0 0 1 8 0v4m-4 4v2',
+    },
+    {
       name: 'bans',
       title: 'Bans',
       View: BansPage,
@@ -144,7 +152,7 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       name: 'keys',
       title: 'API keys',
       View: KeysPage,
-      isFor: caller => seesCluster(caller) && caller.role === 'administrator',
+      isFor: administersCluster,
       icon: 'M3 12a4 4 0 1 0 8 0 4 4 0 1 0-8 0m8 0h10v4m-4-4v3',
     },
   ],

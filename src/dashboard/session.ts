@@ -33,3 +33,7 @@ export function useOneTenant(): string {
 export function seesCluster({ role, tenant }: Caller): boolean {
   return role !== 'publisher' && tenant === undefined;
 }
+
+export function administersCluster({ role, tenant }: Caller): boolean {
+  return role === 'administrator' && tenant === undefined;
+}

@@ -53,7 +53,9 @@ export class ProgramHooks implements Embedder {
   }
 
   hooks(configured: Auth): Auth {
-    const over = ({ authenticator, authorizer }: Access) => ({
+    const { login, rights } = configured.hasOwnHook;
+    const over = ({ authenticator, authorizer, logins }: Access): Access => ({
+      ...(logins && !this.options.authenticate && { logins }),
       authenticator: this.authenticatorOver(authenticator),
       authorizer: this.authorizerOver(authorizer),
     });
@@ -62,6 +64,7 @@ export class ProgramHooks implements Embedder {
       ...configured,
       ...over(configured),
       byListener,
+      hasOwnHook: { login: login || this.options.authenticate !== undefined, rights },
       observer: this.observer,
       issuePermit: this.options.authorize && this.issuePermit,
     };

@@ -68,6 +68,8 @@ import type { ReloadReport } from '../config/reload.js';
 import type { NodeStop } from '../contract/stop.js';
 import type { NodeStatus } from '../control/control.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
+import { withStoredChains } from '../ops/definitions/stored.js';
+import { recordsFeature } from '../ops/records/feature.js';
 import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
 import { admissionTablesMemory } from '../tenants/admissions.js';
@@ -339,7 +341,7 @@ class Node {
   }
 
   private running(metrics: HttpListener | undefined, admin: AdminListener | undefined): RunningNode {
-    const { config } = this;
+    const config = withStoredChains(this.config, this.control.features.context.use(recordsFeature).records);
     return {
       listeners: this.listeners.all.map(({ name, kind, host, port }) => ({
         name,

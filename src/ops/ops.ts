@@ -24,6 +24,7 @@ import { accessFeature } from './access/feature.js';
 import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
 import { deadLettersFeature } from './dead-letters/feature.js';
+import { definitionsFeature } from './definitions/feature.js';
 import { eventsFeature } from './events/feature.js';
 import { healthFeature } from './health/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
@@ -55,6 +56,7 @@ export const FEATURES = [
   tenantsFeature,
   queuesFeature,
   bridgesFeature,
+  definitionsFeature,
   deadLettersFeature,
   monitorFeature,
   tracesFeature,

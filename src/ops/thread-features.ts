@@ -1,6 +1,7 @@
 import type { ThreadFeature } from '../control/worker.js';
 import { bridgesInThread } from './bridges/thread.js';
 import { clientsInThread } from './clients/thread.js';
+import { definitionsInThread } from './definitions/thread.js';
 import { maintenanceInThread } from './maintenance/thread.js';
 import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
@@ -15,6 +16,7 @@ import { tracesInThread } from './traces/thread.js';
 export const THREAD_FEATURES: readonly ThreadFeature[] = [
   bridgesInThread,
   clientsInThread,
+  definitionsInThread,
   maintenanceInThread,
   monitorInThread,
   placesInThread,

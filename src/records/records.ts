@@ -13,6 +13,7 @@
  * | bans.ts, address.ts | the kind `ban`, and the matching of clients against bans |
  * | access.ts | the kinds `user` and `rules`, for logins and rights |
  * | tenants.ts | the kind `tenant`: a tenant's state and settings |
+ * | definitions.ts | the kinds `bridge` and `chain`: settings that need no configuration file |
  * | io/journal.ts | the file in the data directory that holds the copy |
  *
  * A record is a JSON value with a kind and an id. In a cluster, the map (kv/map) is the authority, and has the record
@@ -78,7 +79,7 @@ export interface Authority {
 export class RecordsError extends Error {
   override readonly name = 'RecordsError';
   /** After `unavailable`, the update may still take effect. */
-  readonly kind: 'invalid' | 'full' | 'unavailable';
+  readonly kind: 'invalid' | 'not-found' | 'conflict' | 'full' | 'unavailable';
 
   constructor(kind: RecordsError['kind'], message: string) {
     super(message);
@@ -132,6 +133,8 @@ export class Records {
   /** The updates of a standalone node that wait for the running flush. Each has a caller that awaits it. */
   private readonly waiting = new Fifo<LocalUpdate>();
   private isCommitting = false;
+  /** The keys of the records that the journal has failed to save. The next listing of the map tries again. */
+  readonly unsaved = new Set<string>();
   private hasSaveFailed = false;
   private readonly watchers: ((change: RecordChange) => void)[] = [];
   readonly budgets = new Budgets();
@@ -283,17 +286,21 @@ export class Records {
   /** Sets the copy of a record to the text that the cluster's map has. */
   cache(key: string, text: string | undefined): void {
     const present = this.copy.get(key);
-    if (present?.text === text && present?.isLocal !== true) return;
+    const isKnown = present?.text === text && present?.isLocal !== true;
+    if (isKnown && !this.unsaved.has(key)) return;
     const record = text === undefined ? undefined : { text, isLocal: false };
-    this.apply(key, record);
+    if (!isKnown) this.apply(key, record);
     this.journal?.save(key, record).then(
       () => {
+        this.unsaved.delete(key);
         this.hasSaveFailed = false;
       },
       (err: Error) => {
         if (!this.hasSaveFailed)
           this.log.warn({ err }, 'cannot save the copy of the records; after a restart it needs a majority');
         this.hasSaveFailed = true;
+        if (record === undefined) this.unsaved.delete(key);
+        else this.unsaved.add(key);
       },
     );
   }

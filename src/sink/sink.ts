@@ -203,7 +203,7 @@ export class Sink {
 
   /** True if closing the sink would lose no message, or if waiting would not help. */
   get isSettled(): boolean {
-    return this.isFailing || this.unstored.messages === 0;
+    return this.isFailing || this.settings.paused || this.unstored.messages === 0;
   }
 
   private get isFailing(): boolean {
@@ -220,7 +220,12 @@ export class Sink {
 
   /** Like `push` for a message that is not stored, but returns false instead of risking a message that is safe elsewhere. */
   offer(message: SinkMessage): boolean {
-    if (this.isFailing || this.dropOf(false, bytesOf(message.publication)) !== undefined) return false;
+    if (
+      this.isFailing ||
+      this.settings.paused ||
+      this.dropOf(false, bytesOf(message.publication)) !== undefined
+    )
+      return false;
     this.push(message);
     return true;
   }
@@ -276,6 +281,8 @@ export class Sink {
       );
     if (drop === 'congested')
       return refused('bridge-drops', 'the bridge has no memory left for messages at QoS 0', 'Set storeQos0.');
+    if (settings.paused)
+      return later('bridge-down', 'the bridge is paused, so the message would wait', SEE_BRIDGES);
     if (this.isFailing) return later('bridge-down', `${down}, so the message would wait`, SEE_BRIDGES);
     const summary = `Yes: the bridge would write the message to ${url}, or keep it as a dead letter if that rejects it.`;
     return { verdict: 'yes', reason: 'delivered', summary };
@@ -304,6 +311,7 @@ export class Sink {
 
   /** Starts the next batch, a repetition or a check of an idle target, if one is due. Call it ten times a second too. */
   flush(): void {
+    if (this.settings.paused) this.report();
     while (this.isWriteDue) this.write();
   }
 
@@ -316,7 +324,7 @@ export class Sink {
   /** A second batch must not be smaller than the first, because it takes a round trip too. */
   private get isWriteDue(): boolean {
     const { underWay, waiting, nowMs } = this;
-    if (this.isHeld || nowMs < this.loneDueMs) return false;
+    if (this.isHeld || this.settings.paused || nowMs < this.loneDueMs) return false;
     const isRecovering = this.isFailing || this.limits.isBisecting || this.triage.hasSuspects;
     if (!isRecovering && this.isLingering) return false;
     if (underWay.length === 0) return this.backoff.isDue && (waiting.length > 0 || nowMs >= this.checkDueMs);
@@ -497,6 +505,7 @@ export class Sink {
     const { local, problem, reporter } = this;
     if (local === undefined) return;
     if (!local.isReady) reporter.setState('disconnected', local.problem);
+    else if (this.settings.paused) reporter.setState('paused', undefined);
     else if (problem !== undefined) reporter.setState('disconnected', problem.reason, problem.remedy);
     else if (!this.hasProgressed) reporter.setState('connecting', undefined);
     else {

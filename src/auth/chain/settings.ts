@@ -31,6 +31,7 @@ export interface HttpSettings extends ServerLimits {
   readonly body: Readonly<Record<string, Json>>;
   readonly responseFormat: ResponseFormat;
   readonly caFile?: string | undefined;
+  readonly caPem?: string | undefined;
 }
 
 export interface HttpLoginSettings extends HttpSettings {
@@ -45,6 +46,7 @@ export interface PostgresSettings extends ServerLimits {
   readonly password?: string | undefined;
   readonly passwordFile?: string | undefined;
   readonly caFile?: string | undefined;
+  readonly caPem?: string | undefined;
   readonly serverName?: string | undefined;
 }
 
@@ -53,13 +55,16 @@ export type PostgresLoginSettings = PostgresSettings & Scheme;
 export interface JwtSettings {
   readonly kind: 'jwt';
   readonly from: 'password' | 'username';
+  readonly secret?: string | undefined;
   readonly secretFile?: string | undefined;
   readonly secretEncoding: 'text' | 'base64';
   readonly publicKeyFile?: string | undefined;
+  readonly publicKeyPem?: string | undefined;
   readonly jwksUrl?: string | undefined;
   readonly jwksRefreshSeconds: number;
   readonly jwksStaleSeconds: number;
   readonly caFile?: string | undefined;
+  readonly caPem?: string | undefined;
   readonly algorithms?: readonly string[] | undefined;
   readonly issuer?: string | string[] | undefined;
   readonly audience?: string | string[] | undefined;

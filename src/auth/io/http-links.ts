@@ -54,7 +54,7 @@ async function openServer(
   const { placeholders, origin } = template;
   const error = placeholderError(placeholders, allowed);
   if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
-  const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings.caFile)));
+  const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings)));
   return {
     placeholders,
     async request(values) {

@@ -35,24 +35,29 @@ export async function openJwtKeys(
   env: Env,
   { scope, watch }: Resources,
 ): Promise<JwtKeys> {
-  const { secretFile, publicKeyFile, jwksUrl, caFile } = settings;
+  const { secret, secretFile, publicKeyPem, publicKeyFile, jwksUrl } = settings;
   const fixed = settings.algorithms && [...settings.algorithms];
   if (jwksUrl !== undefined) {
-    const client = scope.own(new HttpClient(new URL(jwksUrl), KEY_SET_LIMITS, await readAuthorities(caFile)));
+    const client = scope.own(
+      new HttpClient(new URL(jwksUrl), KEY_SET_LIMITS, await readAuthorities(settings)),
+    );
     const set = new KeySet(name, client, settings, env);
     return { key: header => set.keyFor(header), algorithms: fixed ?? Object.values(ALGORITHMS).flat() };
   }
   const keys = {} as JwtKeys;
-  await watch((secretFile ?? publicKeyFile)!, text => {
-    const key =
-      secretFile === undefined ? publicKeyOf(text, publicKeyFile!) : secretOf(text, settings, env.log);
-    keys.algorithms = fixed ?? (secretFile === undefined ? algorithmsOf(key)! : ['HS256']);
+  const file = secretFile ?? publicKeyFile;
+  const isSecret = (secret ?? secretFile) !== undefined;
+  const use = (text: string) => {
+    const key = isSecret ? secretOf(text, file ?? name, settings, env.log) : publicKeyOf(text, file ?? name);
+    keys.algorithms = fixed ?? (isSecret ? ['HS256'] : algorithmsOf(key)!);
     keys.key = () => key;
-  });
+  };
+  if (file === undefined) use((secret ?? publicKeyPem)!);
+  else await watch(file, use);
   return keys;
 }
 
-function secretOf(text: string, { secretFile: file, secretEncoding }: JwtSettings, log: Log): KeyObject {
+function secretOf(text: string, file: string, { secretEncoding }: JwtSettings, log: Log): KeyObject {
   const written = withoutEmptyLines(text);
   const secret = Buffer.from(written, secretEncoding === 'base64' ? 'base64' : 'utf8');
   // Anybody could sign tokens with a public key that is taken for a secret.

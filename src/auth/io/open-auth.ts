@@ -23,6 +23,8 @@ export interface Auth extends Access, Closable {
   readonly intercept: GuardedIntercept | null;
   readonly issuePermit: PermitIssuer | undefined;
   readonly tenantHooks: Pick<Hooks, 'tenants' | 'balancer'>;
+  /** Says for each chain whether `auth.plugin` or an embedding program has a hook in its place. */
+  readonly hasOwnHook: { readonly login: boolean; readonly rights: boolean };
   readonly stored: StoredAccess;
   fileStates(): FileState[];
   /** Checks the files for changes now instead of at the next poll. */
@@ -61,6 +63,7 @@ export async function openAuth(
       intercept: hooks.intercept ?? null,
       issuePermit: hooks.issuePermit,
       tenantHooks: hooks,
+      hasOwnHook: { login: Boolean(hooks.authenticator), rights: Boolean(hooks.authorizer) },
       stored: sources.stored,
       fileStates: () => sources.fileStates,
       reload: () => sources.reload(),

@@ -95,7 +95,7 @@ async function openServer<Response>(
     url: new URL(settings.url),
     settings,
     password: (await readPassword(settings.passwordFile)) ?? settings.password,
-    tls: { ca: await readAuthorities(settings.caFile) },
+    tls: { ca: await readAuthorities(settings) },
     loginRemedy: 'Give the source a password.',
   };
   const client = scope.own(new PostgresClient(options, settings));

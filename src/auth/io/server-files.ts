@@ -1,12 +1,26 @@
+import { X509Certificate } from 'node:crypto';
 import { ShoalError } from '../../base/errors.js';
 import { readPem, readSecret, withHome } from '../../base/io/written-file.js';
+import { writtenPem } from '../../base/written-text.js';
+import type { HttpSettings } from '../chain/settings.js';
 
 /** Reads the files with which a link connects to its server. Each function throws ShoalError SHOAL_AUTH_FILE. */
 
 const PASSWORD_BYTES_MAX = 65_535;
 
-export function readAuthorities(caFile: string | undefined): Promise<Buffer | undefined> {
-  return read(caFile, readPem);
+export async function readAuthorities({
+  caFile,
+  caPem,
+}: Pick<HttpSettings, 'caFile' | 'caPem'>): Promise<Buffer | undefined> {
+  const inFile = await read(caFile, readPem);
+  if (caPem === undefined) return inFile;
+  const pasted = writtenPem(Buffer.from(caPem));
+  try {
+    new X509Certificate(pasted);
+  } catch (cause) {
+    throw new ShoalError('SHOAL_AUTH_FILE', 'caPem holds no certificate', { cause });
+  }
+  return inFile === undefined ? pasted : Buffer.concat([inFile, pasted]);
 }
 
 export function readPassword(passwordFile: string | undefined): Promise<string | undefined> {

@@ -6,6 +6,7 @@ import { bridgeFindings } from '../../ops/bridges/report.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { alignedTable } from '../tables/cluster.js';
+import { addStoredBridgeCommands } from './stored-bridges.js';
 
 /** Defines the commands `shoalmq bridges …`. */
 
@@ -15,7 +16,7 @@ const CELL_MAX = 80;
 
 export function addBridgesCommand(program: Command): void {
   const bridges = withNodeOptions(
-    program.command('bridges').description('show the state and the backlog of each bridge'),
+    program.command('bridges').description('show the state of bridges and sinks, or change them'),
   )
     .option('--tenant <tenant>', 'for this tenant only; default: for all tenants')
     .option('--json', 'print JSON instead of a table')
@@ -27,6 +28,7 @@ export function addBridgesCommand(program: Command): void {
     .description('give the backlog of a renamed or removed bridge to a sink')
     .option('--tenant <tenant>', 'default: the default tenant')
     .action(handOver);
+  addStoredBridgeCommands(bridges);
 }
 
 async function handOver(
@@ -62,7 +64,7 @@ function bridgesText(report: BridgesReport): string {
   });
   return [
     rows.length === 0
-      ? 'There are no bridges. The section "bridges" of the configuration adds them.'
+      ? 'There are no bridges. The section "bridges" of the configuration adds them, and so does "shoalmq bridges set".'
       : alignedTable([HEADINGS, ...rows], NUMBER_COLUMNS, CELL_MAX),
     ...bridgeFindings(report, Date.now()).map(({ what, remedy }) => `${what}\n${remedy}`),
     ...(missing.length === 0 ? [] : [`This is incomplete, because ${missing.join(', ')} did not answer.`]),

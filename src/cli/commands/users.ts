@@ -4,6 +4,7 @@ import { call, callPages } from '../../api/io/client.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
+import { addChainCommands, offerLogins } from './chains.js';
 import { addUserImportCommand } from './import-users.js';
 
 /** Defines the commands `shoalmq users …` and `shoalmq acl …`. */
@@ -15,7 +16,8 @@ const USERS_HELP = `
   $ shoalmq users list
   $ shoalmq users delete alice
 
-The users can log in where auth.login has the link { kind: users }. A new password disconnects the user's clients.`;
+The users can log in where auth.login has the link { kind: users }, or after "shoalmq chains set login users".
+A new password disconnects the user's clients.`;
 
 const ACL_HELP = `
   $ shoalmq acl set --user alice 'deny all home/secret/#' 'allow all home/#'
@@ -24,7 +26,8 @@ const ACL_HELP = `
   $ shoalmq acl delete --user alice
 
 A rule is allow or deny, then publish, subscribe or all, then a filter. The first rule that matches decides: those of
-the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules }.`;
+the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules },
+or after "shoalmq chains set rights rules".`;
 
 type Rule = InputOf<'PUT /api/v1/access-rules/all'>['body']['rules'][number];
 type Options = NodeRequestOptions & {
@@ -48,6 +51,7 @@ export function addUserCommands(program: Command): void {
       const password = options.stdin ? await readLine(process.stdin) : await askTwice(name);
       const input = { name, tenant: options.tenant, body: { password, scram: options.scram } };
       printReport(options, await call(port, 'PUT /api/v1/users/:name', input), user => usersText([user]));
+      await offerLogins(port);
     });
   define('list', 'list the users')
     .option('--json', 'print JSON instead of a table')
@@ -65,6 +69,7 @@ export function addUserCommands(program: Command): void {
   );
   addUserImportCommand(users);
   addAclCommands(program);
+  addChainCommands(program);
 }
 
 function addAclCommands(program: Command): void {

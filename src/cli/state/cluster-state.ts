@@ -8,6 +8,7 @@ import { QUEUE } from '../../ops/queues/record.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/storage/state-commands.js';
+import { BRIDGE } from '../../records/definitions.js';
 import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
 import { ofGroup } from '../node-requests.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
@@ -158,7 +159,7 @@ export type Remark = (remark: string) => void;
  * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
  * the rest. Delayed messages are imported in a second pass, because one that is due needs its receivers and its user.
  *
- * Queues are declared after their sessions have been imported. A queue would otherwise open a new session, and the import
+ * Queues and bridges are declared after their sessions have been imported. Each would otherwise open a new session, and the import
  * drops the messages of a session that exists but has not subscribed yet.
  */
 export async function importRecords(
@@ -217,8 +218,8 @@ class Entries {
   private readonly remark: Remark;
   private readonly records: RecordImport;
   private readonly underWay: Promise<void>[] = [];
-  /** The records of queues, which wait for `finish`. A cluster has at most a thousand. */
-  private readonly queues: ImportedRecord[] = [];
+  /** The records of queues and bridges, which wait for `finish`. A cluster has about a thousand at most. */
+  private readonly connectors: ImportedRecord[] = [];
   /** True once the node has refused an entry, as it does without a cluster. Further entries are skipped. */
   private isRefused = false;
 
@@ -232,7 +233,7 @@ class Entries {
     const { key, value: bytes } = readEntry(body);
     const value = Buffer.from(bytes).toString('base64');
     if (this.underWay.length >= ENTRIES_AT_ONCE) await Promise.all(this.underWay.splice(0));
-    if (key.startsWith(prefixOf(QUEUE))) this.queues.push({ key, value });
+    if ([QUEUE, BRIDGE].some(kind => key.startsWith(prefixOf(kind)))) this.connectors.push({ key, value });
     else if (key.startsWith(RECORD_PREFIX)) await this.records.add({ key, value });
     else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
   }
@@ -259,7 +260,7 @@ class Entries {
   async finish(): Promise<void> {
     await Promise.all(this.underWay);
     await this.records.flush();
-    for (const queue of this.queues) await this.records.add(queue);
+    for (const record of this.connectors) await this.records.add(record);
     await this.records.flush();
   }
 }

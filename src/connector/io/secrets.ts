@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { createSecureContext, type SecureContextOptions } from 'node:tls';
 import { ShoalError } from '../../base/errors.js';
 import { readPem, readSecret } from '../../base/io/written-file.js';
+import { writtenPem } from '../../base/written-text.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 
 export interface Secrets {
@@ -21,7 +22,10 @@ async function readLine(file: string): Promise<string> {
 }
 
 async function readAuthorities(file: string): Promise<Buffer> {
-  const pem = await readPem(file);
+  return checkedAuthorities(await readPem(file));
+}
+
+function checkedAuthorities(pem: Buffer): Buffer {
   // OpenSSL would take a file without a certificate as an empty list.
   new X509Certificate(pem);
   return pem;
@@ -38,7 +42,7 @@ async function readAuthorityFolder(folder: string): Promise<Buffer[]> {
   return pems;
 }
 
-/** Reads the files of a bridge. Throws a ShoalError that names the key of a file which cannot be used. */
+/** Reads the files and the PEM texts of a bridge. Throws a ShoalError that names a key which cannot be used. */
 export async function readSecrets(name: string, settings: BridgeSettings): Promise<Secrets> {
   const read = async <T>(key: FileKey, reader: (file: string) => Promise<T>) => {
     const file = settings[key];
@@ -48,17 +52,34 @@ export async function readSecrets(name: string, settings: BridgeSettings): Promi
       throw new ShoalError('SHOAL_CONFIG_INVALID', message, { cause });
     });
   };
+  const pasted = (key: 'caPem' | 'certPem' | 'keyPem', check?: (pem: Buffer) => unknown) => {
+    const text = settings[key];
+    if (text === undefined) return undefined;
+    const pem = writtenPem(Buffer.from(text));
+    try {
+      check?.(pem);
+    } catch (cause) {
+      throw new ShoalError(
+        'SHOAL_CONFIG_INVALID',
+        `bridges.${name}.${key} cannot be used: ${(cause as Error).message}`,
+        { cause },
+      );
+    }
+    return pem;
+  };
   const authorities = [
+    pasted('caPem', checkedAuthorities),
     await read('caFile', readAuthorities),
     await read('caDir', readAuthorityFolder),
   ].flatMap(found => found ?? []);
   const tls: SecureContextOptions = {
     minVersion: 'TLSv1.2',
     ca: authorities.length > 0 ? authorities : undefined,
-    cert: await read('certFile', readPem),
-    key: await read('keyFile', readPem),
-    passphrase: await read('passphraseFile', readLine),
+    cert: pasted('certPem') ?? (await read('certFile', readPem)),
+    key: pasted('keyPem') ?? (await read('keyFile', readPem)),
+    passphrase: settings.passphrase ?? (await read('passphraseFile', readLine)),
   };
+  pasted('keyPem', () => createSecureContext(tls));
   await read('keyFile', async () => createSecureContext(tls));
   return { password: await read('passwordFile', readLine), tls };
 }

@@ -1,12 +1,14 @@
-import type { VNode } from 'preact';
+import type { ComponentChildren, VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGE_ID_PREFIX, type Leftover } from '../../contract/bridges.js';
+import type { BridgeDefinition } from '../../ops/definitions/report.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { count, plural, size, visible } from '../values/format.js';
+import { FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
 import { Dialog, Select, type Values } from '../widgets/forms.js';
 import {
   Await,
@@ -21,12 +23,14 @@ import {
   type Tone,
   When,
 } from '../widgets/layout.js';
+import { BridgeActions, BridgeDialog, type Editing } from './bridge-form.js';
 import { KeptLetters } from './dead-letters.js';
 
 type Bridge = ItemOf<'GET /api/v1/bridges'>;
 
 const TONES: Readonly<Record<Bridge['state'], Tone>> = {
   connected: 'good',
+  paused: 'warn',
   starting: 'plain',
   connecting: 'warn',
   disconnected: 'bad',
@@ -37,18 +41,36 @@ export function BridgesPage(): VNode {
   const { tenant } = useSession();
   const loaded = useLoad('GET /api/v1/bridges', { tenant });
   const letters = useLoad('GET /api/v1/dead-letters', { tenant }).data?.items;
+  const definitions = useDefinitions();
+  const fields = useFields(definitions)?.bridge;
+  const onChanged = () => [loaded.reload(), definitions.reload()];
+  const editing = fields && { fields, onChanged };
+  const { bridges = [], isEnabled } = definitions.data ?? {};
+  const broken = bridges.filter(({ problem }) => problem !== undefined);
+  const footerOf = (name: string) => (
+    <Footer bridge={bridges.find(one => one.name === name)} editing={editing} />
+  );
   return (
     <>
       <Heading
         title="Bridges"
         about="A bridge passes messages to and from another broker, or writes them to Kafka, PostgreSQL or HTTP."
-      />
+      >
+        {editing && <BridgeDialog {...editing} />}
+      </Heading>
+      {isEnabled === false && <FilesOnly />}
+      {broken.map(({ name, problem }) => (
+        <Card key={name} title={name} aside={<Badge tone="bad">not applied</Badge>}>
+          <Notice tone="bad">{visible(problem!)}</Notice>
+          {footerOf(name)}
+        </Card>
+      ))}
       <Await loaded={loaded}>
         {({ items, leftovers = [] }) =>
           items.length + leftovers.length === 0 ? (
             <Card>
               <Empty title="There are no bridges">
-                The section <code>bridges</code> of the configuration adds them.
+                An administrator adds them here, or in the section <code>bridges</code> of the configuration.
               </Empty>
             </Card>
           ) : (
@@ -58,6 +80,7 @@ export function BridgesPage(): VNode {
                   key={bridge.name}
                   bridge={bridge}
                   letters={<KeptLetters tenant={bridge.tenant} source={bridge.name} all={letters} />}
+                  footer={footerOf(bridge.name)}
                 />
               ))}
               {leftovers.map(one => (
@@ -89,7 +112,30 @@ export function dropsOf(bridge: Bridge): (readonly [reason: string, messages: nu
   ].filter(([, messages]) => messages > 0);
 }
 
-function BridgeCard({ bridge, letters }: { readonly bridge: Bridge; readonly letters: VNode }): VNode {
+function Footer({
+  bridge,
+  editing,
+}: {
+  readonly bridge: BridgeDefinition | undefined;
+  readonly editing: Editing | undefined;
+}): ComponentChildren {
+  if (bridge?.source !== 'file') return bridge && editing && <BridgeActions {...editing} bridge={bridge} />;
+  return (
+    <footer class="muted">
+      <Badge tone="plain">read-only</Badge> A configuration file defines this bridge.
+    </footer>
+  );
+}
+
+function BridgeCard({
+  bridge,
+  letters,
+  footer,
+}: {
+  readonly bridge: Bridge;
+  readonly letters: VNode;
+  readonly footer: VNode;
+}): VNode {
   const { name, state, problem, remedy, backlog, rejectionLagMs } = bridge;
   const drops = dropsOf(bridge).map(([reason, messages]) => (
     <div key={reason} class="bad text">
@@ -131,6 +177,7 @@ function BridgeCard({ bridge, letters }: { readonly bridge: Bridge; readonly let
           Dropped: drops.length === 0 ? 'none' : drops,
         }}
       />
+      {footer}
     </Card>
   );
 }

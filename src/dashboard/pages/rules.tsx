@@ -8,6 +8,7 @@ import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.j
 import { Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
+import { useOffer } from './chains.js';
 
 type RuleList = ItemOf<'GET /api/v1/access-rules'>;
 type Subject = Pick<RuleList, 'tenant' | 'kind' | 'name'>;
@@ -87,6 +88,7 @@ export function Rules(): VNode {
   const { tenant, mayChange } = useSession();
   const firstTenant = useOneTenant();
   const paged = usePages('GET /api/v1/access-rules', { tenant }, PER_PAGE);
+  const offer = useOffer('rights', paged.data?.items.length ?? 0, paged.reload);
   const set = (subject: Subject, { rules }: Values) => store(subject, rules).finally(paged.reload);
   const actions = (list: RuleList) => (
     <>
@@ -129,6 +131,7 @@ export function Rules(): VNode {
     <Card title="Access rules" aside={addition}>
       <PagedTable<RuleList>
         paged={paged}
+        notice={offer}
         keyOf={list => `${list.tenant}/${list.kind}/${list.name}`}
         columns={[
           { title: 'For', cell: subjectCell },

@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { joinLogin } from '../../plugin/login-name.js';
 import { usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
@@ -7,6 +8,7 @@ import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
+import { useOffer } from './chains.js';
 import { Rules } from './rules.js';
 
 type User = ItemOf<'GET /api/v1/users'>;
@@ -40,15 +42,25 @@ function PasswordFields({ scram }: { readonly scram: boolean }): VNode {
   );
 }
 
+function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown }): VNode {
+  return (
+    <Dialog action="Add user" title="New user" onSubmit={onSubmit} warningFor={warningFor} isPrimary>
+      <TenantSelect value={useOneTenant()} />
+      <Input label="Name" name="name" required />
+      <PasswordFields scram={false} />
+    </Dialog>
+  );
+}
+
 function Users(): VNode {
   const { tenant, mayChange } = useSession();
-  const firstTenant = useOneTenant();
   const paged = usePages('GET /api/v1/users', { tenant }, PER_PAGE);
+  const offer = useOffer('login', paged.data?.items.length ?? 0, paged.reload);
   const set = async ({ tenant, name = '', password = '', scram }: Values) => {
     const body = { password, scram: scram !== undefined };
     const user = await call('PUT /api/v1/users/:name', { tenant, name, body });
     paged.reload();
-    return `The password of ${user.name} in the tenant ${user.tenant} is set.`;
+    return `The password of ${user.name} in the tenant ${user.tenant} is set. The login is ${joinLogin(user.tenant, user.name)}.`;
   };
   const remove = async ({ tenant, name }: User) => {
     await call('DELETE /api/v1/users/:name', { tenant, name });
@@ -85,21 +97,16 @@ function Users(): VNode {
       </>
     );
   };
-  const addition = mayChange && (
-    <Dialog action="Add user" title="New user" onSubmit={set} warningFor={warningFor} isPrimary>
-      <TenantSelect value={firstTenant} />
-      <Input label="Name" name="name" required />
-      <PasswordFields scram={false} />
-    </Dialog>
-  );
   return (
-    <Card title="Users" aside={addition}>
+    <Card title="Users" aside={mayChange && <NewUser onSubmit={set} />}>
       <PagedTable<User>
         paged={paged}
+        notice={offer}
         keyOf={user => `${user.tenant}/${user.name}`}
         columns={[
           { title: 'User', cell: ({ name }) => <Name text={name} /> },
           useTenantColumn(),
+          { title: 'Logs in as', cell: ({ tenant, name }) => <Name text={joinLogin(tenant, name)} /> },
           { title: 'SCRAM', cell: ({ scram }) => (scram ? 'yes' : 'no') },
           { title: 'Changed', cell: ({ changedAtMs }) => <When atMs={changedAtMs} /> },
           mayChange && { title: '', cell: actions },

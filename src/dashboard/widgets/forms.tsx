@@ -15,6 +15,10 @@ interface FormProps {
   readonly onSubmit: (values: Values) => unknown;
   /** Returns a warning if the values would replace something. The operator must then submit them a second time. */
   readonly warningFor?: ((values: Values) => Promise<ComponentChildren>) | undefined;
+  /** The label of the submit button after a warning. */
+  readonly warnedAction?: string;
+  /** Adds the button Test. The result is shown until a value changes. */
+  readonly onTest?: (values: Values) => Promise<ComponentChildren>;
   readonly isStacked?: boolean;
   readonly isDangerous?: boolean | undefined;
   readonly children?: ComponentChildren;
@@ -24,13 +28,25 @@ interface FormProps {
 
 /** Renders a form that waits for `onSubmit`, and shows the error that it throws. */
 export function Form(props: FormProps): VNode {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: string; warning?: ComponentChildren }>({});
-  const submit = async (event: Event) => {
+  const [state, setState] = useState<{
+    isBusy?: boolean;
+    error?: string;
+    warning?: ComponentChildren;
+    tested?: ComponentChildren;
+  }>({});
+  const form = useRef<HTMLFormElement>(null);
+  // The outcome appears at the end of a form, which a long dialog has to scroll to.
+  useEffect(() => {
+    if (state.error || state.warning || state.tested)
+      form.current?.closest('dialog')?.scrollBy(0, form.current.scrollHeight);
+  }, [state]);
+  const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     if (state.isBusy) return;
     const values = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement)) as Values;
     setState({ isBusy: true });
     try {
+      if (event.submitter?.dataset.test) return setState({ tested: await props.onTest!(values) });
       const warning = !state.warning && (await props.warningFor?.(values));
       if (warning) return setState({ warning });
       const confirmation = await props.onSubmit(values);
@@ -42,16 +58,24 @@ export function Form(props: FormProps): VNode {
   };
   return (
     <form
+      ref={form}
       class={props.isStacked ? 'stacked' : 'inline'}
       onSubmit={submit}
-      onInput={() => state.warning && setState({})}
+      onInput={() => (state.warning || state.tested) && setState({})}
       aria-busy={state.isBusy}
     >
       {props.children}
       {state.warning && <Notice tone="warn">{state.warning}</Notice>}
+      {state.tested}
       <div class="row">
+        {/* Enter presses the first button, and must not save what was only to be tried. */}
+        {props.onTest && (
+          <button type="submit" data-test="true">
+            Test
+          </button>
+        )}
         <button type="submit" class={props.isDangerous || state.warning ? 'danger' : 'primary'}>
-          {state.warning ? 'Replace' : props.action}
+          {state.warning ? (props.warnedAction ?? 'Replace') : props.action}
         </button>
         {props.buttons}
       </div>
@@ -159,11 +183,14 @@ interface DialogProps extends Omit<FormProps, 'isStacked' | 'buttons'> {
   readonly title: ComponentChildren;
   /** The tenant that the action changes. A dialog that lets the operator choose it has a field instead. */
   readonly tenant?: string | undefined;
+  /** The label of the button that opens the dialog, if it is not `action`. */
+  readonly opener?: string;
   readonly isPrimary?: boolean;
+  readonly isWide?: boolean;
 }
 
 /** Renders a button that opens a form in a dialog. The form is empty again each time. */
-export function Dialog({ title, tenant, isPrimary, children, ...form }: DialogProps): VNode {
+export function Dialog({ title, tenant, opener, isPrimary, isWide, children, ...form }: DialogProps): VNode {
   const [isOpen, setOpen] = useState(false);
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
@@ -182,10 +209,15 @@ export function Dialog({ title, tenant, isPrimary, children, ...form }: DialogPr
   return (
     <>
       <button type="button" class={isPrimary ? 'primary' : undefined} onClick={() => setOpen(true)}>
-        {form.action}
+        {opener ?? form.action}
       </button>
       {isOpen && (
-        <dialog ref={dialog} onClose={() => setOpen(false)} aria-labelledby={titleId}>
+        <dialog
+          ref={dialog}
+          class={isWide ? 'large' : undefined}
+          onClose={() => setOpen(false)}
+          aria-labelledby={titleId}
+        >
           <header>
             <h2 id={titleId}>{title}</h2>
             {tenant !== undefined && (

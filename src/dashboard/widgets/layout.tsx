@@ -120,6 +120,8 @@ export function Facts({ facts }: { readonly facts: Readonly<Record<string, Compo
 /** Renders loaded data, below its latest error and the nodes that did not answer. Data that is old is dimmed. */
 export function Await<T extends object>(props: {
   readonly loaded: Loaded<T>;
+  /** Takes the place of the answer's warnings, unless it is undefined. */
+  readonly notice?: ComponentChildren;
   readonly children: (data: T) => ComponentChildren;
 }): VNode {
   const { data, error, atMs } = props.loaded;
@@ -135,11 +137,13 @@ export function Await<T extends object>(props: {
       {missing.length > 0 && (
         <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
       )}
-      {warnings.map(warning => (
-        <Notice key={warning} tone="warn">
-          {visible(warning)}
-        </Notice>
-      ))}
+      {props.notice}
+      {props.notice === undefined &&
+        warnings.map(warning => (
+          <Notice key={warning} tone="warn">
+            {visible(warning)}
+          </Notice>
+        ))}
       {data === undefined ? (
         !error && <p class="empty muted">Loading…</p>
       ) : (

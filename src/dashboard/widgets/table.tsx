@@ -63,13 +63,16 @@ export function Table<Row>(props: TableProps<Row> & { readonly rows: readonly Ro
 
 export function PagedTable<Row>({
   paged,
+  notice,
   ...table
-}: TableProps<Row> & { readonly paged: Paged<Row> }): VNode {
+}: TableProps<Row> & { readonly paged: Paged<Row>; readonly notice?: ComponentChildren }): VNode {
   const { next, previous, skipped, data } = paged;
   const end = skipped + (data?.items.length ?? 0);
   return (
     <>
-      <Await loaded={paged}>{({ items }) => <Table {...table} rows={items} />}</Await>
+      <Await loaded={paged} notice={notice}>
+        {({ items }) => <Table {...table} rows={items} />}
+      </Await>
       {(next || previous) && (
         <footer class="row pager">
           <span class="muted">

@@ -25,6 +25,8 @@ import { closeToOthers } from './permissions.js';
  * (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
+/** The file `version` has this number instead while chains are stored, because the releases that would ignore them refuse it. */
+const VERSION_WITH_CHAINS = 1_000 + STORAGE_VERSION;
 
 /**
  * Creates a node's data directory, locks it for one process, and marks it with the version of its contents.
@@ -294,12 +296,20 @@ function checkVersion(path: string): void {
   writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
+/** Closes a directory to the releases that know no stored chains of logins and rights, or opens it to them again. */
+export function markStoredChains(path: string, hasChains: boolean): void {
+  const file = join(path, 'version');
+  if (hasChains !== (Number(readOrNothing(file)) === VERSION_WITH_CHAINS))
+    writeDurablySync(file, `${hasChains ? VERSION_WITH_CHAINS : STORAGE_VERSION}\n`);
+}
+
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */
 export function versionOf(path: string): number | undefined {
   const file = join(path, 'version');
   const found = readIfPresent(file)?.toString();
   if (found === undefined) return undefined;
   const version = Number(found);
+  if (version === VERSION_WITH_CHAINS) return STORAGE_VERSION;
   if (!Number.isSafeInteger(version) || version < 1)
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} does not hold a version`);
   if (version > STORAGE_VERSION)

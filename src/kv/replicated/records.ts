@@ -71,5 +71,7 @@ export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;
 export const DETACH_LOST_VERSION = 11;
 export const STOP_VERSION = 12;
+/** From this version on, a cluster may store bridges and chains (ops/definitions). */
+export const DEFINITIONS_VERSION = 12;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

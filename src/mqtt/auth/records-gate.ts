@@ -13,7 +13,8 @@ export interface GatedHandshake {
 }
 
 /**
- * Holds back CONNECT packets while a cluster node reads its records. A status expires by this thread's clock, so a
+ * Holds back CONNECT packets while a cluster node reads its records, or a thread opens a stored chain.
+ * A status expires by this thread's clock, so a
  * process that was paused admits nobody before its main thread has noticed the pause. `limits.connectionsMax` bounds
  * the number of waiting handshakes, and `limits.connectTimeoutMs` their time.
  */
@@ -21,14 +22,32 @@ export class RecordsGate {
   private readonly nowMs: () => number;
   private status: RecordsStatus = { state: 'reading', untilMs: 0, strictListeners: [] };
   private readonly waiting = new Set<GatedHandshake>();
+  private holds = 0;
 
   /** `nowMs` is the clock of `CopyStatus.untilMs`. */
   constructor(nowMs: () => number) {
     this.nowMs = nowMs;
   }
 
+  /** Returns the gate of a standalone node, whose records are always current. */
+  static standalone(): RecordsGate {
+    const gate = new RecordsGate(() => 0);
+    gate.setStatus({ state: 'current', untilMs: Number.POSITIVE_INFINITY, strictListeners: [] });
+    return gate;
+  }
+
+  /** Makes all handshakes wait until the matching `release`. */
+  hold(): void {
+    this.holds++;
+  }
+
+  release(): void {
+    this.holds--;
+    this.setStatus(this.status);
+  }
+
   private get state(): CopyState {
-    return this.nowMs() < this.status.untilMs ? this.status.state : 'reading';
+    return this.holds === 0 && this.nowMs() < this.status.untilMs ? this.status.state : 'reading';
   }
 
   /** After `wait`, the gate calls `passGate` later, unless the handshake is forgotten. */

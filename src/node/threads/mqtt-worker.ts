@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import { type Auth, openAuth } from '../../auth/io/open-auth.js';
+import { Semaphore } from '../../auth/semaphore.js';
 import { lowestLimitOf } from '../../base/cgroup.js';
 import type { Env } from '../../base/env.js';
 import { everyTick } from '../../base/io/every-tick.js';
@@ -170,6 +171,9 @@ class MqttWorker implements ThreadContext {
   auth: Auth;
   /** The configuration and hooks of a reload that is not committed yet. */
   private prepared: { readonly config: Config; readonly auth: Auth } | undefined;
+  /** A reload, a renewal of the hooks and the opening of a listener take turns, so that none of them puts older hooks back. */
+  private readonly authLock = new Semaphore(1, Number.POSITIVE_INFINITY);
+  private readonly embedder: Embedder | undefined;
   private readonly mesh: Mesh;
   private readonly links: ThreadLinks | undefined;
   private readonly claims: ClaimBatches | undefined;
@@ -203,6 +207,7 @@ class MqttWorker implements ThreadContext {
     this.env = env;
     this.config = config;
     this.auth = auth;
+    this.embedder = embedder;
     this.origin = input.origin;
     this.openSinkPool = helpers.openSinkPool;
     this.main = new MainThread(input.port, env.log, error => this.fail(error));
@@ -394,13 +399,48 @@ class MqttWorker implements ThreadContext {
   };
 
   private async listen(shared: SharedListener): Promise<{ port: number }> {
-    const { config = this.config, auth = this.auth } = this.prepared ?? {};
-    const { port } = await this.listeners.open(shared, config, auth);
+    const { prepared } = this;
+    const { port } = await (prepared === undefined
+      ? this.withAuthLock(() => this.listeners.open(shared, this.config, this.auth))
+      : this.listeners.open(shared, prepared.config, prepared.auth));
     return { port };
   }
 
+  private async withAuthLock<T>(work: () => Promise<T>): Promise<T> {
+    await this.authLock.enter();
+    return work().finally(() => this.authLock.leave());
+  }
+
+  async openAuth(config: Config): Promise<Auth> {
+    const configured = await this.auth.reopen(authSettingsOf(config));
+    return this.embedder?.hooks(configured) ?? configured;
+  }
+
+  private async openExtendedAuth(config: Config): Promise<Auth> {
+    let auth = await this.openAuth(config);
+    for (const feature of this.features) auth = (await feature.extendAuth?.(config, auth)) ?? auth;
+    return auth;
+  }
+
+  renewAuth(): Promise<void> {
+    return this.withAuthLock(async () => {
+      const unused = this.auth;
+      this.auth = await this.openExtendedAuth(this.config);
+      await this.listeners.apply(this.config, this.auth, this.willPolicy);
+      // Logins wait for this method, and must not wait for the server of a former link.
+      unused.close().catch(this.fail);
+    });
+  }
+
+  /** A prepared reload keeps the lock until its end. */
   private async prepareReload(config: Config): Promise<void> {
-    this.prepared = { config, auth: await this.auth.reopen(authSettingsOf(config)) };
+    await this.authLock.enter();
+    try {
+      this.prepared = { config, auth: await this.openExtendedAuth(config) };
+    } catch (error) {
+      this.authLock.leave();
+      throw error;
+    }
   }
 
   private async endReload({ isCommitted, admission }: ReloadEnd): Promise<void> {
@@ -409,6 +449,7 @@ class MqttWorker implements ThreadContext {
     this.prepared = undefined;
     if (isCommitted) this.commit(prepared!.config, prepared!.auth, admission);
     await this.listeners.apply(this.config, this.auth, this.willPolicy);
+    if (prepared !== undefined) this.authLock.leave();
     await unused?.close();
     if (isCommitted) await this.auth.reload();
   }

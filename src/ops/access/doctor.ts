@@ -1,5 +1,6 @@
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
+import { configuredSources } from '../../config/stored-chains.js';
 import { type Finding, note } from '../../control/finding.js';
 import { RULE_LIST, USER } from '../../records/access.js';
 import { prefixOf, type Records } from '../../records/records.js';
@@ -17,9 +18,10 @@ export function unusedLink(config: Config, link: StoredLink): Finding | undefine
   const listeners = config.services.mqtt.enabled ? [...authSettingsOf(config).byListener.values()] : [];
   if (listeners.length === 0 || listeners.some(auth => auth[key].some(({ kind }) => kind === link)))
     return undefined;
+  const command = ` "shoalmq chains set ${key} ${link}" does that for all nodes.`;
   return note(
     `The stored ${link} have no effect on node ${config.node.name}, because none of its listeners consults them.`,
-    `Add the link { kind: ${link} } to auth.${key}.`,
+    `Add the link { kind: ${link} } to auth.${key}.${config.admin.definitions && configuredSources(config, key).length === 0 ? command : ''}`,
   );
 }
 

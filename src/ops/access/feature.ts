@@ -3,6 +3,7 @@ import { isAdminExposed } from '../../config/cluster.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { note } from '../../control/finding.js';
 import { FOREIGN_HASHES_VERSION } from '../../kv/replicated/records.js';
+import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { ApiKeys } from './keys.js';
 import type { AccessSources } from './routes.js';
@@ -21,7 +22,11 @@ export const accessFeature = feature({
   async routes({ records, keys }, context) {
     const { config, env } = context;
     const { unusedLink } = await import('./doctor.js');
-    const sources: AccessSources = { records, env, unusedLink: link => unusedLink(config, link) };
+    const sources: AccessSources = {
+      records,
+      env,
+      unusedLink: link => unusedLink(withStoredChains(config, records), link),
+    };
     const { userRoutes, ruleRoutes } = await import('./routes.js');
     return [
       ...(await import('./key-routes.js')).keyRoutes(keys, env),
@@ -32,7 +37,7 @@ export const accessFeature = feature({
     ];
   },
   findings: async ({ records }, { config }) => [
-    ...(await import('./doctor.js')).accessFindings(config, records),
+    ...(await import('./doctor.js')).accessFindings(withStoredChains(config, records), records),
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });

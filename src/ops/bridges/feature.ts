@@ -16,8 +16,11 @@ import {
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import { BRIDGE } from '../../records/definitions.js';
+import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
+import { checkBridge } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import type { HandOver, HandOverStep, Reorderings } from './hand-over.js';
 import { findLeftovers, type Owner } from './leftovers.js';
@@ -65,9 +68,12 @@ export const bridgesFeature = feature({
 export class BridgeControl implements Hooks {
   private readonly context: FeatureContext;
   private readonly requests;
+  /** The bridges of the configuration and the stored ones. It is empty before `open` and after `close`. */
   private configured: Bridges = {};
+  private stored: Bridges = {};
+  private isOpen = false;
   private readonly election: Election;
-  /** The last assignment of bridges to threads, as JSON. */
+  /** The names of the bridges that each thread was last given, as JSON. */
   private assigned = '';
   private readonly losses = new Map<string, Losses | undefined>();
   private lossesDueMs = 0;
@@ -96,11 +102,25 @@ export class BridgeControl implements Hooks {
           })),
       }),
     });
-    this.election = new Election(context, 'bridges', () => Object.keys(config.bridges).length > 0);
+    const { records } = context.use(recordsFeature);
+    records.watch(BRIDGE, key => {
+      const name = key.slice(prefixOf(BRIDGE).length);
+      const { [name]: _, ...others } = this.stored;
+      const settings = checkBridge(name, records.get(BRIDGE, name)?.settings);
+      this.stored =
+        config.admin.definitions && typeof settings !== 'string' ? { ...others, [name]: settings } : others;
+      if (this.isOpen) this.reload();
+    });
+    this.election = new Election(context, 'bridges', () => Object.keys(this.all).length > 0);
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
       this.reports.set(ended, statuses);
       this.watchLosses();
     });
+  }
+
+  /** The settings of all bridges. The configuration wins over a stored bridge of the same name. */
+  get all(): Bridges {
+    return { ...this.stored, ...this.context.config.bridges };
   }
 
   private topicsOf(name: string): BridgeStatus['topics'] {
@@ -202,9 +222,10 @@ export class BridgeControl implements Hooks {
   /** A node of a cluster waits only for sinks, because a node of 0.3.0 may run another bridge without saying so. */
   async open(): Promise<void> {
     const { config } = this.context;
-    this.configure(config.bridges);
+    this.isOpen = true;
+    this.configure(this.all);
     this.watchLeftoversIn(isClustered(config) ? LEFTOVERS_EACH_MS : 0);
-    const awaited = Object.entries(config.bridges).filter(
+    const awaited = Object.entries(this.all).filter(
       ([, { url }]) => !isClustered(config) || sinkKindOf(url[0]!),
     );
     if (awaited.length === 0) return;
@@ -216,7 +237,7 @@ export class BridgeControl implements Hooks {
   }
 
   reload(): void {
-    this.configure(this.context.config.bridges);
+    this.configure(this.all);
     this.watchLeftoversIn(0);
   }
 
@@ -224,20 +245,21 @@ export class BridgeControl implements Hooks {
     if (this.isClosed) return;
     // A reload changes the configuration in place.
     this.configured = structuredClone(bridges);
+    this.assigned = '';
     this.configuredAtMs = this.context.env.clock.wallMs();
     if (Object.keys(bridges).length > 0) this.ticking ??= everyTick(TICK_MS, () => this.update());
     this.update();
   }
 
   private update(): void {
-    const { configured } = this;
+    const { configured, stored } = this;
     // Every mqtt thread runs the bridges that are not durable by itself.
-    const assigned = this.election
-      .assign(Object.keys(configured).filter(name => configured[name]!.durable))
-      .map(names => Object.fromEntries(names.map(name => [name, configured[name]!])));
+    const assigned = this.election.assign(Object.keys(configured).filter(name => configured[name]!.durable));
     const text = JSON.stringify(assigned);
-    if (text !== this.assigned) this.context.threads.publish(ASSIGNED_BRIDGES, assigned);
+    if (text === this.assigned) return;
     this.assigned = text;
+    const byThread = assigned.map(names => Object.fromEntries(names.map(name => [name, configured[name]!])));
+    this.context.threads.publish(ASSIGNED_BRIDGES, { byThread, stored });
   }
 
   /** Stops the bridges, so that another node takes over while this one shuts down. */

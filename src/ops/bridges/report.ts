@@ -172,13 +172,18 @@ function stateFinding(
       `No node runs the bridge ${name}.`,
       'Put the bridge into the configuration of a node that serves clients, is ready and is not drained.',
     );
+  const waiting = backlog === undefined ? '' : ` Its queue holds ${counted(backlog.messages, 'message')}.`;
+  if (state === 'paused')
+    return note(
+      `The bridge ${name} is paused.${waiting}`,
+      `Resume it before its queue is full: "shoalmq bridges resume ${name}".`,
+    );
   if (problem === undefined) return undefined;
   if (state === 'connected')
     return wrong(
       `The bridge ${name} is connected, but ${clean(problem)}.`,
       "Grant the subscription to the bridge's user, or remove the topic from the bridge.",
     );
-  const waiting = backlog === undefined ? '' : ` Its queue holds ${counted(backlog.messages, 'message')}.`;
   return wrong(
     `The bridge ${name} to ${url} has been disconnected${since(sinceMs, atMs)}: ${clean(problem)}.${waiting}`,
     remedy ??

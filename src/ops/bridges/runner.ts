@@ -2,13 +2,14 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Env } from '../../base/env.js';
 import { ownLimits } from '../../base/queue-limits.js';
 import { Bridge } from '../../bridge/bridge.js';
+import { testBroker } from '../../bridge/io/broker-test.js';
 import { RemoteStream } from '../../bridge/io/remote-stream.js';
 import { retainedReader } from '../../bridge/io/retained-reader.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { openLocalStream } from '../../connector/io/local-stream.js';
 import { ownAcceptor } from '../../connector/io/own-session.js';
-import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
+import { BRIDGE_ID_PREFIX, type BridgeStatus, type TestResult } from '../../contract/bridges.js';
 import type { LocalBridge } from '../../mqtt/connection/connection-socket.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
@@ -83,6 +84,17 @@ export class BridgeRunner {
       closing.delete(closed),
     );
     closing.add(closed);
+  }
+
+  /** Connects to each URL, without disturbing a running bridge of this name. */
+  async test(name: string, settings: BridgeSettings): Promise<TestResult[]> {
+    const { env, origin } = this.options;
+    if (!isSink(settings))
+      return Promise.all(
+        settings.url.map(url => testBroker({ name, settings, url }, `${origin}.${name}`, env)),
+      );
+    const target = this.sinkThread.open(name, settings);
+    return Promise.all(settings.url.map(url => target.test(url))).finally(() => target.close());
   }
 
   async close(): Promise<void> {

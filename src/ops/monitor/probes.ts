@@ -4,6 +4,7 @@ import { statfs } from 'node:fs/promises';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import { readPem } from '../../base/io/written-file.js';
+import { writtenPem } from '../../base/written-text.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { presentMemoryBytesOf } from '../../config/memory.js';
@@ -42,14 +43,35 @@ export async function probeCertificates(
     const inForce = watched.filter(state => state.file === file);
     // The alarm `files` reports an unreadable file, whose last content stays in force.
     await parseIfInForce(file, inForce).catch(() => undefined);
-    const lifetimes = parsed.get(file)?.lifetimes ?? [];
-    return decisive(lifetimes, role).map(({ kind, name, validFromMs, validToMs }, at): CertificateReading => {
-      const isOwn = role === 'own' && at === 0;
-      const part = kind === 'list' ? 'list' : isOwn ? 'own' : 'authority';
-      return { key, file, part, name, validFromMs, validToMs };
-    });
+    return readingsOf(key, file, role, parsed.get(file)?.lifetimes ?? []);
   });
-  return (await Promise.all(readings)).flat();
+  const pasted = Object.entries(config.bridges).flatMap(([name, { certPem = '', caPem = '' }]) => [
+    ...readingsOf(`bridges.${name}.certPem`, 'the settings', 'own', pastedLifetimes(certPem)),
+    ...readingsOf(`bridges.${name}.caPem`, 'the settings', 'servers', pastedLifetimes(caPem)),
+  ]);
+  return [...(await Promise.all(readings)).flat(), ...pasted];
+}
+
+function pastedLifetimes(text: string): readonly Lifetime[] {
+  try {
+    return lifetimesIn(String(writtenPem(Buffer.from(text))));
+  } catch {
+    // The bridge itself reports a text that it cannot use.
+    return [];
+  }
+}
+
+function readingsOf(
+  key: string,
+  file: string,
+  role: FileRole,
+  lifetimes: readonly Lifetime[],
+): CertificateReading[] {
+  return decisive(lifetimes, role).map(({ kind, name, validFromMs, validToMs }, at): CertificateReading => {
+    const isOwn = role === 'own' && at === 0;
+    const part = kind === 'list' ? 'list' : isOwn ? 'own' : 'authority';
+    return { key, file, part, name, validFromMs, validToMs };
+  });
 }
 
 /** A file is parsed only when it has changed, because a bundle or a long list takes many milliseconds. */

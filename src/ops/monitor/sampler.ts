@@ -36,6 +36,9 @@ import type { FeatureContext } from '../../control/control.js';
 import { fullDiskHazard } from '../../kv/io/lmdb-lock.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
 import { AMOUNT, STATISTIC, type Statistics as UsageFigures } from '../../tenants/tenants.js';
+import { bridgesFeature } from '../bridges/feature.js';
+import { withStoredChains } from '../definitions/stored.js';
+import { recordsFeature } from '../records/feature.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { History } from './history.js';
@@ -150,7 +153,10 @@ export class Sampler {
     this.nearlyFullLimits = probeLimits(this.context);
     const files = await this.probeFiles();
     this.fileFaults = files.flatMap(({ fault }) => fault ?? []);
-    this.certificates = await probeCertificates(config, files);
+    this.certificates = await probeCertificates(
+      { ...config, bridges: this.context.use(bridgesFeature).all },
+      files,
+    );
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
   }
 
@@ -177,7 +183,8 @@ export class Sampler {
   }
 
   state(): NodeState {
-    const { config, threads, node, groups } = this.context;
+    const { threads, node, groups, use } = this.context;
+    const config = withStoredChains(this.context.config, use(recordsFeature).records);
     const { blocks } = threads;
     const stores = threads.stores.map(({ block }) => [block]);
     const drops = Object.entries(DROP).map(([name, at]) => [name.toLowerCase(), total(blocks, DROPS + at)]);

@@ -5,6 +5,8 @@ import { strictListenersOf } from '../../config/listeners.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { FileJournal } from '../../records/io/journal.js';
 import { type RecordChange, Records } from '../../records/records.js';
+import { storedChainNames } from '../definitions/stored.js';
+import type { ImportCheck } from './routes.js';
 import { RECORD_CHANGES, RECORDS_STATUS } from './thread.js';
 
 export const recordsFeature = feature({
@@ -12,6 +14,7 @@ export const recordsFeature = feature({
   async start(context) {
     const { config, env, threads, cluster } = context;
     const journal = hasDataFiles(config) ? await FileJournal.open(config.node.dataDir) : undefined;
+    journal?.updateMark();
     const records = new Records(journal, env.log);
     const all = () => Array.from(records.stored, ([key, { text }]): RecordChange => [key, text]);
     threads.publish(RECORD_CHANGES, [], all);
@@ -19,6 +22,9 @@ export const recordsFeature = feature({
     const { replicator, publishStatus } = cluster ? await replicate(records, context) : {};
     return {
       records,
+      journal,
+      all,
+      importChecks: [] as ImportCheck[],
       reload: publishStatus,
       get unready() {
         return replicator?.reason;
@@ -32,7 +38,8 @@ export const recordsFeature = feature({
       },
     };
   },
-  routes: async ({ records }) => (await import('./routes.js')).recordRoutes(records),
+  routes: async ({ records, importChecks }) =>
+    (await import('./routes.js')).recordRoutes(records, importChecks),
 });
 
 async function replicate(records: Records, { config, env, origin, nodes, threads, groups }: FeatureContext) {
@@ -40,7 +47,8 @@ async function replicate(records: Records, { config, env, origin, nodes, threads
   const clock = new SteadyClock(origin);
   const publishStatus = (): void => {
     const { status } = replicator;
-    const strictListeners = status.state === 'stale' ? strictListenersOf(config) : [];
+    const chains = config.admin.definitions ? storedChainNames(records) : [];
+    const strictListeners = status.state === 'stale' ? strictListenersOf(config, chains) : [];
     threads.publish(RECORDS_STATUS, { ...status, strictListeners });
   };
   const nowMs = () => clock.elapsedMs();

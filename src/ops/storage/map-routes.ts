@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { checkedText } from '../../control/invoke.js';
 import { refusal } from '../../control/response.js';
 import { mapKeyError, prefixError } from '../../kv/map/map-codec.js';
+import { isDefinitionKey } from '../../records/definitions.js';
 import {
   foundSchema,
   get,
@@ -20,6 +21,8 @@ const NO_MAP = refusal(
   409,
   'the map is kept by a cluster, and this node is in none: start it with cluster.seeds, or cluster.enabled: true',
 );
+
+const HAS_SECRETS = refusal(403, 'this key may hold secrets; use "shoalmq bridges show" or "shoalmq chains"');
 
 const key = checkedText(mapKeyError);
 const timeoutMs = z.number().min(1).max(TIMEOUT_MS_MAX).default(TIMEOUT_MS);
@@ -41,7 +44,10 @@ export const MAP_ROUTES = [
     isReadOnly: true,
     body: z.object({ key, timeoutMs }),
     response: foundSchema,
-    handle: ({ kv }, body) => (kv.access === undefined ? NO_MAP : get(kv.access, body)),
+    handle: ({ kv }, body) => {
+      if (kv.access === undefined) return NO_MAP;
+      return isDefinitionKey(body.key) ? HAS_SECRETS : get(kv.access, body);
+    },
   }),
   storeRoute({
     ...MAP,

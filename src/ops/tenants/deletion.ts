@@ -1,10 +1,13 @@
 import { type Clients, ClientsError } from '../../clients/clients.js';
 import { queueKey } from '../../contract/queues.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { RULE_LIST, tenantError, USER } from '../../records/access.js';
 import { BAN, banIdPrefix } from '../../records/bans.js';
+import { BRIDGE, type BridgeRecord } from '../../records/definitions.js';
 import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { ApiKeys } from '../access/keys.js';
+import { storedBridgeNames } from '../definitions/stored.js';
 import { QUEUE } from '../queues/record.js';
 import type { Timers } from '../storage/ranges-commands.js';
 
@@ -43,11 +46,14 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   await records.update(TENANT, tenant, () => undefined);
 }
 
-/** Deletes the tenant's API keys, queues, users, access rules and bans. */
+/** Deletes the tenant's API keys, queues, stored bridges, users, access rules and bans. */
 async function deleteAccess({ records, keys }: DeletionSources, tenant: string): Promise<void> {
   for (const key of keys.stored()) if (key.tenant === tenant) await keys.delete(key.name);
   for (const queue of [...records.list(QUEUE, `${tenant}/`)])
     if (queue.tenant === tenant) await records.update(QUEUE, queueKey(queue), () => undefined);
+  const isOwn = (bridge: BridgeRecord | undefined) => (bridge?.settings.tenant ?? DEFAULT_TENANT) === tenant;
+  for (const name of storedBridgeNames(records))
+    await records.update(BRIDGE, name, bridge => (isOwn(bridge) ? undefined : bridge));
   const prefixes = [prefixOf(BAN) + banIdPrefix(tenant)];
   if (tenantError(tenant) === undefined)
     prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));

@@ -10,12 +10,13 @@ import { connect as openTcp } from 'node:net';
 import { connect as openTls } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import { hostOf, tlsOptionsOf } from '../../base/io/remote-host.js';
+import { HIDDEN } from '../../config/redaction.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import { shownUrl } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
 import { BODY_FORMATS } from './http-body.js';
 import { isOpen } from './open-lines.js';
-import { STORED, type Target, type TargetOptions } from './target.js';
+import { MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = 413;
 const DATA_ERRORS = [400, TOO_LARGE, 422];
@@ -25,6 +26,11 @@ const FAILURES = [...TIMEOUTS, 401, 407, 429, 502, 503];
 /** A wrong header or clock must not stop a sink for days. */
 const RETRY_AFTER_MS_MAX = 3_600_000;
 const QUOTED_LENGTH_MAX = 200;
+/** More of a refusal is read than is quoted, so that the cut leaves no part of a secret. */
+const READ_LENGTH_MAX = 16_384;
+/** Shorter values of headers and parameters are words such as `true`, which a refusal may have by chance. */
+const TOKEN_LENGTH_MIN = 8;
+const PUBLIC_HEADER = /^(content-|accept|user-agent$)/i;
 
 /** Posts each batch in one request, unless a line could run into the next. It follows no redirection, which would take the login to another server. */
 export class HttpTarget implements Target {
@@ -81,13 +87,48 @@ export class HttpTarget implements Target {
   }
 
   private async write(body: Buffer): Promise<Outcome> {
-    const response = await this.post(body);
+    return this.outcomeOf(await this.post(body));
+  }
+
+  /** Posts a batch without records, because only a request shows whether the server takes the path and the login. */
+  async test(): Promise<Outcome | string> {
+    const { format, gzip } = this.options.settings;
+    const empty = BODY_FORMATS[format].encode([]);
+    const response = await this.post(gzip ? gzipSync(empty) : empty);
+    const outcome = await this.outcomeOf(response);
+    if (outcome.kind === 'stored') return `the server answered an empty batch with ${response.statusCode}`;
+    return {
+      ...outcome,
+      remedy: outcome.remedy ?? 'The test has sent an empty batch, which some servers refuse.',
+    };
+  }
+
+  /** A server may quote the request in its refusal, which goes into the log and the API. */
+  private withoutSecrets(text: string): string {
+    const { url, password } = this.options;
+    const headers = Object.entries(this.headers).filter(([name]) => !PUBLIC_HEADER.test(name));
+    const tokens = [
+      url.search.slice(1),
+      ...url.searchParams.values(),
+      ...headers.map(([, value]) => String(value).replace(/^\w+ /, '')),
+    ];
+    const secrets = [
+      ...tokens.filter(token => token.length >= TOKEN_LENGTH_MIN),
+      ...(password ? [password] : []),
+    ];
+    return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text);
+  }
+
+  private async outcomeOf(response: IncomingMessage): Promise<Outcome> {
     const status = response.statusCode!;
     let text = '';
-    for await (const chunk of response.setEncoding('utf8')) text = (text + chunk).slice(0, QUOTED_LENGTH_MAX);
+    for await (const chunk of response.setEncoding('utf8')) text = (text + chunk).slice(0, READ_LENGTH_MAX);
     if (status >= 200 && status < 300) return STORED;
     const { location, 'retry-after': retryAfter } = response.headers;
-    const detail = status < 400 && location ? `it redirects to ${shownUrl(location)}` : text.trim();
+    const detail =
+      status < 400 && location
+        ? `it redirects to ${shownUrl(location)}`
+        : this.withoutSecrets(text).slice(0, QUOTED_LENGTH_MAX).trim();
     const reason = `the server answered with ${status}${detail && `: ${detail}`}`;
     if (DATA_ERRORS.includes(status)) return { kind: 'rejected', reason, isTooLarge: status === TOO_LARGE };
     const remedy = remedyOf(status, this.options.name);
@@ -146,8 +187,8 @@ function waitMsOf(header = ''): number | undefined {
 }
 
 function remedyOf(status: number, name: string): string | undefined {
-  const kept = 'The messages are kept meanwhile.';
-  if (status === 401 || status === 403) return `Correct the login or the headers of bridges.${name}. ${kept}`;
+  if (status === 401 || status === 403)
+    return `Correct the login or the headers of bridges.${name}. ${MESSAGES_KEPT}`;
   if (status >= 500 || status === 408 || status === 429) return undefined;
-  return `Set bridges.${name}.url to an address that takes a POST in the bridge's format. ${kept}`;
+  return `Set bridges.${name}.url to an address that takes a POST in the bridge's format. ${MESSAGES_KEPT}`;
 }

@@ -5,7 +5,7 @@ import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
 import { type Column, withBatch } from './postgres-statement.js';
-import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
+import { loginRemedy, MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
 
 /** The key includes the time, because TimescaleDB and partitions by time demand that. */
 const createTable = (table: string) => `create table if not exists ${table} (
@@ -116,10 +116,30 @@ export class PostgresTarget implements Target {
     this.connection.close();
   }
 
-  /** Looks for the table first, because even `if not exists` needs the right to create one. */
-  private async open(): Promise<void> {
+  /** Runs the statement without rows. The transaction is never committed, so a test leaves no table behind. */
+  async test(): Promise<Outcome | string> {
     const { connection, table } = this;
-    await connection.open();
+    try {
+      await connection.open();
+      const { rows } = await connection.query('show server_version');
+      await connection.query('begin');
+      await this.createTableIfMissing();
+      const outcome = await this.insert(parametersOf([], isJson));
+      if (outcome.kind !== 'stored') return outcome;
+      return `PostgreSQL ${rows[0].server_version} accepted the login and ${table === undefined ? 'the statement' : `an insert into ${table}`}`;
+    } catch (error) {
+      return this.failure(error);
+    }
+  }
+
+  private async open(): Promise<void> {
+    await this.connection.open();
+    await this.createTableIfMissing();
+  }
+
+  /** Looks for the table first, because even `if not exists` needs the right to create one. */
+  private async createTableIfMissing(): Promise<void> {
+    const { connection, table } = this;
     if (table === undefined) return;
     const { rows } = await connection.query('select to_regclass($1) is null as missing', [table]);
     if (rows[0].missing) await connection.query(createTable(table));
@@ -149,20 +169,20 @@ export class PostgresTarget implements Target {
 
   private remedyOf({ code = '', hint }: pg.DatabaseError): string | undefined {
     const { name, table } = this;
-    const kept = 'The messages are kept meanwhile.';
     if (code === '28000')
-      return `Check the user and the server's pg_hba.conf. If that demands TLS, set sslmode=require in bridges.${name}.url. ${kept}`;
+      return `Check the user and the server's pg_hba.conf. If that demands TLS, set sslmode=require in bridges.${name}.url. ${MESSAGES_KEPT}`;
     if (code.startsWith('28')) return loginRemedy(name);
-    if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${kept}`;
-    if (code === '25006') return `List the primary server in bridges.${name}.url. ${kept}`;
+    if (code === '3D000') return `Create the database, or correct bridges.${name}.url. ${MESSAGES_KEPT}`;
+    if (code === '25006') return `List the primary server in bridges.${name}.url. ${MESSAGES_KEPT}`;
     if (!this.connection.isOpen && /^(22|42)/.test(code))
-      return `Correct the options in bridges.${name}.url, or let its user connect to the database. ${kept}`;
-    if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${kept}`;
-    if (code === NOT_NULL_VIOLATION) return `Give the column a default, or allow null in it. ${kept}`;
-    if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${kept}`;
+      return `Correct the options in bridges.${name}.url, or let its user connect to the database. ${MESSAGES_KEPT}`;
+    if (code === SEQUENCE_EXHAUSTED) return `Change the sequence and its column to bigint. ${MESSAGES_KEPT}`;
+    if (code === NOT_NULL_VIOLATION)
+      return `Give the column a default, or allow null in it. ${MESSAGES_KEPT}`;
+    if (!/^(42|23|3F)/.test(code)) return hint && `${hint.replaceAll('\n', ' ')} ${MESSAGES_KEPT}`;
     if (table === undefined)
-      return `Correct bridges.${name}.statement, or the tables and rights that it needs. ${kept}`;
-    return `Create the table ${table} as docs/sinks.md shows, and grant INSERT and SELECT on it to the bridge's user. ${kept}`;
+      return `Correct bridges.${name}.statement, or the tables and rights that it needs. ${MESSAGES_KEPT}`;
+    return `Create the table ${table} as docs/sinks.md shows, and grant INSERT and SELECT on it to the bridge's user. ${MESSAGES_KEPT}`;
   }
 }
 

@@ -1,22 +1,30 @@
 import type { Piscina } from 'piscina';
 import type { Log } from '../../base/env.js';
 import type { BridgeSettings } from '../../config/bridges.js';
+import { shownUrl, type TestResult } from '../../contract/bridges.js';
 import type { Outcome, Write } from '../sink.js';
+import { MESSAGES_KEPT } from './target.js';
 
-/** A task of the sink thread. One without a batch closes the target. */
+/** A task of the sink thread. One without a batch or a test closes the target. */
 export interface SinkTask {
   readonly handle: number;
   readonly write?: Write & {
     readonly name: string;
     readonly settings: BridgeSettings;
   };
+  readonly test?: { readonly name: string; readonly settings: BridgeSettings; readonly url: string };
 }
 
-export type SinkPool = Piscina<SinkTask, Outcome>;
+/** The outcome of a successful test has the server's answer. */
+export type TaskOutcome = Outcome & { readonly response?: string };
+
+export type SinkPool = Piscina<SinkTask, TaskOutcome>;
 
 export interface TargetHandle {
   /** Takes over the batch's memory. It never rejects, and the outcomes come in order. */
   write(write: Write): Promise<Outcome>;
+  /** Tries the settings on a connection of its own. */
+  test(url: string): Promise<TestResult>;
   close(): Promise<void>;
 }
 
@@ -43,7 +51,10 @@ export class SinkThread {
       pool
         .then(started => started.run(task, { transferList }))
         .catch(
-          (error: Error): Outcome => ({ kind: 'failed', reason: `its thread has failed: ${error.message}` }),
+          (error: Error): TaskOutcome => ({
+            kind: 'failed',
+            reason: `its thread has failed: ${error.message}`,
+          }),
         );
     let last = Promise.resolve<Outcome>({ kind: 'stored' });
     this.openCount++;
@@ -53,6 +64,22 @@ export class SinkThread {
           write.batch.buffer as ArrayBuffer,
         ]);
         return (last = last.then(() => outcome));
+      },
+      test: async url => {
+        const outcome = await run({ handle, test: { name, settings, url } }, []);
+        const shown = shownUrl(url);
+        if (outcome.kind === 'stored')
+          return {
+            url: shown,
+            isOk: true,
+            response: outcome.response ?? 'the server accepted the connection',
+          };
+        return {
+          url: shown,
+          isOk: false,
+          response: outcome.reason,
+          remedy: outcome.remedy?.replace(` ${MESSAGES_KEPT}`, ''),
+        };
       },
       close: async () => {
         if (--this.openCount > 0) return void run({ handle }, []);

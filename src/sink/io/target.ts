@@ -11,6 +11,8 @@ export interface Target {
    * Without records that only checks that records could be written. An error counts as `failed`.
    */
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome>;
+  /** Checks the settings for an operator, and returns the server's answer or a failure. By default an empty batch does that. */
+  test?(): Promise<Outcome | string>;
   /** Ends the connection, also while a write is under way. */
   close(): void;
 }
@@ -21,10 +23,12 @@ export interface TargetOptions extends Secrets {
   readonly url: URL;
 }
 
+/** The remedies for a running sink end with this sentence. */
+export const MESSAGES_KEPT = 'The messages are kept meanwhile.';
 export const STORED: Outcome = { kind: 'stored' };
 
 export function loginRemedy(name: string): string {
-  return `Correct the username and the password of bridges.${name}. The messages are kept meanwhile.`;
+  return `Correct the username and the password of bridges.${name}. ${MESSAGES_KEPT}`;
 }
 
 export function failureOf(error: unknown, name: string): Outcome {
@@ -37,5 +41,5 @@ export function certificateRemedy(error: unknown, name: string): string | undefi
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
     return `Set bridges.${name}.serverName to a name in the server's certificate.`;
   if (!/SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code)) return undefined;
-  return `Set bridges.${name}.caFile to the authority that has signed the server's certificate.`;
+  return `Set bridges.${name}.caFile to the authority that has signed the server's certificate. A stored bridge takes it as caPem.`;
 }

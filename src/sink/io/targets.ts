@@ -3,8 +3,9 @@ import { crc32 } from 'node:zlib';
 import { type SinkKind, sinkKindOf } from '../../config/bridge-urls.js';
 import { readSecrets } from '../../connector/io/secrets.js';
 import { decodeBatch } from '../../connector/sink-record.js';
+import { TEST_MS_MAX } from '../../contract/bridges.js';
 import type { Outcome } from '../sink.js';
-import type { SinkTask } from './sink-thread.js';
+import type { SinkTask, TaskOutcome } from './sink-thread.js';
 import { failureOf, STORED, type Target, type TargetOptions } from './target.js';
 
 type Write = NonNullable<SinkTask['write']>;
@@ -24,7 +25,8 @@ interface OpenTarget {
 const SKIPPED: Outcome = { kind: 'failed', reason: 'the batch before has failed' };
 const connections = new Map<number, OpenTarget>();
 
-export function runSinkTask({ handle, write }: SinkTask): Promise<Outcome> | Outcome {
+export function runSinkTask({ handle, write, test }: SinkTask): Promise<TaskOutcome> | Outcome {
+  if (test !== undefined) return testTarget(test).catch(error => failureOf(error, test.name));
   if (write === undefined) {
     close(handle);
     return STORED;
@@ -52,7 +54,16 @@ function close(handle: number): void {
   connections.delete(handle);
 }
 
-/** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */
+async function testTarget(test: NonNullable<SinkTask['test']>): Promise<TaskOutcome> {
+  const target = await openTarget(test);
+  try {
+    const outcome = await within(TEST_MS_MAX, target.test?.() ?? target.prepare([])());
+    return typeof outcome === 'string' ? { kind: 'stored', response: outcome } : outcome;
+  } finally {
+    target.close();
+  }
+}
+
 async function writeInTurn(
   target: Promise<Target>,
   write: Write,
@@ -62,12 +73,17 @@ async function writeInTurn(
   const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
   const send = (await target).prepare(decodeBatch(bytes, name, settings.tenant, crc32));
   if ((await before).kind !== 'stored') return SKIPPED;
+  return within(settings.timeoutMs, send());
+}
+
+/** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */
+function within<T>(timeoutMs: number, work: Promise<T>): Promise<T | Outcome> {
   let timer: NodeJS.Timeout | undefined;
   const overdue = new Promise<Outcome>(resolve => {
-    const reason = `no answer came within ${settings.timeoutMs / 1_000} s`;
-    timer = setTimeout(resolve, settings.timeoutMs, { kind: 'failed', reason, isTimeout: true });
+    const reason = `no answer came within ${timeoutMs / 1_000} s`;
+    timer = setTimeout(resolve, timeoutMs, { kind: 'failed', reason, isTimeout: true });
   });
-  return Promise.race([send(), overdue]).finally(() => clearTimeout(timer));
+  return Promise.race([work, overdue]).finally(() => clearTimeout(timer));
 }
 
 /** The files are read for each connection, so a renewed password or certificate needs no reload. */

@@ -23,6 +23,7 @@ import {
 } from '../../e2e/client/client.js';
 import { ClusterHost, expectWhole, startAll } from '../../e2e/cluster-host.js';
 import { eventually } from '../../e2e/deadline.js';
+import { ANN, addAnn, define, loginCode, USERS } from '../../e2e/definitions.js';
 import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
 import { readWhenThere } from '../../e2e/sink-suite.js';
 import { Kafka, lacksKafka } from '../sinks/kafka.js';
@@ -32,7 +33,6 @@ const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
 const TOKEN_SECRET = 'a secret of more than thirty-two bytes';
 /** The hash of the password `imported`. */
 const BCRYPT_HASH = '$2b$04$qD0uwMG1L4Yee2sehHRHje91zsPgkKKFC.AXySTA9EKwerg61Tp/y';
-const ANN = { version: 5, username: 'ann', password: 'wonderland' } as const;
 
 /** The program takes the arguments of `shoalmq start`, so that one harness starts both. */
 const program = (threads: number) => String.raw`
@@ -227,6 +227,38 @@ export function featureSuite(projectOf: () => string): void {
         await publish(kind);
         expect(await readWhenThere(target, name, 1)).toMatchObject([{ topic: kind, username: 'ann' }]);
       }
+    });
+
+    it('tests and runs a stored bridge and stored sinks', async () => {
+      const targets = [
+        { url: `mqtt://127.0.0.1:${far.ports.tcp}` },
+        ...sinks.map(([, target]) => target.settings(`${name}_stored`)),
+      ];
+      for (const [at, target] of targets.entries()) {
+        const body = { settings: { ...target, topics: [{ filter: 'stored' }] } };
+        expect((await define(broker, `POST /bridges/s${at}/test`, body)).results).toMatchObject([
+          { isOk: true },
+        ]);
+        await define(broker, `PUT /bridges/s${at}`, body);
+      }
+      const client = await connect(far);
+      await client.subscribe('stored', { qos: 1 });
+      await publish('stored');
+      expect(await client.receiveTexts(1)).toEqual([name]);
+      for (const [, target] of sinks) await readWhenThere(target, `${name}_stored`, 1);
+      for (const at of targets.keys()) await define(broker, `DELETE /bridges/s${at}`);
+    });
+
+    it('requires logins by a stored chain', async () => {
+      const open = new Broker({ set: { 'threads.mqtt': 1, 'admin.port': 0, 'metrics.enabled': true } });
+      open.cli = broker.cli;
+      onTestFinished(() => open.kill9().then(() => open.removeFiles()));
+      await open.start();
+      const stranger = await connect(open, { version: 5 });
+      await addAnn(open);
+      await define(open, 'PUT /chains/login', USERS);
+      await stranger.expect('disconnect', { reasonCode: 0x87 });
+      expect([await loginCode(open), await loginCode(open, ANN)]).toEqual([0x87, 0]);
     });
 
     it('reports to a webhook, in metrics and below $SYS', async () => {

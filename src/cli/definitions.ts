@@ -1,0 +1,34 @@
+import { ShoalError } from '../base/errors.js';
+import { readWritten } from '../base/io/written-file.js';
+import { UNREAD_REMEDY, withoutEmptyLines, writtenText } from '../base/written-text.js';
+import { yaml } from '../config/sources.js';
+import { clean } from '../control/finding.js';
+import { readAll } from './arguments.js';
+import { agrees } from './node-requests.js';
+
+/** Holds what the commands for stored bridges and for stored chains share. */
+
+const INPUT_BYTES_MAX = 65_536;
+
+/** Reads a file, or standard input for `-`, without the empty lines around its text. */
+export async function readInput(file: string): Promise<string> {
+  if (file === '-') return withoutEmptyLines(writtenText(await readAll(process.stdin, INPUT_BYTES_MAX)));
+  return readWritten(file, INPUT_BYTES_MAX).then(withoutEmptyLines, (cause: Error) => {
+    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `cannot read ${file}: ${cause.message}`, {
+      cause,
+      remedy: UNREAD_REMEDY,
+    });
+  });
+}
+
+export function settingsText(settings: object): string {
+  return yaml().stringify(settings, { lineWidth: 0 }).trimEnd().split('\n').map(clean).join('\n');
+}
+
+/** Throws unless the operator accepts an effect, at a terminal or with `--yes`. */
+export async function confirmDeletion(effect: string, { yes }: { readonly yes?: true }): Promise<void> {
+  if (yes || (process.stdin.isTTY && (await agrees(`${effect}; go on? [y/N] `)))) return;
+  throw new ShoalError('SHOAL_ADMIN_REFUSED', `nothing was deleted: ${effect}`, {
+    remedy: 'To accept that, add --yes.',
+  });
+}

@@ -1,0 +1,210 @@
+import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
+import { sinkKindOf } from '../../config/bridge-urls.js';
+import type { BridgeDefinition } from '../../ops/definitions/report.js';
+import type { Settings } from '../../records/definitions.js';
+import { NEVER, useLoad } from '../loading.js';
+import { call, messageOf } from '../requests.js';
+import { useSession } from '../session.js';
+import { rowsOf, settingsOf, textOf } from '../values/definitions.js';
+import { plural, visible } from '../values/format.js';
+import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
+import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
+import { Await, Name, Notice } from '../widgets/layout.js';
+
+const PATH = '/api/v1/definitions/bridges/:name';
+const KINDS: Values = { mqtt: 'MQTT broker', postgres: 'PostgreSQL', kafka: 'Kafka', http: 'HTTP server' };
+const LOGIN = { username: '', password: '' };
+const MAIN_FIELDS: Readonly<Record<string, Values>> = {
+  mqtt: { url: 'mqtt://broker.example.com:1883', ...LOGIN, version: '', tenant: '' },
+  postgres: { url: 'postgres://db.example.com:5432/iot', ...LOGIN, table: '', tenant: '' },
+  kafka: { url: 'kafka://kafka.example.com:9092/telemetry', ...LOGIN, saslMechanism: '', tenant: '' },
+  http: { url: 'https://example.com/ingest', headers: 'Authorization: Bearer …', format: '', tenant: '' },
+};
+
+export interface Editing {
+  readonly fields: FieldsByKind;
+  readonly onChanged: () => void;
+}
+
+const kindOf = (settings: Settings | undefined) => sinkKindOf(textOf(settings?.url)) ?? 'mqtt';
+const topicsOf = (settings: Settings | undefined) => (settings?.topics ?? [{}]) as readonly Settings[];
+
+/** Renders the button that changes a bridge, or without `bridge` the one that adds a bridge. */
+export function BridgeDialog({
+  fields,
+  onChanged,
+  bridge,
+}: Editing & { readonly bridge?: BridgeDefinition }): VNode {
+  const stored = bridge?.settings;
+  const requestOf = (values: Values) => {
+    const topics = rowsOf(values).map(([id, row]) => {
+      const entries = Object.entries({ ...topicsOf(stored)[id], ...row, qos: Number(row.qos) }) as [
+        string,
+        unknown,
+      ][];
+      return Object.fromEntries(entries.filter(([key, value]) => value !== '' || key === 'filter'));
+    });
+    const settings = { ...settingsOf(fields[values.kind ?? kindOf(stored)]!, values, stored), topics };
+    return { name: bridge?.name ?? values.name!, body: { settings } };
+  };
+  const save = async (values: Values) => {
+    const { name, warnings = [] } = await call(`PUT ${PATH}`, requestOf(values));
+    onChanged();
+    return [`The bridge ${name} is saved.`, ...warnings].join(' ');
+  };
+  const test = async (values: Values) =>
+    (await call(`POST ${PATH}/test`, requestOf(values))).results.map(
+      ({ node, url, isOk, response, remedy = '' }) => (
+        <Notice key={node + url} tone={isOk ? 'good' : 'bad'}>
+          {visible(`${messageOf(response)} ${remedy}`)}
+          <div class="muted">
+            From <Name text={node} /> to <Name text={url} />
+          </div>
+        </Notice>
+      ),
+    );
+  const warningFor = async ({ name }: Values) =>
+    (await call('GET /api/v1/definitions')).bridges.some(one => one.name === name) &&
+    'This bridge exists. The new settings replace its own, and its backlog goes to the new target.';
+  return (
+    <Dialog
+      opener={bridge ? 'Change' : 'Add bridge'}
+      action="Save"
+      title={bridge ? `Change the bridge ${bridge.name}` : 'New bridge or sink'}
+      onSubmit={save}
+      onTest={test}
+      warningFor={bridge ? undefined : warningFor}
+      isPrimary={!bridge}
+      isWide
+    >
+      <BridgeFields fields={fields} bridge={bridge} />
+    </Dialog>
+  );
+}
+
+function BridgeFields({
+  fields,
+  bridge,
+}: {
+  readonly fields: FieldsByKind;
+  readonly bridge: BridgeDefinition | undefined;
+}): VNode {
+  const { tenant } = useSession();
+  const stored = bridge?.settings;
+  const [kind, setKind] = useState<string>(kindOf(stored));
+  const shown = fields[kind]!.filter(({ key }) => key !== 'paused' && !(stored && key === 'tenant'));
+  return (
+    <>
+      <div class="pairs">
+        {!bridge && <Input label="Name" name="name" placeholder="a word in lower case" required />}
+        {!stored && <Select label="Target" name="kind" options={KINDS} onChange={setKind} />}
+      </div>
+      <SettingsFields fields={shown} main={MAIN_FIELDS[kind]!} settings={stored ?? { tenant }}>
+        <Topics stored={topicsOf(stored)} isSink={kind !== 'mqtt'} />
+      </SettingsFields>
+    </>
+  );
+}
+
+function Topics({
+  stored,
+  isSink,
+}: {
+  readonly stored: readonly Settings[];
+  readonly isSink: boolean;
+}): VNode {
+  const [ids, setIds] = useState([...stored.keys()]);
+  const row = (id: number) => {
+    const field = (key: string, initial = '') => ({
+      name: `${id}.${key}`,
+      value: textOf(stored[id]?.[key] ?? initial),
+    });
+    return (
+      <div key={id} class="inline">
+        <Input
+          label="Topic filter"
+          {...field('filter')}
+          placeholder="sensors/#"
+          required={stored[id]?.filter !== ''}
+        />
+        {!isSink && (
+          <Select
+            label="Direction"
+            {...field('direction', 'out')}
+            options={{ out: 'out', in: 'in', both: 'both' }}
+          />
+        )}
+        <Select label="QoS" {...field('qos', '1')} options={{ 0: '0', 1: '1', 2: '2' }} />
+        {!isSink && <Input label="Prefix here" {...field('localPrefix')} />}
+        {!isSink && <Input label="Prefix there" {...field('remotePrefix')} />}
+        {ids.length > 1 && (
+          <button type="button" onClick={() => setIds(ids.filter(other => other !== id))}>
+            Remove
+          </button>
+        )}
+      </div>
+    );
+  };
+  return (
+    <fieldset class="group" aria-label="Topics">
+      {ids.map(row)}
+      <div>
+        <button
+          type="button"
+          class="small"
+          onClick={() => setIds([...ids, Math.max(stored.length, ...ids) + 1])}
+        >
+          Add topic
+        </button>
+      </div>
+    </fieldset>
+  );
+}
+
+export function BridgeActions(props: Editing & { readonly bridge: BridgeDefinition }): VNode {
+  const { name, settings } = props.bridge;
+  const paused = !settings?.paused;
+  const verb = paused ? 'Pause' : 'Resume';
+  const pause = async () => {
+    const { warnings = [] } = await call(`POST ${PATH}/pause`, { name, body: { paused } }).finally(
+      props.onChanged,
+    );
+    return [`The bridge ${name} is ${paused ? 'paused' : 'resumed'}.`, ...warnings].join(' ');
+  };
+  const remove = async () => {
+    const { dropped, warnings = [] } = await call(`DELETE ${PATH}`, { name }).finally(props.onChanged);
+    return [`The bridge ${name} was deleted with ${plural(dropped, 'message')}.`, ...warnings].join(' ');
+  };
+  return (
+    <footer class="row">
+      <BridgeDialog {...props} />
+      {settings && (
+        <Dialog action={verb} title={`${verb} the bridge ${name}?`} onSubmit={pause}>
+          <p>
+            {paused
+              ? 'The bridge leaves its target, and collects outgoing messages until its queue is full. Messages at QoS 0 may be dropped, as in an outage.'
+              : 'The bridge connects, and sends its backlog.'}
+          </p>
+        </Dialog>
+      )}
+      <Dialog action="Delete" title={`Delete the bridge ${name}?`} onSubmit={remove} isDangerous>
+        <Loss name={name} />
+      </Dialog>
+    </footer>
+  );
+}
+
+function Loss({ name }: { readonly name: string }): VNode {
+  return (
+    <Await loaded={useLoad(`DELETE ${PATH}`, { name, dryRun: true }, NEVER)}>
+      {({ dropped }) =>
+        dropped === 0 ? (
+          <p>No messages wait for this bridge.</p>
+        ) : (
+          <Notice tone="warn">This drops its backlog of {plural(dropped, 'message')}.</Notice>
+        )
+      }
+    </Await>
+  );
+}

@@ -1,0 +1,200 @@
+import type { VNode } from 'preact';
+import type { ChainName } from '../../config/stored-chains.js';
+import type { ChainDefinition } from '../../ops/definitions/report.js';
+import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
+import type { Settings } from '../../records/definitions.js';
+import { NEVER, useLoad } from '../loading.js';
+import { call, messageOf } from '../requests.js';
+import { visible } from '../values/format.js';
+import { type FieldsByKind, FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
+import { Dialog } from '../widgets/forms.js';
+import { Await, Badge, Card, Heading, Link, Name, Notice, When } from '../widgets/layout.js';
+import { CHAIN_PATH, ChainDialog, linkKindOf, STORED_KINDS } from './chain-form.js';
+
+const TEXTS = {
+  login: {
+    title: 'Logins',
+    about: 'The first source that knows a client decides whether it may connect.',
+    otherwise: 'All other clients are refused.',
+    unused: 'Logins are not required, so a client with a wrong password is admitted too.',
+    action: 'Require logins',
+    effect: 'All nodes will admit only the stored users.',
+    done: 'Logins are required now.',
+  },
+  rights: {
+    title: 'Rights',
+    about: 'The first source with a matching rule decides whether a client may use a topic.',
+    otherwise: 'Everything else is denied.',
+    unused: 'The rules are not enforced, so they restrict nobody.',
+    action: 'Enforce rules',
+    effect: 'In all tenants, clients may then publish and subscribe only where a rule allows it.',
+    done: 'The rules are enforced now.',
+  },
+} as const;
+
+const isOpen = ({ source, links }: ChainDefinition) => source === 'none' && links.length === 0;
+
+export function ChainsPage(): VNode {
+  const loaded = useDefinitions();
+  const fields = useFields(loaded);
+  return (
+    <>
+      <Heading
+        title="Logins and rights"
+        about="The sources that decide on clients, for all nodes and tenants."
+      />
+      {loaded.data?.isEnabled === false && <FilesOnly />}
+      <Await loaded={loaded}>
+        {({ chains }) => (
+          <div class="columns">
+            {chains.map(chain => (
+              <ChainCard
+                key={chain.name}
+                chain={chain}
+                fields={fields?.[chain.name]}
+                onChanged={loaded.reload}
+              />
+            ))}
+          </div>
+        )}
+      </Await>
+    </>
+  );
+}
+
+function ChainCard(props: {
+  readonly chain: ChainDefinition;
+  readonly fields: FieldsByKind | undefined;
+  readonly onChanged: () => void;
+}): VNode {
+  const { chain, fields, onChanged } = props;
+  const { name, source, links, problem, changedAtMs } = chain;
+  const { title, about, otherwise } = TEXTS[name];
+  const run =
+    (route: `POST ${typeof CHAIN_PATH}/undo` | `DELETE ${typeof CHAIN_PATH}`, done: string) => async () =>
+      (await call(route, { name }).finally(onChanged)).warnings?.join(' ') || done;
+  return (
+    <Card title={title} aside={badgeOf(chain)}>
+      <p class="muted">{about}</p>
+      {problem && <Notice tone="bad">Clients are refused: {visible(problem)}.</Notice>}
+      {isOpen(chain) && <Notice tone="warn">{messageOf(WITHOUT_CHAIN[name])}</Notice>}
+      {links.length > 0 && (
+        <>
+          <ol class="chain">
+            {links.map(linkItem)}
+            {chain.anonymous && linkItem({ kind: 'Clients without a user name' }, links.length)}
+          </ol>
+          <p>{otherwise}</p>
+        </>
+      )}
+      {chain.notes.map(text => (
+        <Notice key={text} tone="plain">
+          {text}
+        </Notice>
+      ))}
+      {source === 'file' && (
+        <footer class="muted">
+          The section <code>auth</code> of the configuration defines this chain.
+        </footer>
+      )}
+      {source !== 'file' && fields && (
+        <footer class="row">
+          <ChainDialog chain={chain} fields={fields} onChanged={onChanged} />
+          {chain.hasPrevious && (
+            <Dialog
+              action="Undo"
+              title="Undo the last change?"
+              onSubmit={run(`POST ${CHAIN_PATH}/undo`, 'The previous chain is in force.')}
+            >
+              <p>
+                The previous chain returns with its secrets, and connected clients are checked against it.
+              </p>
+            </Dialog>
+          )}
+          {chain.isStored && (
+            <Dialog
+              action="Delete"
+              title="Delete this chain?"
+              onSubmit={run(`DELETE ${CHAIN_PATH}`, 'The chain was deleted.')}
+              isDangerous
+            >
+              <p>Unless the configuration says otherwise, {WITHOUT_CHAIN[name]}.</p>
+            </Dialog>
+          )}
+          {changedAtMs !== undefined && (
+            <span class="muted grow number">
+              Changed <When atMs={changedAtMs} />
+            </span>
+          )}
+        </footer>
+      )}
+    </Card>
+  );
+}
+
+function badgeOf(chain: ChainDefinition): VNode {
+  if (chain.source === 'file') return <Badge tone="plain">read-only</Badge>;
+  if (chain.problem) return <Badge tone="bad">not applied</Badge>;
+  return isOpen(chain) ? <Badge tone="warn">open</Badge> : <Badge tone="good">in force</Badge>;
+}
+
+function linkItem({ kind, jwksUrl, url = jwksUrl, query }: Settings, at: number): VNode {
+  const { title, about } = linkKindOf(kind);
+  return (
+    <li key={at}>
+      <strong>{kind === 'users' || kind === 'rules' ? <Link to="users">{title}</Link> : title}</strong>
+      <div class="muted">{typeof url === 'string' ? <Name text={url} /> : about}</div>
+      {typeof query === 'string' && <pre>{visible(query, true)}</pre>}
+    </li>
+  );
+}
+
+/**
+ * Returns the offer to put the stored users or rules in force while the broker has no chain, or null if there are no records
+ * yet. It returns undefined if the caller cannot take such an offer.
+ */
+export function useOffer(
+  name: ChainName,
+  recordCount: number,
+  onChanged: () => void,
+): VNode | null | undefined {
+  const { data, reload } = useDefinitions();
+  if (!data?.isEnabled || !data.chains.some(chain => chain.name === name && isOpen(chain))) return undefined;
+  if (recordCount === 0) return null;
+  const { unused, action, effect, done } = TEXTS[name];
+  const accept = async () => {
+    const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, {
+      name,
+      body: { links: [{ kind: STORED_KINDS[name] }] },
+    });
+    reload();
+    onChanged();
+    return [done, ...warnings, ...notes].join(' ');
+  };
+  const refused = name === 'login' && <RefusedClients key={recordCount} />;
+  return (
+    <Notice tone="warn">
+      <div class="row">
+        <div class="offer">
+          <strong>{unused}</strong>
+          {refused}
+        </div>
+        <Dialog action={action} title={`${action}?`} onSubmit={accept} isPrimary>
+          <p>{effect}</p>
+          {name === 'login' && <RefusedClients />}
+        </Dialog>
+      </div>
+    </Notice>
+  );
+}
+
+function RefusedClients(): VNode {
+  const { data, error } = useLoad(
+    `POST ${CHAIN_PATH}/test`,
+    { name: 'login', body: { links: [{ kind: 'users' }] } },
+    NEVER,
+  );
+  return (
+    <p>{data ? effectText(data) : error ? visible(messageOf(error)) : 'Counting the connected clients…'}</p>
+  );
+}

@@ -1,0 +1,192 @@
+/** Stores, tests and deletes bridges. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+import { z } from 'zod';
+import { covers } from '../../auth/acl.js';
+import { ShoalError } from '../../base/errors.js';
+import { ClientsError } from '../../clients/clients.js';
+import { counted } from '../../clients/words.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
+import { BRIDGES_MAX, type BridgeSettings, bridgeSchema } from '../../config/bridges.js';
+import { withReadFields } from '../../config/readings.js';
+import { readSecrets } from '../../connector/io/secrets.js';
+import { BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
+import { tenantId } from '../../control/invoke.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { BRIDGE, type Settings } from '../../records/definitions.js';
+import { prefixOf, RecordsError } from '../../records/records.js';
+import { bridgesFeature } from '../bridges/feature.js';
+import { clientsFeature } from '../clients/feature.js';
+import type { Definitions } from './feature.js';
+import {
+  nodesWith,
+  requireEnabled,
+  requireSupport,
+  type States,
+  servingNodes,
+  settle,
+} from './preconditions.js';
+import { type BridgeDefinition, describeBridge } from './report.js';
+import { droppedSecrets, hiddenKeyError, withKeptSecrets } from './secrets.js';
+import { checkBridge, storedBridgeNames } from './stored.js';
+
+type Saved = BridgeDefinition & { readonly warnings: readonly string[] };
+
+/** Reads an edit as the configuration file is read, and adds the secrets that it may keep. */
+async function resolve(
+  name: string,
+  edit: Settings,
+  stored: Settings | undefined,
+): Promise<{ written: Settings; settings: BridgeSettings }> {
+  const [read] = withReadFields(z.array(z.object(bridgeSchema.shape)), [edit]);
+  const written = withKeptSecrets(read as Settings, stored);
+  const settings = hiddenKeyError(written) ?? checkBridge(name, written);
+  if (typeof settings === 'string') throw new RecordsError('invalid', settings);
+  const [tenantIssue] = tenantId.safeParse(settings.tenant).error?.issues ?? [];
+  if (tenantIssue !== undefined) throw new RecordsError('invalid', tenantIssue.message);
+  await readSecrets(name, settings).catch(error => {
+    throw error instanceof ShoalError ? new RecordsError('invalid', error.message) : error;
+  });
+  return { written, settings };
+}
+
+function requireNotInFile(states: States, name: string): void {
+  const nodes = nodesWith(states, ({ configuredBridges }) => configuredBridges.includes(name));
+  if (nodes !== '')
+    throw new RecordsError(
+      'conflict',
+      `the configuration of ${nodes} defines this bridge; change bridges.${name} there, and reload`,
+    );
+}
+
+function noSuchBridge(name: string): RecordsError {
+  return new RecordsError('not-found', `no bridge ${name} is stored; "shoalmq bridges" lists the bridges`);
+}
+
+/** Stores the settings that `editOf` returns for the present ones. */
+export async function setBridge(
+  definitions: Definitions,
+  name: string,
+  editOf: (stored: Settings | undefined) => Settings,
+): Promise<Saved> {
+  const { records, context } = definitions;
+  requireNotInFile(requireEnabled(await requireSupport(definitions, [prefixOf(BRIDGE) + name])), name);
+  const present = await records.getLatest(BRIDGE, name);
+  const edit = editOf(present?.settings);
+  const { written, settings } = await resolve(name, edit, present?.settings);
+  const before = checkBridge(name, present?.settings);
+  if (typeof before !== 'string') await requireKeptBacklog(definitions, name, before, settings);
+  await records.update(BRIDGE, name, latest => {
+    if (JSON.stringify(latest) !== JSON.stringify(present))
+      throw new RecordsError(
+        'conflict',
+        'another request has just changed this bridge; look at it, and try again',
+      );
+    if (storedBridgeNames(records).filter(other => other !== name).length >= BRIDGES_MAX && !latest)
+      throw new RecordsError('full', `${BRIDGES_MAX} bridges are stored already; delete one first`);
+    return { settings: written, changedAtMs: Math.round(context.env.clock.wallMs()) };
+  });
+  const { states, warnings } = await settle(definitions, nodes =>
+    nodes.some(({ running }) => (running[name] ?? 'starting') !== 'starting'),
+  );
+  return {
+    ...describeBridge(records, states, name),
+    warnings: [...warnings, ...droppedSecrets(edit, written, present?.settings)],
+  };
+}
+
+export function pauseBridge(definitions: Definitions, name: string, isPaused: boolean): Promise<Saved> {
+  return setBridge(definitions, name, stored => {
+    if (stored === undefined) throw noSuchBridge(name);
+    return { ...stored, paused: isPaused || null };
+  });
+}
+
+/** Refuses the changes after which a bridge would not send the messages that wait for it. */
+async function requireKeptBacklog(
+  { context }: Definitions,
+  name: string,
+  before: BridgeSettings,
+  after: BridgeSettings,
+): Promise<void> {
+  if (before.tenant !== after.tenant || (before.durable && !after.durable))
+    throw new RecordsError(
+      'conflict',
+      'a bridge would leave its backlog behind with another tenant or without being durable; add another bridge, and delete this one',
+    );
+  const outgoing = ({ topics }: BridgeSettings) =>
+    topics
+      .filter(({ direction }) => direction !== 'in')
+      .map(({ localPrefix, filter }) => (localPrefix + filter).split('/'));
+  const removed = outgoing(before).find(old => !outgoing(after).some(filter => covers(filter, old)));
+  // A sink writes all that it has collected, but a bridge to a broker needs a topic's entry to map it.
+  if (removed === undefined || sinkKindOf(after.url[0]!) !== undefined) return;
+  const row = (await context.use(bridgesFeature).report(before.tenant)).items.find(one => one.name === name);
+  const waiting = row?.backlog?.messages;
+  if (waiting !== undefined && waiting <= (row!.state === 'connected' ? before.inflightMax : 0)) return;
+  const backlog = waiting === undefined ? 'its backlog' : `its backlog of ${counted(waiting, 'message')}`;
+  throw new RecordsError(
+    'conflict',
+    `the bridge would drop the messages to ${removed.join('/')} from ${backlog}; keep that topic until they are sent, or delete the bridge`,
+  );
+}
+
+/** Connects to each URL from each node that might run the bridge. */
+export async function testBridge(
+  { records, requests }: Definitions,
+  name: string,
+  edit: Settings,
+): Promise<(TestResult & { node: string })[]> {
+  const nodes = servingNodes(requireEnabled(await requests.state.requestAll({})));
+  const { settings } = await resolve(name, edit, records.get(BRIDGE, name)?.settings);
+  const among = ({ id }: { readonly id: number }) => nodes.some(node => node.id === id);
+  const { responses, silent } = await requests.testBridge.requestAll({ name, settings }, { among });
+  const url = shownUrl(settings.url[0]!);
+  return [
+    ...responses.flatMap(({ name: node, value }) => value.map(result => ({ ...result, node }))),
+    ...silent.map(({ name: node }) => ({
+      node,
+      url,
+      isOk: false,
+      response: 'the node did not finish the test in time',
+    })),
+  ];
+}
+
+/** Deletes a bridge with its backlog, and returns the size of that. A bridge of the same name in a file keeps the backlog. */
+export async function deleteBridge(
+  definitions: Definitions,
+  name: string,
+  isDryRun: boolean,
+): Promise<{ dropped: number; warnings?: string[] }> {
+  const { records, requests, context } = definitions;
+  const { clients } = context.use(clientsFeature);
+  const key = prefixOf(BRIDGE) + name;
+  const states = await requests.state.requestAll({});
+  if ((await records.authority.read(key)) === undefined) {
+    requireNotInFile(states, name);
+    throw noSuchBridge(name);
+  }
+  const isInFile = describeBridge(records, states, name).source === 'file';
+  const clientId = BRIDGE_ID_PREFIX + name;
+  const tenant = String((await records.getLatest(BRIDGE, name))?.settings.tenant ?? DEFAULT_TENANT);
+  const row = (await context.use(bridgesFeature).report(tenant)).items.find(one => one.name === name);
+  const queued = async () =>
+    (await clients.list({ tenant, clientIds: [clientId], limit: 1, mustBeComplete: true })).items[0]
+      ?.queuedMessages ?? 0;
+  const dropped = isInFile ? 0 : (row?.backlog?.messages ?? (await queued()));
+  if (isDryRun) return { dropped };
+  await records.updateText(key, () => undefined);
+  // A runner that has not learnt of the deletion would open a new session.
+  const { warnings } = await settle(
+    definitions,
+    nodes => isInFile || nodes.every(({ running }) => !(name in running)),
+  );
+  if (!isInFile)
+    await clients.endSession({ tenant, clientId }).catch(error => {
+      if (!(error instanceof ClientsError)) throw error;
+      if (error.kind !== 'not-found')
+        warnings.push(
+          `The backlog remains, because ${error.message}. "shoalmq bridges" says how to discard it.`,
+        );
+    });
+  return { dropped, warnings };
+}

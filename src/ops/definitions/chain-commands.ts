@@ -1,0 +1,148 @@
+/** Stores, tries and deletes chains. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+import { isDeepStrictEqual } from 'node:util';
+import { withReadFields } from '../../config/readings.js';
+import type { ChainName, StoredChains } from '../../config/stored-chains.js';
+import { CHAIN, type Chain, type Settings } from '../../records/definitions.js';
+import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
+import type { Definitions } from './feature.js';
+import {
+  nodesWith,
+  requireEnabled,
+  requireSupport,
+  type States,
+  servingNodes,
+  settle,
+} from './preconditions.js';
+import { type ChainDefinition, describeChain } from './report.js';
+import { hiddenKeyError, withKeptLinkSecrets } from './secrets.js';
+import { checkChain, LINK_SCHEMAS } from './stored.js';
+import type { ClientCounts, TrialClient, TrialResult } from './thread-messages.js';
+
+type Saved = ChainDefinition & { readonly warnings: readonly string[] };
+type Tried = Omit<TrialResult, 'problem'> & { readonly missing: readonly string[] };
+
+/** Reads an edit as the configuration file is read, and adds the secrets that it may keep. */
+function resolve(name: ChainName, edit: Chain, stored: Chain | undefined): Chain {
+  const links = withKeptLinkSecrets(
+    withReadFields(LINK_SCHEMAS[name], edit.links) as Settings[],
+    stored?.links ?? [],
+  );
+  const chain = { links, anonymous: edit.anonymous === true };
+  const problem = links.map(hiddenKeyError).find(Boolean) ?? checkChain(name, chain).problem;
+  if (problem !== undefined) throw new RecordsError('invalid', problem);
+  return chain;
+}
+
+function requireNotInFile(states: States, name: ChainName): void {
+  const nodes = nodesWith(states, ({ configured }) => configured[name].length > 0);
+  if (nodes !== '')
+    throw new RecordsError(
+      'conflict',
+      `the configuration of ${nodes} defines this chain; change its section auth, and reload`,
+    );
+}
+
+/** Opens a chain on all nodes beside the one in force. Only one of them tries the client. */
+async function tryOn(
+  { requests }: Definitions,
+  states: States,
+  name: ChainName,
+  chain: Chain,
+  client?: TrialClient,
+): Promise<Tried> {
+  requireNotInFile(requireEnabled(states), name);
+  const chains: StoredChains = { [name]: checkChain(name, chain) };
+  const ofNodes = servingNodes(states).map(async (node, at) => {
+    const result = await requests.tryChains.request(node.id, {
+      chains,
+      client: at === 0 ? client : undefined,
+    });
+    if (result.kind === 'ok') return result.value;
+    throw new RecordsError('unavailable', `${node.name} did not finish trying the chain; try again`);
+  });
+  const results = (await Promise.all(ofNodes)).flat();
+  const problem = results.find(result => result.problem !== undefined)?.problem;
+  if (problem !== undefined) throw new RecordsError('invalid', problem);
+  const sum = (key: keyof ClientCounts) => results.reduce((total, result) => total + result[key], 0);
+  return {
+    connected: sum('connected'),
+    disconnected: sum('disconnected'),
+    refused: sum('refused'),
+    verdicts: results.flatMap(({ verdicts }) => verdicts),
+    missing: states.missing,
+  };
+}
+
+export async function tryChain(
+  definitions: Definitions,
+  name: ChainName,
+  edit: Chain,
+  client: TrialClient | undefined,
+): Promise<Tried> {
+  const chain = resolve(name, edit, definitions.records.get(CHAIN, name));
+  return tryOn(definitions, await definitions.requests.state.requestAll({}), name, chain, client);
+}
+
+export async function setChain(definitions: Definitions, name: ChainName, edit: Chain): Promise<Saved> {
+  const { records, context } = definitions;
+  const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
+  const present = await records.getLatest(CHAIN, name);
+  const chain = resolve(name, edit, present);
+  await tryOn(definitions, states, name, chain);
+  const forgetful = nodesWith(states, ({ mayForget }) => mayForget);
+  if (forgetful !== '' && context.cluster !== undefined && present === undefined)
+    throw new RecordsError(
+      'conflict',
+      `${forgetful} would admit anybody after a restart without a majority, for lack of a data directory; set auth.staleRecords: refuse there`,
+    );
+  await records.update(CHAIN, name, latest => {
+    if (!isDeepStrictEqual(latest, present))
+      throw new RecordsError(
+        'conflict',
+        'another request has just changed this chain; look at it, and try again',
+      );
+    const previous = latest && chainOf(latest);
+    // A repeated request must not take the place of the chain to which an undo returns.
+    return isDeepStrictEqual(previous, chain)
+      ? latest
+      : { ...chain, previous, changedAtMs: Math.round(context.env.clock.wallMs()) };
+  });
+  return settled(definitions, name);
+}
+
+/**
+ * Deletes a chain, or with `undo` exchanges it for its predecessor if it has one. Neither waits for absent nodes, because this
+ * is the way out of a mistake.
+ */
+export async function removeChain(
+  definitions: Definitions,
+  name: ChainName,
+  mode: 'undo' | 'delete',
+): Promise<Saved> {
+  const { records, context } = definitions;
+  await records.updateText(prefixOf(CHAIN) + name, text => {
+    if (text === undefined)
+      throw new RecordsError('not-found', `no chain ${name} is stored; "shoalmq chains" shows the chains`);
+    if (mode === 'delete') return undefined;
+    const present = readRecord(CHAIN, text);
+    if (present === undefined)
+      throw new RecordsError(
+        'conflict',
+        'the record of this chain is unreadable; set the chain again, or delete it',
+      );
+    const changedAtMs = Math.round(context.env.clock.wallMs());
+    return (
+      present.previous && JSON.stringify({ ...present.previous, previous: chainOf(present), changedAtMs })
+    );
+  });
+  return settled(definitions, name);
+}
+
+function chainOf({ links, anonymous }: Chain): Chain {
+  return { links, anonymous };
+}
+
+async function settled(definitions: Definitions, name: ChainName): Promise<Saved> {
+  const { states, warnings } = await settle(definitions);
+  return { ...describeChain(definitions.records, states, name), warnings };
+}

@@ -1,0 +1,93 @@
+/**
+ * Definitions are the bridges and the chains of logins and rights that the cluster stores as records. They have the keys of
+ * the configuration, and each node checks them with its schema (stored.ts). ops/bridges runs the bridges, and thread.ts puts
+ * the chains in force.
+ *
+ * Invariants
+ * - A node's own configuration wins over a definition of the same name.
+ * - A thread admits nobody between receiving a chain and having it in force. A chain that cannot be applied closes the
+ *   listeners that would use it.
+ * - A first chain is stored only while all nodes answer, because a node that has not seen it would stay open when cut off.
+ * - Secrets leave the cluster only for their target and in backups (secrets.ts).
+ */
+import { z } from 'zod';
+import { TEST_MS_MAX, type TestResult } from '../../contract/bridges.js';
+import { type FeatureContext, feature } from '../../control/control.js';
+import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
+import { CHAIN, isDefinitionKey } from '../../records/definitions.js';
+import type { Records } from '../../records/records.js';
+import { type BridgeTest, TEST_BRIDGE } from '../bridges/thread.js';
+import { recordsFeature } from '../records/feature.js';
+import type { NodeState } from './node-state.js';
+import { storedBridgeNames, storedChainNames, storedChains } from './stored.js';
+import {
+  ALL_RECORDS,
+  type ChainTrial,
+  RECORDS_NEEDED,
+  STORED_CHAINS,
+  TRY_CHAINS,
+  type TrialResult,
+} from './thread-messages.js';
+
+/** A test may first have to load a library. */
+const TEST_DEADLINE_MS = 2 * TEST_MS_MAX;
+const STATE_DEADLINE_MS = 3_000;
+
+export const definitionsFeature = feature({
+  name: 'definitions',
+  start: context => new Definitions(context),
+  routes: async definitions => (await import('./routes.js')).definitionRoutes(definitions),
+  async findings(definitions) {
+    const { records } = definitions;
+    if (storedBridgeNames(records).length + storedChainNames(records).length === 0) return [];
+    return (await import('./report.js')).definitionFindings(definitions);
+  },
+});
+
+export class Definitions {
+  readonly context: FeatureContext;
+  readonly records: Records;
+  readonly requests;
+
+  constructor(context: FeatureContext) {
+    const { config, nodes, threads, use } = context;
+    const { records, all, importChecks } = use(recordsFeature);
+    this.context = context;
+    this.records = records;
+    records.watch(CHAIN, () => threads.publish(STORED_CHAINS, storedChains(config, records)));
+    threads.onReport(RECORDS_NEEDED, (_, thread) => threads.send(thread, ALL_RECORDS, all()));
+    importChecks.push(async keys => {
+      if (keys.some(isDefinitionKey)) await (await import('./preconditions.js')).requireSupport(this, keys);
+    });
+    this.requests = nodes.serve('definitions', {
+      state: nodeRequest({
+        request: NOTHING,
+        response: objectOf<NodeState>(),
+        deadlineMs: STATE_DEADLINE_MS,
+        handle: async () => (await import('./node-state.js')).readNodeState(context, STATE_DEADLINE_MS),
+      }),
+      testBridge: nodeRequest({
+        request: objectOf<BridgeTest>(),
+        response: z.array(objectOf<TestResult>()),
+        deadlineMs: TEST_DEADLINE_MS,
+        handle: test => threads.request(threads.mqtt[0]!, TEST_BRIDGE, test, TEST_DEADLINE_MS),
+      }),
+      tryChains: nodeRequest({
+        request: objectOf<ChainTrial>(),
+        response: z.array(objectOf<TrialResult>()),
+        deadlineMs: TEST_DEADLINE_MS,
+        handle: ({ chains, client }) =>
+          Promise.all(
+            threads.mqtt.map((thread, at) =>
+              threads.request(
+                thread,
+                TRY_CHAINS,
+                { chains, client: at === 0 ? client : undefined },
+                TEST_DEADLINE_MS,
+              ),
+            ),
+          ),
+      }),
+    });
+  }
+}

@@ -1,0 +1,81 @@
+import { createHash } from 'node:crypto';
+import { hasDataFiles } from '../../config/cluster.js';
+import { authOf, listenersOf, listenersUsing, strictListenersOf } from '../../config/listeners.js';
+import { isLoopback } from '../../config/security.js';
+import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
+import type { BridgeState } from '../../contract/bridges.js';
+import type { FeatureContext } from '../../control/control.js';
+import { BRIDGE, CHAIN } from '../../records/definitions.js';
+import { prefixOf, type Records } from '../../records/records.js';
+import { bridgesFeature } from '../bridges/feature.js';
+import { AWAIT_BRIDGES } from '../bridges/thread.js';
+import { recordsFeature } from '../records/feature.js';
+import { checkBridge, storedBridgeNames } from './stored.js';
+import { CHAIN_STATUS, type ChainStatus } from './thread-messages.js';
+
+/** One node's report on the definitions, and on the parts of its configuration that compete with them. */
+export interface NodeState extends ChainStatus {
+  readonly isEnabled: boolean;
+  readonly servesClients: boolean;
+  /** True if the node would admit clients without the stored chains after a restart, because it keeps no records on disk. */
+  readonly mayForget: boolean;
+  /** The digest of the definitions that the node has saved and applied. */
+  readonly digest: string;
+  readonly configuredBridges: readonly string[];
+  readonly bridgeProblems: readonly (readonly [name: string, problem: string])[];
+  readonly running: Readonly<Record<string, BridgeState>>;
+  /** The listeners that have sources of their own. */
+  readonly exempt: Readonly<Record<ChainName, readonly string[]>>;
+  /** The listeners whose configuration admits anonymous clients, whatever chain is stored. */
+  readonly anonymous: readonly string[];
+  readonly requiresLogins: boolean;
+  readonly isLoopbackOnly: boolean;
+}
+
+export function digestOf(records: Records): string {
+  const keys = [...records.keys(prefixOf(BRIDGE)), ...records.keys(prefixOf(CHAIN))];
+  const entries = keys.map(key => [key, records.stored.get(key)!.text]);
+  return createHash('sha256').update(JSON.stringify(entries)).digest('base64');
+}
+
+/** Resolves when the definitions that the node has now are on its disk and in force in its threads. */
+export async function readNodeState(
+  { config, threads, use, cluster }: FeatureContext,
+  timeoutMs: number,
+): Promise<NodeState> {
+  const { records, journal } = use(recordsFeature);
+  const digest = digestOf(records);
+  const [statuses] = await Promise.all([
+    Promise.all(threads.mqtt.map(thread => threads.request(thread, CHAIN_STATUS, undefined, timeoutMs))),
+    Promise.all(threads.mqtt.map(thread => threads.request(thread, AWAIT_BRIDGES, undefined, timeoutMs))),
+    journal?.flushed(),
+  ]);
+  const listeners = config.services.mqtt.enabled ? listenersOf(config) : [];
+  const namesOf = (some: typeof listeners) => some.map(({ name }) => name);
+  const exemptFrom = (chain: ChainName) =>
+    namesOf(listeners.filter(one => authOf(config, one)[`${chain}Section`] !== 'auth'));
+  const strict = cluster === undefined ? [] : strictListenersOf(config);
+  const isOnDisk =
+    hasDataFiles(config) && !CHAIN_NAMES.some(name => records.unsaved.has(prefixOf(CHAIN) + name));
+  return {
+    isEnabled: config.admin.definitions,
+    servesClients: config.services.mqtt.enabled,
+    mayForget:
+      !isOnDisk &&
+      listeners.length > 0 &&
+      listenersUsing(config, CHAIN_NAMES).some(name => !strict.includes(name)),
+    digest,
+    configured: statuses[0]?.configured ?? { login: [], rights: [] },
+    problem: statuses.find(({ problem }) => problem !== undefined)?.problem,
+    configuredBridges: Object.keys(config.bridges),
+    bridgeProblems: storedBridgeNames(records).flatMap(name => {
+      const checked = checkBridge(name, records.get(BRIDGE, name)?.settings);
+      return typeof checked === 'string' ? [[name, checked] as const] : [];
+    }),
+    running: Object.fromEntries(use(bridgesFeature).running.map(({ name, state }) => [name, state])),
+    exempt: { login: exemptFrom('login'), rights: exemptFrom('rights') },
+    anonymous: namesOf(listeners.filter(one => authOf(config, one).anonymous)),
+    requiresLogins: config.auth.requireLogins,
+    isLoopbackOnly: listeners.every(one => one.kind === 'unix' || isLoopback(one.host)),
+  };
+}

@@ -1,0 +1,94 @@
+/** The checks of the cluster before a definition changes, and the wait for its nodes afterwards. Each check throws a RecordsError. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { clean, list } from '../../control/finding.js';
+import type { Responses } from '../../control/nodes.js';
+import { DEFINITIONS_VERSION } from '../../kv/replicated/records.js';
+import { CHAIN } from '../../records/definitions.js';
+import { prefixOf, RecordsError } from '../../records/records.js';
+import type { Definitions } from './feature.js';
+import { digestOf, type NodeState } from './node-state.js';
+
+export type States = Responses<NodeState>;
+
+const SETTLE_MS_MAX = 8_000;
+const POLL_MS = 50;
+
+/** Names the nodes whose state meets a condition. The text is empty if there are none. */
+export function nodesWith({ responses }: States, holds: (state: NodeState) => boolean): string {
+  return list(responses.filter(({ value }) => holds(value)).map(({ name }) => clean(name)));
+}
+
+/** Names the members that do not offer this feature's service. A node without a store shows its age in no other way. */
+export function earlierNodes({ silent }: States): string {
+  return list(
+    silent.filter(({ failure }) => failure.kind === 'server-not-found').map(({ name }) => clean(name)),
+  );
+}
+
+/** Requires that no node could ignore the records with these keys. */
+export async function requireSupport(
+  { context, records, requests }: Definitions,
+  keys: readonly string[],
+): Promise<States> {
+  const states = await requests.state.requestAll({});
+  const earlier = earlierNodes(states);
+  if (earlier !== '')
+    throw new RecordsError(
+      'conflict',
+      `a node of an earlier release would ignore stored definitions; upgrade ${earlier}, or wait until it has started`,
+    );
+  const isFirstChain = keys.some(key => key.startsWith(prefixOf(CHAIN)) && !records.stored.has(key));
+  const missing = isFirstChain ? states.missing : states.silent.map(({ name }) => name);
+  if (missing.length > 0)
+    throw new RecordsError(
+      'unavailable',
+      `${list(missing.map(clean))} did not answer, and might miss the definition; try again when all nodes answer, or evict a node that is gone for good`,
+    );
+  if (context.cluster === undefined) return states;
+  const { stores } = context.groups.all[0]!.statuses.view();
+  if (stores.some(({ replicas }) => replicas.some(({ version }) => version >= DEFINITIONS_VERSION)))
+    return states;
+  throw new RecordsError(
+    'conflict',
+    'the cluster still has the storage format of an earlier release; finish its upgrade first (docs/upgrade.md)',
+  );
+}
+
+export function requireEnabled(states: States): States {
+  const disabled = nodesWith(states, ({ isEnabled }) => !isEnabled);
+  if (disabled === '') return states;
+  throw new RecordsError(
+    'conflict',
+    `admin.definitions is false on ${disabled}; use the configuration file, or set that key to true`,
+  );
+}
+
+/** Returns the nodes that answer and serve clients, this one first. */
+export function servingNodes({ responses }: States): States['responses'] {
+  const serving = responses.filter(({ value }) => value.servesClients);
+  if (serving.length > 0) return serving.toSorted((one, other) => Number(other.isSelf) - Number(one.isSelf));
+  throw new RecordsError(
+    'unavailable',
+    'no node that serves clients has answered; try again when one is ready',
+  );
+}
+
+/** Waits until all members have this node's definitions in force and `holds`. Returns warnings if that takes too long. */
+export async function settle(
+  { context: { env }, records, requests }: Definitions,
+  holds: (states: readonly NodeState[]) => boolean = () => true,
+): Promise<{ states: States; warnings: string[] }> {
+  const dueMs = env.clock.monotonicMs() + SETTLE_MS_MAX;
+  for (; ; await sleep(POLL_MS)) {
+    const states = await requests.state.requestAll({});
+    const values = states.responses.map(({ value }) => value);
+    const own = digestOf(records);
+    if (states.silent.length === 0 && values.every(({ digest }) => digest === own) && holds(values))
+      return { states, warnings: [] };
+    if (env.clock.monotonicMs() >= dueMs)
+      return {
+        states,
+        warnings: ['The change is stored, but not yet in force everywhere. "shoalmq status" says why.'],
+      };
+  }
+}

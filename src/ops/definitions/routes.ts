@@ -1,0 +1,176 @@
+import { z } from 'zod';
+import { warnings } from '../../base/data.js';
+import { LINKS_MAX } from '../../config/auth-links.js';
+import { CHAIN_NAMES } from '../../config/stored-chains.js';
+import { ok } from '../../control/response.js';
+import { route } from '../../control/route.js';
+import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-commands.js';
+import { removeChain, setChain, tryChain } from './chain-commands.js';
+import type { Definitions } from './feature.js';
+import { allFields, fieldsSchema } from './fields.js';
+import { bridgeRow, chainRow, reportDefinitions, reportSchema, settingsSchema } from './report.js';
+import { BRIDGE_NAME } from './stored.js';
+
+const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
+const KEYS_MAX = 64;
+const SECRETS =
+  'A secret that is left out or is "(not shown)" is kept while the target stays the same; null removes it.';
+
+const settings = settingsSchema.refine(
+  keys => Object.keys(keys).length <= KEYS_MAX,
+  `has more than ${KEYS_MAX} keys`,
+);
+const bridge = z.strictObject({
+  settings: settings.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
+});
+const chain = z.strictObject({
+  links: z.array(settings).max(LINKS_MAX).describe(`The links, as in auth.login or auth.rights. ${SECRETS}`),
+  anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
+});
+const client = z.strictObject({
+  clientId: z.string().default('test'),
+  username: z.string().optional(),
+  password: z.string().optional(),
+  topic: z
+    .string()
+    .refine(text => parseFilter(text, PROTOCOL_TOPIC_LIMITS).kind === 'plain', 'must be a topic or a filter')
+    .optional()
+    .describe('A topic or filter for which the rights are tried too.'),
+});
+
+export function definitionRoutes(definitions: Definitions) {
+  return [
+    route({
+      ...ACCESS,
+      method: 'GET',
+      path: '/api/v1/definitions',
+      summary: 'List the definitions of bridges, logins and rights, without their secrets',
+      response: reportSchema,
+      handle: async () => ok(await reportDefinitions(definitions)),
+    }),
+    route({
+      ...ACCESS,
+      method: 'GET',
+      path: '/api/v1/definitions/fields',
+      summary: 'Describe the keys of each kind of bridge and link',
+      response: fieldsSchema,
+      handle: () => ok(allFields()),
+    }),
+    ...bridgeRoutes(definitions),
+    ...chainRoutes(definitions),
+  ];
+}
+
+function bridgeRoutes(definitions: Definitions) {
+  const path = '/api/v1/definitions/bridges/:name';
+  const name = z.string().regex(BRIDGE_NAME, 'must be a lower-case letter and up to 31 of a-z, 0-9, _ and -');
+  const common = { ...ACCESS, params: z.object({ name }) };
+  const response = bridgeRow.extend({ warnings });
+  const result = z.object({
+    node: z.string(),
+    url: z.string(),
+    isOk: z.boolean(),
+    response: z.string(),
+    remedy: z.string().optional(),
+  });
+  return [
+    route({
+      ...common,
+      method: 'PUT',
+      path,
+      summary: 'Add a bridge or a sink, or replace its settings and keep its backlog',
+      body: bridge,
+      hasSecretBody: true,
+      response,
+      handle: async ({ params, body }) => ok(await setBridge(definitions, params.name, () => body.settings)),
+    }),
+    route({
+      ...common,
+      method: 'POST',
+      path: `${path}/test`,
+      summary: "Connect to a bridge's target from every node, and store nothing",
+      body: bridge,
+      hasSecretBody: true,
+      response: z.object({ results: z.array(result) }),
+      handle: async ({ params, body }) =>
+        ok({ results: await testBridge(definitions, params.name, body.settings) }),
+    }),
+    route({
+      ...common,
+      method: 'POST',
+      path: `${path}/pause`,
+      summary: 'Pause or resume a stored bridge; a paused one goes on collecting',
+      body: z.strictObject({ paused: z.boolean().default(true) }),
+      response,
+      handle: async ({ params, body }) => ok(await pauseBridge(definitions, params.name, body.paused)),
+    }),
+    route({
+      ...common,
+      method: 'DELETE',
+      path,
+      summary: 'Delete a stored bridge with its backlog',
+      query: z.object({
+        dryRun: z.stringbool().default(false).describe('Only count the messages that would be dropped.'),
+      }),
+      response: z.object({ dropped: z.int(), warnings }),
+      handle: async ({ params, query }) => ok(await deleteBridge(definitions, params.name, query.dryRun)),
+    }),
+  ];
+}
+
+function chainRoutes(definitions: Definitions) {
+  const path = '/api/v1/definitions/chains/:name';
+  const common = { ...ACCESS, params: z.object({ name: z.enum(CHAIN_NAMES) }) };
+  const response = chainRow.extend({ warnings });
+  return [
+    route({
+      ...common,
+      method: 'PUT',
+      path,
+      summary: 'Store the chain of logins or of rights, and check the connected clients against it',
+      body: chain,
+      hasSecretBody: true,
+      response,
+      handle: async ({ params, body }) => ok(await setChain(definitions, params.name, body)),
+    }),
+    route({
+      ...common,
+      method: 'POST',
+      path: `${path}/test`,
+      summary: 'Try a login against a chain, count the clients that it would disconnect, and store nothing',
+      body: chain.extend({ client: client.optional() }),
+      hasSecretBody: true,
+      response: z.object({
+        connected: z.int(),
+        disconnected: z.int().describe('The connected clients that would have to log in again.'),
+        refused: z.int().describe('Those of them that the chain refuses whatever their password.'),
+        verdicts: z.array(
+          z.object({
+            action: z.enum(['connect', 'publish', 'subscribe']),
+            isAllowed: z.boolean(),
+            reason: z.string(),
+          }),
+        ),
+        missing: reportSchema.shape.missing,
+      }),
+      handle: async ({ params, body }) => ok(await tryChain(definitions, params.name, body, body.client)),
+    }),
+    route({
+      ...common,
+      method: 'POST',
+      path: `${path}/undo`,
+      summary: 'Return to the chain before the last change, or to none',
+      response,
+      handle: async ({ params }) => ok(await removeChain(definitions, params.name, 'undo')),
+    }),
+    route({
+      ...common,
+      method: 'DELETE',
+      path,
+      summary: 'Delete a stored chain, so that only the configuration decides',
+      response,
+      handle: async ({ params }) => ok(await removeChain(definitions, params.name, 'delete')),
+    }),
+  ];
+}

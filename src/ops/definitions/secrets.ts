@@ -1,0 +1,113 @@
+/** Hides the secrets of a definition, and gives them back to an edit that leaves its target as it is. */
+import { isDeepStrictEqual } from 'node:util';
+import { isObject } from '../../base/json.js';
+import { sinkKindOf } from '../../config/bridge-urls.js';
+import { HIDDEN, shownUrl } from '../../config/redaction.js';
+import type { Settings } from '../../records/definitions.js';
+
+export const SECRET_KEYS: readonly string[] = ['password', 'passphrase', 'keyPem', 'secret'];
+/** Each value of these mappings is a secret, unless it is only a placeholder. */
+const MAPPING_KEYS: readonly string[] = ['headers', 'body'];
+const URL_KEYS: readonly string[] = ['url', 'jwksUrl'];
+/** These keys decide who receives a secret, and in which form. */
+const TARGET_KEYS = [...URL_KEYS, 'kind', 'username', 'caPem', 'serverName', 'saslMechanism', 'publicKeyPem'];
+const PLACEHOLDER = /^\$\{[\w.]+\}$/;
+const PRIVATE_KEY = /PRIVATE KEY-----/;
+
+function mapValues(fields: Settings, change: (value: unknown, key: string) => unknown): Settings {
+  return Object.fromEntries(Object.entries(fields).map(([key, value]) => [key, change(value, key)]));
+}
+
+export function withoutSecrets(settings: Settings): Settings {
+  return mapValues(settings, (value, key) => {
+    if (URL_KEYS.includes(key)) return Array.isArray(value) ? value.map(hiddenUrl) : hiddenUrl(value);
+    if (MAPPING_KEYS.includes(key))
+      return isObject(value)
+        ? mapValues(value, one => (typeof one === 'string' && PLACEHOLDER.test(one) ? one : HIDDEN))
+        : HIDDEN;
+    // Many files of certificates also hold the key.
+    return SECRET_KEYS.includes(key) || (typeof value === 'string' && PRIVATE_KEY.test(value))
+      ? HIDDEN
+      : value;
+  });
+}
+
+/** The schema allows no secret among the parameters of PostgreSQL. */
+function hiddenUrl(url: unknown): string {
+  if (typeof url !== 'string') return HIDDEN;
+  return sinkKindOf(url) === 'postgres'
+    ? url.replace(/(?<=\/\/[^:/]*:)[^/]*@/s, `${HIDDEN}@`)
+    : shownUrl(url);
+}
+
+function targetOf(settings: Settings): unknown {
+  const hosts = Object.entries(settings.headers ?? {}).filter(([name]) => /host$/i.test(name));
+  return [TARGET_KEYS.map(key => [settings[key] ?? []].flat()), hosts];
+}
+
+/** Fills in each secret that an edit leaves out or repeats in its hidden form. */
+function filled(edit: Settings, stored: Settings): Settings {
+  const omitted = Object.entries(stored).filter(([key]) => [...SECRET_KEYS, ...MAPPING_KEYS].includes(key));
+  const given = mapValues(edit, (value, key) => {
+    const before = stored[key];
+    if (before === undefined) return value;
+    if (URL_KEYS.includes(key))
+      return isDeepStrictEqual([value].flat(), [before].flat().map(hiddenUrl)) ? before : value;
+    if (isObject(value) && isObject(before))
+      return mapValues(value, (one, name) =>
+        one === HIDDEN && Object.hasOwn(before, name) ? before[name] : one,
+      );
+    return value === HIDDEN ? before : value;
+  });
+  return { ...Object.fromEntries(omitted), ...given };
+}
+
+function hasSameTarget(edit: Settings, stored: Settings): boolean {
+  return isDeepStrictEqual(targetOf(filled(edit, stored)), targetOf(stored));
+}
+
+function withoutNulls(settings: Settings): Settings {
+  return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== null));
+}
+
+/** Returns an edit with the stored secrets that it may keep. The value null removes a key. */
+export function withKeptSecrets(edit: Settings, stored: Settings | undefined): Settings {
+  return withoutNulls(stored !== undefined && hasSameTarget(edit, stored) ? filled(edit, stored) : edit);
+}
+
+/**
+ * Does the same for the links of a chain, which may have moved. Links that look alike keep their secrets only if all of them
+ * stay, because a guess could keep the very secret that was to be revoked.
+ */
+export function withKeptLinkSecrets(edits: readonly Settings[], stored: readonly Settings[]): Settings[] {
+  const looksLike = (edit: Settings, link: Settings) =>
+    isDeepStrictEqual(withoutNulls(edit), withoutSecrets(link));
+  const changed = stored.filter(link => !edits.some(edit => looksLike(edit, link)));
+  return edits.map(edit => {
+    const alike = stored.filter(link => looksLike(edit, link));
+    if (alike.length > 0) {
+      const twins = edits.filter(other => looksLike(other, alike[0]!));
+      return withKeptSecrets(edit, twins.length === alike.length ? alike[twins.indexOf(edit)] : undefined);
+    }
+    const candidates = changed.filter(link => hasSameTarget(edit, link));
+    return withKeptSecrets(edit, candidates.length === 1 ? candidates[0] : undefined);
+  });
+}
+
+/** Describes a key that is still in its hidden form, because its secret could not be kept. */
+export function hiddenKeyError(settings: Settings): string | undefined {
+  const key = Object.keys(settings).find(
+    one => /^\w+$/.test(one) && JSON.stringify(settings[one]).includes(HIDDEN),
+  );
+  return key && `enter ${key} again, or remove it: a secret is kept only while its target stays the same`;
+}
+
+/** Returns a warning for each secret that an edit has lost without saying so. */
+export function droppedSecrets(edit: Settings, result: Settings, stored: Settings = {}): string[] {
+  return [...SECRET_KEYS, ...MAPPING_KEYS]
+    .filter(key => key in stored && !(key in edit) && !(key in result))
+    .map(
+      key =>
+        `The key ${key} was removed, because the target has changed. Set it again if the new target needs it.`,
+    );
+}

@@ -1,0 +1,48 @@
+import type { ChainName, StoredChains } from '../../config/stored-chains.js';
+import { threadMessage } from '../../control/worker.js';
+import type { Action } from '../../plugin/plugin.js';
+import type { RecordChange } from '../../records/records.js';
+
+export const STORED_CHAINS = threadMessage<StoredChains>('stored-chains');
+/** A thread answers when the chains that it has received so far are in force. */
+export const CHAIN_STATUS = threadMessage<undefined, ChainStatus>('chain-status');
+export const TRY_CHAINS = threadMessage<ChainTrial, TrialResult>('try-chains');
+/** A thread keeps no users or rules until a chain needs them. It then reports the first message, and gets the second. */
+export const RECORDS_NEEDED = threadMessage<undefined>('records-needed');
+export const ALL_RECORDS = threadMessage<readonly RecordChange[]>('all-records');
+
+export interface ChainStatus {
+  /** The kinds of the sources that the node's own configuration has for each chain. */
+  readonly configured: Readonly<Record<ChainName, readonly string[]>>;
+  /** The reason why the stored chains are not in force. */
+  readonly problem?: string | undefined;
+}
+
+export interface TrialClient {
+  readonly clientId: string;
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
+  readonly topic?: string | undefined;
+}
+
+export interface ChainTrial {
+  readonly chains: StoredChains;
+  readonly client?: TrialClient | undefined;
+}
+
+export interface ClientCounts {
+  connected: number;
+  disconnected: number;
+  refused: number;
+}
+
+export interface Verdict {
+  readonly action: 'connect' | Action;
+  readonly isAllowed: boolean;
+  readonly reason: string;
+}
+
+export interface TrialResult extends Readonly<ClientCounts> {
+  readonly problem?: string | undefined;
+  readonly verdicts: readonly Verdict[];
+}

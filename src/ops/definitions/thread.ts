@@ -1,0 +1,136 @@
+import type { Access } from '../../auth/auth.js';
+import { inOneStep } from '../../auth/chain/login-chain.js';
+import type { Auth } from '../../auth/io/open-auth.js';
+import type { Config } from '../../config/config.js';
+import { listenersUsing } from '../../config/listeners.js';
+import {
+  CHAIN_NAMES,
+  type ChainName,
+  configuredSources,
+  type StoredChains,
+  withChains,
+} from '../../config/stored-chains.js';
+import type { ThreadContext, ThreadFeature, ThreadHooks } from '../../control/worker.js';
+import { RecordsGate } from '../../mqtt/auth/records-gate.js';
+import { permitAll, REFUSE, refuse, UnavailableError } from '../../plugin/plugin.js';
+import { applyAccess } from '../../records/access.js';
+import {
+  ALL_RECORDS,
+  CHAIN_STATUS,
+  type ChainTrial,
+  RECORDS_NEEDED,
+  STORED_CHAINS,
+  TRY_CHAINS,
+  type TrialResult,
+} from './thread-messages.js';
+
+const NOT_APPLIED = 'this node cannot apply the stored logins or rights';
+
+/** These hooks admit nobody and decide nothing, so clients go to another node and wills wait. */
+const CLOSED: Access = {
+  authenticator: inOneStep(() => refuse(REFUSE.SERVER_UNAVAILABLE, NOT_APPLIED)),
+  authorizer: { ...permitAll, decide: () => Promise.reject(new UnavailableError(NOT_APPLIED)) },
+  logins: { all: new Set(), first: { link: '', source: '' }, anonymous: '' },
+};
+
+export const definitionsInThread: ThreadFeature = context => new ThreadChains(context);
+
+/** Puts the stored chains in force in one mqtt thread. */
+class ThreadChains implements ThreadHooks {
+  private readonly context: ThreadContext;
+  private chains: StoredChains = {};
+  private applied: Promise<void> = Promise.resolve();
+  private readonly problems = new WeakMap<Auth, string>();
+  /** The copies of the users and of the rules that have received all records. */
+  private readonly filled = new WeakSet<object>();
+  private readonly awaitingRecords: (() => void)[] = [];
+
+  constructor(context: ThreadContext) {
+    const { main } = context;
+    this.context = context;
+    main.on(STORED_CHAINS, chains => (this.applied = this.apply(chains)));
+    main.on(TRY_CHAINS, trial => this.try(trial));
+    main.on(ALL_RECORDS, records => {
+      applyAccess(context.auth.stored, records);
+      this.awaitingRecords.shift()?.();
+    });
+    main.on(CHAIN_STATUS, async () => {
+      await this.applied;
+      const { config, auth } = context;
+      const configured = {
+        login: sourcesOf(config, auth, 'login'),
+        rights: sourcesOf(config, auth, 'rights'),
+      };
+      return { configured, problem: this.problems.get(auth) };
+    });
+  }
+
+  /** The gate closes before this returns, and so before the thread can learn that its records are current. */
+  private async apply(chains: StoredChains): Promise<void> {
+    const gate = (this.context.shard.server.records.gate ??= RecordsGate.standalone());
+    this.chains = chains;
+    gate.hold();
+    await this.context.renewAuth();
+    gate.release();
+  }
+
+  async extendAuth(config: Config, configured: Auth): Promise<Auth> {
+    const chains = usedChains(config, configured, this.chains);
+    const names = CHAIN_NAMES.filter(name => name in chains);
+    if (names.length === 0) return configured;
+    const auth = await this.open(config, chains);
+    if (typeof auth !== 'string') {
+      await configured.close();
+      return auth;
+    }
+    this.context.env.log.error({ problem: auth }, `${NOT_APPLIED}, and refuses their clients`);
+    const byListener = new Map(configured.byListener);
+    for (const listener of listenersUsing(config, names)) byListener.set(listener, CLOSED);
+    const closed = { ...configured, byListener };
+    this.problems.set(closed, auth);
+    return closed;
+  }
+
+  /** Returns the hooks, or a problem. */
+  private async open(config: Config, chains: StoredChains): Promise<Auth | string> {
+    const { context, filled } = this;
+    const auth =
+      chains.login?.problem ??
+      chains.rights?.problem ??
+      (await context.openAuth(withChains(config, chains)).catch(({ message }: Error) => message));
+    if (typeof auth === 'string') return auth;
+    const empty: object[] = Object.values(auth.stored).filter(copy => !filled.has(copy));
+    if (empty.length === 0) return auth;
+    context.main.report(RECORDS_NEEDED, undefined);
+    await new Promise<void>(resolve => this.awaitingRecords.push(resolve));
+    for (const copy of empty) filled.add(copy);
+    return auth;
+  }
+
+  private async try({ chains, client }: ChainTrial): Promise<TrialResult> {
+    const { context } = this;
+    const { countClients, tryClient } = await import('./trial.js');
+    // The problem of one chain must not prevent the repair of the other.
+    const others = this.problems.has(context.auth) ? {} : this.chains;
+    const tried = usedChains(context.config, context.auth, { ...others, ...chains });
+    const auth = await this.open(context.config, tried);
+    if (typeof auth === 'string')
+      return { problem: auth, connected: 0, disconnected: 0, refused: 0, verdicts: [] };
+    try {
+      const counts = await countClients(context, auth, withChains(context.config, tried));
+      return { ...counts, verdicts: client === undefined ? [] : await tryClient(auth, client) };
+    } finally {
+      await auth.close();
+    }
+  }
+}
+
+function sourcesOf(config: Config, { hasOwnHook }: Auth, name: ChainName): string[] {
+  return [...(hasOwnHook[name] ? ['plugin'] : []), ...configuredSources(config, name)];
+}
+
+/** Returns the stored chains that the configuration does not override. */
+function usedChains(config: Config, auth: Auth, chains: StoredChains): StoredChains {
+  const names = CHAIN_NAMES.filter(name => chains[name] && sourcesOf(config, auth, name).length === 0);
+  return Object.fromEntries(names.map(name => [name, chains[name]]));
+}

@@ -1,0 +1,41 @@
+import { isObject } from '../base/json.js';
+import { prefixOf, type RecordKind } from './records.js';
+
+/** The kinds `bridge` and `chain`. They hold settings as they were written, which ops/definitions checks and applies. */
+
+/** The keys of a bridge or of a link, as in the configuration file. */
+export type Settings = Readonly<Record<string, unknown>>;
+
+export interface BridgeRecord {
+  readonly settings: Settings;
+  readonly changedAtMs: number;
+}
+
+export interface Chain {
+  readonly links: readonly Settings[];
+  /** True if a chain of logins also admits clients that send no user name. */
+  readonly anonymous?: boolean | undefined;
+}
+
+export interface ChainRecord extends Chain {
+  readonly changedAtMs: number;
+  /** The chain that this one has replaced. */
+  readonly previous?: Chain | undefined;
+}
+
+/** The id of a bridge is its name. */
+export const BRIDGE: RecordKind<BridgeRecord> = {
+  name: 'bridge',
+  read: json => (isObject((json as BridgeRecord).settings) ? (json as BridgeRecord) : undefined),
+};
+
+/** The id of a chain is `login` or `rights`. */
+export const CHAIN: RecordKind<ChainRecord> = {
+  name: 'chain',
+  read: json => ((json as ChainRecord).links.every(isObject) ? (json as ChainRecord) : undefined),
+};
+
+/** Returns whether a key is that of a bridge or a chain. Such a record may hold secrets in plain text. */
+export function isDefinitionKey(key: string): boolean {
+  return key.startsWith(prefixOf(BRIDGE)) || key.startsWith(prefixOf(CHAIN));
+}

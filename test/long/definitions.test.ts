@@ -1,0 +1,188 @@
+/** Stored bridges and chains in a cluster, in backups, and beside the release before them. */
+import { join } from 'node:path';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { ANN, addAnn, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
+import { SMOKE } from '../e2e/rotation.js';
+import { lacksProgram } from '../requirements.js';
+import { run, scratchFolder } from './backups.js';
+import { Mosquitto } from './bridge-rig.js';
+import { commandOf, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
+import { lacksPostgres, Postgres } from './sinks/postgres.js';
+
+const SET: Settings = { 'threads.mqtt': 1, 'admin.port': 0 };
+const WRONG = { ...ANN, password: 'wrong' };
+const brokers = useBrokers();
+
+async function makeHosts(count: number, seed?: ClusterHost): Promise<ClusterHost[]> {
+  const hosts: ClusterHost[] = [];
+  while (hosts.length < count) {
+    hosts.push(await ClusterHost.make(`node-${brokers.length}`, seed ?? hosts[0], SET));
+    brokers.push(hosts.at(-1)!.broker);
+  }
+  return hosts;
+}
+
+async function startThree(): Promise<ClusterHost[]> {
+  const hosts = await makeHosts(3);
+  await startAll(hosts);
+  await expectReplicated(hosts);
+  return hosts;
+}
+
+/** Tries a wrong password from the moment at which a node listens, until the stored users have refused it. */
+async function expectNeverOpen(broker: Broker, started: Promise<void>): Promise<void> {
+  const codes = new Set<number>();
+  await Promise.all([
+    started,
+    eventually(async () => expect(codes.add(await loginCode(broker, WRONG))).toContain(0x86)),
+  ]);
+  expect(codes).not.toContain(0);
+}
+
+it.skipIf(lacksPostgres() || lacksProgram('mosquitto'))(
+  'definitions survive a kill of each node, and a backup with its restore',
+  SMOKE,
+  async () => {
+    const [postgres, mosquitto] = [new Postgres(), new Mosquitto()];
+    onTestFinished(async () => void (await Promise.all([postgres.remove(), mosquitto.remove()])));
+    const [hosts] = await Promise.all([startThree(), postgres.start(), mosquitto.start()]);
+    const [a, b, c] = hosts.map(({ broker }) => broker);
+    const topics = [{ filter: 'data' }];
+    const archive = { settings: { ...postgres.settings('archive'), topics, password: 'sesame' } };
+    await addAnn(a);
+    await new ApiClient(a).send('PUT /api/v1/access-rules/all', {
+      rules: [{ permission: 'allow', action: 'all', topic: 'data' }],
+    });
+    await define(a, 'PUT /chains/login', USERS);
+    for (const broker of [c, b, a]) expect(await loginCode(broker, WRONG)).toBe(0x86);
+    await define(b, 'PUT /chains/rights', RULES);
+    expect((await define(c, 'POST /bridges/archive/test', archive)).results).toMatchObject(
+      Array(3).fill({ isOk: true }),
+    );
+    await define(c, 'PUT /bridges/archive', archive);
+    await define(a, 'PUT /bridges/cloud', {
+      settings: { url: `mqtt://127.0.0.1:${mosquitto.ports.tcp}`, topics },
+    });
+    expect(await new ApiClient(a).status('POST /kv/map/get', { key: '$records/bridge/archive' })).toBe(403);
+
+    const reader = await connect(mosquitto);
+    await reader.subscribe('data', { qos: 1 });
+    const sent: string[] = [];
+    const publish = async (broker: Broker) => {
+      sent.push(`message ${sent.length}`);
+      // A node refuses or closes connections while its ranges elect new leaders.
+      await eventually(async () => {
+        const client = await connect(broker, ANN);
+        expect([
+          await client.subscribe('other'),
+          await client.publish('data', sent.at(-1)!, { qos: 1 }),
+        ]).toEqual([[0x87], 0]);
+      });
+      while ((await reader.receiveTexts(1))[0] !== sent.at(-1));
+    };
+    await publish(b);
+    for (const [killed, other] of [
+      [a, b],
+      [b, c],
+      [c, a],
+    ]) {
+      await killed.kill9();
+      await publish(other);
+      await expectWritten(postgres, 'archive', sent);
+      await expectNeverOpen(killed, killed.launch());
+      await expectWhole(hosts);
+      await expectReplicated(hosts);
+    }
+
+    await define(a, 'POST /bridges/archive/pause');
+    await publish(c);
+    const before = await define(a, 'GET');
+    const file = join(scratchFolder(), 'backup');
+    await run(a, 'backup', file);
+    await Promise.all([a, b, c].map(broker => broker.kill9()));
+    await expectWritten(postgres, 'archive', sent.slice(0, -1));
+    const [d, e, f] = (await startThree()).map(({ broker }) => broker);
+    await run(d, 'restore', file);
+    await eventually(async () => expect(await define(e, 'GET')).toEqual(before));
+    await define(e, 'POST /bridges/archive/pause', { paused: false });
+    expect(await loginCode(f, WRONG)).toBe(0x86);
+    await publish(f);
+    await expectWritten(postgres, 'archive', sent);
+    await define(f, 'DELETE /bridges/archive');
+    expect((await new ApiClient(d).send('GET /api/v1/bridges')).body).toEqual({
+      items: [expect.objectContaining({ name: 'cloud' })],
+      missing: [],
+    });
+  },
+);
+
+it('a node that is absent, new or without a majority admits nobody wrongly', async () => {
+  const hosts = await startThree();
+  const [a, b, c] = hosts.map(({ broker }) => broker);
+  await addAnn(a);
+  await c.kill9();
+  await expectWhole(hosts.slice(0, 2));
+  expect((await define(a, 'PUT /chains/login', USERS, 503)).error).toContain(hosts[2].name);
+  await c.launch();
+  await expectWhole(hosts);
+  await define(a, 'PUT /chains/login', USERS);
+  const [{ broker: added }] = await makeHosts(1, hosts[0]);
+  const listening = eventually(() => expect(added.ports.tcp).toBeDefined());
+  const started = added.start();
+  await listening;
+  await expectNeverOpen(added, started);
+  await Promise.all([a, b, c, added].map(broker => broker.kill9()));
+  await c.launch();
+  expect([await loginCode(c, WRONG), await loginCode(c, ANN)]).toEqual([0x88, 0x88]);
+  await c.kill9();
+  c.changed = { 'auth.staleRecords': 'use' };
+  await expectNeverOpen(c, c.launch());
+  expect(await loginCode(c, ANN)).toBe(0);
+});
+
+describe.skipIf(lacksCommit(SEVENTH_RELEASE))('release 0.7.0', () => {
+  it(
+    'refuses the directory of an upgraded lone node for as long as that has stored logins',
+    SMOKE,
+    async () => {
+      const broker = new Broker({ set: SET });
+      const [today, earlier] = [broker.cli, commandOf(SEVENTH_RELEASE)];
+      const restartWith = (cli: string) => Object.assign(broker, { cli }).restart();
+      brokers.push(broker);
+      await Object.assign(broker, { cli: earlier }).start();
+      await addAnn(broker);
+      await restartWith(today);
+      await define(broker, 'PUT /chains/login', USERS);
+      await expect(restartWith(earlier)).rejects.toThrow(/SHOAL_STORAGE_VERSION/);
+      await restartWith(today);
+      expect([await loginCode(broker, ANN), await loginCode(broker, WRONG)]).toEqual([0, 0x86]);
+      await run(broker, 'chains', 'delete', 'login', '--yes');
+      await restartWith(earlier);
+      expect(await run(broker, 'users', 'list')).toContain('ann');
+    },
+  );
+
+  it('keeps definitions out of its cluster until it is upgraded', async () => {
+    const hosts = await makeHosts(2);
+    const [earlier, current] = hosts.map(({ broker }) => broker);
+    earlier.cli = commandOf(SEVENTH_RELEASE);
+    await startAll(hosts);
+    await expectWhole(hosts);
+    const settings = { url: `mqtt://127.0.0.1:${earlier.ports.tcp}`, topics: [{ filter: 'x' }] };
+    expect((await define(current, 'PUT /chains/login', USERS, 409)).error).toMatch(
+      /earlier release.*upgrade node-0/,
+    );
+    await define(current, 'PUT /bridges/a', { settings }, 409);
+    const record = { key: '$records/chain/login', value: btoa(JSON.stringify(USERS)) };
+    expect(await new ApiClient(current).status('POST /api/v1/records/import', record)).toBe(409);
+    earlier.cli = current.cli;
+    await earlier.restart();
+    await eventually(() => define(current, 'PUT /chains/login', USERS));
+    expect(await loginCode(earlier, WRONG)).toBe(0x86);
+  });
+});

@@ -138,9 +138,11 @@ async function stop(site: Site, size: number): Promise<boolean> {
   const ids = await site.connect(node, 'd', options.devices ?? 200_000, 'mixed');
   await site.until('the backend catches up', () => watch.online.size === ids.length);
   let graceBeganMs = performance.now();
+  const logged = node.log().length;
   process.kill(node.pid, 'SIGTERM');
   const code = await node.exited;
   say(`  the stop: ${secondsSince(graceBeganMs)}, exit code ${code}`);
+  if (code !== 0) say(node.log().slice(logged));
   if (size === 1) {
     const startedMs = performance.now();
     nodes[0] = await FleetNode.start(site.nodeOptions(), node);

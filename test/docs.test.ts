@@ -29,3 +29,13 @@ it('the chart and the changelog name the release that they belong to', () => {
   const [, changed] = /^## (\d\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;
   expect([version, appVersion, changed]).toEqual(Array(3).fill(packageVersion()));
 });
+
+it('every heading that the product names exists', () => {
+  const named = filesIn('src').flatMap(path => [
+    ...readFileSync(path, 'utf8').matchAll(/(docs\/[\w-]+\.md)#([\w-]+)/g),
+  ]);
+  expect(named).not.toEqual([]);
+  expect(named.filter(([, page, anchor]) => !anchorsOf(page).includes(anchor)).map(([link]) => link)).toEqual(
+    [],
+  );
+});

@@ -211,6 +211,6 @@ function lossFinding({ name, backlog, lastLossMs, ...flows }: BridgeRow, atMs: n
       ? enlarge
       : flows.out.dropped.dead_letter > 0
         ? `Dead letters can be read and sent again, in the dashboard or with "shoalmq dead-letters". They are also published, by default to $dead-letters/${name}.`
-        : 'The section on metrics in docs/bridges.md explains each reason, and the log of its node has details.',
+        : 'docs/bridges.md#state-and-backlog explains each reason, and the log of its node has details.',
   );
 }

@@ -10,6 +10,7 @@ import {
   configReader,
   ignoredValues,
   overriddenDataDir,
+  pointedThousands,
   queueCaps,
   sectionsLeftOff,
   withoutSecrets,
@@ -84,6 +85,7 @@ function warningsOf({ config: file, set }: ConfigOptions, config: Config): strin
   return [
     ...(hint === undefined ? [] : [hint]),
     ...ignoredValues(file),
+    ...pointedThousands({ file, set, env: process.env }),
     ...overriddenDataDir({ file, env: process.env }, config),
     ...contradictions(config),
     ...sectionsLeftOff({ file, set, env: process.env }, config),

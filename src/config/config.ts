@@ -46,6 +46,7 @@ import type { KeyFacts } from './values.js';
  * | listeners.ts | the listeners as a list, and the access settings that apply to each |
  * | stored-chains.ts | the access settings together with the chains that the cluster stores |
  * | listener-checks.ts | the rules between the keys of the listeners |
+ * | agreed.ts | the keys whose values a client and the broker agree on at CONNECT |
  * | reload.ts | which changes a running node can take, and which need a restart |
  * | security.ts | the listeners' addresses, and the check that none is opened to other machines by accident |
  * | contradictions.ts | warnings about settings that defeat each other |
@@ -277,6 +278,18 @@ function givenLimitsOf({ limits }: Config, isSet: (key: string) => boolean): Giv
 function givenByKey(input: ConfigInput): Map<string, Given> {
   const text = input.file === undefined ? '' : readConfigFile(input.file);
   return new Map(readGiven(input, text, []).map(entry => [entry.key, entry]));
+}
+
+/** Returns a warning for each number such as `20.000`, which means twenty thousand in many countries, and 20 here. */
+export function pointedThousands(input: ConfigInput): string[] {
+  return [...givenByKey(input).values()].flatMap(entry => {
+    const written = entry.readings.find(reading => typeof reading === 'string') ?? '';
+    const [, digits, unit] = /^["' ]*([1-9]\d{0,2})\.000( *[a-z]*)["' ]*$/i.exec(written) ?? [];
+    const leaf = digits === undefined ? undefined : leafOf(entry.key);
+    const outcome = leaf && check(leaf, entry);
+    if (outcome?.kind !== 'value' || typeof outcome.value !== 'number') return [];
+    return `${entry.key} is ${written} (from ${entry.source}), which means ${digits}${unit}: write ${digits}000${unit} if you mean thousands`;
+  });
 }
 
 /** Returns a warning for each section that has keys, but is off only by default. */

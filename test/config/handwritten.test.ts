@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { type Config, loadConfig } from '../../src/config/config.js';
+import { type Config, loadConfig, pointedThousands } from '../../src/config/config.js';
 
 let directory: string;
 const start = process.cwd();
@@ -119,6 +119,15 @@ auth: {login: [{timeoutMs: 2s, cacheSeconds: 1h, kind: HTTP, url: 'http://a/', b
   ])('refuse %s', (assignment, text) => {
     expect(() => load('', {}, [assignment])).toThrow(text);
   });
+});
+
+it('warns of a point that may separate thousands, and keeps its meaning', () => {
+  const set = ['limits.queueBytesMax=1.000MB', 'node.name=1.000', 'limits.connectTimeoutMs=1.5s'];
+  const env = { SHOALMQ_LIMITS__QUEUEMESSAGESMAX: '5.000' };
+  expect(load('limits: {connectionsMax: 20.000}', env, set).limits.connectionsMax).toBe(20);
+  expect(pointedThousands({ file: join(directory, 'shoalmq.yaml'), env, set })).toEqual(
+    ['20: write 20000', '5: write 5000', '1MB: write 1000MB'].map(words => expect.stringContaining(words)),
+  );
 });
 
 it('takes false for off, as Helm writes it, but not 0', () => {

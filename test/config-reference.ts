@@ -3,6 +3,7 @@
  * and the text below the heading of a section, are written in the page and are kept.
  */
 import { amountWord, unitOf } from '../src/base/units.js';
+import { isAgreedAtConnect } from '../src/config/agreed.js';
 import { factsOf, listedRows, type Row } from '../src/config/keys.js';
 
 function summary({ key, type, default: initial, meaning, isLive }: Row): string {
@@ -26,10 +27,11 @@ function summary({ key, type, default: initial, meaning, isLive }: Row): string 
     .replace(/\$\w[\w/$-]*/g, '`$&`');
   // Many files are read again when their content changes, so the entry of a file speaks only of its path.
   const change = factsOf(key).holds === 'path' ? 'a new path' : 'a change';
+  const agreed = isAgreedAtConnect(key) ? ', which clients learn at their next CONNECT' : '';
   const facts = [
     shown && `The default is \`${shown}\`.`,
     takes !== 'text' && (takes !== 'true or false' || shown === '') && `It takes ${takes}.`,
-    isLive ? `A reload applies ${change}.` : `Only a restart applies ${change}.`,
+    isLive ? `A reload applies ${change}${agreed}.` : `Only a restart applies ${change}.`,
   ];
   return `${sentence}. ${facts.filter(Boolean).join(' ')}`;
 }

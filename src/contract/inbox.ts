@@ -12,7 +12,7 @@
  * ten seconds.
  *
  * INBOX_ATTACH
- *   request: tenant, client id, u8 cleanStart, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
+ *   request: tenant, client id, u8 START, u32 expirySeconds (0xFFFFFFFF never), u53 nowMs, u8 hasWill, [Will]
  *   reply:   u8 STATUS, u53 attachment, u8 sessionPresent, u32 n, n × Subscription (now in force),
  *            u32 r, r × u16 packet id (QoS 2 received from the client and not released), u53 nextSeq, u53 sentSeq,
  *            u32 p, p × u53 seq (pending PUBRELs, ascending), [u53 lastQueuedSeq]
@@ -162,10 +162,15 @@ export const WILL = {
   DEFER: 2,
 } as const;
 
+/** The ways in which INBOX_ATTACH starts. Releases up to 0.7.0 read the last as RESUME. */
+const START = { RESUME: 0, CLEAN: 1, RESUME_FOLLOWING_LIMIT: 2 } as const;
+
 export interface AttachRequest {
   readonly tenant: string;
   readonly clientId: string;
   readonly cleanStart: boolean;
+  /** True if the client has agreed on no expiry, as in MQTT 3, so that `expirySeconds` is only the present limit. */
+  readonly followsLimit?: boolean;
   readonly expirySeconds: number;
   readonly nowMs: number;
   /** True if a Will follows the request ({@link writeWill}). */
@@ -175,10 +180,11 @@ export interface AttachRequest {
 /** Writes the body of INBOX_ATTACH, up to the optional Will. */
 export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
   const { tenant, clientId, cleanStart, expirySeconds, nowMs, hasWill } = request;
+  const resume = request.followsLimit ? START.RESUME_FOLLOWING_LIMIT : START.RESUME;
   writer
     .text(tenant)
     .text(clientId)
-    .u8(cleanStart ? 1 : 0);
+    .u8(cleanStart ? START.CLEAN : resume);
   writer
     .u32(expirySeconds)
     .u53(nowMs)
@@ -186,10 +192,14 @@ export function writeAttach(writer: ByteWriter, request: AttachRequest): void {
 }
 
 export function readAttach(reader: ByteReader): AttachRequest {
+  const tenant = reader.text();
+  const clientId = reader.text();
+  const start = reader.u8();
   return {
-    tenant: reader.text(),
-    clientId: reader.text(),
-    cleanStart: reader.u8() === 1,
+    tenant,
+    clientId,
+    cleanStart: start === START.CLEAN,
+    followsLimit: start === START.RESUME_FOLLOWING_LIMIT,
     expirySeconds: reader.u32(),
     nowMs: reader.u53(),
     hasWill: reader.u8() === 1,

@@ -36,6 +36,7 @@ export class Threads {
   /** Sends a frame (contract/) through a thread's ring. */
   readonly sendFrame: (thread: WorkerThread, bytes: Uint8Array, end: number) => void;
   private readonly published = new Map<string, () => unknown>();
+  private readonly publishedToStores = new Map<string, () => unknown>();
   private readonly listeners = new Map<string, (value: never, thread: WorkerThread) => void>();
   /** The unanswered questions of each running thread. */
   private readonly waiting = new Map<WorkerThread, Waiting>();
@@ -77,9 +78,19 @@ export class Threads {
     for (const thread of this.mqtt) this.send(thread, name, value);
   }
 
+  /** Sends state to all stores, as `publish` does to the mqtt threads. */
+  publishToStores<Value>(
+    name: ThreadMessage<Value>,
+    value: NoInfer<Value>,
+    whole: () => NoInfer<Value>,
+  ): void {
+    this.publishedToStores.set(name, whole);
+    for (const thread of this.stores) this.send(thread, name, value);
+  }
+
   /** Returns all published state, in the order in which each name was first published. */
   get state(): Envelope[] {
-    return Array.from(this.published, ([name, whole]) => ({ kind: 'message', name, value: whole() }));
+    return envelopesOf(this.published);
   }
 
   /** Resolves with the thread's answer. Rejects if the thread refuses, is down, ends first or misses `timeoutMs`. */
@@ -115,9 +126,10 @@ export class Threads {
 
   // -- For the node ------------------------------------------------------------------------------------------
 
-  /** Starts or restarts a thread, and resolves when it is ready. The input of an mqtt thread gains `state`. */
+  /** Starts or restarts a thread, and resolves when it is ready. Its input gains `state`. */
   start(thread: WorkerThread, input: object): Promise<void> {
-    const started = thread.start(thread.role === 'mqtt' ? { ...input, state: this.state } : input);
+    const state = thread.role === 'mqtt' ? this.state : envelopesOf(this.publishedToStores);
+    const started = thread.start(thread.role === 'match' ? input : { ...input, state });
     const waiting: Waiting = new Map();
     const onEnd = (cause: unknown) => {
       if (this.waiting.get(thread) === waiting) this.waiting.delete(thread);
@@ -134,6 +146,10 @@ export class Threads {
     if (envelope.kind === 'answer') settle(this.waiting.get(thread), envelope.id, envelope);
     else this.listeners.get(envelope.name)?.(envelope.value as never, thread);
   }
+}
+
+function envelopesOf(published: ReadonlyMap<string, () => unknown>): Envelope[] {
+  return Array.from(published, ([name, whole]) => ({ kind: 'message', name, value: whole() }));
 }
 
 function settle(

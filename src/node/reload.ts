@@ -1,6 +1,7 @@
 import { openAuth } from '../auth/io/open-auth.js';
 import type { Env } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
+import { isAgreedAtConnect } from '../config/agreed.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
 import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
@@ -68,6 +69,9 @@ export class Reloads {
     try {
       const report = await this.run();
       log.info({ applied: report.applied }, 'the configuration is reloaded');
+      const keys = report.applied.filter(isAgreedAtConnect);
+      if (keys.length > 0)
+        log.info({ keys }, 'clients keep what they have agreed at CONNECT until they reconnect');
       if (report.needRestart.length > 0)
         log.warn({ keys: report.needRestart }, 'some changed keys keep their old values until a restart');
       return report;

@@ -10,6 +10,7 @@ import type { Marks } from '../contract/stores.js';
 import { InboxCoprocessor } from '../inbox/inbox.js';
 import { SessionReader, type SessionReaderOptions } from '../inbox/operator/session-reader.js';
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
+import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
 import { convertAlone } from '../kv/balance/conversion.js';
@@ -147,6 +148,7 @@ export class StoreRanges {
   private readonly dueWork: DueWork;
   /** The number of requests received from mqtt threads. */
   requests = 0;
+  readonly expiryLimits = new ExpiryLimits();
   private readonly options: StoreRangesOptions;
   private readonly proposers: readonly RangeProposer[];
   /** The proposers of the services whose ranges this store replicates. */
@@ -178,6 +180,7 @@ export class StoreRanges {
       seed,
       log: env.log,
       limits: limits.inbox,
+      expiryLimits: this.expiryLimits,
       store: () => this.raft.id,
       chunkSessions: tuning?.chunkSessions,
       monotonicMs: () => env.clock.monotonicMs(),
@@ -302,6 +305,7 @@ export class StoreRanges {
       nowMs,
       memory,
       queueOf,
+      expiryLimits: this.expiryLimits,
     });
   }
 

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { SessionReader } from '../../src/inbox/operator/session-reader.js';
+import { ExpiryLimits } from '../../src/inbox/state/expiry-limits.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { attach, detach, insert, subscribe, to } from '../inbox/inbox-calls.js';
 import { StoreCluster } from '../kv/store-cluster.js';
@@ -27,6 +28,7 @@ describe("a store's answers about sessions", () => {
     const [first, , last] = store.ranges.inbox.proposer.ranges;
     const options = { engine: store.engine, clock: { monotonicMs: () => 0 }, nowMs: () => store.nowMs };
     const reader = new SessionReader({
+      expiryLimits: new ExpiryLimits(),
       ...options,
       journal: store.ranges.journal,
       raft: { replicas: [last, first] },

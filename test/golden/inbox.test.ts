@@ -789,3 +789,14 @@ world.step(
   },
   also('read', READ.EARLIER),
 );
+
+// -- Range version 12 --------------------------------------------------------------------------------------------
+
+world.step('a session follows a raised limit of its expiry', () => {
+  startAnew(0xb7, 12);
+  holder.ranges.journal.stop();
+  attach('follower', { followsLimit: true });
+  detach('follower', 45, WILL.DISCARD);
+  holder.ranges.expiryLimits.nodeSeconds = 4_600;
+  advance(47);
+});

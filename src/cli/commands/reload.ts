@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
+import { isAgreedAtConnect } from '../../config/agreed.js';
 import type { ReloadReport } from '../../config/reload.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 
@@ -26,5 +27,8 @@ function reportText({ applied, needRestart }: ReloadReport): string {
     ...applied.map(key => `applied        ${key}`),
     ...needRestart.map(key => `needs restart  ${key}`),
   ];
+  const agreed = applied.filter(isAgreedAtConnect);
+  if (agreed.length > 0)
+    lines.push(`Clients keep what they have agreed at CONNECT until they reconnect: ${agreed.join(', ')}`);
   return lines.length === 0 ? 'no key has changed' : lines.join('\n');
 }

@@ -7,6 +7,7 @@ import { dueMsOf, KIND } from '../format/keys.js';
 import { dueCommand } from '../format/session-commands.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Deadlines } from '../state/deadlines.js';
+import type { ExpiryLimits } from '../state/expiry-limits.js';
 import { BACKLOG_COLLECT_MAX, collectedMaxOf, FEW_SESSIONS, RETURN_ENTRIES_MAX } from '../state/garbage.js';
 import type { Sessions } from '../state/sessions.js';
 import type { HeldWills } from './held-wills.js';
@@ -16,6 +17,7 @@ export interface WalkContext {
   readonly engine: KvReader;
   readonly sessions: () => Sessions;
   readonly heldWills: HeldWills;
+  readonly expiryLimits: ExpiryLimits;
   readonly nowMs: () => number;
 }
 
@@ -100,10 +102,15 @@ export class DeadlineWalk {
     this.hasFoundGarbage ||= isGarbage;
     // A COLLECT that names more sessions deletes far less of a long queue.
     const count = isGarbage ? Math.min(FEW_SESSIONS, DUE_PER_COMMAND) : DUE_PER_COMMAND;
+    const limitSeconds = kind === KIND.EXPIRY ? context.expiryLimits.of(tenant) : undefined;
     // The garbage that does not fit waits for the next walk.
     for (let at = 0; at < keys.length && !(isGarbage && step.left <= 0); at += count) {
       const some = keys.slice(at, at + count);
-      const command = dueCommand(COMMANDS[kind], { nowMs, entries: some.map(key => ({ tenant, key })) });
+      const command = dueCommand(COMMANDS[kind], {
+        nowMs,
+        limitSeconds,
+        entries: some.map(key => ({ tenant, key })),
+      });
       step.left -= isGarbage ? this.unitsToCollect(some) : some.length;
       step.propose(context.proposer, replica.heldBoundary!, command);
     }

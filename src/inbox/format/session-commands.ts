@@ -163,21 +163,25 @@ export function readAttachments(reader: ByteReader): number[] {
 export interface DueEntries {
   readonly nowMs: number;
   readonly entries: readonly { readonly tenant: string; readonly key: Uint8Array }[];
+  /** In EXPIRE, the tenant's `sessionExpirySecondsMax`. Releases up to 0.7.0 ignore it. */
+  readonly limitSeconds?: number | undefined;
 }
 
-/** EXPIRE and WILLS_DUE: u53 nowMs, u32 n, n × (tenant, blob key). COLLECT has no nowMs. */
-export function dueCommand(kind: CommandKind, { nowMs, entries }: DueEntries): Uint8Array {
+/** EXPIRE and WILLS_DUE: u53 nowMs, u32 n, n × (tenant, blob key), [u32 limitSeconds]. COLLECT has no nowMs. */
+export function dueCommand(kind: CommandKind, { nowMs, entries, limitSeconds }: DueEntries): Uint8Array {
   const writer = new ByteWriter(1024).u8(kind);
   if (kind !== INBOX_COMMAND.COLLECT) writer.u53(nowMs);
   writer.u32(entries.length);
   for (const { tenant, key } of entries) writer.text(tenant).blob(key);
+  if (limitSeconds) writer.u32(limitSeconds);
   return writer.view();
 }
 
 export function readDue(kind: CommandKind, reader: ByteReader): DueEntries {
   const nowMs = kind === INBOX_COMMAND.COLLECT ? 0 : reader.u53();
   const readEntry = () => ({ tenant: reader.text(), key: copyOf(reader.blob()) });
-  return { nowMs, entries: Array.from({ length: reader.u32() }, readEntry) };
+  const entries = Array.from({ length: reader.u32() }, readEntry);
+  return { nowMs, entries, limitSeconds: reader.remaining > 0 ? reader.u32() : undefined };
 }
 
 /** WILL_DONE removes a will that has been published: tenant, client id, u53 instance, optional u53 deduplication id. */

@@ -39,6 +39,7 @@ import { DATA, type DataKind, InboxKeys, KIND } from '../format/keys.js';
 import { readSubscriptionValue } from '../format/values.js';
 import { expanded } from '../state/bodies.js';
 import { clientOf, walkClients } from '../state/client-walk.js';
+import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
@@ -50,6 +51,7 @@ export interface SessionReaderOptions {
   readonly raft: Pick<RaftStore, 'replicas'>;
   readonly readBarrier: ReadBarrier;
   readonly clock: Pick<Clock, 'monotonicMs'>;
+  readonly expiryLimits: ExpiryLimits;
   readonly nowMs: () => number;
   /** Returns the in-memory state of the local replicas' sessions, or undefined if it is not loaded. */
   readonly memory: () => Sessions | undefined;
@@ -101,7 +103,7 @@ export class SessionReader implements Responder<StoreKind> {
     const startMs = nowMs();
     const itemsOf = (session: SessionRecord): Found[] => {
       const { tenant, clientId, queueMessages, isAttached } = session;
-      if (session.isExpired(startMs) || (isAttached && filter.connected === false)) return [];
+      if (this.isExpired(session, startMs) || (isAttached && filter.connected === false)) return [];
       if (!clientId.includes(filter.contains ?? '')) return [];
       if (wanted === undefined) return [{ tenant, clientId }];
       return queueMessages < wanted.min ? [] : [{ tenant, clientId, measure: queueMessages }];
@@ -125,7 +127,7 @@ export class SessionReader implements Responder<StoreKind> {
       const { tenant, clientId, isAttached: connected } = session;
       const client = { tenant, clientId, connected, persistent: true };
       const found: SubscriptionView[] = [];
-      if (session.isExpired(nowMs())) return found;
+      if (this.isExpired(session, nowMs())) return found;
       const { start, end } = this.dataOf(session, DATA.FILTER);
       this.options.engine.scan(copyOf(this.keys.filter(session, fromFilter)), end, (key, value) => {
         const stored = readSubscriptionValue(readUtf8(key, start.length), value);
@@ -148,15 +150,21 @@ export class SessionReader implements Responder<StoreKind> {
     });
   }
 
+  private isExpired(session: SessionRecord, nowMs: number): boolean {
+    return session.isExpired(nowMs, this.options.expiryLimits.of(session.tenant));
+  }
+
   private storedOf(session: SessionRecord): StoredSession {
     const { engine, memory } = this.options;
-    const { tenant, clientId, isAttached, expirySeconds, detachedAtMs, dueMs } = session;
+    const { tenant, clientId, isAttached, detachedAtMs } = session;
+    const limitSeconds = this.options.expiryLimits.of(tenant);
+    const dueMs = session.dueMsUnder(limitSeconds);
     const { start, end } = this.dataOf(session, DATA.FILTER);
     let subscriptionCount = 0;
     engine.scan(start, end, () => ++subscriptionCount > 0);
     return {
       isAttached,
-      expirySeconds,
+      expirySeconds: session.expiryUnder(limitSeconds),
       detachedAtMs,
       expiresAtMs: dueMs < 0 ? undefined : dueMs,
       hasPendingWill: session.willDueMs > 0,
@@ -227,7 +235,7 @@ export class SessionReader implements Responder<StoreKind> {
       const key = this.keys.session({ tenant, clientId, isByClient });
       const record = spans.some(span => contains(span, key)) ? this.options.engine.get(key) : undefined;
       const session = record && this.options.journal.readSession(tenant, clientId, isByClient, record);
-      if (session !== undefined) return session.isExpired(this.options.nowMs()) ? undefined : session;
+      if (session !== undefined) return this.isExpired(session, this.options.nowMs()) ? undefined : session;
     }
     return undefined;
   }

@@ -48,6 +48,7 @@ import { measureDelayed, measureSessions } from '../operator/gauges.js';
 import { Attachments } from '../push/attachments.js';
 import { Dispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
+import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
 import type { SessionEnd } from '../state/lifecycle.js';
 import type { SessionRecord } from '../state/session-record.js';
@@ -69,6 +70,7 @@ export interface InboxServiceOptions
   readonly limits: QueueSettings;
   readonly hashKeys: HashKeys;
   readonly log: Log;
+  readonly expiryLimits: ExpiryLimits;
   /** Called on one replica when a session ends. */
   readonly onSessionEnded?: ((session: SessionRecord, reason: SessionEnd) => void) | undefined;
   /** The peers that publish wills: mqtt threads, or other nodes' stores if this node has none. The list may change. */

@@ -10,7 +10,7 @@ import { lifetimeOf } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, prefixEnd, readOrdered53 } from '../../kv/keys.js';
-import { FENCE_VERSION } from '../../kv/replicated/records.js';
+import { EXPIRY_LIMIT_VERSION, FENCE_VERSION } from '../../kv/replicated/records.js';
 import {
   DATA,
   instanceOf,
@@ -96,8 +96,9 @@ export class SessionLifecycle {
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
     else if (session?.hasWill) this.listener.clientReturned(session.willDueMs);
-    if (session !== undefined && (cleanStart || session.isExpired(nowMs))) {
-      this.listener.sessionEnded(session, session.isExpired(nowMs) ? 'expired' : 'discarded');
+    const isExpired = session?.isExpired(nowMs, request.expirySeconds);
+    if (session !== undefined && (cleanStart || isExpired)) {
+      this.listener.sessionEnded(session, isExpired ? 'expired' : 'discarded');
       this.end(session, writer);
       session = undefined;
     }
@@ -131,6 +132,7 @@ export class SessionLifecycle {
   ): void {
     const { hasWill, expirySeconds } = request;
     session.expirySeconds = expirySeconds;
+    session.followsLimit = request.followsLimit === true && this.meta.version >= EXPIRY_LIMIT_VERSION;
     session.hasWill = hasWill;
     session.isStalled = false;
     this.sessions.touch(session);
@@ -211,6 +213,7 @@ export class SessionLifecycle {
     if (session === undefined) return;
     session.sentSeq = Math.min(Math.max(session.sentSeq, sentSeq), session.nextSeq - 1);
     session.expirySeconds = expirySeconds;
+    if (expirySeconds === 0) session.followsLimit = false;
     if (will === WILL.DISCARD && session.hasWill) {
       writer.remove(this.willKey(KIND.WILL, session));
       session.hasWill = false;
@@ -414,14 +417,16 @@ export class SessionLifecycle {
     this.garbage.add(session, hasMoved, writer);
   }
 
-  /** Applies EXPIRE: ends the sessions of the listed `x` entries if they are still expired. */
-  expire({ nowMs, entries }: DueEntries, writer: KvWriter): void {
+  /** Applies EXPIRE: ends the sessions of the listed `x` entries if they are still expired under the limit. */
+  expire({ nowMs, entries, limitSeconds = 0 }: DueEntries, writer: KvWriter): void {
     for (const { tenant, key } of entries) {
       const clientId = this.meta.has(key) ? writer.get(key) : undefined;
       if (clientId === undefined || this.meta.placements.isMovedOut(tenant)) continue;
       const session = this.sessions.load(tenant, readDeadlineValue(clientId), writer);
-      const isSameInstance = session?.instance === instanceOf(key);
-      if (!isSameInstance || !session.isExpired(nowMs)) continue;
+      if (session?.instance !== instanceOf(key)) continue;
+      const { detachedAtMs } = session;
+      this.prolong(session, { detachedAtMs, expirySeconds: session.expiryUnder(limitSeconds) }, writer);
+      if (!session.isExpired(nowMs, limitSeconds)) continue;
       this.listener.sessionEnded(session, 'expired');
       this.end(session, writer);
     }

@@ -41,6 +41,8 @@ export class SessionRecord {
   hasWill = false;
   /** The time for which the session survives without a connection, or NEVER_EXPIRES. */
   expirySeconds = 0;
+  /** True if a raised limit extends the expiry. The record takes that limit when it is due. From range version 12 on. */
+  followsLimit = false;
   willDelaySeconds = 0;
   detachedAtMs = NO_TIME;
   /**
@@ -104,14 +106,24 @@ export class SessionRecord {
     return this.grownFromBytes === NOT_GROWN ? 0 : Math.max(0, this.queueBytes - this.grownFromBytes);
   }
 
-  /** Returns the time at which the session expires, or -1 if it is attached or never expires. */
-  get dueMs(): number {
-    if (this.isAttached || this.expirySeconds === NEVER_EXPIRES) return -1;
-    return this.detachedAtMs + this.expirySeconds * 1000;
+  /** Returns the session's expiry under its tenant's present limit. */
+  expiryUnder(limitSeconds: number): number {
+    return this.followsLimit ? Math.max(this.expirySeconds, limitSeconds) : this.expirySeconds;
   }
 
-  isExpired(nowMs: number): boolean {
-    const { dueMs } = this;
+  /** Returns the time at which the session expires under that limit, or -1 if it is attached or never expires. */
+  dueMsUnder(limitSeconds: number): number {
+    const seconds = this.expiryUnder(limitSeconds);
+    return this.isAttached || seconds === NEVER_EXPIRES ? -1 : this.detachedAtMs + seconds * 1000;
+  }
+
+  /** The time of the stored deadline, or -1. */
+  get dueMs(): number {
+    return this.dueMsUnder(0);
+  }
+
+  isExpired(nowMs: number, limitSeconds: number): boolean {
+    const dueMs = this.dueMsUnder(limitSeconds);
     return dueMs >= 0 && dueMs <= nowMs;
   }
 
@@ -119,7 +131,7 @@ export class SessionRecord {
    * Layout: u8 flags, u53 instance, u53 attachment, [u53 store, u53 storeIncarnation, u32 claim, if attached], u53
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
-   * [u53 grownFromBytes].
+   * [u53 grownFromBytes], [u8 1 if followsLimit].
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -147,7 +159,8 @@ export class SessionRecord {
     if ((flags & IS_IMPORTED) !== 0) this.source = reader.u53();
     this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
     this.connectedMs = (flags & HAS_CONNECTED_MS) === 0 ? 0 : reader.u53();
-    this.grownFromBytes = reader.remaining === 0 ? NOT_GROWN : reader.u53();
+    this.grownFromBytes = reader.remaining > 1 ? reader.u53() : NOT_GROWN;
+    this.followsLimit = reader.remaining > 0 && reader.u8() === 1;
     return this;
   }
 
@@ -171,6 +184,7 @@ export class SessionRecord {
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
     if (this.connectedMs !== 0) writer.u53(this.connectedMs);
     if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
+    if (this.followsLimit) writer.u8(1);
   }
 }
 

@@ -55,7 +55,8 @@ export const RECORDS_VERSION = 2;
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
- *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts)
+ *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts), and
+ *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts)
  */
 export const RANGE_VERSION = 12;
 export const BACKLOG_VERSION = 8;
@@ -73,5 +74,6 @@ export const DETACH_LOST_VERSION = 11;
 export const STOP_VERSION = 12;
 /** From this version on, a cluster may store bridges and chains (ops/definitions). */
 export const DEFINITIONS_VERSION = 12;
+export const EXPIRY_LIMIT_VERSION = 12;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

@@ -173,9 +173,13 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     deleteSubscriptions(this, [filter], () => {});
   }
 
-  override detach(will: number, expirySeconds: number, closedMs: number, done: () => void): void {
+  override detach(will: number, seconds: number, closedMs: number, done: () => void): void {
     const { attachment, sentSeq, session } = this;
     const { caller } = session.router;
+    const { version, policy } = session.connection;
+    // An MQTT 3 client has agreed on no expiry, so it gets a limit that has been raised since its CONNECT.
+    const expirySeconds =
+      version < 5 && seconds > 0 ? Math.max(seconds, policy.limits.sessionExpirySecondsMax) : seconds;
     const writer = caller.begin(OP.INBOX_DETACH, callback(done, done));
     writeDetach(writer, { attachment, expirySeconds, sentSeq, nowMs: closedMs, will });
     caller.send(this.store);

@@ -1,5 +1,6 @@
 import { QUEUE_LIMITS } from '../../base/queue-limits.js';
 import type { DecoderLimits } from '../../codec/decoder.js';
+import { AGREED_FEATURES, AGREED_LIMITS } from '../../config/agreed.js';
 import type { Features, Limits, TenantLimits } from '../../config/limits.js';
 import type { QueueLimits } from '../../contract/inbox.js';
 import { CAPPED_LIMITS, NO_SETTINGS, type Quotas, type Settings } from '../../tenants/settings.js';
@@ -126,18 +127,6 @@ export function haveSameQueueLimits(one: Policy, other: Policy): boolean {
 export function servesVersion({ mqtt31, mqtt311, mqtt5 }: Features, version: number): boolean {
   return version === 5 ? mqtt5 : version === 4 ? mqtt311 : mqtt31;
 }
-
-/** A client and the broker agree on these in CONNECT and CONNACK, and MQTT cannot change them afterwards. */
-const AGREED_LIMITS = [
-  'packetBytesMax',
-  'keepAliveSecondsMax',
-  'inflightInboundMax',
-  'inflightOutboundMax',
-  'topicAliasMax',
-  'qosMax',
-  'sessionExpirySecondsMax',
-] as const;
-const AGREED_FEATURES = ['retain', 'wildcards', 'sharedSubscriptions', 'subscriptionIdentifiers'] as const;
 
 /** Returns whether `now` takes back something that a connection was granted under `before`. */
 export function revokesAgreement(before: Policy, now: Policy, version: number): boolean {

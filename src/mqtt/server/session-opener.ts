@@ -268,6 +268,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
       tenant: identity.tenant,
       clientId: identity.clientId,
       cleanStart,
+      followsLimit: connection.version < 5 && expiry > 0,
       expirySeconds: expiry,
       nowMs,
       hasWill,

@@ -22,6 +22,8 @@ export interface StoreWorkerInput {
   /** The index of this thread among the threads of its role. */
   readonly index: number;
   readonly hasWork: boolean;
+  /** The state that the main thread has published to stores so far. */
+  readonly state?: readonly Envelope[];
   readonly part: MeshPart;
   /** Mesh index of each mqtt shard, by shard number. */
   readonly mqttPeers: readonly number[];

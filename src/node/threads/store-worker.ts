@@ -22,7 +22,7 @@ import type { LinkPort } from '../../links/io/link-port.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
-import { USAGE } from '../../ops/tenants/thread.js';
+import { EXPIRY_LIMITS, USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
 import { StoreDriver } from '../../store/io/driver.js';
@@ -157,6 +157,9 @@ class StoreWorker {
     const metered = new MeteredEngine(engine, this.counters);
     checkStartMemory(input, engine, this.env.log);
     this.ranges = this.openRanges(input, metered);
+    this.ranges.expiryLimits.nodeSeconds = config.limits.sessionExpirySecondsMax;
+    this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
+    for (const envelope of input.state ?? []) void this.main.receive(envelope);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
     const threads = this.network?.proxy ?? this.mesh;
@@ -421,7 +424,10 @@ class StoreWorker {
 
   private readonly onControl = (control: StoreControl | Envelope | LimitsControl): void => {
     if (control.kind === 'message') return void this.main.receive(control);
-    if (control.kind === 'limits') return this.ranges.inbox.limits.set(control.limits);
+    if (control.kind === 'limits') {
+      this.ranges.expiryLimits.nodeSeconds = control.limits.sessionExpirySecondsMax;
+      return this.ranges.inbox.limits.set(control.limits);
+    }
     if (control.kind === 'hosts' || control.kind === 'renew-links') {
       this.network?.onControl(control);
       if (control.kind === 'hosts') this.host.setHostList(control);

@@ -1,12 +1,15 @@
 /** Adds up the usage of each tenant over all threads and nodes (tenants/exchange.ts), so that they share its quotas. */
 import { z } from 'zod';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { ExpiryLimits, type OwnExpiryLimit } from '../../inbox/state/expiry-limits.js';
+import { prefixOf } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
 import { type NodeReport, UsageExchange } from '../../tenants/exchange.js';
 import { accessFeature } from '../access/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
-import { USAGE, USAGE_ELSEWHERE } from './thread.js';
+import { EXPIRY_LIMITS, USAGE, USAGE_ELSEWHERE } from './thread.js';
 
 /** The reports that arrive within this time are passed on together. */
 const GATHER_MS = 20;
@@ -20,7 +23,10 @@ export const nodeReport = z.object({
 
 export const tenantsFeature = feature({
   name: 'tenants',
-  start: context => new TenantUsage(context),
+  start(context) {
+    publishExpiryLimits(context);
+    return new TenantUsage(context);
+  },
   routes: async ({ exchange }, { env, use }) =>
     (await import('./routes.js')).tenantRoutes({
       env,
@@ -37,6 +43,18 @@ export const tenantsFeature = feature({
       config.metrics.tenantsMax,
     ),
 });
+
+function publishExpiryLimits({ threads, use }: FeatureContext): void {
+  const limits = new ExpiryLimits();
+  use(recordsFeature).records.watch(TENANT, (key, record) => {
+    const change: OwnExpiryLimit = [
+      key.slice(prefixOf(TENANT).length),
+      record?.limits.sessionExpirySecondsMax,
+    ];
+    limits.apply([change]);
+    threads.publishToStores(EXPIRY_LIMITS, [change], () => [...limits.byTenant]);
+  });
+}
 
 export class TenantUsage implements Hooks {
   readonly exchange: UsageExchange;

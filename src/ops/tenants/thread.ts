@@ -1,10 +1,13 @@
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { OwnExpiryLimit } from '../../inbox/state/expiry-limits.js';
 import type { UsageReport, UsageRow } from '../../tenants/tenants.js';
 
 /** The usage of tenants in one mqtt thread or store. */
 export const USAGE = threadMessage<UsageReport>('usage');
 /** The usage of tenants in all other threads and nodes. */
 export const USAGE_ELSEWHERE = threadMessage<readonly UsageRow[]>('usage-elsewhere');
+/** Tells the stores the tenants' changed limits of session expiry. */
+export const EXPIRY_LIMITS = threadMessage<readonly OwnExpiryLimit[]>('expiry-limits');
 
 export const tenantsInThread: ThreadFeature = ({ main, shard }) => {
   shard.tenants.report = usage => main.report(USAGE, usage);

@@ -189,7 +189,7 @@ export class StateExport implements Closable {
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
     const omitsLimits = leading.some(({ version }) => version < CAPACITY_VERSION);
-    const part = { span: this.span, notes: this.notes, omitsLimits };
+    const part = { span: this.span, notes: this.notes, omitsLimits, expiryLimits: ranges.expiryLimits };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }
 

@@ -9,6 +9,7 @@ import { DATA, InboxKeys, KIND, packetIdOf, type SessionAddress } from '../../in
 import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
 import { readSubscriptionValue } from '../../inbox/format/values.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
+import type { ExpiryLimits } from '../../inbox/state/expiry-limits.js';
 import { SessionRecord } from '../../inbox/state/session-record.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
@@ -30,7 +31,7 @@ import type { Notes } from './notes.js';
 export interface StateLayout {
   readonly sessions: number;
   readonly retained: number;
-  readSession(record: ByteReader): StoredSession;
+  readSession(record: ByteReader, limitSeconds: number): StoredSession;
 }
 
 /** The fields of a session's record, without its subscriptions, queue and will message. */
@@ -48,9 +49,10 @@ export interface StoredSession
 export const CURRENT_LAYOUT: StateLayout = {
   sessions: SERVICE.SESSIONS,
   retained: SERVICE.RETAINED,
-  readSession: record => {
+  readSession: (record, limitSeconds) => {
     const session = new SessionRecord('', '').read(record);
     if (session.isWillDeferred) session.willDueMs = 0;
+    session.expirySeconds = session.expiryUnder(limitSeconds);
     return session;
   },
 };
@@ -71,6 +73,7 @@ export interface StatePart {
   readonly notes?: Notes | undefined;
   /** True during an upgrade, so that release 0.4.0 can still restore the backup. */
   readonly omitsLimits?: boolean;
+  readonly expiryLimits?: ExpiryLimits;
 }
 
 /**
@@ -209,7 +212,7 @@ export class StoredState {
     value: Uint8Array,
     nowMs: number,
   ) {
-    const stored = this.layout.readSession(this.reader.over(value));
+    const stored = this.layout.readSession(this.reader.over(value), this.part?.expiryLimits?.of(tenant) ?? 0);
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
     const address = { tenant, clientId, isByClient, instance };
     const { next, marks, ...data } = this.dataOf(address);

@@ -65,13 +65,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'clean-keeps-queue',
     about: 'a clean start keeps the existing session',
     scenario: 'session-peace',
-    edits: [
-      edit(
-        'src/inbox/state/lifecycle',
-        '(cleanStart || session.isExpired(nowMs))',
-        'session.isExpired(nowMs)',
-      ),
-    ],
+    edits: [edit('src/inbox/state/lifecycle', '(cleanStart || isExpired)', 'isExpired')],
   },
   {
     name: 'subscriptions-forgotten',

@@ -21,8 +21,8 @@ export interface NodeStop {
 export interface StopPlan {
   /** The store threads whose persistent sessions may stay attached. */
   readonly stores: readonly number[];
-  /** The keeper of the clean sessions' wills. The directory has them already, and the file needs them from the thread. */
-  readonly willKeeper: 'directory' | 'file' | 'none';
+  /** The place for the wills of clean sessions. The directory has them already, and the file needs them from the thread. */
+  readonly cleanWills: 'directory' | 'file' | 'none';
 }
 
 /** The sessions that an mqtt thread has not ended. */

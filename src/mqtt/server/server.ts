@@ -114,7 +114,7 @@ export class Server implements Sweeper<ClientConnection> {
   /**
    * Closes all connections. MQTT 5 clients get reason code 0x8B, or a redirection if a Server Reference is configured.
    */
-  drain(willPolicy: WillPolicy, plan: StopPlan = { stores: [], willKeeper: 'none' }): void {
+  drain(willPolicy: WillPolicy, plan: StopPlan = { stores: [], cleanWills: 'none' }): void {
     if (this.draining) return;
     this.draining = true;
     this.sessions.closing.stopPlan = plan;

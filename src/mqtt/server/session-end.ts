@@ -68,7 +68,7 @@ class SessionEnd implements UnfinishedEnd {
     return delayOf(sessions.tenants, tenant.name, will!.topic) !== undefined;
   }
 
-  isCoveredBy({ stores, willKeeper }: StopPlan): boolean {
+  isCoveredBy({ stores, cleanWills }: StopPlan): boolean {
     const { queue, will, connection, expirySeconds } = this.session;
     const discardsWill = will !== null && this.fate === WILL.DISCARD;
     if (queue instanceof InboxQueue) {
@@ -77,8 +77,8 @@ class SessionEnd implements UnfinishedEnd {
       return isAsStored && !discardsWill && stores.includes(queue.store);
     }
     if (will === null) return true;
-    if (willKeeper === 'directory') return !discardsWill || this.defersWill;
-    return willKeeper === 'file' && !discardsWill && !this.hasDelayedTopic;
+    if (cleanWills === 'directory') return !discardsWill || this.defersWill;
+    return cleanWills === 'file' && !discardsWill && !this.hasDelayedTopic;
   }
 
   writeWill(writer: ByteWriter): void {

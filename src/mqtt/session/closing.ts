@@ -65,13 +65,13 @@ export class ClosingSessions {
     this.endsAtStop = ENDS_AT_STOP_MAX;
     for (const { end } of this.byConnection.values())
       if (end !== null) counts[end.isCoveredBy(plan) ? 'left' : 'abandoned']++;
-    if (plan.willKeeper === 'file') this.writeWills(wills);
+    if (plan.cleanWills === 'file') this.writeWills(wills);
     return { ...counts, wills: wills.copy() };
   }
 
   /** Appends the unpublished wills that the file of a stop can keep. */
   writeWills(writer: ByteWriter): void {
-    const plan: StopPlan = { stores: [], willKeeper: 'file' };
+    const plan: StopPlan = { stores: [], cleanWills: 'file' };
     for (const { end } of this.byConnection.values()) if (end?.isCoveredBy(plan)) end.writeWill(writer);
   }
 

@@ -81,7 +81,7 @@ async function announce(
   ]);
   return {
     stores: threads.stores.filter((_, at) => areAnnounced[at] && isWritten !== false).map(({ peer }) => peer),
-    willKeeper: hasCopies ? 'directory' : cluster === undefined && isWritten ? 'file' : 'none',
+    cleanWills: hasCopies ? 'directory' : cluster === undefined && isWritten ? 'file' : 'none',
   };
 }
 

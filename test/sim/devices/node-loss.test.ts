@@ -54,7 +54,7 @@ function stopWith(names: readonly string[], defersWills: boolean) {
   lost.store.manager.setStop({ defersWills });
   lost.dict.announceStop(defersWills);
   lost.threads[PEER.MQTT]!.post(() =>
-    lost.shard.server.drain(policy, { stores: [PEER.STORE], willKeeper: 'directory' }),
+    lost.shard.server.drain(policy, { stores: [PEER.STORE], cleanWills: 'directory' }),
   );
   world.time.run(2000);
   expect(lost.shard.idle).toBe(true);
@@ -115,7 +115,7 @@ it('a stop without a majority keeps the retained wills, and counts the sessions 
   world.time.run(100);
   lost.dict.announceStop(true);
   lost.threads[PEER.MQTT]!.post(() =>
-    lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], willKeeper: 'directory' }),
+    lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' }),
   );
   world.time.run(4000);
   expect(lost.shard.server.endDrain('defer-any-will')).toMatchObject({ left: 2, abandoned: 1 });

@@ -49,6 +49,18 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/fence', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
   },
   {
+    about: 'a will that had waited on a link was the last status of a subscriber',
+    file: 'test/sim/devices/scripts.test',
+    test: 'is followed by the true status',
+    edits: [edit('src/mqtt/session/sessions', 'this.statusChecks.tick();', '')],
+  },
+  {
+    about: 'a QoS 0 status without a majority left its device offline',
+    file: 'test/sim/devices/scripts.test',
+    test: 'a QoS 0 status that had no majority',
+    edits: [edit('src/mqtt/dispatch/fence', '!isWill && publication.qos > 0', '!isWill')],
+  },
+  {
     about: 'a CONNECT whose socket was closed ended a newer session',
     file: 'test/sim/devices/scripts.test',
     test: 'in the socket of a frozen node',

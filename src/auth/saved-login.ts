@@ -9,7 +9,12 @@ import { ClientRules } from './chain/topic-rules.js';
 
 export type DueWill = Pick<RightsRequest, 'topic' | 'qos' | 'retain'>;
 type Names = Pick<Identity, 'tenant' | 'user' | 'clientId'>;
-type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>>;
+type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permit'>> & {
+  readonly stamp?: SavedStamp;
+};
+
+/** A lone node keeps the stamp of a will here, because releases up to 0.7.0 restore no backup that has one behind the will. */
+type SavedStamp = readonly [connectedMs: number, client: number, nonce: number];
 
 /** The versions at which a plugin has admitted a client and allowed its message (permits.ts). */
 export interface Permit {
@@ -29,12 +34,12 @@ export const SAVED_SOURCE = '';
 /** A plugin has put objects into the attributes. It could not judge a copy of them, so it is not asked. */
 const UNSAVED = 'null';
 
-export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): string {
+export function saveLogin(identity: Identity, will: DueWill, permit?: Permit, stamp?: SavedStamp): string {
   const { attributes, grant } = identity;
   const values = Object.values(attributes);
-  if (values.length === 0 && grant === undefined && permit === undefined) return '';
+  if (values.length === 0 && grant === undefined && permit === undefined && stamp === undefined) return '';
   if (values.some(value => typeof value !== 'string' && value !== undefined)) return UNSAVED;
-  if (grant === undefined) return JSON.stringify({ attributes, permit });
+  if (grant === undefined) return JSON.stringify({ attributes, permit, stamp });
   // The rules of a login never change, so their verdict on the will stands for all of them.
   const { topic, qos, retain } = will;
   const rule =
@@ -42,7 +47,17 @@ export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): s
   const rules =
     grant.rules && (rule === undefined ? [] : [{ permission: rule.permission, action: rule.action }]);
   const { link, peer, isSuperuser, hasListenerTenant } = grant;
-  return JSON.stringify({ attributes, permit, grant: { link, peer, isSuperuser, hasListenerTenant, rules } });
+  return JSON.stringify({
+    attributes,
+    permit,
+    stamp,
+    grant: { link, peer, isSuperuser, hasListenerTenant, rules },
+  });
+}
+
+export function savedStampOf(text: string): { connectedMs: number; client: number; nonce: number } | null {
+  const { stamp }: SavedLogin = text === '' || text === UNSAVED ? {} : JSON.parse(text);
+  return stamp === undefined ? null : { connectedMs: stamp[0], client: stamp[1], nonce: stamp[2] };
 }
 
 /** Returns the identity that {@link saveLogin} has saved, or undefined if it could not save it. */

@@ -206,6 +206,14 @@ export const STOP_ABANDONED = counter(
   'stop_abandoned_sessions_total',
   'Sessions that the previous stop of this node could neither end nor leave to others. Their wills may be lost or early.',
 );
+export const STATUS_REPEATS = counter(
+  'status_repeats_total',
+  'Retained statuses sent again to a subscriber, behind an outdated will or status.',
+);
+export const STATUS_CHECKS_SKIPPED = counter(
+  'status_checks_skipped_total',
+  'Delivered retained messages that were not compared with the store, for lack of memory.',
+);
 
 // -- Packets and messages ----------------------------------------------------------------------------------
 export const PACKETS_RECEIVED = counter('packets_received_total', 'MQTT packets received.', packet);

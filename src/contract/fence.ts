@@ -12,7 +12,11 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * | a takeover | session-dict/registrar.ts | the connection that owns the id |
  * | an attachment, a Clean Start | inbox/state/lifecycle.ts | the connection that attached the session last |
  * | the delivery of a will | session-dict/will-checks.ts | the connections of all nodes that answer |
- * | a retained will, or another retained message on its topic | retain/fence.ts | the connection that set the topic last |
+ * | a status | retain/fence.ts | the connection that set the topic last |
+ *
+ * A *status* is a retained will, or a retained message of the same connection on the will's topic. The topic stands for the
+ * device, which may return under another client id. The retained store alone decides which status is true, and subscribers
+ * follow it (mqtt/retained/status-checks.ts). A lone node stamps only the connections that have a retained will.
  */
 export interface ConnectionStamp {
   /** The cluster time at which the CONNECT arrived. */
@@ -21,6 +25,11 @@ export interface ConnectionStamp {
   readonly client: number;
   /** Distinguishes connections with equal times. */
   readonly nonce: number;
+}
+
+export interface StatusStamp extends ConnectionStamp {
+  /** The latest time at which the connection is known to have been alive. For a stored will, only `connectedMs` is known. */
+  readonly aliveMs?: number;
 }
 
 /** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */
@@ -35,7 +44,7 @@ export function writeConnectionStamp(writer: ByteWriter, stamp: ConnectionStamp)
   return writer.u53(stamp.connectedMs).u32(stamp.client).u32(stamp.nonce);
 }
 
-/** Returns null at the end of the bytes, because lone nodes and those of release 0.4.0 write no stamp. */
+/** Returns null at the end of the bytes, because a stamp is always optional. */
 export function readConnectionStamp(reader: ByteReader): ConnectionStamp | null {
   if (reader.remaining === 0) return null;
   return { connectedMs: reader.u53(), client: reader.u32(), nonce: reader.u32() };

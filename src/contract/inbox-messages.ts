@@ -34,6 +34,19 @@ export function writeInsert(
   writeMessage(writer.u8(isForAll ? 1 : 0), message, noCapacity);
 }
 
+const FOR_ONE = 2;
+
+/** Writes a whole INBOX_INSERT for those ordinary subscriptions of one session that match when it is applied. */
+export function writeInsertForOne(
+  writer: ByteWriter,
+  tenant: string,
+  clientId: string,
+  message: Message,
+): void {
+  writeMessage(writer.text(tenant).u53(0).u16(0).text(clientId).u8(FOR_ONE), message);
+  writeTargets(writer, NONE);
+}
+
 /** Copies what {@link writeInsert} wrote at [start, messageEnd) of `bytes`, and replaces its `isForAll`. */
 export function copyInsert(
   writer: ByteWriter,
@@ -204,6 +217,11 @@ export class InsertReader {
 
   get publisher(): string {
     return textAt(this.reader, this.publisherAt);
+  }
+
+  /** True if {@link writeInsertForOne} has written the request, so that `publisher` names the receiver. */
+  get isForOne(): boolean {
+    return this.bytes[this.messageAt - 1] === FOR_ONE;
   }
 
   get topic(): string {

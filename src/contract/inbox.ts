@@ -54,6 +54,8 @@
  *   reply:   u8 STATUS, then `Inserted` for each message, [TAKES_BURSTS]
  * - The message goes to all stored sessions whose ordinary subscriptions match (if isForAll), to the named targets, and
  *   to one stored member of each group.
+ * - If isForAll is 2, only the ordinary subscriptions of the client in `publisher` get the message. Releases up to 0.7.0
+ *   insert nothing then.
  * - A source is a publisher with a persistent session. Once another connection owns that session nothing is inserted,
  *   so the message cannot overtake the client's retransmissions.
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a

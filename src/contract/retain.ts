@@ -11,13 +11,13 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *
  * RETAIN_SET
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
- *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant, [ConnectionStamp, u8 SET_BY, u53 sentMs]]]
+ *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant, [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs]]]]
  *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
  *   after its reply.
- * - The status is GONE if a newer connection has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
+ * - The status is GONE if a newer connection with the same client id has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -31,6 +31,11 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  * - Topics are ordered by their bytes, level by level. A leading wildcard does not match a first level that begins with
  *   `$` [MQTT-4.7.2-1].
  * - Each node keeps its own `$SYS/` topics, so either all filters of a lookup are below `$SYS/` or none is.
+ *
+ * RETAIN_LOOKUP of statuses (fence.ts)
+ *   request: the same, with topics as filters, and then u8 1
+ *   reply:   u8 STATUS, u32 0, and for each of the first topics: u8 0, or u8 1, u53 decidedMs, u32 client, Message
+ * - Releases up to 0.7.0 send their ordinary reply, in which d is never 0.
  */
 
 /** No client can send this filter. In a lookup it matches every topic, including those that begin with `$`. */
@@ -44,7 +49,7 @@ export interface RetainQuotas {
 const QUOTAS = ['retainedMessages', 'retainedBytes'] as const;
 export type RetainQuota = (typeof QUOTAS)[number];
 
-/** A LATE_WILL is repeated after a time without a majority. It does not replace what others have published meanwhile. */
+/** A LATE_WILL has waited for its turn or for a majority. It does not replace what others have published meanwhile. */
 export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
 
 /** Names the connection that sets the topic of its retained will. */
@@ -53,6 +58,8 @@ export interface RetainFence {
   /** One of {@link SET_BY}. */
   readonly setBy: number;
   readonly sentMs: number;
+  /** The latest time at which the connection is known to have been alive. Releases up to 0.7.0 omit it. */
+  readonly aliveMs?: number | undefined;
 }
 
 export function writeRetain(
@@ -74,6 +81,7 @@ export function writeRetain(
     quotas ?? {};
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
+  if (fence?.aliveMs !== undefined) writer.u53(fence.aliveMs);
 }
 
 /** Reads RETAIN_SET requests in place. One instance is reused for request after request. */
@@ -108,7 +116,15 @@ export class RetainReader {
         ? undefined
         : { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
     const stamp = readConnectionStamp(reader);
-    this.fence = stamp === null ? undefined : { stamp, setBy: reader.u8(), sentMs: reader.u53() };
+    this.fence =
+      stamp === null
+        ? undefined
+        : {
+            stamp,
+            setBy: reader.u8(),
+            sentMs: reader.u53(),
+            aliveMs: reader.remaining > 0 ? reader.u53() : undefined,
+          };
     return this;
   }
 
@@ -168,6 +184,42 @@ function readFilters(reader: ByteReader, filtersMax: number): Uint8Array[] {
   const filters: Uint8Array[] = [];
   for (let left = Math.min(reader.u32(), filtersMax); left > 0; left--) filters.push(reader.blob());
   return filters;
+}
+
+export function writeStatusLookup(
+  writer: ByteWriter,
+  request: Omit<LookupRequest, 'filters'>,
+  topics: readonly string[],
+): void {
+  writeLookup(writer, request, topics);
+  writer.u8(1);
+}
+
+/** Reads the end of a request, behind all its filters. */
+export function isStatusLookup(reader: ByteReader): boolean {
+  return reader.remaining > 0 && reader.u8() === 1;
+}
+
+/** Reads the start of a reply. Returns false if it comes from a release that cannot look up statuses. */
+export function hasStatuses(reader: ByteReader): boolean {
+  return reader.u32() === 0;
+}
+
+export interface StatusHead {
+  /** The time of the latest message that the topic has taken or refused. */
+  readonly decidedMs: number;
+  /** The `ConnectionStamp.client` of the publisher. */
+  readonly client: number;
+}
+
+/** The Message must follow, unless `head` is null because the topic has no status. */
+export function writeStatusHead(writer: ByteWriter, head: StatusHead | null): void {
+  if (head === null) writer.u8(0);
+  else writer.u8(1).u53(head.decidedMs).u32(head.client);
+}
+
+export function readStatusHead(reader: ByteReader): StatusHead | null {
+  return reader.u8() === 0 ? null : { decidedMs: reader.u53(), client: reader.u32() };
 }
 
 /** Returns, as text, the cursor with which a lookup continues at a topic (retain/scan.ts). */

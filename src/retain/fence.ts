@@ -1,40 +1,100 @@
-/** Applies the rule of contract/fence.ts to the topic of a retained will. */
+/**
+ * Decides which message a status topic keeps (contract/fence.ts).
+ *
+ * The stored Message of a status is followed by ConnectionStamp, u8 SET_BY, [u53 decidedMs]. Releases up to 0.7.0 ignore
+ * the last field, so a lone node can go back to them.
+ */
 import { ByteReader, type ByteWriter } from '../base/bytes.js';
 import { STATUS, type Status } from '../contract/contract.js';
-import { isNewer, readConnectionStamp, writeConnectionStamp } from '../contract/fence.js';
-import { MessageHead } from '../contract/message.js';
+import {
+  type ConnectionStamp,
+  isNewer,
+  readConnectionStamp,
+  writeConnectionStamp,
+} from '../contract/fence.js';
+import { Message, MessageHead, readMessage } from '../contract/message.js';
 import { type RetainFence, SET_BY } from '../contract/retain.js';
 
-/** No request takes this long. A stored time that is further ahead shows that the cluster's time has gone back. */
-const AHEAD_MS_MAX = 60_000;
+/** No request takes this long. A stored time that is further ahead shows that the time has gone back. */
+export const AHEAD_MS_MAX = { CLUSTER: 60_000, LONE: 1000 } as const;
+/** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
+const OVERLAP_MS_MAX = 15_000;
 
 const READER = new ByteReader();
-const STORED = new MessageHead();
+const HEAD = new MessageHead();
+const STORED = new Message();
 
-/** Appends the connection that sets a topic to its stored Message. */
-export function writeSetter(value: ByteWriter, { stamp, setBy }: RetainFence): void {
+/** The connection that has set a status. */
+export interface Setter {
+  readonly stamp: ConnectionStamp;
+  readonly setBy: number;
+  /** The time of the latest message that the topic has taken or refused. */
+  readonly decidedMs: number;
+}
+
+/** Appends the setter to a stored Message. */
+export function writeSetter(value: ByteWriter, { stamp, setBy, decidedMs }: Setter): void {
+  HEAD.read(READER.over(value.bytes));
   writeConnectionStamp(value, stamp).u8(setBy);
+  if (decidedMs > HEAD.publishedAtMs) value.u53(decidedMs);
+}
+
+/** Returns undefined if a stored value is no status. */
+export function setterOf(value: Uint8Array): Setter | undefined {
+  HEAD.read(READER.over(value));
+  const stamp = readConnectionStamp(READER);
+  if (stamp === null) return undefined;
+  return { stamp, setBy: READER.u8(), decidedMs: READER.remaining > 0 ? READER.u53() : HEAD.publishedAtMs };
 }
 
 /** Returns the size of the Message in a stored value. */
 export function messageBytesOf(value: Uint8Array): number {
-  STORED.read(READER.over(value));
-  return STORED.payloadEnd;
+  HEAD.read(READER.over(value));
+  return HEAD.payloadEnd;
 }
 
 /** Returns the status of a SET that must leave the stored `value` as it is, or undefined if it may replace it. */
 export function fencedStatus(
-  { stamp, setBy, sentMs }: RetainFence,
-  publishedAtMs: number,
+  fence: RetainFence,
+  message: Message,
   value: Uint8Array,
+  aheadMsMax: number,
 ): Status | undefined {
-  STORED.read(READER.over(value));
-  if (STORED.publishedAtMs > sentMs + AHEAD_MS_MAX) return undefined;
-  const setter = readConnectionStamp(READER);
-  if (setter?.client !== stamp.client)
-    return setBy === SET_BY.LATE_WILL && isNewer(STORED.publishedAtMs, publishedAtMs) ? STATUS.OK : undefined;
-  // The will is the last message of its connection, also if another node has published it.
-  const followsWill =
-    setter.nonce === stamp.nonce && READER.u8() !== SET_BY.CLIENT && setBy === SET_BY.CLIENT;
-  return followsWill || isNewer(setter.connectedMs, stamp.connectedMs) ? STATUS.GONE : undefined;
+  const { stamp, setBy, sentMs } = fence;
+  const stored = readMessage(READER.over(value), STORED);
+  if (stored.publishedAtMs > sentMs + aheadMsMax) return undefined;
+  const setter = setterOf(value);
+  if (setter?.stamp.client === stamp.client) {
+    // The will is the last message of its connection, also if another node has published it.
+    const followsWill =
+      setter.stamp.nonce === stamp.nonce && setter.setBy !== SET_BY.CLIENT && setBy === SET_BY.CLIENT;
+    if (followsWill || isNewer(setter.stamp.connectedMs, stamp.connectedMs)) return STATUS.GONE;
+  } else if (setBy === SET_BY.LATE_WILL && isNewer(stored.publishedAtMs, message.publishedAtMs))
+    return STATUS.OK;
+  return setter !== undefined && yieldsToSuccessor(fence, message, setter, stored) ? STATUS.OK : undefined;
+}
+
+/** Returns true if the stored status comes from a later connection of the same device, whatever its client id is. */
+function yieldsToSuccessor(
+  { stamp, setBy, aliveMs }: RetainFence,
+  message: Message,
+  setter: Setter,
+  stored: Message,
+): boolean {
+  const { connectedMs } = setter.stamp;
+  if (aliveMs === undefined || connectedMs <= Math.max(stamp.connectedMs, aliveMs - OVERLAP_MS_MAX))
+    return false;
+  if (setBy !== SET_BY.CLIENT) return setter.setBy === SET_BY.CLIENT;
+  // A message that changes nothing leaves the topic with the successor, so that the will behind it yields too.
+  return connectedMs > aliveMs || isSameForEver(message, stored);
+}
+
+function isSameForEver(one: Message, other: Message): boolean {
+  return (
+    one.qos === other.qos &&
+    one.expirySeconds < 0 &&
+    other.expirySeconds < 0 &&
+    Buffer.compare(one.payload, other.payload) === 0 &&
+    Buffer.compare(one.properties, other.properties) === 0
+  );
 }

@@ -5,7 +5,14 @@ import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { Message, readMessage } from '../contract/message.js';
 import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
-import { beginPage, endPage, RetainReader, readLookup } from '../contract/retain.js';
+import {
+  beginPage,
+  endPage,
+  isStatusLookup,
+  type RetainFence,
+  RetainReader,
+  readLookup,
+} from '../contract/retain.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import { ImportProgress, peekSource, peekStepBody } from '../kv/coprocessor/import-progress.js';
 import { BY_KEY, BY_TENANT, KeySample } from '../kv/coprocessor/key-sample.js';
@@ -33,11 +40,11 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { FENCE_VERSION } from '../kv/replicated/records.js';
+import { FENCE_VERSION, SUCCESSOR_VERSION } from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
-import { fencedStatus, messageBytesOf, writeSetter } from './fence.js';
+import { AHEAD_MS_MAX, fencedStatus, messageBytesOf, setterOf, writeSetter } from './fence.js';
 import { Scan } from './scan.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
@@ -92,6 +99,7 @@ const NO_LIMITS: RetainLimits = { messagesMax: Number.POSITIVE_INFINITY, bytesMa
 export class RetainCoprocessor implements Coprocessor {
   private readonly rangeId: number;
   private readonly clock: Pick<Clock, 'monotonicMs'>;
+  private readonly isLone: boolean;
   readonly importProgress: ImportProgress;
   readonly placements: Placements;
   private readonly seenIds: SeenIds;
@@ -110,7 +118,13 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly request = new RetainReader();
 
   /** Only scans read `clock`, and they change nothing, so replicas stay deterministic. */
-  constructor(rangeId: number, clock: Pick<Clock, 'monotonicMs'>, prefixes?: RetainedPrefixes) {
+  constructor(
+    rangeId: number,
+    clock: Pick<Clock, 'monotonicMs'>,
+    prefixes?: RetainedPrefixes,
+    isLone = false,
+  ) {
+    this.isLone = isLone;
     this.rangeId = rangeId;
     this.tenants = new TenantTotals(prefixes);
     this.importProgress = new ImportProgress(SERVICE.RETAINED, rangeId);
@@ -149,12 +163,15 @@ export class RetainCoprocessor implements Coprocessor {
   private set(limits: RetainLimits | undefined, tenant: string, writer: KvWriter): number {
     const request = this.request.readRest();
     const { message, deduplicationId } = request;
-    const fence = this.version >= FENCE_VERSION ? request.fence : undefined;
+    const fence = this.supported(request.fence);
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
     const isRepeated = this.isRepeated(deduplicationId, message, writer);
     const previous = writer.get(key);
-    const fenced = fence && previous && fencedStatus(fence, message.publishedAtMs, previous);
-    if (fenced !== undefined || isRepeated) return fenced ?? STATUS.OK;
+    const fenced = fence && previous && fencedStatus(fence, message, previous, this.aheadMsMax);
+    if (fenced !== undefined || isRepeated) {
+      if (fence !== undefined && previous !== undefined) this.confirm(tenant, key, previous, writer);
+      return fenced ?? STATUS.OK;
+    }
     if (
       previous !== undefined &&
       limits === undefined &&
@@ -172,7 +189,12 @@ export class RetainCoprocessor implements Coprocessor {
     }
     this.value.reset().raw(request.bytes, request.messageAt, request.messageEnd);
     const grows = previous === undefined || this.value.length > messageBytesOf(previous);
-    if (fence !== undefined) writeSetter(this.value, fence);
+    if (fence !== undefined)
+      writeSetter(this.value, {
+        stamp: fence.stamp,
+        setBy: fence.setBy,
+        decidedMs: this.decidedMsOf(previous, fence),
+      });
     const newBytes = key.length + this.value.length;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
     if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
@@ -185,6 +207,37 @@ export class RetainCoprocessor implements Coprocessor {
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
     this.countTopic(tenant, key, previous === undefined ? 1 : 0, newBytes - previousBytes);
     return STATUS.OK;
+  }
+
+  /** A lone node keeps its range version, but has no replica of an older release that could decide otherwise. */
+  private get knowsSuccessors(): boolean {
+    return this.isLone || this.version >= SUCCESSOR_VERSION;
+  }
+
+  private get aheadMsMax(): number {
+    return this.isLone ? AHEAD_MS_MAX.LONE : AHEAD_MS_MAX.CLUSTER;
+  }
+
+  /** Returns the part of a fence that all replicas understand. */
+  private supported(fence: RetainFence | undefined): RetainFence | undefined {
+    if (fence === undefined || this.version < FENCE_VERSION) return undefined;
+    return this.knowsSuccessors ? fence : { ...fence, aliveMs: undefined };
+  }
+
+  /** Returns the time of the last decision that a new status takes over from the `previous` value, or 0. */
+  private decidedMsOf(previous: Uint8Array | undefined, { sentMs }: RetainFence): number {
+    const decidedMs = (this.knowsSuccessors && previous && setterOf(previous)?.decidedMs) || 0;
+    return decidedMs > sentMs + AHEAD_MS_MAX.CLUSTER ? 0 : decidedMs;
+  }
+
+  /** Records that a stored status has prevailed over the message of `request`, which subscribers may get all the same. */
+  private confirm(tenant: string, key: Uint8Array, stored: Uint8Array, writer: KvWriter): void {
+    const setter = this.knowsSuccessors ? setterOf(stored) : undefined;
+    const decidedMs = this.request.message.publishedAtMs;
+    if (setter === undefined || setter.decidedMs >= decidedMs) return;
+    writeSetter(this.value.reset().raw(stored, 0, messageBytesOf(stored)), { ...setter, decidedMs });
+    this.countTopic(tenant, key, 0, this.value.length - stored.length);
+    this.put(key, this.value.view(), writer);
   }
 
   /**
@@ -360,6 +413,14 @@ export class RetainCoprocessor implements Coprocessor {
     const prefix = tenantKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC).copy();
     const scan = new Scan(prefix, nowMs, messagesMax, bytesMax, output, this.clock);
     const doneAt = beginPage(output, STATUS.OK);
+    if (isStatusLookup(input)) {
+      for (let at = 0; at < filters.length && (at === 0 || scan.goesOn); at++)
+        scan.findStatus(
+          reader,
+          topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, filters[at]!).view(),
+        );
+      return;
+    }
     let done = 0;
     if (filters.length >= MANY_FILTERS && !scan.hasAny(reader))
       for (; done < filters.length; done++) endPage(output, beginPage(output, STATUS.OK), 0, undefined);

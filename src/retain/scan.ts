@@ -3,9 +3,10 @@ import { ByteReader as Reader, ByteWriter as Writer } from '../base/bytes.js';
 import type { Clock } from '../base/env.js';
 import { STATUS } from '../contract/contract.js';
 import { MessageHead, remainingSeconds } from '../contract/message.js';
-import { beginPage, endPage } from '../contract/retain.js';
+import { beginPage, endPage, writeStatusHead } from '../contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
+import { setterOf } from './fence.js';
 import type { FilterWalk } from './topic-key.js';
 
 /** The budget of one scan, in visited entries. */
@@ -74,6 +75,15 @@ export class Scan {
     const value = reader.get(key);
     if (value !== undefined) this.take(value);
     endPage(output, countAt, this.count - count, undefined);
+  }
+
+  findStatus(reader: KvReader, key: Uint8Array): void {
+    this.visits++;
+    const value = reader.get(key);
+    const setter = value && setterOf(value);
+    if (setter === undefined || this.hasExpired(value!)) return writeStatusHead(this.output, null);
+    writeStatusHead(this.output, { decidedMs: setter.decidedMs, client: setter.stamp.client });
+    this.take(value!);
   }
 
   /**
@@ -148,9 +158,14 @@ export class Scan {
     return this.count >= this.messagesMax || (this.count > 0 && this.bytes + value.length > this.bytesMax);
   }
 
-  private take(value: Uint8Array): void {
+  /** Also reads the value into `message`. */
+  private hasExpired(value: Uint8Array): boolean {
     this.message.read(this.reader.over(value));
-    if (remainingSeconds(this.message, this.nowMs) === 0) return;
+    return remainingSeconds(this.message, this.nowMs) === 0;
+  }
+
+  private take(value: Uint8Array): void {
+    if (this.hasExpired(value)) return;
     this.output.raw(value, 0, this.message.payloadEnd);
     this.bytes += value.length;
     this.count++;

@@ -218,8 +218,10 @@ export class RetainService implements RangeProposerOwner {
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
 
     const { version } = proposer.directory;
-    // Nothing in an older range would keep a late will from replacing the state of a newer connection.
-    if (fence?.setBy === SET_BY.LATE_WILL && version > 0 && version < FENCE_VERSION)
+    // Nothing in an older range would keep a will that has outlasted an outage from replacing the state of a newer connection.
+    const isStale =
+      fence?.setBy === SET_BY.LATE_WILL && fence.sentMs - message.publishedAtMs >= TIMINGS.refuseAfterMs;
+    if (isStale && version > 0 && version < FENCE_VERSION)
       return this.reply(peer, callId, STATUS.UNAVAILABLE);
     const request = { tenant, message, messageBytes: messageEnd - messageAt, deduplicationId, quotas };
     const admission = this.admissions.decide(request, proposer);

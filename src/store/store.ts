@@ -249,7 +249,12 @@ export class StoreRanges {
   private coprocessorOf(service: number, range: number): Coprocessor {
     if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, this.inbox.memory, this.inbox);
     if (service === SERVICE.RETAINED)
-      return new RetainCoprocessor(range, this.options.env.clock, this.options.retainedPrefixes);
+      return new RetainCoprocessor(
+        range,
+        this.options.env.clock,
+        this.options.retainedPrefixes,
+        this.options.isLone,
+      );
     if (service === SERVICE.MAP) return new MapCoprocessor(range);
     const name = `0x${service.toString(16)}`;
     throw new ShoalError(

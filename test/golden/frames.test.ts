@@ -15,7 +15,12 @@ import {
   writeDetach,
   writeQueueLimits,
 } from '../../src/contract/inbox.js';
-import { readInserted, writeInserted } from '../../src/contract/inbox-messages.js';
+import {
+  InsertReader,
+  readInserted,
+  writeInserted,
+  writeInsertForOne,
+} from '../../src/contract/inbox-messages.js';
 import { BatchWriter } from '../../src/contract/inbox-push.js';
 import {
   beginInterest,
@@ -44,7 +49,17 @@ import {
   TAKE,
   writeHostPublish,
 } from '../../src/contract/remote.js';
-import { SET_BY } from '../../src/contract/retain.js';
+import {
+  isStatusLookup,
+  type RetainFence,
+  RetainReader,
+  readLookup,
+  readStatusHead,
+  SET_BY,
+  writeRetain,
+  writeStatusHead,
+  writeStatusLookup,
+} from '../../src/contract/retain.js';
 import { writeRouteChange } from '../../src/contract/routes.js';
 import { FLUSH } from '../../src/contract/shard.js';
 import { readInsertSpans, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
@@ -53,6 +68,7 @@ import { OPTION } from '../../src/contract/subscription.js';
 import * as link from '../../src/links/frames.js';
 import { KeyProver } from '../../src/links/io/key-prover.js';
 import { LinkSet } from '../../src/links/links.js';
+import { type Setter, setterOf, writeSetter } from '../../src/retain/fence.js';
 import { ClassTable } from '../../src/routes/classes.js';
 import { Interest } from '../../src/routes/interest.js';
 import { Origin } from '../../src/routes/origin.js';
@@ -163,6 +179,60 @@ golden.format('reply to an attach request', fields(writeAttached, readAttached),
   sentSeq: 8,
   pendingPubrels: [9],
 });
+
+const STATUS_STAMP = { connectedMs: NOW_MS - 9, client: 3, nonce: 4 };
+const ONLINE = message('state', 'online', { publishedAtMs: NOW_MS });
+
+golden.format(
+  'request to retain a status',
+  fields(
+    (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
+    reader => new RetainReader().over(reader).readRest().fence,
+  ),
+  { stamp: STATUS_STAMP, setBy: SET_BY.WILL, sentMs: NOW_MS + 1, aliveMs: NOW_MS - 2 },
+);
+
+golden.format(
+  'stored status that has prevailed',
+  fields(
+    (writer, setter: Setter) => {
+      writeMessage(writer, ONLINE);
+      writeSetter(writer, setter);
+    },
+    reader => setterOf(reader.raw(reader.remaining)),
+  ),
+  { stamp: STATUS_STAMP, setBy: SET_BY.CLIENT, decidedMs: NOW_MS + 5 },
+);
+
+golden.format(
+  'lookup of statuses',
+  fields(
+    (writer, request: Parameters<typeof writeStatusLookup>[1]) =>
+      writeStatusLookup(writer, request, ['state']),
+    reader => {
+      const request = readLookup(reader);
+      return isStatusLookup(reader) && request;
+    },
+  ),
+  { tenant: 'acme', nowMs: NOW_MS, messagesMax: 3, bytesMax: 4, cursor: Buffer.alloc(0) },
+);
+
+golden.format('head of a found status', fields(writeStatusHead, readStatusHead), {
+  decidedMs: NOW_MS,
+  client: 3,
+});
+
+golden.format(
+  'insertion for one session',
+  fields(
+    (writer, clientId: string) => writeInsertForOne(writer, 'acme', clientId, ONLINE),
+    reader => {
+      const insert = new InsertReader().over(reader).readRest();
+      return insert.isForOne && insert.publisher;
+    },
+  ),
+  'backend',
+);
 
 golden.format('reply to an insertion', fields(writeInserted, readInserted), {
   receivers: 3,

@@ -151,13 +151,21 @@ class Checker {
   private outcomes(timeline: Timeline, message: Sent): Due[][] {
     const states = timeline.statesDuring(message);
     const lookups = this.lookups(timeline).filter(lookup => this.mayFind(lookup, message));
-    const repeats = this.repeats(timeline, message, states);
+    const repeats = [...this.repeats(timeline, message, states), ...this.statusRepeats(timeline, message)];
     return this.placements(timeline, message, states, lookups).flatMap(placed => {
       const retained = placed
         .flatMap(({ found }) => found)
         .map(each => this.retainedDue(timeline, each, message));
       return this.liveDue(timeline, message, placed).map(live => [...live, ...retained, ...repeats]);
     });
+  }
+
+  /** A status that is still retained is sent again behind another retained message of its topic. */
+  private statusRepeats(timeline: Timeline, message: Sent): Due[] {
+    if (message.statusOfRound === undefined || this.writes(message.topic, Infinity).length < 2) return [];
+    return this.copiesOf(timeline, message)
+      .filter(({ isLate }) => isLate)
+      .map(({ qos, retain, ids = [] }) => ({ qos, retain, ids, isOptional: true }));
   }
 
   /** Returns all ways to give each filter of a client one of `states` as the point at which it meets the message. */
@@ -332,7 +340,9 @@ class Checker {
     const isSlow = this.history.slowRounds.has(write.round);
     const isBefore = (next: Sent) =>
       write.acknowledgedAt < next.sentAt || (!isSlow && (write.round < next.round || precedes(write, next)));
-    return this.writes(write.topic, later.round).some(next => isBefore(next) && this.isDone(next, later));
+    return this.writes(write.topic, later.round).some(
+      next => isBefore(next) && this.isDone(next, later) && !mayYield(next, write),
+    );
   }
 
   private mayFind({ change, subscription }: Lookup, message: Sent): boolean {
@@ -417,6 +427,12 @@ class Checker {
       }
     }
   }
+}
+
+/** Returns whether a will may leave the retained status of a later connection in place. */
+function mayYield(will: Sent, status: Sent): boolean {
+  const isOfLater = (status.statusOfRound ?? -1) >= (will.statusOfRound ?? Infinity);
+  return will.isWill && !status.isWill && will.client !== status.client && isOfLater;
 }
 
 /** Returns whether the server must handle `one` before `other`, which holds across the connections of a client. */

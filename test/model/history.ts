@@ -27,6 +27,8 @@ export interface Sent extends Message {
   /** True if a QoS 2 exchange was finished on a later connection. */
   isResumed: boolean;
   readonly isWill: boolean;
+  /** For a status (docs/guarantees.md), the round in which its connection began. */
+  statusOfRound?: number;
 }
 
 /** A message that reached a client's application. A retransmission that the protocol allows is not listed again. */
@@ -37,6 +39,8 @@ export interface Received extends Omit<Copy, 'ids'> {
   /** Undefined before MQTT 5. */
   readonly ids: readonly number[] | undefined;
   readonly at: number;
+  /** True if another message of the topic came so much earlier that the server may have repeated a status behind it. */
+  readonly isLate?: boolean;
 }
 
 export class History {

@@ -2,27 +2,31 @@ import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { SET_BY, writeRetain } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { FENCE_VERSION } from '../../src/kv/replicated/records.js';
+import { FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';
 
 const { CLIENT, WILL, LATE_WILL } = SET_BY;
 const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };
-type Setter = Partial<typeof FIRST>;
+type Setter = Partial<typeof FIRST & { sentMs: number; aliveMs: number }>;
 
 function set(store: StoreHarness, payload: string, setter: Setter): number {
-  const { atMs, setBy, ...stamp } = { ...FIRST, ...setter };
+  const { atMs, setBy, sentMs = atMs, aliveMs, ...stamp } = { ...FIRST, ...setter };
   const sent = message('state', payload, { publishedAtMs: atMs });
   return store
     .call(1, OP.RETAIN_SET, writer =>
-      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs: atMs }),
+      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs, aliveMs }),
     )
     .u8();
 }
 
+const retainedIn = (store: StoreHarness) =>
+  page(store, '#').messages.map(one => Buffer.from(one.payload).toString());
+
 describe('the topic of a retained will', () => {
   const older = { nonce: 2, connectedMs: 90_000 };
+  const formerId = { ...older, client: 2, aliveMs: 99_000 };
 
   it.each<[string, Setter, Setter, number, string]>([
     ['refuses the will of an older connection', {}, { ...older, setBy: WILL }, STATUS.GONE, 'first'],
@@ -45,21 +49,51 @@ describe('the topic of a retained will', () => {
     ],
     ['takes the will of another client', {}, { ...older, client: 2, setBy: WILL }, STATUS.OK, 'second'],
     [
+      'keeps its status against the will of a former id',
+      {},
+      { ...formerId, setBy: WILL },
+      STATUS.OK,
+      'first',
+    ],
+    ['keeps its will against a late message of a former id', { setBy: WILL }, formerId, STATUS.OK, 'first'],
+    ['takes one will after another', { setBy: WILL }, { ...formerId, setBy: WILL }, STATUS.OK, 'second'],
+    ['takes a new message of an older client', {}, { ...formerId, aliveMs: 101_000 }, STATUS.OK, 'second'],
+    [
       'keeps what another client has published while a will waited',
       {},
-      { ...older, client: 2, atMs: 95_000, setBy: LATE_WILL },
+      { ...older, client: 2, atMs: 95_000, sentMs: 105_000, setBy: LATE_WILL },
       STATUS.OK,
       'first',
     ],
   ])('%s', (_, first, second, status, payload) => {
     const store = new StoreHarness();
     expect([set(store, 'first', first), set(store, 'second', second)]).toEqual([STATUS.OK, status]);
-    expect(page(store, '#').messages.map(one => Buffer.from(one.payload).toString())).toEqual([payload]);
+    expect(retainedIn(store)).toEqual([payload]);
+  });
+
+  it('stays with the newer connection when the same status of a former id is read late', () => {
+    const store = new StoreHarness();
+    set(store, 'online', {});
+    set(store, 'online', { ...formerId, aliveMs: 101_000 });
+    set(store, 'offline', { ...formerId, aliveMs: 101_000, setBy: WILL });
+    expect(retainedIn(store)).toEqual(['online']);
+  });
+
+  it.each([
+    [SUCCESSOR_VERSION - 1, 'offline'],
+    [SUCCESSOR_VERSION, 'online'],
+  ])('is decided as by all other replicas of a range at version %i', (version, payload) => {
+    const store = new StoreCluster(1, version).stores[0]!;
+    set(store, 'online', {});
+    set(store, 'offline', { ...formerId, setBy: WILL });
+    expect(retainedIn(store)).toEqual([payload]);
   });
 
   it('has no fence, and takes no late will, beside nodes of the previous release', () => {
     const store = new StoreCluster(1, FENCE_VERSION - 1).stores[0]!;
-    const statuses = [{}, older, { setBy: LATE_WILL }].map(setter => set(store, 'x', setter));
+    const statuses = [{}, older, { setBy: LATE_WILL, sentMs: 111_000 }].map(setter =>
+      set(store, 'x', setter),
+    );
     expect(statuses).toEqual([STATUS.OK, STATUS.OK, STATUS.UNAVAILABLE]);
   });
 });

@@ -3,8 +3,9 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { readAttachment, WILL, writeDetach } from '../../contract/inbox.js';
-import { InsertReader, TAKES_BURSTS } from '../../contract/inbox-messages.js';
+import { InsertReader, TAKES_BURSTS, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
+import { Message, readMessage } from '../../contract/message.js';
 import { readSubscriptions } from '../../contract/subscription.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { DELAYED_REFUSALS_MAX, type DelayedRefusal } from '../../kv/coprocessor/placements.js';
@@ -149,9 +150,22 @@ export class InboxRequests implements RangeProposerOwner {
     if (count > 1 && proposer.directory.version !== 0 && !this.takesBursts)
       return this.reply(peer, callId, STATUS.UNAVAILABLE);
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
+    if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
     if (fanout.take(peer, callId, body, insert)) return;
     this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
     if (count > 1) this.parts.store.pacer.add(0, count - 1);
+  }
+
+  /** Proposes a chunk that holds one client. No client id contains U+0000, so none lies between its two bounds. */
+  private proposeForOne(
+    peer: number,
+    callId: number,
+    { tenant, publisher: clientId, part }: InsertReader,
+  ): void {
+    const command = writeChunk(this.proposer.begin(peer, callId), clientId, `${clientId}\x01`);
+    writeInsert(command, tenant, 0, 0, '', true, readMessage(part, new Message()));
+    writeTargets(command, []);
+    this.proposer.end();
   }
 
   private get takesBursts(): boolean {
@@ -198,7 +212,7 @@ export class InboxRequests implements RangeProposerOwner {
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     const kind = command.u8() as CommandKind;
     if (kind === INBOX_COMMAND.ATTACH) return this.claims.applied(peer, callId, command, output);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.applied(callId, output);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK && peer === SELF) return this.fanout.applied(callId, output);
     if (kind === INBOX_COMMAND.DETACH) this.attachments.remove(readAttachment(command));
     else if (kind === INBOX_COMMAND.WILL_DONE) this.parts.sweeper.willDone(readWillDone(command));
     if (peer === SELF || callId === 0) return;
@@ -253,7 +267,7 @@ export class InboxRequests implements RangeProposerOwner {
   timedOut(peer: number, callId: number, command: ByteReader): boolean | 'waits' {
     const kind = command.u8() as CommandKind;
     const waits = this.waits(peer, callId, kind, command);
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) this.fanout.timedOut(callId);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK && peer === SELF) this.fanout.timedOut(callId);
     if (waits) return 'waits';
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     return !CANCELLABLE.has(kind);
@@ -261,7 +275,7 @@ export class InboxRequests implements RangeProposerOwner {
 
   /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
   private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
-    if (kind === INBOX_COMMAND.INSERT_CHUNK) return this.fanout.waits(callId);
+    if (kind === INBOX_COMMAND.INSERT_CHUNK) return peer === SELF && this.fanout.waits(callId);
     return (
       kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
     );

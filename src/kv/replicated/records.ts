@@ -55,7 +55,8 @@ export const RECORDS_VERSION = 2;
  *      a grant divides the budget of connected sessions, and passes to a new range (inbox/state/backlog-capacity.ts), and
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
- *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts), and
+ *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts),
+ *      a status yields to a later connection with any client id (retain/fence.ts), and
  *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts)
  */
 export const RANGE_VERSION = 12;
@@ -67,6 +68,7 @@ export const BODIES_VERSION = 9;
 export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;
+export const SUCCESSOR_VERSION = 12;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;

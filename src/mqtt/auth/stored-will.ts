@@ -1,3 +1,4 @@
+import { savedStampOf } from '../../auth/saved-login.js';
 import type { ByteReader } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
@@ -21,7 +22,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   const { message, origin } = will;
   const publication = Publication.of(message);
   const incarnation = router.caller.incarnationOf(peer);
-  const stamp = cluster && will.stamp;
+  const stamp = will.stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
   const reply = (status: Status) => router.caller.reply(peer, incarnation, callId, status);
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
@@ -37,7 +38,8 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     if (publication.retain) publication.stamp = stamp;
     // The reply lets the will's client connect again, and its messages must not overtake the will.
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));
-    const isRepeatedHere = publication.stamp !== null && !publication.kind.isRepeatedBySource;
+    const isRepeatedHere =
+      cluster !== null && publication.stamp !== null && !publication.kind.isRepeatedBySource;
     const publisher = new ReportingPublisher(dispatcher, finished => {
       if (finished === publication && !isRepeatedHere) flushAndReply(publication.status);
     });
@@ -48,8 +50,8 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   willRights.judgeStored(name, origin, { topic: topicBytes.toString('utf8'), qos, retain }, decision => {
     if (decision === false) willRights.countDropped(name, origin?.clientId, topicBytes);
     if (!decision) return reply(decision === null ? STATUS.UNAVAILABLE : STATUS.OK);
-    if (stamp === null) return publish();
-    cluster!.fence.checkWill(name, origin!.clientId, stamp, isSuperseded =>
+    if (cluster === null || stamp === null) return publish();
+    cluster.fence.checkWill(name, origin!.clientId, stamp, isSuperseded =>
       isSuperseded ? reply(STATUS.OK) : publish(),
     );
   });

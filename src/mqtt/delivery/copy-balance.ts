@@ -8,8 +8,10 @@ const KEPT_MS = 10_000;
 /** Payloads are compared only to tell two messages of one millisecond apart. */
 const KEYS = hashKeys(0);
 
-export function hashOfPayload({ buffer, payloadStart, payloadEnd }: Publication): number {
-  return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
+export function hashOfPayload(publication: Publication): number {
+  const { buffer, payloadStart, payloadEnd, retain } = publication;
+  if (!retain) return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
+  return (publication.payloadHash ??= hashBytes(KEYS, buffer, payloadStart, payloadEnd));
 }
 
 /**

@@ -10,6 +10,7 @@ export function deliverQos0(session: QueueOwner, publication: Publication, subsc
   if (!connection.isBehind || connection.catchUp())
     session.write(publication, 0, 0, 0, retain, subscription.ids);
   else if (!connection.keepQos0(publication, retain, subscription.ids)) connection.dropQos0(publication);
+  else if (publication.retain) session.onRetainedSent(publication, subscription.ids);
 }
 
 /** Sends a QoS 0 message that was held. It has been counted against the buffer already, so only a rate can drop it. */

@@ -104,9 +104,16 @@ export class Dispatcher {
     if (served.length > 0) this.toGroups(publication, served, source);
     if (retainsNow && threadFilters === null) this.retain(publication, source);
     if (topic.isReserved) return;
-    if (publication.qos > 0 && !isRepeatedLater(publication)) {
+    const isFenced = this.cluster !== null && isRetainedWill(publication);
+    // A will whose retained store had no majority is queued when its source repeats it.
+    if (publication.qos > 0 && !(isFenced && publication.status === STATUS.NO_QUORUM)) {
       assertSameTenant(publication.topic!.tenant, topic.tenant);
-      this.inserts.insertAll(publication, source, spans, isBehind || awaitsRepliesFirst(publication));
+      this.inserts.insertAll(
+        publication,
+        source,
+        spans,
+        isBehind || awaitsRepliesFirst(publication, isFenced),
+      );
     }
     if (publication.receivers === 0 && spans === null) this.drops.drop('no_receiver', publication, source);
   }
@@ -164,9 +171,9 @@ export class Dispatcher {
   }
 
   private retain(publication: Publication, source: Source): void {
-    if (isFencedWill(publication)) return this.cluster!.fence.retainWill(publication, source);
-    if (!publication.kind.isWill) publication.stamp = source.stampFor(publication.topicBytes);
-    this.retains.set(publication, source);
+    if (!publication.kind.isWill) publication.stamp = source.stampFor(publication);
+    if (publication.stamp === null || this.cluster === null) this.retains.set(publication, source);
+    else this.cluster.fence.retainStatus(publication, source);
   }
 
   /** Applies a new assignment of tenants to store threads. Pending calls to a tenant's previous store end in `onLost`. */
@@ -180,20 +187,15 @@ export class Dispatcher {
 }
 
 /** Returns true for a retained will that a newer connection of its client may have superseded (contract/fence.ts). */
-function isFencedWill({ kind, stamp }: Publication): boolean {
+function isRetainedWill({ kind, stamp }: Publication): boolean {
   return stamp !== null && kind.isWill;
-}
-
-/** Returns true for a will whose retained store had no majority. It is queued when its source repeats it. */
-function isRepeatedLater(publication: Publication): boolean {
-  return isFencedWill(publication) && publication.status === STATUS.NO_QUORUM;
 }
 
 /**
  * Returns true if a message's insert must follow its other replies. A marked message is never published again, so it must
  * first be retained and reach the transient receivers. A will is queued only if the retained store finds it not superseded.
  */
-function awaitsRepliesFirst(publication: Publication): boolean {
+function awaitsRepliesFirst(publication: Publication, isFenced: boolean): boolean {
   if (publication.waits === 0) return false;
-  return publication.markAttachment !== 0 || (isFencedWill(publication) && !publication.kind.isRetainedFirst);
+  return publication.markAttachment !== 0 || (isFenced && !publication.kind.isRetainedFirst);
 }

@@ -1,7 +1,6 @@
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import { recipientOf } from '../../contract/inbox-push.js';
-import { SET_BY } from '../../contract/retain.js';
 import { writeOwnership } from '../../contract/session-dict.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { DeduplicationIds } from '../message/deduplication-ids.js';
@@ -18,16 +17,16 @@ import type { Retains } from './retains.js';
 const STALL_MS = 500;
 /** The connections that the kernel has accepted during a stall are read within this many ticks. */
 const BACKLOG_TICKS = 5;
-/** The memory of the wills that wait for a majority. Further ones are counted as dropped. */
-const LATE_WILLS_BYTES_MAX = 64 * 1024 * 1024;
-/** The approximate memory of the ended session that such a will keeps alive. */
+/** The memory of the statuses that wait for a majority. Further ones are counted as dropped. */
+const REPEATED_BYTES_MAX = 64 * 1024 * 1024;
+/** The approximate memory of the ended session that such a status keeps alive. */
 const SESSION_BYTES = 2048;
 
 export interface FenceOptions {
   readonly router: Pick<Router, 'caller' | 'links'>;
   readonly drops: Drops;
   readonly retains: Retains;
-  readonly deduplicationIds: DeduplicationIds;
+  readonly wallMs: () => number;
   readonly monotonicMs: () => number;
   readonly atNextTick: (run: () => void) => void;
   /** Returns true once the thread shuts down. */
@@ -41,14 +40,18 @@ export class Fence {
   private tickedMs = Number.POSITIVE_INFINITY;
   private stalledMs = 0;
   private backlogTicks = 0;
-  private lateWillsBytes = 0;
+  /** The monotonic time by which the input of the last stall had been read. */
+  private backlogEndMs = Number.NEGATIVE_INFINITY;
+  private repeatedBytes = 0;
+  /** The latest status of each publisher, while this thread may have to repeat it. */
+  private readonly unstored = new Map<Source, Publication>();
 
   constructor(options: FenceOptions) {
     this.options = options;
   }
 
   tick(nowMs: number): void {
-    if (this.backlogTicks > 0) this.backlogTicks--;
+    if (this.backlogTicks > 0 && --this.backlogTicks === 0) this.backlogEndMs = nowMs;
     this.noteStall(nowMs);
     this.tickedMs = nowMs;
   }
@@ -59,7 +62,7 @@ export class Fence {
     this.backlogTicks = BACKLOG_TICKS;
   }
 
-  // -- CONNECT -------------------------------------------------------------------------------------------------
+  // -- Stalls --------------------------------------------------------------------------------------------------
 
   /** Returns for how long a CONNECT that is read now may have waited for this thread, or 0 if there was no stall. */
   unreadMs(): number {
@@ -68,9 +71,14 @@ export class Fence {
     return this.backlogTicks > 0 ? Math.ceil(nowMs - this.stalledMs) : 0;
   }
 
-  stampOf({ tenant, clientId }: Identity, connectedMs: number): ConnectionStamp {
-    const nonce = this.options.deduplicationIds.next() & 0x3fff_ffff;
-    return { connectedMs, client: recipientOf(tenant, clientId), nonce };
+  /** Returns the earliest cluster time at which a packet may have arrived that was read at `readMs`. */
+  sentAfterMs(readMs: number): number {
+    const { monotonicMs, wallMs } = this.options;
+    const nowMs = monotonicMs();
+    this.noteStall(nowMs);
+    const offsetMs = wallMs() - nowMs;
+    const mayHaveWaited = this.backlogTicks > 0 || readMs <= this.backlogEndMs + offsetMs;
+    return mayHaveWaited ? Math.min(readMs, this.stalledMs + offsetMs) : readMs;
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------
@@ -92,23 +100,50 @@ export class Fence {
     caller.send(links.main);
   }
 
-  /** Retains the will of a clean session. Nobody else keeps it, so this thread repeats it until a majority answers. */
-  retainWill(will: Publication, publisher: Source): void {
+  /**
+   * Retains a status. Nobody else would repeat the will of a clean session or a QoS 0 message, so this thread does, until a
+   * majority answers or the publisher has a later status.
+   */
+  retainStatus(publication: Publication, publisher: Source): void {
     const { drops, retains, atNextTick, isDraining } = this.options;
+    const { isWill } = publication.kind;
+    this.unstored.delete(publisher);
+    if (!isWill && publication.qos > 0) return retains.set(publication, publisher);
+    const status = isWill ? publication : copyOf(publication);
     let heldBytes = 0;
-    const onReply = (status: Status): void => {
-      this.lateWillsBytes -= heldBytes;
-      if (status === STATUS.NO_QUORUM && !isDraining() && this.lateWillsBytes < LATE_WILLS_BYTES_MAX) {
-        heldBytes = will.costBytes + SESSION_BYTES;
-        this.lateWillsBytes += heldBytes;
-        return atNextTick(() => retains.send(will, call, SET_BY.LATE_WILL));
+    const onReply = (result: Status): void => {
+      this.repeatedBytes -= heldBytes;
+      if (result === STATUS.NO_QUORUM && !isDraining() && this.repeatedBytes < REPEATED_BYTES_MAX) {
+        heldBytes = status.costBytes + SESSION_BYTES;
+        this.repeatedBytes += heldBytes;
+        return atNextTick(() => (isLatest() ? retains.send(status, call) : onReply(STATUS.UNAVAILABLE)));
       }
-      if (status !== STATUS.OK) countRefusal(drops, status);
-      if (status === STATUS.GONE) will.refuse(FAILURE.SUPERSEDED);
-      publisher.settle(will);
+      if (isLatest()) this.unstored.delete(publisher);
+      if (result !== STATUS.OK) countRefusal(drops, result);
+      if (result === STATUS.GONE) status.refuse(FAILURE.SUPERSEDED);
+      if (isWill) publisher.settle(status);
+      else if (result === STATUS.GONE) publisher.onSuperseded();
     };
+    const isLatest = () => this.unstored.get(publisher) === status;
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));
-    will.waits++;
-    retains.send(will, call, SET_BY.WILL);
+    this.unstored.set(publisher, status);
+    status.waits++;
+    retains.send(status, call);
   }
+}
+
+/** The thread refills the object of a QoS 0 message as soon as it is dispatched. */
+function copyOf(status: Publication): Publication {
+  const copy = status.compactCopy().cloneForRepublish();
+  copy.topic = status.topic;
+  copy.stamp = status.stamp;
+  return copy;
+}
+
+export function stampOf(
+  { tenant, clientId }: Identity,
+  connectedMs: number,
+  ids: DeduplicationIds,
+): ConnectionStamp {
+  return { connectedMs, client: recipientOf(tenant, clientId), nonce: ids.next() & 0x3fff_ffff };
 }

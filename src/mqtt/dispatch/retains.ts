@@ -1,14 +1,15 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
+import { isNewer } from '../../contract/fence.js';
 import { Message } from '../../contract/message.js';
-import { readExceededQuota, SET_BY, writeRetain } from '../../contract/retain.js';
+import { type RetainFence, readExceededQuota, SET_BY, writeRetain } from '../../contract/retain.js';
 import type { Drops } from '../message/drops.js';
 import { overQuota } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
-import { NO_SOURCE, type Source } from '../message/source.js';
+import type { Source } from '../message/source.js';
 import { quotaReached } from '../message/tenant.js';
-import type { Call } from '../peers/caller.js';
+import { type Call, callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { AckCall, countRefusal } from './ack-call.js';
 
@@ -21,15 +22,20 @@ export class Retains {
   readonly drops: Drops;
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
   private readonly wallMs: () => number;
-  /** Serves all QoS 0 messages without a stamp. */
-  private readonly qos0Call: Qos0RetainCall;
+  /** Serves all QoS 0 messages. */
+  private readonly qos0Call: Call;
   private readonly message = new Message();
 
   constructor(router: Retains['router'], drops: Drops, wallMs: () => number) {
     this.router = router;
     this.drops = drops;
     this.wallMs = wallMs;
-    this.qos0Call = new Qos0RetainCall(drops, NO_SOURCE);
+    this.qos0Call = callback(
+      status => {
+        if (status !== STATUS.OK) countRefusal(drops, status);
+      },
+      () => countRefusal(drops, STATUS.UNAVAILABLE),
+    );
   }
 
   /** Retains a message, and counts the reply in `waits` if its source awaits it. */
@@ -37,18 +43,17 @@ export class Retains {
     if (publication.qos > 0 || source.awaitsStoresAtQos0) {
       publication.waits++;
       new RetainCall(this, publication, source).send();
-    } else if (publication.stamp === null) this.send(publication, this.qos0Call);
-    else this.send(publication, new Qos0RetainCall(this.drops, source));
+    } else this.send(publication, this.qos0Call);
   }
 
-  send(publication: Publication, call: Call, setBy: number = SET_BY.CLIENT): void {
+  send(publication: Publication, call: Call): void {
     const { caller, retainedPrefixes } = this.router;
-    const { stamp, deduplicationId } = publication;
+    const { deduplicationId } = publication;
     const { name, retainStore, account } = publication.topic!.tenant;
     const message = publication.toMessage(this.message);
     message.origin = null;
     if (message.payload.length > 0) retainedPrefixes?.add(name, message.topic);
-    const fence = stamp === null ? undefined : { stamp, setBy, sentMs: this.wallMs() };
+    const fence = fenceOf(publication, this.wallMs());
     writeRetain(
       caller.begin(OP.RETAIN_SET, call),
       name,
@@ -92,22 +97,13 @@ class RetainCall extends AckCall {
   }
 }
 
-/** The call for a retained QoS 0 message, whose publisher does not wait. */
-class Qos0RetainCall implements Call {
-  private readonly drops: Drops;
-  private readonly publisher: Source;
-
-  constructor(drops: Drops, publisher: Source) {
-    this.drops = drops;
-    this.publisher = publisher;
-  }
-
-  onReply(status: Status): void {
-    if (status !== STATUS.OK) countRefusal(this.drops, status);
-    if (status === STATUS.GONE) this.publisher.onSuperseded();
-  }
-
-  onLost(): void {
-    countRefusal(this.drops, STATUS.UNAVAILABLE);
-  }
+function fenceOf({ stamp, kind, publishedAtMs }: Publication, sentMs: number): RetainFence | undefined {
+  if (stamp === null) return undefined;
+  const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
+  return {
+    stamp,
+    setBy: kind.isWill ? byWill : SET_BY.CLIENT,
+    sentMs,
+    aliveMs: stamp.aliveMs ?? stamp.connectedMs,
+  };
 }

@@ -1,6 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import type { ConnectionStamp } from '../../contract/fence.js';
+import type { StatusStamp } from '../../contract/fence.js';
 import type { Message, MessageHead } from '../../contract/message.js';
 import { isProbeTake } from '../../contract/remote.js';
 import type { Loans, ReceiveMemory } from '../../transport/receive-memory.js';
@@ -42,8 +42,8 @@ export class Publication extends MessageContent {
   group: GroupRequest | null = null;
   /** The id by which receivers recognize a repeat (contract/will.ts), or 0. */
   deduplicationId = 0;
-  /** In a cluster, the connection of a retained will, or of a retained message on the topic of that will. */
-  stamp: ConnectionStamp | null = null;
+  /** The connection of a status (contract/fence.ts). */
+  stamp: StatusStamp | null = null;
   /** True if the message came from another node, and so goes only to this node's sessions. */
   isRemote = false;
 
@@ -75,6 +75,8 @@ export class Publication extends MessageContent {
   queueCount = 0;
   /** The number of entries in the `OverflowBudget` that hold this object. */
   overflowCount = 0;
+  /** The hash of a retained message's payload, computed once for all its receivers. */
+  payloadHash: number | null = null;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 
@@ -138,7 +140,7 @@ export class Publication extends MessageContent {
     this.receivers = 0;
     this.failure = this.queueFullIndexes = null;
     this.encoding?.clear();
-    this.cachedCopy = null;
+    this.cachedCopy = this.payloadHash = null;
   }
 
   /** Returns a copy for queues, so that a queued message never keeps a whole receive buffer alive. */

@@ -1,4 +1,4 @@
-import type { ConnectionStamp } from '../../contract/fence.js';
+import type { StatusStamp } from '../../contract/fence.js';
 import type { Origin } from '../../contract/origin.js';
 import type { StoreLoss } from '../peers/store-loss.js';
 import type { Publication } from './publication.js';
@@ -77,8 +77,8 @@ export class Source {
     return false;
   }
 
-  /** Returns the source's stamp if it has a retained will on this topic (contract/fence.ts). */
-  stampFor(_topic: Buffer): ConnectionStamp | null {
+  /** Returns the source's stamp if it has a retained will on the message's topic (contract/fence.ts). */
+  stampFor(_publication: Publication): StatusStamp | null {
     return null;
   }
 

@@ -28,12 +28,12 @@ export class Cluster implements ClusterOutput {
     dispatcher: Dispatcher,
     { remote, memory, isCongested, mayOverflow, ...thread }: ClusterOptions,
   ) {
-    const { router, drops, retains, deduplicationIds, wallMs } = dispatcher;
+    const { router, drops, retains, wallMs } = dispatcher;
     this.dispatcher = dispatcher;
     this.remote = remote;
     this.egress = new Egress(remote, router, drops, wallMs, thread.monotonicMs, mayOverflow);
     this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
-    this.fence = new Fence({ router, drops, retains, deduplicationIds, ...thread });
+    this.fence = new Fence({ router, drops, retains, wallMs, ...thread });
     dispatcher.cluster = this;
     router.cacheLease.watch(thread.monotonicMs);
   }

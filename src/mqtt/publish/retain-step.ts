@@ -1,7 +1,6 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS, type Status } from '../../contract/contract.js';
-import { SET_BY } from '../../contract/retain.js';
 import { countRefusal, statusForRepeat } from '../dispatch/ack-call.js';
 import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
@@ -73,6 +72,6 @@ export class RetainStep extends Step {
       publication.refuse(FAILURE.NO_QUORUM);
       done();
     };
-    retains.send(publication, { onReply, onLost }, SET_BY.WILL);
+    retains.send(publication, { onReply, onLost });
   }
 }

@@ -49,7 +49,7 @@ class SessionEnd implements UnfinishedEnd {
     this.defersWill =
       willPolicy === 'defer-any-will' &&
       session.will?.retain === false &&
-      session.stamp !== null &&
+      session.sessions.cluster !== null &&
       !session.hasAssignedId;
   }
 
@@ -92,8 +92,8 @@ class SessionEnd implements UnfinishedEnd {
     this.hasBegun = true;
     const { sessions, tenant, clientId, stamp } = session;
     const ticket = session.io.workLimits.endings.begin();
-    if (fate !== 'publish' || stamp === null) return this.carryOut(session, fate, ticket);
-    sessions.cluster!.fence.checkWill(tenant.name, clientId, stamp, isSuperseded =>
+    if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
+    sessions.cluster.fence.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
       this.carryOut(session, isSuperseded ? WILL.DISCARD : fate, ticket),
     );
   }
@@ -111,7 +111,7 @@ class SessionEnd implements UnfinishedEnd {
       detached();
     };
     const detachWith = (will: number) => session.queue.detach(will, session.expirySeconds, closedMs, done);
-    if (fate === 'publish') publishWill(session, detachWith);
+    if (fate === 'publish') publishWill(session, closedMs, detachWith);
     else session.whenPublished(() => detachWith(fate));
     session.whenDelivered(all.add());
     all.close();
@@ -129,6 +129,7 @@ function removeSession(session: Session): void {
   sessions.remove(session);
   session.published?.clear();
   sessions.queueMembers?.onEnded(session);
+  sessions.statusChecks.onEnded(session);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
   dispatcher.gates.onEnded(session);
@@ -157,7 +158,7 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
 }
 
 /** Publishes the will, and then calls `done` with the fate of the inbox's copy. */
-function publishWill(session: Session, done: (fate: number) => void): void {
+function publishWill(session: Session, closedMs: number, done: (fate: number) => void): void {
   const { turns, io, hooks, sessions, tenant, will } = session;
   io.counters.values[WILLS]! += 1;
   const publication = will!.toPublication(turns.wallMs());
@@ -165,11 +166,16 @@ function publishWill(session: Session, done: (fate: number) => void): void {
   wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
     sessions.willRights.originOf(session.connection, session.identity, will!),
   );
-  if (publication.retain) publication.stamp = session.stamp;
+  if (publication.retain) {
+    const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
+    publication.stamp = session.stampAt(turns.wallMs() - silentMs);
+    // The wait for its turn must not make the will newer than later statuses, nor use up its lifetime.
+    if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
+  }
   // During a stop the end waits until the will is stored, so that the will is otherwise left to others.
   const isStopping = sessions.closing.stopPlan !== null;
   // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
-  if (publication.stamp !== null && !session.queue.isStored && !isStopping) {
+  if (sessions.cluster !== null && publication.retain && !session.queue.isStored && !isStopping) {
     session.publishWill(publication, () => undefined);
     return done(WILL.DISCARD);
   }

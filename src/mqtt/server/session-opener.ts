@@ -21,6 +21,7 @@ import { isReserved, parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import type { Connection } from '../connection/connection.js';
 import { ReadAcl } from '../delivery/read-acl.js';
+import { stampOf } from '../dispatch/fence.js';
 import { NONE } from '../message/receivers.js';
 import { quotaReached } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
@@ -95,7 +96,9 @@ export class SessionOpener implements Claimant, WorkWaiter {
     this.connection = handshake.connection;
     this.packet = packet;
     this.identity = identity;
-    this.stamp = this.sessions.cluster?.fence.stampOf(identity, handshake.connectedMs) ?? null;
+    const { cluster, dispatcher } = this.sessions;
+    const needsStamp = cluster !== null || this.packet.will?.retain === true;
+    this.stamp = needsStamp ? stampOf(identity, handshake.connectedMs, dispatcher.deduplicationIds) : null;
   }
 
   /** Begins with the check that the client may publish its will. */
@@ -211,8 +214,10 @@ export class SessionOpener implements Claimant, WorkWaiter {
   }
 
   private storedFormOf(will: Will): StoredWill {
-    const origin = this.sessions.willRights.originOf(this.connection, this.identity, this.packet.will!);
-    return { message: will.toStoredMessage(), origin, stamp: this.stamp };
+    const { cluster, willRights } = this.sessions;
+    const inLogin = cluster === null ? (this.stamp ?? undefined) : undefined;
+    const origin = willRights.originOf(this.connection, this.identity, this.packet.will!, inLogin);
+    return { message: will.toStoredMessage(), origin, stamp: cluster && this.stamp };
   }
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */
@@ -224,7 +229,12 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   private get ownership(): Ownership {
     const { tenant, clientId } = this.identity;
-    return { tenant, clientId, connection: this.connection.id, connectedMs: this.stamp?.connectedMs ?? 0 };
+    return {
+      tenant,
+      clientId,
+      connection: this.connection.id,
+      connectedMs: this.sessions.cluster === null ? 0 : this.stamp!.connectedMs,
+    };
   }
 
   /** Returns the session expiry that the client requested, capped at the configured maximum. */
@@ -262,7 +272,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const hasWill = will !== null && expiry > 0;
     if (hasWill) this.will = new Will(will, sessions.dispatcher.deduplicationIds.next());
     this.sessionsBefore = this.connection.account?.ofOthers(AMOUNT.PERSISTENT_SESSIONS) ?? 0;
-    const nowMs = this.stamp?.connectedMs ?? sessions.turns.wallMs();
+    const nowMs = sessions.cluster === null ? sessions.turns.wallMs() : this.stamp!.connectedMs;
     const writer = sessions.router.caller.begin(OP.INBOX_ATTACH, call);
     writeAttach(writer, {
       tenant: identity.tenant,

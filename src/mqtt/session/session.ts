@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { REASON } from '../../codec/codec.js';
 import { STATUS } from '../../contract/contract.js';
-import type { ConnectionStamp } from '../../contract/fence.js';
+import type { ConnectionStamp, StatusStamp } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
@@ -59,7 +59,7 @@ export class Session extends Publisher implements OrderedSession {
   /** True if CONNECT had no client id, so that the broker has chosen one. */
   hasAssignedId = false;
   will: Will | null = null;
-  /** Null outside a cluster. */
+  /** Null outside a cluster, unless the will is retained. */
   stamp: ConnectionStamp | null = null;
   /** Seconds that the session outlives its connection. */
   expirySeconds = 0;
@@ -203,10 +203,18 @@ export class Session extends Publisher implements OrderedSession {
     return this.identity;
   }
 
-  override stampFor(topic: Buffer): ConnectionStamp | null {
-    const { stamp, will } = this;
-    if (stamp === null || !will?.retain || Buffer.byteLength(will.topic) !== topic.length) return null;
-    return topic.toString() === will.topic ? stamp : null;
+  override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {
+    const { will } = this;
+    if (!will?.retain || Buffer.byteLength(will.topic) !== topicBytes.length) return null;
+    return topicBytes.toString() === will.topic ? this.stampAt(publishedAtMs) : null;
+  }
+
+  /** Returns the stamp for a status, given the cluster time at which the client's last packet was read. */
+  stampAt(readMs: number): StatusStamp | null {
+    if (this.stamp === null) return null;
+    const { connectedMs, client, nonce } = this.stamp;
+    const aliveMs = this.sessions.cluster?.fence.sentAfterMs(readMs) ?? readMs;
+    return { connectedMs, client, nonce, aliveMs: Math.max(connectedMs, Math.floor(aliveMs)) };
   }
 
   override onSuperseded(): void {
@@ -397,8 +405,16 @@ export class Session extends Publisher implements OrderedSession {
     ids: readonly number[] | null,
   ): boolean {
     const { overflow } = this.connection;
-    if (overflow !== null) return overflow.commit(publication, qos, packetId, dup, retain, ids);
-    return this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids);
+    const isSent =
+      overflow === null
+        ? this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids)
+        : overflow.commit(publication, qos, packetId, dup, retain, ids);
+    if (isSent && (publication.retain || retain === 1)) this.onRetainedSent(publication, ids);
+    return isSent;
+  }
+
+  onRetainedSent(publication: Publication, ids: readonly number[] | null): void {
+    this.sessions.statusChecks.onSent(this, publication, ids);
   }
 
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */

@@ -15,6 +15,7 @@ import { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { Cluster } from '../publish/cluster.js';
 import type { Flusher } from '../publish/flusher.js';
+import { StatusChecks } from '../retained/status-checks.js';
 import type { Router } from '../routing/router.js';
 import type { ShardTenants } from '../tenants/shard-tenants.js';
 import type { Turns } from '../thread/turns.js';
@@ -51,6 +52,7 @@ export class Sessions extends SessionIndex<Session> {
   readonly closing = new ClosingSessions();
   readonly memoryQueues: MemoryQueues;
   readonly inboxQueues: InboxQueues;
+  readonly statusChecks: StatusChecks;
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -75,6 +77,7 @@ export class Sessions extends SessionIndex<Session> {
     const budget = new QueueBudget(io.limits, io.counters, parts.sharedUsage);
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
+    this.statusChecks = new StatusChecks(io);
   }
 
   get turns(): Turns {
@@ -114,5 +117,6 @@ export class Sessions extends SessionIndex<Session> {
     this.memoryQueues.budget.tick();
     this.io.overflows.tick(this.memoryQueues.budget.freeShare());
     this.inboxQueues.tick();
+    this.statusChecks.tick();
   }
 }

@@ -1,10 +1,31 @@
-import { describe, expect, it } from 'vitest';
+import mqtt, { type MqttClient } from 'mqtt';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { blocks } from '../../markdown.js';
 import type { Broker } from '../broker.js';
 import { attempt, connackCode, connect, unique, VERSIONS } from '../client/client.js';
 import { expectNoWill } from './markers.js';
 import { delayedWill, watcher } from './sessions.js';
 
 export function willSuite(broker: Broker): void {
+  it("shows a device's status as the manual's recipe says", async () => {
+    const [topic, clientId] = [unique('status'), unique('lamp')];
+    const watching = await watcher(broker, topic);
+    const recipe = blocks('docs/recipes.md', 'js')[0]!
+      .replace('localhost', `127.0.0.1:${broker.ports.tcp}`)
+      .replace('status/lamp', topic)
+      .replace("'lamp'", `'${clientId}'`);
+    const start = async (code: string) => {
+      const device: MqttClient = new Function('mqtt', `${code}; return client`)(mqtt);
+      onTestFinished(() => void device.end(true));
+      await watching.receive({ payload: 'online' });
+      device.end(true);
+    };
+    await start(recipe);
+    // The device returns within the delay, and then stays away for longer than a shortened one.
+    await start(recipe.replace('willDelayInterval: 30', 'willDelayInterval: 1'));
+    await watching.receive({ payload: 'offline', retain: true });
+  });
+
   describe('a will is published', () => {
     it.each(VERSIONS)('when the connection is cut, protocol level %i [MQTT-3.1.2-8]', async version => {
       const topic = unique('w');

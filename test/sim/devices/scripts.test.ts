@@ -104,6 +104,30 @@ describe('the will of an old connection', () => {
     ]);
   });
 
+  it('is followed by the true status if both have waited for the node of a subscriber', () => {
+    const { world, time, sick, well, third } = begin();
+    const watcher = watch(third, 'watcher');
+    announce(connect(sick, 'a', willOn('a')), 'a');
+    time.run(1000);
+    time.after(2500, world.block([sick], [third], { isCut: true, path: 'stream' }));
+    announce(connect(well, 'a', willOn('a')), 'a');
+    time.run(10_000);
+    expect(heardBy(watcher)).toEqual(['a online', 'a online', 'a offline', 'a online']);
+  });
+
+  it('is replaced by a QoS 0 status that had no majority at first', () => {
+    const { world, time, sick } = begin();
+    answered(connect(sick, 'a', willOn('a')), 'connack').hangUp();
+    time.run(500);
+    const device = answered(connect(sick, 'a', willOn('a')), 'connack');
+    const repairs = world.nodes.map(node => world.cut([node], undefined, { isCut: true, path: 'stream' }));
+    time.run(5000);
+    device.up({ ...online('a'), qos: 0 });
+    time.run(13_000);
+    for (const repair of repairs) repair();
+    world.until(() => (world.retained('a').join() === 'online' ? undefined : 'it stays offline'), 20_000);
+  });
+
   it('is stored after a long cut only if its client has not returned', LONG, () => {
     const { world, time, sick, well, third } = begin();
     const watcher = watch(third, 'watcher', PERSISTENT);

@@ -1,0 +1,187 @@
+/** A device's status ends true on a lone node, in the retained store and for each subscriber. */
+import { afterEach, describe, expect, it } from 'vitest';
+import { STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { Broker } from '../harness.js';
+import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
+
+const WILL = { topic: 'state', payload: 'offline', qos: 1, retain: true };
+const PERSISTENT = { clientId: 'backend', clean: false, expiry: 1000 };
+
+let broker: Broker;
+afterEach(() => broker.close());
+
+function open(
+  options: ConnectOptions = {},
+  subscription: SubscribeOptions = { qos: 1 },
+  filter = 'state',
+): TestClient {
+  broker = new Broker({ shards: 2 });
+  const subscriber = broker.connect(options);
+  subscriber.subscribe(filter, subscription);
+  return subscriber;
+}
+
+function announce(options: ConnectOptions = {}, qos: 0 | 1 | 2 = 1): TestClient {
+  broker.advance(100);
+  const device = broker.connect({ shard: 1, will: WILL, ...options });
+  device.publish('state', 'online', { qos, retain: true });
+  return device;
+}
+
+/** The broker notices the end of a device's old connection after it has returned under another id. */
+function returnBeforeWill(options: ConnectOptions = {}): TestClient {
+  const old = announce(options);
+  const device = announce();
+  broker.advance(1000);
+  old.cut();
+  return device;
+}
+
+/** Returns the payloads that a subscriber gets until traffic has settled. */
+function settled(subscriber: TestClient, seconds = 3): string[] {
+  const payloads = subscriber.receive();
+  for (let left = seconds; left > 0; left--) {
+    broker.advance(1000);
+    payloads.push(...subscriber.receive());
+  }
+  return payloads;
+}
+
+function retained(): string[] {
+  const reader = broker.connect();
+  reader.subscribe('state');
+  return reader.receive();
+}
+
+describe.each([
+  ['clean', {}],
+  ['persistent', PERSISTENT],
+])('a %s subscriber', (_, options) => {
+  it.each([0, 1, 2] as const)(
+    'at QoS %i gets the late will of a former id, and then the true status',
+    qos => {
+      const subscriber = open(options, { qos });
+      const device = returnBeforeWill();
+      expect(settled(subscriber)).toEqual(['online', 'online', 'offline', 'online']);
+      expect([retained(), broker.counter(STATUS_REPEATS)]).toEqual([['online'], 1]);
+      device.cut();
+      expect([settled(subscriber), retained()]).toEqual([['offline'], ['offline']]);
+    },
+  );
+
+  it('gets a QoS 0 status again that has passed the will in its queue', () => {
+    const subscriber = open({ ...options, properties: { receiveMaximum: 1 } });
+    announce({ clientId: 'device' });
+    announce({ clientId: 'device' }, 0);
+    broker.advance(2000);
+    expect(settled(subscriber)).toEqual(['online', 'online', 'offline', 'online']);
+  });
+
+  it('gets nothing twice while it reads slowly', () => {
+    const subscriber = open({ ...options, properties: { receiveMaximum: 1 } });
+    for (let left = 3; left > 0; left--) announce({ clientId: 'device' });
+    subscriber.send({ cmd: 'puback', messageId: subscriber.take('publish').messageId });
+    broker.advance(3000);
+    expect(settled(subscriber, 8)).toEqual(['offline', 'online', 'offline', 'online']);
+  });
+
+  it('gets the repeat for each subscription, with its identifier and options', () => {
+    const subscriber = open(options, { qos: 1, id: 1, rap: true });
+    subscriber.subscribe('+', { qos: 0, id: 2 });
+    returnBeforeWill();
+    subscriber.receive();
+    broker.advance(2000);
+    const copies = subscriber
+      .messages()
+      .map(one => [one.properties.subscriptionIdentifier, one.qos, one.retain]);
+    expect(copies.sort()).toEqual([
+      [1, 1, true],
+      [2, 0, false],
+    ]);
+  });
+
+  it('gets no repeat after it has unsubscribed', () => {
+    const subscriber = open(options);
+    returnBeforeWill();
+    subscriber.unsubscribe('state');
+    expect(settled(subscriber)).toEqual(['online', 'online', 'offline']);
+  });
+
+  it('gets no repeat through a shared group', () => {
+    const subscriber = open(options, { qos: 1 }, '$share/group/state');
+    returnBeforeWill();
+    expect(settled(subscriber)).toEqual(['online', 'online', 'offline']);
+  });
+
+  it('gets no repeat of an ordinary retained message', () => {
+    const subscriber = open({ ...options, properties: { receiveMaximum: 1 } });
+    const publisher = broker.connect();
+    for (const [at, qos] of ([1, 1, 0] as const).entries())
+      publisher.publish('state', `${at}`, { qos, retain: true });
+    expect(settled(subscriber)).toEqual(['0', '2', '1']);
+  });
+});
+
+describe('a resumed session', () => {
+  it('gets the QoS 0 status that has replaced the will in its queue', () => {
+    open(PERSISTENT).cut();
+    announce({ clientId: 'device' }, 0);
+    announce({ clientId: 'device' }, 0);
+    expect(settled(broker.connect({ ...PERSISTENT, shard: 1 }))).toEqual(['offline', 'online']);
+  });
+
+  it('gets the true status if it has left right after a late will', () => {
+    const subscriber = open(PERSISTENT);
+    returnBeforeWill();
+    expect(subscriber.receive().at(-1)).toBe('offline');
+    subscriber.cut();
+    expect(settled(broker.connect({ ...PERSISTENT, shard: 1 }))).toEqual(['online']);
+  });
+
+  it('leaves its repeat to no other session, even with the same or a longer client id', () => {
+    const subscriber = open(PERSISTENT);
+    returnBeforeWill();
+    subscriber.cut();
+    const fresh = broker.connect({ ...PERSISTENT, clean: true });
+    const neighbour = broker.connect({ ...PERSISTENT, clientId: 'backend!' });
+    neighbour.subscribe('state', { qos: 1, rh: 2 });
+    expect([settled(fresh), settled(neighbour)]).toEqual([[], []]);
+  });
+});
+
+describe('the retained status', () => {
+  it('outlasts the delayed will of a former id', () => {
+    const subscriber = open();
+    returnBeforeWill({ expiry: 100, will: { ...WILL, properties: { willDelayInterval: 2 } } });
+    expect([settled(subscriber, 6).slice(2), retained()]).toEqual([['offline', 'online'], ['online']]);
+  });
+
+  it('is replaced by the will of a client that has lived on beside its publisher', () => {
+    const subscriber = open();
+    const first = announce();
+    announce().disconnect();
+    broker.advance(16_000);
+    first.publish('reading', '1');
+    first.cut();
+    expect([settled(subscriber).slice(2), retained()]).toEqual([['offline'], ['offline']]);
+  });
+
+  it('is not repeated behind a will that the store has refused', () => {
+    const subscriber = open();
+    const device = announce();
+    broker.advance(100);
+    broker.kill(broker.storePeer);
+    device.cut();
+    broker.replace(broker.storePeer);
+    expect([settled(subscriber), retained()]).toEqual([['online', 'offline'], ['online']]);
+  });
+
+  it('is not repeated to its publisher, if that has No Local', () => {
+    open();
+    const old = announce();
+    const device = announce();
+    device.subscribe('state', { nl: true, rh: 2 });
+    old.cut();
+    expect(settled(device)).toEqual(['offline']);
+  });
+});

@@ -63,6 +63,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} drops messages at a limit of retained, queued or delayed messages."
           description: '"shoalmq status" says which limit to raise.'
+      - alert: ShoalmqMessagesDropped
+        expr: max by (job, instance) (shoalmq_alarms{name="drops"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps dropping messages."
+          description: '"shoalmq status" names the reasons, the clients and the remedies.'
       - alert: ShoalmqClientsRefused
         expr: max by (job, instance) (shoalmq_alarms{name="connections"}) == 1
         for: 5m

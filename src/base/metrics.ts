@@ -446,6 +446,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'limits',
     'limit-drops',
     'files',
+    'drops',
   ],
 });
 

@@ -29,3 +29,47 @@ export const DROP_TEXTS = {
 } as const;
 
 export type DropReason = keyof typeof DROP_TEXTS;
+
+/**
+ * The remedy for each reason for which the broker drops messages unasked. Such a *loss* reaches the log and an alarm. A
+ * reason has null if it is no loss, or if it has a report of its own.
+ */
+export const LOSS_REMEDIES: Readonly<Record<DropReason, string | null>> = {
+  slow_consumer:
+    'Let the client read faster or use QoS 1, or raise limits.burstBytesMax or limits.connectionBufferBytesMax.',
+  too_large: "Raise the subscriber's Maximum Packet Size, or publish smaller messages.",
+  topic_limit:
+    'Shorten the topic, or raise limits.topicLevelsMax, limits.topicLevelBytesMax or limits.topicBytesMax.',
+  payload_format: 'Let the publisher send valid UTF-8, or leave out the Payload Format Indicator.',
+  retain_limit:
+    'Delete retained messages, or raise retainedMessagesMax or retainedBytesMax in limits or quotas.',
+  queue_quota: "End unused sessions, or raise the tenant's quotas.queuedBytesMax.",
+  rate_quota: "Raise the tenant's outgoing rates, or use QoS 1, whose messages wait.",
+  delay_invalid: 'Publish to $delayed/SECONDS/TOPIC, or set features.delayedMessages to false.',
+  delayed_limit: 'Raise limits.delayedMessagesMax or limits.delayedBytesMax.',
+  delay_unsupported: 'Upgrade the remaining nodes.',
+  store_unavailable: 'Start the missing nodes or free disk space; "shoalmq cluster doctor" names the cause.',
+  publisher_waiting:
+    'Relieve the full queue or the slow store for which the publisher waits, or raise limits.pendingPublishBytesMax.',
+  plugin_failed: 'Correct the plugin; the log has its error.',
+  link_congested: "Check the other node's load and the network, raise limits.burstBytesMax, or use QoS 1.",
+  link_lost: 'Check the other node and the network; persistent sessions at QoS 1 outlast such a failure.',
+  // The remedy for a full queue depends on the queue (mqtt/dispatch/drop-log.ts).
+  queue_full: null,
+  displaced: null,
+  // A store reports a session that the broker's limit has ended. Clients and operators end the others.
+  session_gone: null,
+  // The publisher, the subscribers or the operator's rules have asked for these.
+  expired: null,
+  no_receiver: null,
+  not_authorized: null,
+  read_denied: null,
+  plugin_refused: null,
+};
+
+/** A client that has missed a message, or that has published one which no single receiver has missed. */
+export interface Loss {
+  readonly reason: DropReason;
+  readonly tenant: string;
+  readonly clientId: string;
+}

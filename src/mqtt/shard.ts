@@ -22,6 +22,7 @@ import { DropLog } from './dispatch/drop-log.js';
 import { FrameDispatcher } from './frame-dispatcher.js';
 import { DeduplicationIds } from './message/deduplication-ids.js';
 import { Drops } from './message/drops.js';
+import { LossLog } from './message/loss-log.js';
 import type { ThreadHooks } from './monitor/shard-monitor.js';
 import type { ShardOptions } from './mqtt.js';
 import { Outbox } from './output/outbox.js';
@@ -102,7 +103,7 @@ export class Shard {
       threadFilters,
       retainedPrefixes,
     });
-    const drops = new Drops(counters);
+    const drops = new Drops(counters, new LossLog(env.log));
     const dropLog = new DropLog(env.log, tenant => this.tenants.accountOf(tenant), monotonicMs);
     const deduplicationIds = new DeduplicationIds(env.random);
     const dispatcher = new Dispatcher({ router, drops, dropLog, deduplicationIds, wallMs });
@@ -251,6 +252,7 @@ export class Shard {
     this.turns.tick();
     this.slowMembers.tick();
     this.sessions.tick();
+    this.drops.losses.tick(nowMs);
     this.dispatcher.gates.tick();
     this.turns.endTurn();
   }

@@ -148,7 +148,7 @@ class Move {
     unsent.putBack(failed.splice(0));
     if (this.ticksSinceSuccess < FAILING_TICKS_MAX) return this.advance();
     const { io, tenant, clientId } = unsent.session;
-    io.drops.count('store_unavailable', unsent.count);
+    io.drops.count('store_unavailable', unsent.count, unsent.session.identity);
     io.log.warn(
       { tenant: tenant.name, clientId, messages: unsent.count },
       'the messages that a member has left to its shared group are dropped, because their node or store has been unreachable for a minute',

@@ -19,8 +19,8 @@ export function statusForRepeat(status: Status, body: ByteReader): Status {
 }
 
 /** Counts a message that a store has refused, and whose source does not await the reply. */
-export function countRefusal(drops: Drops, status: Status): void {
-  drops.count(status === STATUS.GONE ? 'superseded' : reasonOf(status));
+export function countRefusal(drops: Drops, status: Status, publisher: Source): void {
+  drops.count(status === STATUS.GONE ? 'superseded' : reasonOf(status), 1, publisher.origin);
 }
 
 function reasonOf(status: Status): DropReason {

@@ -119,7 +119,7 @@ export class Fence {
         return atNextTick(() => (isLatest() ? retains.send(status, call) : onReply(STATUS.UNAVAILABLE)));
       }
       if (isLatest()) this.unstored.delete(publisher);
-      if (result !== STATUS.OK) countRefusal(drops, result);
+      if (result !== STATUS.OK) countRefusal(drops, result, publisher);
       if (result === STATUS.GONE) status.refuse(FAILURE.SUPERSEDED);
       if (isWill) publisher.settle(status);
       else if (result === STATUS.GONE) publisher.onSuperseded();

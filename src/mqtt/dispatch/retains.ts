@@ -22,20 +22,12 @@ export class Retains {
   readonly drops: Drops;
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
   private readonly wallMs: () => number;
-  /** Serves all QoS 0 messages. */
-  private readonly qos0Call: Call;
   private readonly message = new Message();
 
   constructor(router: Retains['router'], drops: Drops, wallMs: () => number) {
     this.router = router;
     this.drops = drops;
     this.wallMs = wallMs;
-    this.qos0Call = callback(
-      status => {
-        if (status !== STATUS.OK) countRefusal(drops, status);
-      },
-      () => countRefusal(drops, STATUS.UNAVAILABLE),
-    );
   }
 
   /** Retains a message, and counts the reply in `waits` if its source awaits it. */
@@ -43,7 +35,14 @@ export class Retains {
     if (publication.qos > 0 || source.awaitsStoresAtQos0) {
       publication.waits++;
       new RetainCall(this, publication, source).send();
-    } else this.send(publication, this.qos0Call);
+    } else this.send(publication, this.qos0CallOf(source));
+  }
+
+  private qos0CallOf(source: Source): Call {
+    const onReply = (status: Status): void => {
+      if (status !== STATUS.OK) countRefusal(this.drops, status, source);
+    };
+    return callback(onReply, () => onReply(STATUS.UNAVAILABLE));
   }
 
   send(publication: Publication, call: Call): void {
@@ -79,7 +78,7 @@ class RetainCall extends AckCall {
   /** After LIMIT, the message is still delivered. Only a publisher with reason codes learns that it is not retained. */
   override onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.GONE) {
-      countRefusal(this.drops, status);
+      countRefusal(this.drops, status, this.publisher);
       this.publisher.onSuperseded();
       return this.publisher.settle(this.publication);
     }

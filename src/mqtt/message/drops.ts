@@ -1,7 +1,8 @@
 import { type CounterBlock, DROP, DROPS, LIMIT_DROP, LIMIT_DROPS, LINK_DROPS } from '../../base/metrics.js';
 import type { DropReason } from '../../contract/drops.js';
+import type { LossLog } from './loss-log.js';
 import type { Publication } from './publication.js';
-import type { Source } from './source.js';
+import { Source } from './source.js';
 
 /** Traces and events do not know `superseded`. */
 type CountedReason = DropReason | 'superseded';
@@ -37,11 +38,22 @@ const COUNTERS: Readonly<Record<CountedReason, readonly number[]>> = {
   delayed_limit: limitDropsOf(LIMIT_DROP.delayed_limit),
 };
 
+/** Returns the counter that is most specific to a reason. */
+export function counterOf(reason: DropReason): number {
+  return COUNTERS[reason].at(-1)!;
+}
+
+/** The names of a client, as far as they are known. The `origin` of a session has both. */
+interface DropClient {
+  readonly tenant?: string | undefined;
+  readonly clientId: string | undefined;
+}
+
 /**
  * The client under whose name a drop is reported: the connection that misses the message, the client id of the stored
  * session that misses it, or its source if no single receiver is concerned.
  */
-export type DropParty = { readonly sentDropped: number } | string | Source;
+export type DropParty = { readonly sentDropped: number; readonly client?: DropClient } | string | Source;
 
 /** Passes drops on to traces, events and the observer. */
 export interface DropMonitor {
@@ -52,21 +64,32 @@ export interface DropMonitor {
 export class Drops {
   /** Null while nobody watches. */
   monitor: DropMonitor | null = null;
+  readonly losses: LossLog;
   private readonly counters: CounterBlock;
 
-  constructor(counters: CounterBlock) {
+  constructor(counters: CounterBlock, losses: LossLog) {
+    this.losses = losses;
     this.counters = counters;
   }
 
   /** Counts a message, or all messages of a burst, and tells the monitor. */
   drop(reason: DropReason, message: Publication, party: DropParty, countedAs: CountedReason = reason): void {
     this.count(countedAs, message.count);
+    if (countedAs === reason && reason !== 'no_receiver') this.noteLoss(reason, message, party);
     this.monitor?.onDropped(reason, message, party);
   }
 
+  private noteLoss(reason: DropReason, { topic }: Publication, party: DropParty): void {
+    if (typeof party === 'string') this.losses.note(reason, topic?.tenant.name, party);
+    else if (party instanceof Source) this.losses.note(reason, topic?.tenant.name, party.clientId);
+    else this.losses.note(reason, party.client?.tenant, party.client?.clientId);
+  }
+
   /** Counts messages without telling the monitor, for example because only their number is known. */
-  count(reason: CountedReason, messages = 1): void {
+  count(reason: CountedReason, messages = 1, client?: DropClient | null): void {
     const counters = COUNTERS[reason];
     for (let i = 0; i < counters.length; i++) this.counters.values[counters[i]!]! += messages;
+    if (client && messages > 0 && reason !== 'superseded')
+      this.losses.note(reason, client.tenant, client.clientId);
   }
 }

@@ -59,7 +59,7 @@ export class RetainStep extends Step {
   private store(publication: Publication, done: () => void): void {
     const { drops, retains } = this.publisher.dispatcher;
     const onReply = (status: Status, body: ByteReader) => {
-      if (status !== STATUS.OK) countRefusal(drops, status);
+      if (status !== STATUS.OK) countRefusal(drops, status, this.publisher);
       // A superseded will has no topic, so it is finished without being dispatched.
       if (status === STATUS.GONE) publication.topic = null;
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)

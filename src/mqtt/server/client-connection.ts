@@ -338,7 +338,11 @@ export class ClientConnection extends Connection implements WorkWaiter {
     if (decoder.holds && this.turns.input.source !== this) {
       if (session !== null) this.keepInput(session);
       else if (this.client.tenant !== undefined)
-        this.io.drops.count('publisher_waiting', countMessages(Buffer.concat(decoder.takeInput())));
+        this.io.drops.count(
+          'publisher_waiting',
+          countMessages(Buffer.concat(decoder.takeInput())),
+          this.client,
+        );
     }
     decoder.close();
     const { readAhead } = this;

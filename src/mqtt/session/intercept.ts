@@ -16,10 +16,10 @@ export class Stopped {
   readonly reason: Extract<DropReason, 'plugin_refused' | 'plugin_failed'>;
   readonly detail: string;
 
-  constructor({ io }: Connection, reason: Stopped['reason'], detail: string) {
+  constructor({ io, client }: Connection, reason: Stopped['reason'], detail: string) {
     this.reason = reason;
     this.detail = detail;
-    io.drops.count(reason);
+    io.drops.count(reason, 1, client);
   }
 }
 

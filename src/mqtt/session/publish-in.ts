@@ -302,7 +302,7 @@ export function dropReceived(
   reason: DropReason,
   causeOf?: () => string | undefined,
 ): void {
-  session.drops.count(reason);
+  session.drops.count(reason, 1, session.identity);
   session.hooks.monitor?.publishRefused(session, view, topic, reason, causeOf);
 }
 

@@ -258,7 +258,7 @@ export class Session extends Publisher implements OrderedSession {
   /** The waiting messages of an ended connection were not acknowledged, so their client sends them again. */
   protected override waitsAt(gate: Gate): boolean {
     if (this.canWait) gate.held.add(this);
-    else this.drops.count('store_unavailable', this.failUnstored());
+    else this.drops.count('store_unavailable', this.failUnstored(), this.identity);
     return this.canWait;
   }
 

@@ -21,6 +21,7 @@ import { wholeService } from '../../kv/kv.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
+import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
 import { EXPIRY_LIMITS, USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
@@ -108,6 +109,7 @@ class StoreWorker {
   private readonly modules: number;
   private readonly loop: TurnLoop;
   private readonly main: MainThread;
+  private readonly expired: ExpiredSessions;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
   private readonly kvReader = new ByteReader();
   private readonly dataDir: string;
@@ -138,6 +140,7 @@ class StoreWorker {
     scope.own(this.port);
     if (input.memoryWatch) scope.own(new MemoryWatch(input.memoryWatch, part.self, this.counters));
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
+    this.expired = new ExpiredSessions(this.main);
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
     // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
     const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
@@ -240,6 +243,7 @@ class StoreWorker {
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
     const memoryBytes = usableMemoryBytesOf(input.config.node.memoryBytesMax);
+    const reportEvent = sessionEndReporter(input.config, () => time.nowMs(), this.main);
     return new StoreRanges({
       engine,
       env,
@@ -276,7 +280,11 @@ class StoreWorker {
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,
       isExtra: input.extra !== undefined,
-      onSessionEnded: sessionEndReporter(input.config, () => time.nowMs(), this.main),
+      onSessionEnded: (session, end) => {
+        reportEvent?.(session, end);
+        const limitSeconds = this.ranges.expiryLimits.of(session.tenant);
+        this.expired.onEnded(session, end, limitSeconds, env.clock.monotonicMs());
+      },
       tuning: {
         journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)),
         commitDelayMs: storage.kind === 'disk' && storage.durability === 'flush' ? storage.commitDelayMs : 0,

@@ -1,16 +1,12 @@
 import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
+import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
-import {
-  CUMULATIVE_DROPS,
-  type LimitDrop,
-  type LimitReading,
-  limitDropsProblem,
-  limitsProblem,
-} from './limit-alarms.js';
+import { type DropCounts, RecentLosses } from './drop-alarms.js';
+import { type LimitReading, limitsProblem } from './limit-alarms.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
 
@@ -28,8 +24,7 @@ export interface Readings {
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
   readonly nearlyFullLimits: readonly LimitReading[];
-  /** The messages that cumulative limits have dropped since the start. */
-  readonly limitDrops: LimitDrops;
+  readonly drops: DropCounts;
   readonly certificates: readonly CertificateReading[];
   /** The reasons why watched files are not in force. */
   readonly fileFaults: readonly string[];
@@ -38,8 +33,6 @@ export interface Readings {
   /** The connections that the limit of open files allows, if it is the lower limit. */
   readonly connectionsFitting?: number | undefined;
 }
-
-export type LimitDrops = Readonly<Partial<Record<LimitDrop, number>>>;
 
 export interface DiskReading {
   readonly dataDir: string;
@@ -74,8 +67,9 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   backlogs: 10_000,
   connections: 60_000,
   limits: 10_000,
-  'limit-drops': 60_000,
+  'limit-drops': 0,
   files: 0,
+  drops: 0,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -105,9 +99,13 @@ export class Alarms {
   private queueDrops = 0;
   private refusals = 0;
   private wasShortOfMemory = false;
-  private limitDrops: LimitDrops = {};
+  private readonly losses = new RecentLosses();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
-  private readonly loggedCauses = { limits: new Set<string>(), 'limit-drops': new Set<string>() };
+  private readonly loggedCauses = {
+    limits: new Set<string>(),
+    'limit-drops': new Set<string>(),
+    drops: new Set<string>(),
+  };
   /** The highest memory pressure that the log has named since the alarm was raised. */
   private loggedPressure = 0;
   private fullQueues: readonly FullQueue[] = [];
@@ -130,6 +128,10 @@ export class Alarms {
     this.fullQueues = [queue, ...others].slice(0, FULL_QUEUES_NAMED_MAX);
   }
 
+  noteLoss(loss: Loss): void {
+    this.losses.note(loss, this.env.clock.monotonicMs());
+  }
+
   /** Takes the report of a store for the next update of the alarm `backlogs`. */
   noteFillingQueues(queues: readonly FillingQueue[]): void {
     const others = this.fillingQueues.filter(
@@ -148,7 +150,7 @@ export class Alarms {
     hasQuorum,
     queueDrops,
     nearlyFullLimits,
-    limitDrops,
+    drops,
     certificates,
     fileFaults,
     refusals,
@@ -165,9 +167,9 @@ export class Alarms {
     this.setRefusals(refusals, memoryPressure, connectionsFitting);
     const names = nearlyFullLimits.map(({ name }) => name);
     this.setWithCauses('limits', names, limitsProblem(nearlyFullLimits));
-    const reasons = CUMULATIVE_DROPS.filter(one => (limitDrops[one] ?? 0) > (this.limitDrops[one] ?? 0));
-    this.setWithCauses('limit-drops', reasons, limitDropsProblem(reasons));
-    this.limitDrops = limitDrops;
+    this.losses.update(drops, this.env.clock.monotonicMs());
+    this.setWithCauses('limit-drops', ...this.losses.atLimits());
+    this.setWithCauses('drops', ...this.losses.others());
     this.queueDrops = queueDrops;
   }
 

@@ -70,13 +70,16 @@ const DROP_EFFECTS = {
   delayed_limit: 'Delayed messages were refused (limits.delayedMessagesMax or limits.delayedBytesMax).',
 } as const;
 
-export type LimitDrop = keyof typeof DROP_EFFECTS;
+type LimitDrop = keyof typeof DROP_EFFECTS;
 export const CUMULATIVE_DROPS = Object.keys(DROP_EFFECTS) as LimitDrop[];
 
-export function limitDropsProblem(reasons: readonly LimitDrop[]): Problem | undefined {
+export function limitDropsProblem(
+  reasons: readonly LimitDrop[],
+  clientsOf: (reason: LimitDrop) => string,
+): Problem | undefined {
   if (reasons.length === 0) return undefined;
   return {
-    what: `A limit was reached within the last minute. ${reasons.map(reason => DROP_EFFECTS[reason]).join(' ')}`,
+    what: `A limit was reached within the last minute. ${reasons.map(reason => DROP_EFFECTS[reason] + clientsOf(reason)).join(' ')}`,
     remedy:
       'Raise the limit, or delete what is no longer needed. "shoalmq tenants" shows what each tenant holds.',
   };

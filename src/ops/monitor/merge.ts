@@ -3,7 +3,7 @@ import type { Responses } from '../../control/nodes.js';
 import type { HistoryWindow, Series } from './history.js';
 import { eachStatistic, rounded } from './meter.js';
 import type { NodeState, StoreContents } from './monitor.js';
-import type { HistoryReport, StatsReport } from './reports.js';
+import type { Alarm, HistoryReport, StatsReport } from './reports.js';
 
 const sum = (values: readonly number[]) => rounded(values.reduce((total, value) => total + value, 0));
 
@@ -83,9 +83,19 @@ export function fullDiskFindings({ responses }: Reports<NodeState>): Finding[] {
   });
 }
 
-/** Returns true for an alarm that nodes up to release 0.6.0 do not know. */
-export function isNewerAlarm(name: string): boolean {
-  return name === 'limits' || name === 'limit-drops' || name === 'files';
+/** The mild alarms, by the field of `NodeState` that carries them. */
+const MILD = {
+  alarms: ['full-queues', 'backlogs', 'connections'],
+  newerAlarms: ['limits', 'limit-drops', 'files'],
+  mildAlarms: ['drops'],
+};
+
+/** Divides a node's alarms among the fields of its state. */
+export function alarmFields(all: readonly Alarm[]): Pick<NodeState, keyof typeof MILD> {
+  const among = (names: readonly string[]) => all.filter(({ name }) => names.includes(name));
+  const [newerAlarms, mildAlarms] = [among(MILD.newerAlarms), among(MILD.mildAlarms)];
+  const alarms = all.filter(alarm => !newerAlarms.includes(alarm) && !mildAlarms.includes(alarm));
+  return { alarms, newerAlarms, mildAlarms };
 }
 
 /**
@@ -93,17 +103,17 @@ export function isNewerAlarm(name: string): boolean {
  * clients, and a node with an unusable file serves as before.
  */
 export function isMildAlarm(name: string): boolean {
-  return name === 'full-queues' || name === 'backlogs' || name === 'connections' || isNewerAlarm(name);
+  return Object.values(MILD).some(names => names.includes(name));
 }
 
 /** Returns the alarms of all nodes. */
 export function alarmFindings({ responses, missing }: Reports<NodeState>): Finding[] {
   const isLone = responses.length + missing.length === 1;
-  return responses
-    .flatMap(({ value }) => [...value.alarms, ...(value.newerAlarms ?? [])])
-    .map(alarm => ({
+  return responses.flatMap(({ value: { alarms, newerAlarms = [], mildAlarms = [] } }) =>
+    [...alarms, ...newerAlarms, ...mildAlarms].map(alarm => ({
       ...alarm,
-      severity: isMildAlarm(alarm.name) ? 'note' : 'wrong',
+      severity: isMildAlarm(alarm.name) || mildAlarms.includes(alarm) ? 'note' : 'wrong',
       what: isLone ? alarm.what : `On ${clean(alarm.node)}: ${alarm.what}`,
-    }));
+    })),
+  );
 }

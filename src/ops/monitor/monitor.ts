@@ -35,6 +35,8 @@ export interface NodeState {
   readonly alarms: readonly Alarm[];
   /** These alarms have their own field, because nodes up to release 0.6.0 would treat an unknown alarm as a cluster failure. */
   readonly newerAlarms?: readonly Alarm[];
+  /** Release 0.7.0 does the same in that field. The alarms in this one are no failure, whatever their names. */
+  readonly mildAlarms?: readonly Alarm[];
 }
 
 export interface StoreContents {

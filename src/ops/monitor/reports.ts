@@ -78,7 +78,8 @@ export interface Alarm {
     | 'connections'
     | 'limits'
     | 'limit-drops'
-    | 'files';
+    | 'files'
+    | 'drops';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

@@ -12,8 +12,6 @@ import {
   DROPS,
   HEAP_BYTES,
   LED_QUEUED,
-  LIMIT_DROP,
-  LIMIT_DROPS,
   LINK_DROPS,
   LOOP_UTILIZATION,
   MEMORY_PRESSURE,
@@ -35,17 +33,19 @@ import { isClustered } from '../../config/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
 import { fullDiskHazard } from '../../kv/io/lmdb-lock.js';
 import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
+import { counterOf } from '../../mqtt/message/drops.js';
 import { AMOUNT, STATISTIC, type Statistics as UsageFigures } from '../../tenants/tenants.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
+import { LOSS_REASONS } from './drop-alarms.js';
 import { History } from './history.js';
-import { CUMULATIVE_DROPS, type LimitReading } from './limit-alarms.js';
+import type { LimitReading } from './limit-alarms.js';
 import { probeLimits } from './limit-probe.js';
 import { describeListener } from './listeners.js';
-import { isNewerAlarm } from './merge.js';
+import { alarmFields } from './merge.js';
 import { Meter, rounded } from './meter.js';
 import type { NodeState } from './monitor.js';
 import { probeCertificates, probeDisk, probeMemory } from './probes.js';
@@ -115,9 +115,7 @@ export class Sampler {
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       nearlyFullLimits: this.nearlyFullLimits,
-      limitDrops: Object.fromEntries(
-        CUMULATIVE_DROPS.map(one => [one, total(blocks, LIMIT_DROPS + LIMIT_DROP[one])]),
-      ),
+      drops: Object.fromEntries(LOSS_REASONS.map(reason => [reason, total(blocks, counterOf(reason))])),
       certificates,
       fileFaults: this.fileFaults,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
@@ -205,8 +203,7 @@ export class Sampler {
         return { group, retainedMessages };
       }),
       dropped: { ...Object.fromEntries(drops), link_congested: total(blocks, LINK_DROPS) },
-      alarms: this.alarms.list.filter(({ name }) => !isNewerAlarm(name)),
-      newerAlarms: this.alarms.list.filter(({ name }) => isNewerAlarm(name)),
+      ...alarmFields(this.alarms.list),
       fullDiskHazard: this.fullDiskHazard,
       dataFiles: { bytes: total(blocks, STORE_FILE_BYTES), unusedBytes: total(blocks, STORE_UNUSED_BYTES) },
     };

@@ -1,8 +1,10 @@
 import type { FileState } from '../../base/io/watched-file.js';
+import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 
 export const FULL_QUEUE = threadMessage<FullQueue>('full-queue');
+export const LOSS = threadMessage<Loss>('loss');
 /** A store sends this once a second while it has such queues. */
 export const FILLING_QUEUES = threadMessage<readonly FillingQueue[]>('filling-queues');
 export const FILE_STATES = threadMessage<undefined, readonly FileState[]>('file-states');
@@ -10,4 +12,5 @@ export const FILE_STATES = threadMessage<undefined, readonly FileState[]>('file-
 export const monitorInThread: ThreadFeature = ({ main, shard, fileStates }) => {
   main.on(FILE_STATES, fileStates);
   shard.dispatcher.dropLog.report = queue => main.report(FULL_QUEUE, queue);
+  shard.drops.losses.report = loss => main.report(LOSS, loss);
 };

@@ -138,6 +138,7 @@ describe('a reader that is ten seconds behind', () => {
     send('t', range(100));
     expect(usedBytes()).toBe(0);
     expect(readAll(reader).length + dropped()).toBe(200);
+    expect(broker.warnings).toMatchObject([{ reason: 'slow_consumer', clientId: reader.clientId }]);
     broker.advance(1200);
     reader.socket.stalled = true;
     send('t', range(100));

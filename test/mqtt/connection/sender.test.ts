@@ -4,6 +4,7 @@ import { CounterBlock, DELIVERIES, DROP, DROPS } from '../../../src/base/metrics
 import { Message } from '../../../src/contract/message.js';
 import { type Receiver, Sender } from '../../../src/mqtt/connection/sender.js';
 import { Drops } from '../../../src/mqtt/message/drops.js';
+import { LossLog } from '../../../src/mqtt/message/loss-log.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
 import { Outbox } from '../../../src/mqtt/output/outbox.js';
 import { heldBytes } from '../../base/held-bytes.js';
@@ -40,7 +41,9 @@ let counters: CounterBlock;
 beforeEach(() => {
   outbox = new Outbox(() => {});
   counters = new CounterBlock();
-  sender = new Sender(outbox, counters, new Drops(counters), { wallMs: () => nowMs });
+  sender = new Sender(outbox, counters, new Drops(counters, new LossLog({} as never)), {
+    wallMs: () => nowMs,
+  });
   nowMs = NOW_MS;
 });
 

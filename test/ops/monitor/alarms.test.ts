@@ -1,6 +1,8 @@
 import { expect, it } from 'vitest';
 import { ALARMS, METRICS } from '../../../src/base/metrics.js';
 import { ALARM_NAMES, Alarms, type Readings } from '../../../src/ops/monitor/alarms.js';
+import { LOSS_REASONS } from '../../../src/ops/monitor/drop-alarms.js';
+import { alarmFields, alarmFindings } from '../../../src/ops/monitor/merge.js';
 
 const GIB = 2 ** 30;
 const DAY_MS = 86_400_000;
@@ -12,7 +14,7 @@ const WELL: Readings = {
   queueDrops: 0,
   refusals: 0,
   nearlyFullLimits: [],
-  limitDrops: {},
+  drops: {},
   certificates: [],
   fileFaults: [],
 };
@@ -53,7 +55,7 @@ it.each([
   [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],
   [memory(8), undefined],
   [{ nearlyFullLimits: [{ name: 'limits.x', used: 85, max: 100 }] }, 'limits.x (85 % of 100)'],
-  [{ limitDrops: { retain_limit: 1 } }, 'Messages were not retained'],
+  [{ drops: { retain_limit: 1 } }, 'Messages were not retained'],
   [{ hasQuorum: false }, 'has no majority'],
   [{ refusals: 738, connectionsFitting: 762 }, 'limit of open files allows 762'],
   [certificate(13, 90), 'expires in 13 days'],
@@ -123,7 +125,7 @@ it('logs each further limit once, and clears the alarm of drops after a minute w
   const full = (names: string) => [...names].map(name => ({ name, used: 1, max: 1 }));
   for (const names of ['a', 'ab', 'a', 'ab']) alarms.update({ ...WELL, nearlyFullLimits: full(names) });
   expect(lines.splice(0)).toEqual(['limits: an alarm is raised', 'limits: an alarm has a further cause']);
-  for (time.ms of [0, 59_000, 60_000]) alarms.update({ ...WELL, limitDrops: { queue_quota: 3 } });
+  for (time.ms of [0, 59_000, 60_000]) alarms.update({ ...WELL, drops: { queue_quota: 3 } });
   expect(lines).toEqual([
     'limit-drops: an alarm is raised',
     'limits: an alarm is cleared',
@@ -139,4 +141,28 @@ it('sockets that are closed for lack of memory are not blamed on a limit of conn
   };
   expect([names(5, 4), names(6, 0)]).toEqual([['memory'], ['memory']]);
   expect(names(7, 0)).toContain('connections');
+});
+
+it.each(LOSS_REASONS)('a drop for %s is a note for a minute, with its client once that is known', reason => {
+  const { time, alarms } = watch();
+  const findings = () => {
+    alarms.update({ ...WELL, drops: { [reason]: 1 } });
+    return alarmFindings({ responses: [{ value: alarmFields(alarms.list) }], missing: [] } as never);
+  };
+  expect(findings()).toMatchObject([{ severity: 'note', remedy: expect.stringMatching(/\w/) }]);
+  alarms.noteLoss({ reason, tenant: 'acme', clientId: 'lamp' });
+  time.ms = 59_000;
+  expect(findings()[0]!.what).toContain('"lamp" of the tenant acme');
+  time.ms = 60_000;
+  expect(findings()).toEqual([]);
+});
+
+it('the alarm for drops is hidden from older nodes, which would take it for a fault', () => {
+  const { alarms } = watch();
+  alarms.update({ ...WELL, drops: { slow_consumer: 1 } });
+  expect(alarmFields(alarms.list)).toMatchObject({
+    alarms: [],
+    newerAlarms: [],
+    mildAlarms: [{ name: 'drops' }],
+  });
 });

@@ -93,8 +93,9 @@ describe.skipIf(lacksProc()).each(IMPLEMENTATIONS)('socket buffers on %s', name 
     expect(queuedBytes()).toBeLessThan(6 * MIB);
     expect(broker.counter(MEMORY_SUSPENDED)).toBeGreaterThan(0);
     expect(broker.drops(DROP.SLOW_CONSUMER)).toBeGreaterThan(0);
-    await runUntil('the warning', () => broker.warnings.length > 0);
-    expect(broker.warnings[0]).toMatchObject({ clientId: expect.stringMatching(/^st/) });
+    const warning = () => broker.warnings.find(line => 'socketBytes' in line);
+    await runUntil('the warning', () => warning() !== undefined);
+    expect(warning()).toMatchObject({ clientId: expect.stringMatching(/^st/) });
     expect(broker.counter(MEMORY_DISCONNECTS)).toBe(0);
 
     gauge.otherBytes = LIMIT_BYTES;

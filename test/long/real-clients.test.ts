@@ -177,11 +177,11 @@ async function expectToOutlastPings(url: string, pings: number): Promise<void> {
     Promise.all(readers.map(reader => linesOf(reader, () => reader.stdout.match(/\w+(?=\n)/g) ?? [], count)));
   await linesOfAll(1);
   // This socket is younger than the readers, so their pings precede its own.
-  const witness = new WebSocket(url, 'mqtt', { ca: readFileSync(caFile) });
-  onTestFinished(() => witness.terminate());
-  await once(witness, 'open');
-  witness.send(generate({ cmd: 'connect', clientId: 'witness', keepalive: 600 }));
-  for (let ping = 0; ping < pings; ping++) await once(witness, 'ping');
+  const bystander = new WebSocket(url, 'mqtt', { ca: readFileSync(caFile) });
+  onTestFinished(() => bystander.terminate());
+  await once(bystander, 'open');
+  bystander.send(generate({ cmd: 'connect', clientId: 'bystander', keepalive: 600 }));
+  for (let ping = 0; ping < pings; ping++) await once(bystander, 'ping');
   for (const [at, text] of ['second', 'third'].entries()) {
     await writer.publishAsync(topic, text, { qos: 1 });
     await linesOfAll(2 + at);

@@ -22,9 +22,9 @@ import { type SharedUsage, SINGLE_THREAD } from './admission.js';
 import type { Backpressure } from './backpressure.js';
 import { Overflow, type Reader } from './overflow.js';
 
-/** The longest wait of a message and the longest life of an overflow, in ticks of 100 ms. */
+/** The longest wait of a message and the highest age of an overflow, in ticks of 100 ms. */
 const WAIT_TICKS_MAX = 100;
-const LIFE_TICKS_MAX = 300;
+const AGE_TICKS_MAX = 300;
 /** A slow reader has recovered after this many ticks in a row with no drop and with little unsent output. */
 const RECOVERY_TICKS = 10;
 const RECOVERY_BYTES_MAX = 64 * 1024;
@@ -122,7 +122,7 @@ export class OverflowBudget {
   }
 
   private isOverdue({ waitedTicks, openedAtTick }: Overflow): boolean {
-    return waitedTicks > WAIT_TICKS_MAX || this.ticks - openedAtTick > LIFE_TICKS_MAX;
+    return waitedTicks > WAIT_TICKS_MAX || this.ticks - openedAtTick > AGE_TICKS_MAX;
   }
 
   private get nodeBytesMax(): number {

@@ -94,6 +94,7 @@ const SESSIONS: Plan = {
 const DEVICES: Plan = {
   variants: scenarios =>
     scenarios.map(({ name }) => ({ scenario: name, seeds: 30, brief: { hosts: 3, forMs: 20_000 } })),
+  always: ['device-statuses'],
   briefRuns: 1,
   repeated: { scenario: 'device-faults', hosts: 3, forMs: 20_000, isLong: true },
 };

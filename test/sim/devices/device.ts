@@ -33,6 +33,8 @@ class Attempt {
 export class Device {
   readonly id: string;
   readonly topic: string;
+  readonly willQos: number;
+  readonly onlineQos: number;
   isDead = false;
   connections = 0;
   /** The time at which the newest echo that has arrived was sent. */
@@ -40,6 +42,9 @@ export class Device {
   readonly #world: DeviceWorld;
   readonly #random: SeededRandom;
   readonly #isPersistent: boolean;
+  /** False if each connection has another client id, which the broker assigns or the device draws. */
+  readonly #keepsId: boolean;
+  readonly #willDelaySeconds: number;
   readonly #version: 4 | 5;
   readonly #timeoutMs: number;
   #attempt: Attempt | undefined;
@@ -56,6 +61,10 @@ export class Device {
     this.#isPersistent = isPersistent;
     this.#version = this.#random.pick([4, 5, 5] as const);
     this.#timeoutMs = this.#random.pick([1500, 3000, 6000, 30_000]);
+    this.#keepsId = this.#random.chance(0.6);
+    this.#willDelaySeconds = this.#random.pick([0, 0, 3]);
+    this.willQos = this.#random.below(3);
+    this.onlineQos = this.#random.below(3);
     world.time.after(this.#random.between(0, STEP_MS), () => this.#step());
   }
 
@@ -115,17 +124,23 @@ export class Device {
       id,
       `makes connection ${attempt.number} to ${socket.at.node.label}${clean ? ' with Clean Start' : ''}`,
     );
-    this.#hasSession &&= !clean;
-    if (clean) this.#acknowledged.clear();
+    this.#hasSession &&= !clean && this.#keepsId;
+    if (clean || !this.#keepsId) this.#acknowledged.clear();
     socket.onReceived = packet => attempt === this.#attempt && this.#receive(attempt, packet);
     const connect = {
       cmd: 'connect',
       protocolVersion: this.#version,
-      clientId: id,
+      clientId: this.#keepsId ? id : clean ? '' : `${id}-${attempt.number}`,
       clean,
       keepalive: KEEP_ALIVE_SECONDS,
       properties: { sessionExpiryInterval: this.#isPersistent ? 3600 : 0 },
-      will: { topic, payload: `offline ${attempt.number}`, qos: 1, retain: true },
+      will: {
+        topic,
+        payload: `offline ${attempt.number}`,
+        qos: this.willQos,
+        retain: true,
+        properties: { willDelayInterval: this.#willDelaySeconds },
+      },
     };
     this.#ask(attempt, connect, ({ reasonCode, returnCode, sessionPresent }) => {
       if (reasonCode || returnCode) return this.leave('is refused');
@@ -142,11 +157,19 @@ export class Device {
       cmd: 'publish',
       topic: this.topic,
       payload: `online ${attempt.number}`,
-      qos: 1,
+      qos: this.onlineQos,
       retain: true,
+      // A resumed session may still know the packet id of an earlier connection.
+      messageId: 1 + attempt.number,
     };
+    if (online.qos === 0) {
+      attempt.isAnnounced = true;
+      return attempt.socket.up(online);
+    }
     this.#ask(attempt, online, ack => {
       attempt.isAnnounced = !isRefusal(ack);
+      if (attempt.isAnnounced && online.qos === 2)
+        attempt.socket.up({ cmd: 'pubrel', messageId: ack.messageId });
       this.#world.note(this.id, attempt.isAnnounced ? 'is online' : 'cannot announce itself');
     });
   }
@@ -172,7 +195,7 @@ export class Device {
 
   #receive(attempt: Attempt, packet: AnyPacket): void {
     const { cmd, reasonCode, messageId } = packet;
-    if (cmd === 'pingresp') return;
+    if (cmd === 'pingresp' || cmd === 'pubcomp') return;
     if (cmd === 'disconnect' && reasonCode === REASON.sessionTakenOver)
       fail(`the newest connection stays: an older one has taken over from ${this.id}`);
     if (cmd === 'disconnect' || cmd === 'closed')

@@ -1,5 +1,7 @@
 import { edit, type Mutation } from '../mutation.js';
 
+const CHECKS = 'src/mqtt/retained/status-checks';
+
 /** Mutants of the rule that the newest connection wins. */
 export const MUTATIONS: readonly Mutation[] = [
   {
@@ -7,6 +9,36 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'no connection counts as newer than another',
     scenario: 'device-cuts',
     edits: [edit('src/contract/fence', 'oneMs > otherMs + SKEW_MS', 'false')],
+  },
+  {
+    name: 'stored-will-follows-online',
+    about: 'the last status of a persistent subscriber is not compared with the store',
+    scenario: 'device-statuses',
+    edits: [
+      edit(
+        CHECKS,
+        'check === undefined && !isFromFeed',
+        'check === undefined && !isFromFeed && !session.queue.isStored',
+      ),
+    ],
+  },
+  {
+    name: 'old-will-overtakes-online',
+    about: 'the last status of a clean subscriber is not compared with the store',
+    scenario: 'device-statuses',
+    edits: [
+      edit(
+        CHECKS,
+        'check === undefined && !isFromFeed',
+        'check === undefined && !isFromFeed && session.queue.isStored',
+      ),
+    ],
+  },
+  {
+    name: 'late-will-overwrites-online',
+    about: 'a will replaces the status of a later connection that has another client id',
+    scenario: 'device-statuses',
+    edits: [edit('src/retain/fence', 'aliveMs === undefined ||', 'true ||')],
   },
   {
     name: 'abandoned-connect-wins',

@@ -263,7 +263,10 @@ export class WholeNode {
     const thread = this.threads[PEER.MQTT]!;
     const remote = this.openLinks(PEER.MQTT, 0, {
       onFrame: (peer, bytes, start, end) => shard.onFrame(peer, bytes, start, end),
-      onLost: peer => shard.hostLost(peer),
+      onLost: peer => {
+        this.world.hasLostLink = true;
+        shard.hostLost(peer);
+      },
       onReset: peer => shard.linkReset(peer),
       onDrained: peer => shard.onLinkDrained(peer),
     });

@@ -6,6 +6,7 @@ import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import type { Figure } from '../underlay/story.js';
 import { Device } from './device.js';
+import { Subscriber } from './subscriber.js';
 import { DeviceWorld, type Repair } from './world.js';
 
 type Fault = (world: DeviceWorld) => Repair;
@@ -18,6 +19,28 @@ const cut: Fault = world => world.cut(minorityOf(world));
 const freeze: Fault = world => world.freeze(anyOf(world));
 const slowDisk: Fault = world => world.slowDisk(anyOf(world), world.random.pick([200, 500, 2000]));
 const tcpOnly: Fault = world => world.cut([anyOf(world)], undefined, { isCut: true, path: 'stream' });
+
+/** Stops nodes or single threads again and again, each time too briefly for the others to give them up. */
+const stalls: Fault = world => {
+  const { time, random } = world;
+  let isOver = false;
+  const stall = () => {
+    if (isOver) return;
+    const { node, threads } = anyOf(world);
+    const some = random.chance(0.5) ? threads : [random.pick(threads)];
+    const forMs = random.between(300, 2500);
+    world.note(
+      node.label,
+      `stalls threads ${some.map(one => threads.indexOf(one))} for ${forMs.toFixed(0)} ms`,
+    );
+    for (const thread of some) thread.block(forMs);
+    time.after(forMs + random.between(0, 1500), stall);
+  };
+  stall();
+  return () => {
+    isOver = true;
+  };
+};
 
 const oneWay: Fault = world => {
   const some = minorityOf(world);
@@ -48,6 +71,11 @@ export const DEVICE_SCENARIOS = [
     about: 'a minority is cut off, which may hold the majority of a range',
     faults: [cut],
   },
+  {
+    name: 'device-statuses',
+    about: 'devices and subscribers move during short stalls and with slow disks',
+    faults: [stalls, stalls, slowDisk],
+  },
 ];
 
 const DEVICES = 12;
@@ -77,6 +105,9 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
     { length: DEVICES },
     (_, at) => new Device(world, `${at}-${at % 2 ? 'kept' : 'clean'}`, at % 2 === 1),
   );
+  const subscribers = [0, 1, 2].flatMap(qos =>
+    [false, true].map(isPersistent => new Subscriber(world, qos, isPersistent)),
+  );
   if (random.chance(0.7)) world.split(SERVICE.SESSIONS, '4');
   if (random.chance(0.3)) world.split(SERVICE.RETAINED, 'state/6');
   world.until(() => unserved(devices, 0), SERVED_MS);
@@ -85,6 +116,8 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
       time.after(random.between(0, forMs), () => device.leave('moves'));
     if (random.chance(0.3)) time.after(random.between(0, forMs), () => device.die());
   }
+  for (const subscriber of subscribers)
+    if (random.chance(0.5)) time.after(random.between(0, forMs), () => subscriber.leave());
   const healMs = time.nowMs + forMs;
   while (healMs - time.nowMs > 1) {
     time.run(random.between(0, Math.min(5000, (healMs - time.nowMs) / 2)));
@@ -99,6 +132,7 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
   const living = devices.filter(({ isDead }) => !isDead);
   world.until(() => untrue(world, living), RECONNECT_MS);
   world.until(() => untrue(world, devices), TRUE_MS);
+  world.until(() => untrue(world, devices) ?? misled(subscribers, devices), SERVED_MS);
   return [
     { what: 'connections', text: String(devices.reduce((sum, { connections }) => sum + connections, 0)) },
     { what: 'served after', text: `${(servedMs / 1000).toFixed(1)} s` },
@@ -110,6 +144,10 @@ function unserved(devices: readonly Device[], sinceMs: number): string | undefin
     ({ isDead, isAnnounced, echoedMs }) => !isDead && (!isAnnounced || echoedMs <= sinceMs),
   );
   return device && `everybody is served: ${device.id} still waits`;
+}
+
+function misled(subscribers: readonly Subscriber[], devices: readonly Device[]): string | undefined {
+  return subscribers.flatMap(one => devices.flatMap(device => one.errorAbout(device) ?? []))[0];
 }
 
 function untrue(world: DeviceWorld, devices: readonly Device[]): string | undefined {

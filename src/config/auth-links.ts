@@ -19,12 +19,14 @@ const url = text.refine(
   'must begin with http:// or https:// and a host without placeholders',
 );
 
+const caPem = pem.optional().describe("authorities of the server's certificate, as PEM text");
+
 const serverLimits = (connectionsMax: number, cacheSeconds: number) => ({
-  timeoutMs: whole(5_000, 10, 600_000),
-  connectionsMax: whole(connectionsMax, 1, 4_096),
-  queueMax: whole(10_000, 0, 1_000_000),
-  cacheSeconds: whole(cacheSeconds, 0, 86_400),
-  cacheEntriesMax: whole(100_000, 2, 10_000_000),
+  timeoutMs: whole(5_000, 10, 600_000, 'time that the server has for an answer'),
+  connectionsMax: whole(connectionsMax, 1, 4_096, 'connections of each thread'),
+  queueMax: whole(10_000, 0, 1_000_000, 'requests that may wait for a connection'),
+  cacheSeconds: whole(cacheSeconds, 0, 86_400, 'time for which an answer is reused'),
+  cacheEntriesMax: whole(100_000, 2, 10_000_000, 'answers that each thread keeps'),
 });
 
 const http = (cacheSeconds: number) => ({
@@ -44,7 +46,7 @@ const http = (cacheSeconds: number) => ({
   body: z.record(z.string(), z.json()).default({}),
   responseFormat: z.enum(RESPONSE_FORMATS).default('emqx'),
   caFile: text.optional(),
-  caPem: pem.optional(),
+  caPem,
   ...serverLimits(128, cacheSeconds),
 });
 
@@ -74,7 +76,7 @@ const postgres = (purpose: QueryPurpose, cacheSeconds: number) => ({
   password: text.optional(),
   passwordFile: text.optional(),
   caFile: text.optional(),
-  caPem: pem.optional(),
+  caPem,
   serverName: text.optional(),
   ...serverLimits(4, cacheSeconds),
 });
@@ -106,7 +108,7 @@ const jwt = z
     jwksRefreshSeconds: whole(300, 1, 86_400),
     jwksStaleSeconds: whole(86_400, 0, 31_536_000),
     caFile: text.optional(),
-    caPem: pem.optional(),
+    caPem,
     algorithms: z
       .array(z.string().regex(ALGORITHM, 'must be a signature algorithm such as RS256'))
       .min(1)

@@ -169,6 +169,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
         await press('Pause', card(name));
         await submit('Pause');
       }
+      await card('archive').getByRole('button', { name: 'Resume' }).waitFor();
       await device.publish('sensors/1', 'waits', { qos: 1 });
       await press('Change', card('archive'));
       await fill({ Table: 'readings' });
@@ -209,6 +210,27 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await submit('Save');
       expect([await loginCode(broker, login), await loginCode(broker, ANN)]).toEqual([0, 0]);
       expect(broker.log()).not.toContain('sesame');
+    });
+
+    it('enforces the first rule, on the screen of a phone', async () => {
+      await open('Users');
+      await page.setViewportSize({ width: 390, height: 800 });
+      await press('Add rules', page);
+      await fill({ Name: ANN.username });
+      await dialog().getByLabel('Rules, one').fill('allow all sensors/#');
+      await submit('Add rules');
+      await press('Enforce rules', page);
+      await submit('Enforce rules');
+      expect(await (await connect(broker, ANN)).subscribe(['sensors/1', 'other'], { qos: 1 })).toEqual([
+        1, 0x87,
+      ]);
+      await press('Menu', page);
+      await open('Logins and rights');
+      await press('Change', card('Logins'));
+      await sees('Add a source');
+      await picture('phone');
+      expect(await dialog().evaluate(element => element.scrollWidth - element.clientWidth)).toBe(0);
+      await page.setViewportSize({ width: 1360, height: 900 });
     });
 
     it('finds a refused device without its id', async () => {

@@ -307,9 +307,6 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await picture('tenant');
     await open('Users');
     await tenant().selectOption('acme');
-    await sees('The stored users have no effect', card('Users'));
-    await sees('The stored rules have no effect', card('Access rules'));
-    expect(await page.getByText('have no effect').count()).toBe(2);
     await confirm('Add user', page, { Name: MARKUP, Password: 'secret' });
     await sees(MARKUP, card('Users'));
     await confirm('Add rules', page, { Name: 'bob', 'Rules, one': 'allow all old/#' });
@@ -318,6 +315,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('allow all old/#', dialog());
     await press('Replace');
     await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
+    await sees('Logins are not required', card('Users'));
+    await sees('The rules are not enforced', card('Access rules'));
     await picture('users');
     await confirm('Change');
     expect((await stored('access-rules')).items).toMatchObject([
@@ -415,6 +414,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     const others = [
       'try',
       'users',
+      'logins',
       'bans',
       'keys',
       'bridges',

@@ -46,7 +46,6 @@ async function expectNeverOpen(broker: Broker, started: Promise<void>): Promise<
 
 it.skipIf(lacksPostgres() || lacksProgram('mosquitto'))(
   'definitions survive a kill of each node, and a backup with its restore',
-  SMOKE,
   async () => {
     const [postgres, mosquitto] = [new Postgres(), new Mosquitto()];
     onTestFinished(async () => void (await Promise.all([postgres.remove(), mosquitto.remove()])));
@@ -125,11 +124,12 @@ it('a node that is absent, new or without a majority admits nobody wrongly', asy
   const hosts = await startThree();
   const [a, b, c] = hosts.map(({ broker }) => broker);
   await addAnn(a);
-  await c.kill9();
+  await c.stop();
   await expectWhole(hosts.slice(0, 2));
   expect((await define(a, 'PUT /chains/login', USERS, 503)).error).toContain(hosts[2].name);
   await c.launch();
   await expectWhole(hosts);
+  await expectReplicated(hosts);
   await define(a, 'PUT /chains/login', USERS);
   const [{ broker: added }] = await makeHosts(1, hosts[0]);
   const listening = eventually(() => expect(added.ports.tcp).toBeDefined());

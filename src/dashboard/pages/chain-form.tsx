@@ -79,6 +79,11 @@ const PRESETS: Readonly<Record<ChainName, Readonly<Record<string, Settings>>>> =
 
 const ACTIONS = { connect: 'The login', publish: 'Publishing', subscribe: 'Subscribing' };
 
+/** The broker counts the links from 0, and the form from 1. */
+function withPositions(reason: string): string {
+  return reason.replace(/auth\.(?:login|rights)\[(\d+)\]/g, (_, index) => `source ${Number(index) + 1}`);
+}
+
 interface ChainProps {
   readonly chain: ChainDefinition;
   readonly fields: FieldsByKind;
@@ -120,7 +125,7 @@ export function ChainDialog({
             <strong>
               {ACTIONS[action]} is {isAllowed ? 'allowed' : 'refused'}:
             </strong>{' '}
-            {visible(reason)}.
+            {visible(withPositions(reason))}.
           </Notice>
         ))}
         {name === 'login' && <p class="muted">{effectText(result)}</p>}

@@ -5,6 +5,7 @@ import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
 import type { Settings } from '../../records/definitions.js';
 import { NEVER, useLoad } from '../loading.js';
 import { call, messageOf } from '../requests.js';
+import { administersCluster, useSession } from '../session.js';
 import { visible } from '../values/format.js';
 import { type FieldsByKind, FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
 import { Dialog } from '../widgets/forms.js';
@@ -158,7 +159,10 @@ export function useOffer(
   recordCount: number,
   onChanged: () => void,
 ): VNode | null | undefined {
-  const { data, reload } = useDefinitions();
+  const { data, error, reload } = useDefinitions();
+  const { caller } = useSession();
+  const isLoading = administersCluster(caller) && !data && !error;
+  if (isLoading) return null;
   if (!data?.isEnabled || !data.chains.some(chain => chain.name === name && isOpen(chain))) return undefined;
   if (recordCount === 0) return null;
   const { unused, action, effect, done } = TEXTS[name];

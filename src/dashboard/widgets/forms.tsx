@@ -40,6 +40,7 @@ export function Form(props: FormProps): VNode {
     if (state.error || state.warning || state.tested)
       form.current?.closest('dialog')?.scrollBy(0, form.current.scrollHeight);
   }, [state]);
+  const onEdit = () => (state.warning || state.tested) && setState({});
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     if (state.isBusy) return;
@@ -61,7 +62,9 @@ export function Form(props: FormProps): VNode {
       ref={form}
       class={props.isStacked ? 'stacked' : 'inline'}
       onSubmit={submit}
-      onInput={() => (state.warning || state.tested) && setState({})}
+      onInput={onEdit}
+      // A plain button adds, moves or removes fields.
+      onClickCapture={({ target }) => (target as HTMLButtonElement).type === 'button' && onEdit()}
       aria-busy={state.isBusy}
     >
       {props.children}

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { clean, list } from '../../control/finding.js';
 import type { Responses } from '../../control/nodes.js';
+import { successorOf } from '../../kv/balance/cluster-view.js';
 import { DEFINITIONS_VERSION } from '../../kv/replicated/records.js';
 import { CHAIN } from '../../records/definitions.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
@@ -38,15 +39,19 @@ export async function requireSupport(
       `a node of an earlier release would ignore stored definitions; upgrade ${earlier}, or wait until it has started`,
     );
   const isFirstChain = keys.some(key => key.startsWith(prefixOf(CHAIN)) && !records.stored.has(key));
-  const missing = isFirstChain ? states.missing : states.silent.map(({ name }) => name);
+  const view = context.cluster && context.groups.all[0]!.statuses.view();
+  // A node that was stopped in order is not lost, but its store is still known.
+  const stopped = view?.stores.filter(store => !store.alive && successorOf(view, store) === undefined) ?? [];
+  const missing = isFirstChain
+    ? [...new Set([...states.missing, ...stopped.map(({ name }) => name)])]
+    : states.silent.map(({ name }) => name);
   if (missing.length > 0)
     throw new RecordsError(
       'unavailable',
-      `${list(missing.map(clean))} did not answer, and might miss the definition; try again when all nodes answer, or evict a node that is gone for good`,
+      `${list(missing.map(clean))} did not answer, and might miss the definition; try again when all nodes answer, or remove one that is gone for good with "shoalmq cluster evict" and "shoalmq kv forget"`,
     );
-  if (context.cluster === undefined) return states;
-  const { stores } = context.groups.all[0]!.statuses.view();
-  if (stores.some(({ replicas }) => replicas.some(({ version }) => version >= DEFINITIONS_VERSION)))
+  if (view === undefined) return states;
+  if (view.stores.some(({ replicas }) => replicas.some(({ version }) => version >= DEFINITIONS_VERSION)))
     return states;
   throw new RecordsError(
     'conflict',

@@ -130,7 +130,7 @@ export class FileJournal implements Journal, Closable {
 function damagedLine(file: string, line: number): ShoalError {
   return new ShoalError('SHOAL_STORAGE_CORRUPT', `cannot read ${file}: line ${line} is damaged`, {
     remedy:
-      'On a cluster node, delete the file: the node reads its records from the cluster again. On a standalone node, restore the file or remove the damaged line, which undoes one change. Without the file, it loses all stored users, rules, API keys and bans, and the quotas and suspensions of its tenants.',
+      'On a cluster node, delete the file: the node reads its records from the cluster again. On a standalone node, restore the file or remove the damaged line, which undoes one change. Without the file, it loses all stored users, rules, API keys and bans, its stored bridges, the stored chains that require logins, and the quotas and suspensions of its tenants.',
   });
 }
 

@@ -13,11 +13,13 @@ import { type Copies, checkCaughtUp, type RepeatResult, repeatStatus } from './s
 const WAIT_TICKS = 5;
 const WAIT_TICKS_MAX = 50;
 /** A check that has lasted this long trusts slow replies, because a node or a disk may stay slow. */
-const PATIENCE_TICKS = { repeat: 50, close: 600 } as const;
+const SLOW_TICKS_MAX = { repeat: 50, close: 600 } as const;
 /** A check ends after this long if the store has never got its message. That write was counted as dropped. */
 const UNSTORED_TICKS_MAX = 6000;
 /** The memory of a thread's checks. Further messages are sent unchecked, and counted. */
 const BYTES_MAX = 64 * 1024 * 1024;
+/** This bound applies instead while the node is near its memory limit. */
+const SCARCE_BYTES_MAX = 1024 * 1024;
 /** The approximate memory of a check without its topic, and of a session's map. */
 const OBJECT_BYTES = 200;
 /** The approximate memory of an ended session that its checks keep alive. */
@@ -82,7 +84,7 @@ type Mismatch = readonly [Check, RetainedStatus];
  * releases, and those that have waited in a stored queue.
  */
 export class StatusChecks {
-  private readonly io: Pick<Io, 'turns' | 'counters'>;
+  private readonly io: Pick<Io, 'turns' | 'counters' | 'pressure'>;
   private readonly watches = new Map<OrderedSession, Watch>();
   private readonly queue = new Fifo<Check>();
   private ticks = 0;
@@ -113,7 +115,8 @@ export class StatusChecks {
 
   private open(session: OrderedSession, topic: string, ids: readonly number[] | null): Check | undefined {
     if (session.ended || topic.startsWith('$SYS/')) return undefined;
-    if (this.bytes + this.watches.size * OBJECT_BYTES > BYTES_MAX) {
+    const bytesMax = this.io.pressure.mayReadAhead ? BYTES_MAX : SCARCE_BYTES_MAX;
+    if (this.bytes + this.watches.size * OBJECT_BYTES > bytesMax) {
       this.io.counters.values[STATUS_CHECKS_SKIPPED]! += 1;
       return undefined;
     }
@@ -229,7 +232,7 @@ export class StatusChecks {
     verdict: 'close' | 'repeat',
     isSlow: boolean,
   ): boolean {
-    return isOpen && !hasChanged && (!isSlow || this.ticks - sentTick > PATIENCE_TICKS[verdict]);
+    return isOpen && !hasChanged && (!isSlow || this.ticks - sentTick > SLOW_TICKS_MAX[verdict]);
   }
 
   private judge(check: Check, status: RetainedStatus | null): 'close' | 'retry' | 'repeat' {

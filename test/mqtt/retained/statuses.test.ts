@@ -1,6 +1,6 @@
 /** A device's status ends true on a lone node, in the retained store and for each subscriber. */
 import { afterEach, describe, expect, it } from 'vitest';
-import { STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
 
@@ -120,6 +120,19 @@ describe.each([
       publisher.publish('state', `${at}`, { qos, retain: true });
     expect(settled(subscriber)).toEqual(['0', '2', '1']);
   });
+});
+
+it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
+  const subscriber = open({}, { qos: 0 }, '#');
+  const publisher = broker.connect();
+  broker.shards[0]!.io.pressure.mayReadAhead = false;
+  for (let left = 50; left > 0; left--) broker.connect().subscribe('long/#');
+  for (let at = 0; at < 60; at++)
+    publisher.publish(`long/${at}${'/level-of-a-long-topic'.repeat(10)}`, 'x', { retain: true });
+  expect(settled(subscriber)).toHaveLength(60);
+  expect(broker.counter(STATUS_CHECKS_SKIPPED)).toBeGreaterThan(0);
+  returnBeforeWill();
+  expect(settled(subscriber).at(-1)).toBe('online');
 });
 
 describe('a resumed session', () => {

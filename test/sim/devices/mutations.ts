@@ -18,7 +18,7 @@ export const MUTATIONS: readonly Mutation[] = [
       edit(
         CHECKS,
         'check === undefined && !isFromFeed',
-        'check === undefined && !isFromFeed && !session.queue.isStored',
+        'check === undefined && !isFromFeed && session.storedQueue === null',
       ),
     ],
   },
@@ -30,7 +30,7 @@ export const MUTATIONS: readonly Mutation[] = [
       edit(
         CHECKS,
         'check === undefined && !isFromFeed',
-        'check === undefined && !isFromFeed && session.queue.isStored',
+        'check === undefined && !isFromFeed && session.storedQueue !== null',
       ),
     ],
   },

@@ -16,7 +16,7 @@ import { dropsOf } from './bridges.js';
 type Stats = ResultOf<'GET /api/v1/stats'>;
 type Drop = readonly [reason: string, messages: number];
 
-const SPANS = { 900: '15 min', 3600: '1 hour', 21600: '6 hours', 86400: '1 day' };
+const SPANS = { 900: '15 min', 3600: '1 hour', 21600: '6 hours', 86400: '1 day', 604800: '1 week' };
 const HISTORY_REFRESH_MS = 10_000;
 
 /** The counters of drops in words, with the names that events have for them. */

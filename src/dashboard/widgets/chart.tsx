@@ -23,6 +23,7 @@ export const [TEAL, VIOLET, RED] = ['#15a0b5', '#8b6cf0', '#e5534b'];
 const HEIGHT = 180;
 const POINTS_MIN = 12;
 const SECONDS_MIN = 10;
+const DAY_SECONDS = 86_400;
 const DIGIT_PIXELS = 7;
 const AXIS = {
   stroke: '#7d8b99',
@@ -34,6 +35,14 @@ const AXIS = {
 function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uPlot.Options {
   const time = (seconds: number, hasSeconds: boolean) =>
     new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
+  const day = (seconds: number) =>
+    new Date(seconds * 1000).toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
+  const tick = (seconds: number, step: number) =>
+    step >= DAY_SECONDS || time(seconds, true) === '00:00:00' ? day(seconds) : time(seconds, step < 60);
+  const moment = (seconds: number) =>
+    day(seconds) === day(Date.now() / 1000)
+      ? time(seconds, true)
+      : `${day(seconds)}, ${time(seconds, false)}`;
   return {
     width,
     height: HEIGHT,
@@ -49,7 +58,7 @@ function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uP
         ...AXIS,
         size: 30,
         space: 90,
-        values: (_, ticks, _axis, _space, step) => ticks.map(at => time(at, step < 60)),
+        values: (_, ticks, _axis, _space, step) => ticks.map(at => tick(at, step)),
       },
       {
         ...AXIS,
@@ -58,7 +67,7 @@ function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uP
       },
     ],
     series: [
-      { label: 'Time', value: (_, at) => (at === null ? '' : time(at, true)) },
+      { label: 'Time', value: (_, at) => (at === null ? '' : moment(at)) },
       ...lines.map(({ label, colour }, index) => ({
         label,
         stroke: colour,

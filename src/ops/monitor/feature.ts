@@ -23,11 +23,13 @@ import {
   total,
 } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
+import { hasDataFiles } from '../../config/cluster.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { NOTHING, nodeRequest, objectOf, type Responses } from '../../control/nodes.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { tenantsFeature } from '../tenants/feature.js';
 import { isWindow, type Series, windowOf } from './history.js';
+import { HistoryFile } from './history-file.js';
 import { alarmFindings, compactionFindings, fullDiskFindings, mergeHistory, mergeStats } from './merge.js';
 import { STATISTIC_NAMES } from './meter.js';
 import type { NodeState, NodeStats, StatsSource } from './monitor.js';
@@ -111,7 +113,10 @@ export class ClusterStats implements StatsSource, Hooks {
   private readonly sampling = everyTick(SAMPLE_MS, () => {
     this.sampleAmounts();
     this.sampler.sample();
+    void this.historyFile?.saveIfDue();
   });
+  private historyFile: HistoryFile | undefined;
+  private lastSave: Promise<void> | undefined;
   private sys: Closable | undefined;
 
   constructor(context: FeatureContext) {
@@ -134,7 +139,16 @@ export class ClusterStats implements StatsSource, Hooks {
     threads.onReport(FILLING_QUEUES, queues => this.sampler.alarms.noteFillingQueues(queues));
   }
 
-  open(): void {
+  async open(): Promise<void> {
+    const { config, env, node } = this.context;
+    this.openSys();
+    if (!hasDataFiles(config)) return;
+    const isDiskFull = () => node.fullDisk() !== undefined;
+    this.historyFile = new HistoryFile(config.node.dataDir, this.sampler.history, env, isDiskFull);
+    await this.historyFile.load();
+  }
+
+  private openSys(): void {
     const { config, threads } = this.context;
     const [publisher] = threads.mqtt;
     if (publisher === undefined) return;
@@ -198,8 +212,15 @@ export class ClusterStats implements StatsSource, Hooks {
     };
   }
 
-  close(): void {
+  /** The history is saved here, because the node has given up its data directory when the features close. */
+  stop(): void {
+    this.lastSave = this.historyFile?.close();
+    this.historyFile = undefined;
+  }
+
+  async close(): Promise<void> {
     void this.sampling.close();
     void this.sys?.close();
+    await this.lastSave;
   }
 }

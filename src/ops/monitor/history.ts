@@ -1,15 +1,16 @@
 import { eachStatistic, rounded, STATISTIC_NAMES } from './meter.js';
 import type { HistoryReport, Statistics } from './reports.js';
 
-/** The resolutions cover a quarter of an hour, an hour, six hours and a day. */
+/** The resolutions cover a quarter of an hour, an hour, six hours, a day and a week. */
 const RESOLUTIONS = [
   { stepMs: 5_000, steps: 180 },
   { stepMs: 20_000, steps: 180 },
   { stepMs: 120_000, steps: 180 },
   { stepMs: 300_000, steps: 288 },
+  { stepMs: 1_800_000, steps: 336 },
 ] as const;
 
-export const HISTORY_SECONDS_MAX = 86_400;
+export const HISTORY_SECONDS_MAX = 7 * 86_400;
 
 /** The newest step is reported once it is this old. Before that, only some nodes have sampled it, and its sum would dip. */
 const SETTLE_MS = 2_000;
@@ -36,15 +37,49 @@ export function isWindow({ stepMs, firstStep, steps = 0 }: Partial<HistoryWindow
   return Number.isSafeInteger(firstStep) && Number.isInteger(steps) && steps > 0 && steps <= stepsMax;
 }
 
-/** The means of one node's figures over the last day. It takes 60 kB, however long the node runs. */
+/** One step of one resolution. The means are in the order of `STATISTIC_NAMES`. */
+export type HistoryRow = [stepMs: number, step: number, samples: number, ...means: number[]];
+
+/** The means of one node's figures over the last week. It takes 85 kB, however long the node runs. */
 export class History {
+  /** The number of samples in which a client has published. */
+  busySamples = 0;
   private readonly rings = new Map<number, Ring>(
     // The additional step is the one that has not settled yet.
     RESOLUTIONS.map(({ stepMs, steps }) => [stepMs, new Ring(steps + 1)]),
   );
 
   add(statistics: Statistics, wallMs: number): void {
+    if (statistics.messagesReceivedRate > 0) this.busySamples++;
     for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), statistics);
+  }
+
+  rows(): HistoryRow[] {
+    return [...this.rings].flatMap(([stepMs, ring]) =>
+      ring
+        .steps()
+        .map(
+          ([step, samples]): HistoryRow => [
+            stepMs,
+            step,
+            samples,
+            ...STATISTIC_NAMES.map((_, at) => ring.mean(step, at)!),
+          ],
+        ),
+    );
+  }
+
+  /** Adds the rows of an earlier run. It ignores the resolutions and figures that only another release has. */
+  restore(rows: readonly HistoryRow[]): void {
+    for (const [stepMs, step, samples, ...means] of rows) {
+      const ring = this.rings.get(stepMs);
+      if (ring?.hasRoomFor(step))
+        ring.add(
+          step,
+          eachStatistic((_, at) => means[at] ?? 0),
+          samples,
+        );
+    }
   }
 
   read({ stepMs, firstStep, steps }: HistoryWindow): Series {
@@ -67,14 +102,27 @@ class Ring {
     this.values = new Float64Array(rows * ROW.LENGTH);
   }
 
-  add(step: number, statistics: Statistics): void {
+  /** Returns each step that has samples, with their number. */
+  steps(): [step: number, samples: number][] {
+    const { values } = this;
+    return Array.from({ length: this.rows }, (_, at) => at * ROW.LENGTH)
+      .filter(row => values[row + ROW.SAMPLES]! > 0)
+      .map(row => [values[row + ROW.STEP]!, values[row + ROW.SAMPLES]!]);
+  }
+
+  hasRoomFor(step: number): boolean {
+    const row = (step % this.rows) * ROW.LENGTH;
+    return this.values[row + ROW.SAMPLES] === 0 || this.values[row + ROW.STEP] === step;
+  }
+
+  add(step: number, statistics: Statistics, samples = 1): void {
     const { values } = this;
     const row = (step % this.rows) * ROW.LENGTH;
     if (values[row + ROW.STEP] !== step) values.fill(0, row, row + ROW.LENGTH);
     values[row + ROW.STEP] = step;
-    values[row + ROW.SAMPLES]! += 1;
+    values[row + ROW.SAMPLES]! += samples;
     for (const [statistic, name] of STATISTIC_NAMES.entries())
-      values[row + ROW.SUMS + statistic]! += statistics[name];
+      values[row + ROW.SUMS + statistic]! += samples * statistics[name];
   }
 
   mean(step: number, statistic: number): number | null {

@@ -8,6 +8,7 @@ const RATES = [
   'bytesSentRate',
 ] as const;
 
+/** The history's file has the figures in this order, so a new one goes last. */
 export const STATISTIC_NAMES = [
   'connections',
   'subscriptions',

@@ -2,13 +2,13 @@
  * The feature `monitor` shows operators the figures of the cluster, their history and the alarms of each node.
  *
  * The main thread of each node reads the counters of its threads once a second (sampler.ts). It turns them into rates
- * (meter.ts), keeps a day of them in fixed memory (history.ts) and checks the alarms (alarms.ts). The node that an
+ * (meter.ts), keeps a week of them in fixed memory (history.ts) and checks the alarms (alarms.ts). The node that an
  * operator asks collects the state of all nodes (merge.ts), so nodes exchange nothing while nobody asks.
  *
  * Invariants
  * - Figures add nothing to the path of a message, because they come from the counters in shared memory.
  * - A report names each node that did not answer in `missing`, and its sums leave that node out.
- * - The history is not stored. A node that restarts begins a new one.
+ * - Each node saves only its own history (history-file.ts), and starts and serves without that file too.
  */
 import type { Responses } from '../../control/nodes.js';
 import type { Alarm, HistoryReport, NodeStatistics, StatsReport } from './reports.js';

@@ -19,7 +19,7 @@ export function monitorRoutes(monitor: Monitor) {
     route({
       ...VIEWING,
       path: '/api/v1/history',
-      summary: "Get the cluster's figures for up to a day",
+      summary: "Get the cluster's figures for up to a week",
       query: z.object({ seconds: z.coerce.number().int().min(1).max(HISTORY_SECONDS_MAX).default(900) }),
       response: historySchema,
       handle: async ({ query }) => ok(await monitor.history(query.seconds)),

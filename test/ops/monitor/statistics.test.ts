@@ -39,13 +39,14 @@ describe('the history', () => {
     expect(history.read(windowOf(20, START_MS + 13_000)).connections).toEqual([null, 1, null, 11]);
   });
 
-  it('covers every span up to a day in at most 288 steps, and shows nothing older', () => {
+  it('covers every span up to a week in at most 336 steps, and shows nothing older', () => {
     const history = new History();
-    const endMs = START_MS + 2 * 86_400_000;
-    for (let atMs = START_MS; atMs <= endMs; atMs += 5_000) history.add(figures(atMs), atMs);
-    for (const seconds of [1, 900, 901, 3_600, 21_600, 86_400]) {
+    const endMs = START_MS + 8 * 86_400_000;
+    for (let atMs = START_MS; atMs <= endMs; atMs += atMs < endMs - 3_600_000 ? 60_000 : 5_000)
+      history.add(figures(atMs), atMs);
+    for (const seconds of [1, 900, 901, 3_600, 21_600, 86_400, 604_800]) {
       const window = windowOf(seconds, endMs);
-      expect(isWindow(window) && window.steps <= 288).toBe(true);
+      expect(isWindow(window) && window.steps <= 336).toBe(true);
       expect(window.steps * window.stepMs).toBeGreaterThanOrEqual(seconds * 1_000);
       const steps = history.read(window).connections.map(atMs => Math.floor(atMs! / window.stepMs));
       expect(steps).toEqual(steps.map((_, at) => window.firstStep + at));

@@ -76,7 +76,9 @@ export class PostgresClient implements Closable {
 
 function describe(error: unknown): string {
   if (error instanceof SetupError) return `${error.message}. ${error.remedy}`;
-  if (!(error instanceof pg.DatabaseError)) return `the connection has failed: ${textOf(error)}`;
+  // A socket's message has the server's address, which a tenant's key must not learn.
+  if (!(error instanceof pg.DatabaseError))
+    return `the connection has failed: ${(error as NodeJS.ErrnoException).code ?? textOf(error)}`;
   const { code = '', message } = error;
   return `${QUOTABLE.test(code) ? message : "the query has failed; see PostgreSQL's log"} (SQLSTATE ${code})`;
 }

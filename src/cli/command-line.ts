@@ -36,6 +36,7 @@ import { addKvCommands } from './commands/kv.js';
 import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addQueueCommands } from './commands/queues.js';
+import { addRefusalsCommand } from './commands/refusals.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
 import { addStatusCommand } from './commands/status.js';
@@ -219,6 +220,7 @@ export function commandLine(): Command {
   addStatusCommand(program);
   addClientCommands(program);
   addMessageCommands(program);
+  addRefusalsCommand(program);
   addTraceCommand(program);
   addClusterCommands(program);
   addServiceCommands(program);

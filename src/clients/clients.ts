@@ -108,6 +108,8 @@ export interface Scope {
 
 export interface ClientName extends Scope {
   readonly clientId: string;
+  /** True if the caller may learn of other tenants and of refused logins. By default it may if it names no tenant. */
+  readonly seesAllTenants?: boolean | undefined;
 }
 
 export interface TopicName extends Scope {
@@ -229,8 +231,6 @@ export interface ExplainRequest extends ClientName, TopicName {
   /** The QoS at which the message is published, 1 by default. */
   readonly qos?: number | undefined;
   readonly payloadBytes?: number | undefined;
-  /** True if the caller may learn that the client belongs to another tenant than the topic. */
-  readonly seesAllTenants?: boolean | undefined;
 }
 
 export type Explanation = Data<typeof schemas.explanation>;

@@ -13,6 +13,7 @@ import { ListenersPage } from './pages/listeners.js';
 import { MqttClientPage } from './pages/mqtt-client.js';
 import { OverviewPage } from './pages/overview.js';
 import { QueuesPage } from './pages/queues.js';
+import { RefusalsPage } from './pages/refusals.js';
 import { RetainedPage } from './pages/retained.js';
 import { SubscriptionsPage } from './pages/subscriptions.js';
 import { TenantPage } from './pages/tenant.js';
@@ -99,6 +100,14 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       isFor: views,
       tenants: 'any',
       icon: 'M3 5h18v14H3zm0 1 9 7 9-7',
+    },
+    {
+      name: 'refusals',
+      title: 'Refusals',
+      View: RefusalsPage,
+      isFor: views,
+      tenants: 'any',
+      icon: 'M12 3 4 6v6c0 5 4 8 8 9 4-1 8-4 8-9V6zM9.5 9.5l5 5m0-5-5 5',
     },
     {
       name: 'trace',

@@ -33,6 +33,7 @@ import { monitorFeature } from './monitor/feature.js';
 import { placesFeature } from './places/feature.js';
 import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
+import { refusalsFeature } from './refusals/feature.js';
 import { servingFeature } from './serving/feature.js';
 import { storageFeature } from './storage/feature.js';
 import { tenantsFeature } from './tenants/feature.js';
@@ -60,6 +61,7 @@ export const FEATURES = [
   deadLettersFeature,
   monitorFeature,
   tracesFeature,
+  refusalsFeature,
   eventsFeature,
   ticketsFeature,
 ] as const;

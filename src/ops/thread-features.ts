@@ -7,6 +7,7 @@ import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
 import { queuesInThread } from './queues/thread.js';
 import { recordsInThread } from './records/thread.js';
+import { refusalsInThread } from './refusals/thread.js';
 import { servingInThread } from './serving/thread.js';
 import { tenantsInThread } from './tenants/thread.js';
 import { ticketsInThread } from './tickets/thread.js';
@@ -22,6 +23,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   placesInThread,
   queuesInThread,
   recordsInThread,
+  refusalsInThread,
   servingInThread,
   tenantsInThread,
   ticketsInThread,

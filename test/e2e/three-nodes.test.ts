@@ -349,3 +349,15 @@ it('each series of a node has the labels that docs/metrics.md lists', async () =
   expect(served).toContain('shoalmq_cluster_hosts{state}');
   expect(served.filter(one => !listed.has(one))).toEqual([]);
 });
+
+it('any node lists and adds up the refusals of all', async () => {
+  const prefix = unique('reserved');
+  for (const at of hosts.keys()) {
+    const writer = await client(at, { clientId: `${prefix}-${at}` });
+    writer.post('$SYS/mine', '', { qos: 1 });
+    await writer.expect('puback', { reasonCode: 0x87 });
+  }
+  const { items } = await new Operator(hosts[1]!).ask('GET /refusals', { contains: prefix });
+  expect(items).toMatchObject([{ kind: 'message', count: 3 }]);
+  expect(new Set(items[0].clients.map(({ node }: { node: string }) => node)).size).toBe(3);
+});

@@ -269,6 +269,20 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('Nobody is banned');
   });
 
+  it('finds a refused device without its id, and shows its names as text', SMOKE, async () => {
+    await operator.ask('POST /bans', {}, { kind: 'user', who: MARKUP });
+    const device = { version: 5, clientId: `9f3a${MARKUP}`, username: MARKUP } as const;
+    await eventually(() => expect(connect(hosts[0].broker, device)).rejects.toThrow());
+    await visit('refusals');
+    const cause = page.getByRole('region', { name: /^The user.* is banned/ });
+    await sees('shoalmq ban remove', cause);
+    await picture('refusals');
+    await cause.getByRole('link', { name: device.clientId }).click();
+    await sees('refused its CONNECT');
+    await open('Bans');
+    await confirm('Remove');
+  });
+
   it('changes a queue without resetting it, and adds none over it', async () => {
     const api = new ApiClient(hosts[0].broker);
     await api.send('PUT /api/v1/queues/print', { filter: 'print/#', ageSecondsMax: 99 });

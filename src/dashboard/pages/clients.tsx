@@ -153,6 +153,7 @@ function NoMatch({ by, text }: { readonly by: string; readonly text: string }): 
           <Link to="client" params={{ id: text }}>
             Ask why this client id is absent
           </Link>
+          , or see the <Link to="refusals">recent refusals</Link>.
         </>
       )}
       {text !== '' && !isAboutId && 'Only connected clients have a user, an address and a node.'}

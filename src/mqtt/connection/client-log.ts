@@ -1,8 +1,12 @@
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
+import type { RefusalKind } from '../../clients/refusals.js';
+import { REASON } from '../../codec/codec.js';
+import { DROP_TEXTS } from '../../contract/drops.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import type { ClientSocket, OnRejected } from '../../transport/transport.js';
 import type { ListenerAccess } from './listener-access.js';
+import { RecentRefusals } from './recent-refusals.js';
 
 /** Each thread has these limits. They are separate, so that a flood of denied packets hides no refused client. */
 const REFUSALS_PER_SECOND_MAX = 50;
@@ -10,10 +14,28 @@ const DENIALS_PER_SECOND_MAX = 10;
 /** A longer topic is cut off in the log. */
 const TOPIC_LENGTH_MAX = 256;
 const REASON_LENGTH_MAX = 512;
+const FILTER_DENIED = 'the client may not subscribe to the filter';
 const DENIED = {
   publish: 'a PUBLISH is denied: the client may not publish to the topic',
-  subscribe: 'a SUBSCRIBE is denied: the client may not subscribe to the filter',
+  subscribe: `a SUBSCRIBE is denied: ${FILTER_DENIED}`,
 } as const;
+
+/** A connection that ends with one of these reason codes has not been refused anything. */
+const ORDINARY_ENDS: ReadonlySet<unknown> = new Set([REASON.keepAliveTimeout, REASON.sessionTakenOver]);
+/** A session's connection that ends with one of these has sent a message that the broker does not take. */
+const ENDS_BY_MESSAGE: ReadonlySet<unknown> = new Set([
+  REASON.packetTooLarge,
+  REASON.qosNotSupported,
+  REASON.retainNotSupported,
+  REASON.topicNameInvalid,
+  REASON.topicAliasInvalid,
+]);
+
+/** The fields of a log line: the MQTT 5 reason code and, for a violation, the clause. */
+interface Fields {
+  readonly reasonCode?: number;
+  readonly [name: string]: unknown;
+}
 
 /** A connection as the log sees it. */
 interface Logged {
@@ -32,9 +54,11 @@ export interface ClientName {
 
 /**
  * Logs refused and disconnected clients and denied packets at level info, and ordinary connects and disconnects at
- * level debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk.
+ * level debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk. `recent`
+ * counts every refusal, also those without a line.
  */
 export class ClientLog {
+  readonly recent: RecentRefusals;
   private readonly log: Log;
   private readonly refusals: LimitedLog;
   private readonly denials: LimitedLog;
@@ -43,19 +67,33 @@ export class ClientLog {
   constructor(log: Log, nowMs: () => number) {
     const info = (fields: object, message: string) => log.info(fields, message);
     this.log = log;
+    this.recent = new RecentRefusals(nowMs);
     this.refusals = new LimitedLog(info, REFUSALS_PER_SECOND_MAX, nowMs);
     this.denials = new LimitedLog(info, DENIALS_PER_SECOND_MAX, nowMs);
     this.warnings = new LimitedLog((fields, message) => log.warn(fields, message), 1, nowMs);
   }
 
-  /** Logs a refused or disconnected client. `fields` holds the MQTT 5 reason code and, for a violation, the clause. */
-  rejected(connection: Logged, fields: object, reason: string): void {
+  /** Logs a refused CONNECT. */
+  refused(connection: Logged, fields: Fields, reason: string): void {
+    this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), `a client is refused: ${reason}`);
+    this.count(connection, 'connection', fields.reasonCode, reason);
+  }
+
+  /** Logs a connection that the broker ends. */
+  rejected(connection: Logged, fields: Fields, reason: string): void {
+    const { reasonCode } = fields;
     this.refusals.write(() => ({ ...fields, ...nameOf(connection) }), reason);
+    if (ORDINARY_ENDS.has(reasonCode)) return;
+    const isMessage = connection.identity !== null && ENDS_BY_MESSAGE.has(reasonCode);
+    this.count(connection, isMessage ? 'message' : 'connection', reasonCode, reason);
   }
 
   /** Logs a connection that a listener rejected before any MQTT packet was read. */
-  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) =>
+  readonly notAdmitted: OnRejected = (remoteAddress, remotePort, reason) => {
     this.refusals.write(() => ({ remoteAddress, remotePort }), reason);
+    const client = { clientId: '', user: '', address: remoteAddress ?? '', listener: '' };
+    this.recent.add({ kind: 'connection', cause: reason }, client);
+  };
 
   /** Logs a PUBLISH to a topic, or a SUBSCRIBE to a filter, for which the client has no permission. */
   denied(
@@ -72,6 +110,28 @@ export class ClientLog {
       ...nameOf(connection),
     });
     this.denials.write(fieldsOf, DENIED[action]);
+    if (action === 'publish')
+      this.count(connection, 'message', REASON.notAuthorized, DROP_TEXTS.not_authorized, topic, because);
+    else this.count(connection, 'subscription', REASON.notAuthorized, FILTER_DENIED, topic, because);
+  }
+
+  /** Counts a refusal without writing a line. */
+  count(
+    { client, socket, access }: Logged,
+    kind: RefusalKind,
+    reasonCode: number | undefined,
+    cause: string,
+    topic?: string,
+    because?: () => string | undefined,
+  ): void {
+    const { tenant, clientId = '', user = '' } = client;
+    const shown = {
+      clientId: shownUserName(clientId),
+      user: shownUserName(user),
+      address: socket.remoteAddress,
+      listener: access.name,
+    };
+    this.recent.add({ kind, tenant, reasonCode, cause }, shown, topic, because);
   }
 
   /** Logs a subscription to `$queue/…` that reaches no queue. */
@@ -103,6 +163,7 @@ export class ClientLog {
  * behind a word such as `Bearer`. The parts between dots are tested one by one, so that the time stays linear.
  */
 export function shownUserName(userName: string): string {
+  if (!userName.includes('.')) return userName;
   const parts = userName.split('.').slice(0, -1);
   const hasToken = parts.some(
     (part, at) => /^e[wy][\w-]+$/.test(part) && /e[wy][\w-]{10}/.test(parts[at - 1] ?? ''),

@@ -3,6 +3,7 @@ import type { ClientKey } from '../../clients/scan.js';
 import type { TenantLimits } from '../../config/limits.js';
 import type { DisconnectReason, Identity } from '../../plugin/plugin.js';
 import type { CloseCause } from '../../transport/transport.js';
+import { shownUserName } from './client-log.js';
 import type { Connection } from './connection.js';
 import type { ListenerAccess } from './listener-access.js';
 
@@ -82,7 +83,7 @@ export class DisconnectLog {
         by: 'refusal',
         reasonCode,
         reason,
-        user: user.length > REFUSED_USER_LENGTH_MAX ? '' : user,
+        user: user.length > REFUSED_USER_LENGTH_MAX ? '' : shownUserName(user),
         address: socket.remoteAddress,
       },
     );

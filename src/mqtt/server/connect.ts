@@ -91,7 +91,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
       connection.sendPacket(CONNACK, encodeUnsupportedVersion(packet.protocolLevel));
       io.counters.values[CONNECT_REFUSALS + CONNECT_REFUSAL.PROTOCOL]! += 1;
       const fields = { reasonCode: REASON.unsupportedProtocolVersion, protocolLevel: packet.protocolLevel };
-      io.clientLog.rejected(connection, fields, 'a client is refused: its protocol is not supported');
+      io.clientLog.refused(connection, fields, 'its protocol is not supported');
       return connection.close();
     }
     this.packet = packet;
@@ -268,7 +268,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     const { connection } = this;
     const { io, hooks, server } = connection;
     const reasonText = detail === undefined ? reason : `${reason} (${detail})`;
-    io.clientLog.rejected(connection, { reasonCode, clause }, `a client is refused: ${reasonText}`);
+    io.clientLog.refused(connection, { reasonCode, clause }, reasonText);
     hooks.monitor?.refused(connection, reasonCode, reasonText);
     server.disconnects.refused(connection, this.accepted?.tenant, reasonCode, reasonText);
     io.counters.values[CONNECT_REFUSALS + refusalKind(reasonCode)]! += 1;

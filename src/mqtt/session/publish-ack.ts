@@ -44,9 +44,17 @@ function respond(
   const { connection } = session;
   const type = qos === 1 ? PUBACK : PUBREC;
   session.inflightIn!.respond(qos, packetId, reasonCode);
+  if (reasonCode !== REASON.quotaExceeded) return connection.sendAck(type, packetId, reasonCode);
+  countOverQuota(connection, publication);
   const reasonString = publication.failure?.reasonString ?? null;
-  if (reasonCode !== REASON.quotaExceeded || reasonString === null || !connection.wantsProblems)
-    return session.connection.sendAck(type, packetId, reasonCode);
+  if (reasonString === null || !connection.wantsProblems)
+    return connection.sendAck(type, packetId, reasonCode);
   const explanation = { reasonCode, reasonString };
   connection.sendPacket(type, encodeExplainedAck(type, packetId, explanation, connection.packetBytesMax));
+}
+
+/** Adds a message that a quota, a limit or a full queue has refused to the recent refusals. */
+export function countOverQuota(connection: Connection, { failure, topic }: Publication): void {
+  const cause = failure?.reasonString ?? "a receiver's queue is full, or the store cannot take the message";
+  connection.io.clientLog.count(connection, 'message', REASON.quotaExceeded, cause, topic?.name);
 }

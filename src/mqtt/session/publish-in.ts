@@ -3,7 +3,7 @@
 import { ACL_DENIAL, ACL_DENIALS } from '../../base/metrics.js';
 import { PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
-import type { DropReason } from '../../contract/drops.js';
+import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, whenDecided } from '../auth/async-acl.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
@@ -41,20 +41,15 @@ export function receivePublish(
   const isTraced =
     hooks.monitor !== null && topic !== null && hooks.monitor.publishReceived(session, view, topic);
   if (view.qos > 0 && !admit(session, view, topic)) return;
-  if (topic === null) {
-    dropReceived(session, view, topic, 'topic_limit');
-    return refusePublish(session, view, REASON.topicNameInvalid);
-  }
+  if (topic === null) return refuseInvalid(session, view, topic, 'topic_limit');
   if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
   if (
     !connection.access.permitsAll &&
     (isRefused || !mayPublish(session, topic, view.qos, view.retain === 1))
   )
     return deny(session, view, topic);
-  if (view.payloadFormat === 1 && !isUtf8Payload(view)) {
-    dropReceived(session, view, topic, 'payload_format');
-    return refusePublish(session, view, REASON.payloadFormatInvalid);
-  }
+  if (view.payloadFormat === 1 && !isUtf8Payload(view))
+    return refuseInvalid(session, view, topic, 'payload_format');
   if (hooks.intercept === null) route(session, view, topic, mayBurst && !isTraced);
   else intercept(session, view, topic);
 }
@@ -68,8 +63,7 @@ function refusesSpecial(session: Session, view: PublishView, topic: Topic): bool
   }
   const delay = delayOf(sessions.tenants, tenant.name, topic.name);
   if (delay?.kind !== 'invalid') return false;
-  dropReceived(session, view, topic, 'delay_invalid', () => delay.why);
-  refusePublish(session, view, REASON.topicNameInvalid);
+  refuseInvalid(session, view, topic, 'delay_invalid', () => delay.why);
   return true;
 }
 
@@ -123,7 +117,16 @@ function intercept(session: Session, received: PublishView, receivedTopic: Topic
   const view = interceptPublish(sessions, connection, identity, received, receivedTopic.name);
   if (view instanceof Stopped) {
     hooks.monitor?.publishRefused(session, received, receivedTopic, view.reason, () => view.detail);
-    return refusePublish(session, received, REASON.implementationSpecificError);
+    const reasonCode = REASON.implementationSpecificError;
+    session.io.clientLog.count(
+      connection,
+      'message',
+      reasonCode,
+      DROP_TEXTS[view.reason],
+      receivedTopic.name,
+      () => view.detail,
+    );
+    return refusePublish(session, received, reasonCode);
   }
   if (view === received) return route(session, view, receivedTopic, false);
   const topic = session.router.topicOf(session.tenant, view.buffer, view.topicStart, view.topicEnd);
@@ -292,6 +295,20 @@ function deny(session: Session, view: PublishView, topic: Topic): void {
   session.io.counters.values[ACL_DENIALS + ACL_DENIAL.PUBLISH]! += 1;
   dropReceived(session, view, topic, 'not_authorized', () => ruleOf(session, view, topic));
   refusePublish(session, view, REASON.notAuthorized);
+}
+
+function refuseInvalid(
+  session: Session,
+  view: PublishView,
+  topic: Topic | null,
+  reason: 'topic_limit' | 'delay_invalid' | 'payload_format',
+  causeOf?: () => string,
+): void {
+  const reasonCode = reason === 'payload_format' ? REASON.payloadFormatInvalid : REASON.topicNameInvalid;
+  const name = topic?.name ?? view.buffer.toString('utf8', view.topicStart, view.topicEnd);
+  session.io.clientLog.count(session.connection, 'message', reasonCode, DROP_TEXTS[reason], name, causeOf);
+  dropReceived(session, view, topic, reason, causeOf);
+  refusePublish(session, view, reasonCode);
 }
 
 /** Drops a PUBLISH that has not become a `Publication`. `topic` is null if it is unknown or exceeds the limits. */

@@ -31,7 +31,7 @@ import type { RetainedFeed } from '../retained/retained-feed.js';
 import type { Turns } from '../thread/turns.js';
 import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
-import { acknowledgePublish } from './publish-ack.js';
+import { acknowledgePublish, countOverQuota } from './publish-ack.js';
 import { PublishedTopics } from './published-topics.js';
 import type { Sessions } from './sessions.js';
 import type { Will } from './will.js';
@@ -276,6 +276,7 @@ export class Session extends Publisher implements OrderedSession {
   override settle(publication: Publication): void {
     const { markAttachment } = publication;
     if (publication.status !== STATUS.FULL) return super.settle(publication);
+    if (this.connection.version < 5 && !this.ended) countOverQuota(this.connection, publication);
     if (this.connection.version < 5 || this.ended) publication.failure = null;
     if (
       publication.failure === null ||

@@ -4,6 +4,7 @@ import { encodeSuback } from '../../codec/encoder.js';
 import { OPTION } from '../../contract/subscription.js';
 import { groupKey, parseFilter } from '../../topic/topic.js';
 import { type Decision, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { explainRefusals } from '../connection/reason-string.js';
 import type { Effect } from '../delivery/handover.js';
 import { storeSubscriptions } from '../delivery/inbox-requests.js';
 import { ReadAcl } from '../delivery/read-acl.js';
@@ -115,8 +116,7 @@ export class Subscribing extends Control {
       }
       codes.push(code);
       if (isForQueue(request.filter)) this.reportMissingQueue(request.filter, index, code);
-      if (code >= 0x80)
-        session.hooks.monitor?.filterRefused(session, request.filter, code, this.reasons?.get(index));
+      if (code >= 0x80) this.reportRefusal(request.filter, code, this.reasons?.get(index));
       if (code >= 0x80 && this.onFinished === null)
         session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
@@ -134,6 +134,14 @@ export class Subscribing extends Control {
     const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined };
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
     return { request, filter, options, isNew, index, start };
+  }
+
+  private reportRefusal(filter: string, code: number, reason?: string): void {
+    const { hooks, io, connection } = this.session;
+    hooks.monitor?.filterRefused(this.session, filter, code, reason);
+    // A denial has been counted together with its rule.
+    if (code !== REASON.notAuthorized)
+      io.clientLog.count(connection, 'subscription', code, reason ?? explainRefusals([code])!, filter);
   }
 
   /** In a tenant without queues the filter is granted, because `$queue/` is an ordinary level of a topic there. */
@@ -184,7 +192,7 @@ export class Subscribing extends Control {
         continue;
       }
       this.codes[index] = REASON.quotaExceeded;
-      session.hooks.monitor?.filterRefused(session, request.filter, REASON.quotaExceeded);
+      this.reportRefusal(request.filter, REASON.quotaExceeded);
       drop(session, request.filter);
     }
     this.proceed();

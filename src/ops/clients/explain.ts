@@ -19,6 +19,7 @@ import {
   inspect,
   listClients,
   listSubscriptions,
+  mayCrossTenants,
 } from './listing.js';
 import type { RequestContext } from './request-context.js';
 
@@ -32,8 +33,8 @@ const VERDICTS = ['yes', 'later', 'maybe', 'no'];
  * client decides (mqtt/operator/forecast.ts). This file adds what only the whole cluster knows.
  */
 export async function explain(context: RequestContext, request: ExplainRequest): Promise<Explanation> {
-  const seesAllTenants = request.seesAllTenants ?? request.tenant === undefined;
-  const described = await describeOne(context, request, seesAllTenants);
+  const seesAllTenants = mayCrossTenants(request);
+  const described = await describeOne(context, request);
   const client = clientOf(described, context.silent);
   const facts: string[] = [];
   if (client !== undefined) facts.push(stateOf(context, client));

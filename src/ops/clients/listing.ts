@@ -111,14 +111,18 @@ export async function inspect(
   return inspections.sort((one, other) => other.seenAtMs - one.seenAtMs)[0];
 }
 
-/** Returns the error for a client that was not found. A request without a tenant learns which tenants have the id. */
+export function mayCrossTenants({ tenant, seesAllTenants = tenant === undefined }: ClientName): boolean {
+  return seesAllTenants;
+}
+
+/** Returns the error for a client that was not found. A caller that sees all tenants learns which of them have the id. */
 export async function noSuchClient(
   context: RequestContext,
   { tenant, clientId, lastDisconnect }: Described,
   requested: ClientName,
 ): Promise<ClientsError> {
   const search = { from: '', limit: NAMES_MAX, filter: { clientIds: [clientId] } };
-  const others = requested.tenant === undefined ? (await findClients(context, search)).items : [];
+  const others = mayCrossTenants(requested) ? (await findClients(context, search)).items : [];
   const hint =
     others.length === 0
       ? ''
@@ -136,13 +140,9 @@ export function describeDisconnect(context: RequestContext, { by, atMs, reason, 
 }
 
 /** Joins the knowledge of all threads about one client. The result may be empty. */
-export async function describeOne(
-  context: RequestContext,
-  name: ClientName,
-  seesAllTenants = name.tenant === undefined,
-): Promise<Described> {
+export async function describeOne(context: RequestContext, name: ClientName): Promise<Described> {
   const key = { tenant: tenantIn(name), clientId: name.clientId };
-  const [described] = await describe(context, [key], seesAllTenants);
+  const [described] = await describe(context, [key], mayCrossTenants(name));
   return described ?? key;
 }
 

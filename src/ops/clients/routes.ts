@@ -16,7 +16,7 @@ import {
 import { quote, silenceOf } from '../../clients/words.js';
 import { clusterPageOf, paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
-import { NO_CONTENT, route } from '../../control/route.js';
+import { type Caller, NO_CONTENT, route } from '../../control/route.js';
 import { refuseBridge } from './node-topics.js';
 import { tenantIn } from './request-context.js';
 
@@ -104,6 +104,10 @@ function listRoutes(clients: Clients) {
   ];
 }
 
+function nameOf({ id }: { id: string }, tenant: string | undefined, caller: Caller | undefined): ClientName {
+  return { clientId: id, tenant, seesAllTenants: caller?.tenant === undefined };
+}
+
 function detailRoutes(clients: Clients) {
   return [
     route({
@@ -112,7 +116,7 @@ function detailRoutes(clients: Clients) {
       summary: 'Describe a client or its stored session',
       params,
       response: clientDetails,
-      handle: ({ params, tenant }) => clients.get({ clientId: params.id, tenant }).then(ok),
+      handle: ({ params, tenant, caller }) => clients.get(nameOf(params, tenant, caller)).then(ok),
     }),
     route({
       ...VIEWING,
@@ -121,8 +125,8 @@ function detailRoutes(clients: Clients) {
       params,
       query: z.object({ ...paging, ...preview }),
       response: clusterPageOf(message),
-      handle: ({ params, query, tenant }) =>
-        clients.queue({ ...query, clientId: params.id, tenant }).then(ok),
+      handle: ({ params, query, tenant, caller }) =>
+        clients.queue({ ...query, ...nameOf(params, tenant, caller) }).then(ok),
     }),
     route({
       ...VIEWING,
@@ -136,14 +140,7 @@ function detailRoutes(clients: Clients) {
       }),
       response: explanation,
       handle: ({ params, query, tenant, caller }) =>
-        clients
-          .explain({
-            ...query,
-            clientId: params.id,
-            tenant,
-            seesAllTenants: caller?.tenant === undefined,
-          })
-          .then(ok),
+        clients.explain({ ...query, ...nameOf(params, tenant, caller) }).then(ok),
     }),
   ];
 }
@@ -169,7 +166,7 @@ function kickRoutes(clients: Clients) {
       body: kickOptions,
       response: kicked,
       handle: ({ params, body, tenant, caller }) =>
-        refuseBridge(caller, params.id) ?? kickOne(clients, { clientId: params.id, tenant }, body),
+        refuseBridge(caller, params.id) ?? kickOne(clients, nameOf(params, tenant, caller), body),
     }),
     route({
       ...STEERING,
@@ -207,7 +204,7 @@ function sessionRoutes(clients: Clients) {
       params,
       handle: ({ params, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
-        clients.endSession({ clientId: params.id, tenant }).then(() => NO_CONTENT),
+        clients.endSession(nameOf(params, tenant, caller)).then(() => NO_CONTENT),
     }),
     route({
       ...changing,
@@ -216,7 +213,7 @@ function sessionRoutes(clients: Clients) {
       body: z.strictObject({ subscriptions: z.array(newSubscription).min(1) }),
       handle: ({ params, body, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
-        withResults(clients.subscribe({ clientId: params.id, tenant }, body.subscriptions)),
+        withResults(clients.subscribe(nameOf(params, tenant, caller), body.subscriptions)),
     }),
     route({
       ...changing,
@@ -225,7 +222,7 @@ function sessionRoutes(clients: Clients) {
       body: z.strictObject({ filters: z.array(z.string()).min(1) }),
       handle: ({ params, body, tenant, caller }) =>
         refuseBridge(caller, params.id) ??
-        withResults(clients.unsubscribe({ clientId: params.id, tenant }, body.filters)),
+        withResults(clients.unsubscribe(nameOf(params, tenant, caller), body.filters)),
     }),
   ];
 }

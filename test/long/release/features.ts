@@ -33,6 +33,7 @@ const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
 const TOKEN_SECRET = 'a secret of more than thirty-two bytes';
 /** The hash of the password `imported`. */
 const BCRYPT_HASH = '$2b$04$qD0uwMG1L4Yee2sehHRHje91zsPgkKKFC.AXySTA9EKwerg61Tp/y';
+const USER_QUERY = `select '${BCRYPT_HASH}' as password_hash where ${$('username')} = 'fay'`;
 
 /** The program takes the arguments of `shoalmq start`, so that one harness starts both. */
 const program = (threads: number) => String.raw`
@@ -63,9 +64,10 @@ function tokenFor(user: string): string {
 /** `projectOf` returns the folder of a project in which the package is installed. */
 export function featureSuite(projectOf: () => string): void {
   const far = useBroker({ set: { 'threads.mqtt': 1 } });
+  const postgres = lacksPostgres() ? undefined : new Postgres();
   const sinks = Object.entries<SinkTarget>({
     http: new HttpServer(),
-    ...(!lacksPostgres() && { postgres: new Postgres() }),
+    ...(postgres && { postgres }),
     ...(!lacksKafka() && { kafka: new Kafka() }),
   });
   /** The webhook posts here, and so do the logins that no other link knows. */
@@ -118,6 +120,7 @@ export function featureSuite(projectOf: () => string): void {
       'auth.login': JSON.stringify([
         { kind: 'users' },
         { kind: 'jwt', secretFile: written('secret', TOKEN_SECRET) },
+        ...(postgres ? [{ kind: 'postgres', url: postgres.settings(name).url, query: USER_QUERY }] : []),
         { kind: 'http', url, body: { username: $('username'), password: $('password') } },
       ]),
       'bridges.far.url': `mqtt://127.0.0.1:${far.ports.tcp}`,
@@ -166,11 +169,12 @@ export function featureSuite(projectOf: () => string): void {
       expect(await client.receiveTexts(1)).toEqual([name]);
     });
 
-    it('checks logins against a password file, stored users, a token and a server', async () => {
+    it('checks logins against a password file, stored users, a token and servers', async () => {
       await api.send('PUT /api/v1/users/bob?tenant=acme', { password: 'of the store' });
       await run('users', 'import', written('users.csv', `user_id,password_hash\neve,${BCRYPT_HASH}\n`));
       const passwords = {
         eve: 'imported',
+        ...(postgres && { fay: 'imported' }),
         ann: ANN.password,
         cy: tokenFor('cy'),
         dee: 'of the server',
@@ -183,6 +187,12 @@ export function featureSuite(projectOf: () => string): void {
           username,
         ).not.toBe(0);
       }
+    });
+
+    it('lists refusals, and has a week of figures', async () => {
+      await attempt(broker, { ...ANN, clientId: 'mistyped', password: 'wrong' });
+      expect(await run('refusals', 'mistyped')).toContain('1 connection: bad user name or password');
+      expect((await api.send('GET /api/v1/history?seconds=604800')).body.atMs).toHaveLength(336);
     });
 
     it('applies an ACL file and a plugin', async () => {

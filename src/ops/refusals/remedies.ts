@@ -1,0 +1,86 @@
+import type { RefusalGroup, RefusalKind } from '../../clients/refusals.js';
+import { REASON } from '../../codec/codec.js';
+
+const SEE_STATUS = 'Run "shoalmq status" to see what the cluster lacks. The client can try again.';
+const SWITCHED_OFF =
+  'Let the client do without it, or switch it on in the features of the node or the tenant.';
+const BAD_PACKET = 'Check that the client speaks MQTT, and uses TLS or WebSocket only where the port does.';
+const BAD_TOPIC = 'Correct the topic, or raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.';
+const ELSEWHERE = 'Let the client connect to another node.';
+
+/** These causes share their reason code with others, or have none. A detail in parentheses is not searched. */
+const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
+  [/^anonymous clients/, 'Give the client a user name and a password, or set auth.anonymous.'],
+  [
+    /^the login server|^the rights cannot/,
+    'Check that the server runs, and that the source has its address and login.',
+  ],
+  [/login has expired/, 'Let the client connect with a new token.'],
+  [/is banned$/, 'If the ban is a mistake, end it with "shoalmq ban remove".'],
+  [/tenant is (suspended|being deleted)/, 'See the state of the tenant with "shoalmq tenants show".'],
+  [/settings have changed/, 'Let the client connect again.'],
+  [/\bquotas\./, 'Raise that quota with "shoalmq tenants set", or let the tenant use less.'],
+  [
+    /connectTimeoutMs/,
+    'Check that the client sends CONNECT at once, and that the sources of logins answer in time.',
+  ],
+  [/memory/, 'Give the node more memory, or add a node.'],
+  [
+    /queue is full/,
+    'Find the receiver with "shoalmq clients list --largest-queues", and run "shoalmq status".',
+  ],
+  [/\$delayed/, 'Publish to $delayed/SECONDS/TOPIC.'],
+  [/plugin|^authentication is not possible/, "Check the plugin, and look for its errors in the node's log."],
+  [
+    /TLS/,
+    'Check that the client and the port both use TLS, and that each trusts the certificate of the other.',
+  ],
+];
+
+const BY_CODE: Readonly<Record<number, string>> = {
+  [REASON.malformedPacket]: BAD_PACKET,
+  [REASON.protocolError]: BAD_PACKET,
+  [REASON.unsupportedProtocolVersion]:
+    'Let the client use a version of MQTT that is switched on: 3.1, 3.1.1 or 5.',
+  [REASON.clientIdentifierNotValid]: 'Give the client another id, within limits.clientIdBytesMax.',
+  [REASON.badUserNameOrPassword]:
+    "Correct the client's user name and password, or set them in the source of logins. A tenant's stored user logs in as TENANT/USER.",
+  [REASON.badAuthenticationMethod]:
+    'Let the client log in with a password, or with a method that a source of logins has.',
+  [REASON.topicFilterInvalid]:
+    'Correct the filter. A + or # must be a whole level, # must come last, and a queue must exist.',
+  [REASON.topicNameInvalid]: BAD_TOPIC,
+  [REASON.topicAliasInvalid]: 'Let the client use fewer topic aliases, or raise limits.topicAliasMax.',
+  [REASON.packetTooLarge]: 'Let the client send smaller packets, or raise limits.packetBytesMax.',
+  [REASON.quotaExceeded]:
+    'Raise that limit, or let the clients use less. "shoalmq config-keys" lists the limits.',
+  [REASON.payloadFormatInvalid]: 'Let the client send UTF-8, or leave out the Payload Format Indicator.',
+  [REASON.qosNotSupported]: 'Let the client use a lower QoS, or raise limits.qosMax.',
+  [REASON.connectionRateExceeded]:
+    'Let the clients retry after a random delay, or raise limits.connectRatePerSecondMax.',
+  [REASON.useAnotherServer]: ELSEWHERE,
+  [REASON.serverMoved]: ELSEWHERE,
+  [REASON.retainNotSupported]: SWITCHED_OFF,
+  [REASON.sharedSubscriptionsNotSupported]: SWITCHED_OFF,
+  [REASON.subscriptionIdentifiersNotSupported]: SWITCHED_OFF,
+  [REASON.wildcardSubscriptionsNotSupported]: SWITCHED_OFF,
+};
+
+const NOT_AUTHORIZED: Readonly<Record<RefusalKind, string>> = {
+  connection: "Check that the client's login is valid, and that it may publish to the topic of its will.",
+  subscription: 'Allow its user to subscribe to the whole filter, or let the client use a narrower one.',
+  message: 'Allow its user to publish there, or correct the topic in the client.',
+};
+
+export function remedyOf({
+  kind,
+  reasonCode,
+  cause,
+}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause'>): string {
+  const words = cause.split(' (', 1)[0]!;
+  const special = BY_CAUSE.find(([pattern]) => pattern.test(words));
+  if (special !== undefined) return special[1];
+  if (reasonCode === undefined)
+    return "Check that the client's port, scheme and path are those of the listener.";
+  return reasonCode === REASON.notAuthorized ? NOT_AUTHORIZED[kind] : (BY_CODE[reasonCode] ?? SEE_STATUS);
+}

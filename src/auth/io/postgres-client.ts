@@ -8,6 +8,8 @@ import { IDLE_MS, RESPONSE_BYTES_MAX, type RequestLimits, RequestQueue } from '.
 const CONNECTION_ENDED = /^(08|57P)/;
 /** These SQLSTATEs concern the server, the login or the query's text. The message of any other may quote a row. */
 const QUOTABLE = /^(08|0A|25|28|3D|3F|42|53|55|57)/;
+/** A query begins only if this share of its time-out is left. */
+const QUERY_SHARE = 1 / 5;
 
 /** Runs queries over a pool of connections, which it opens when they are needed. */
 export class PostgresClient implements Closable {
@@ -21,7 +23,7 @@ export class PostgresClient implements Closable {
   constructor(options: PostgresOptions, limits: RequestLimits) {
     this.options = { ...options, resultBytesMax: RESPONSE_BYTES_MAX };
     this.timeoutMs = limits.timeoutMs;
-    this.queue = new RequestQueue(limits);
+    this.queue = new RequestQueue(limits, QUERY_SHARE * limits.timeoutMs);
   }
 
   /** @throws UnavailableError. */

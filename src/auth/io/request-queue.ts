@@ -15,10 +15,16 @@ type Attempt<Response> = (deadline: AbortSignal) => Promise<Response | undefined
 /** Limits the requests to one server: those under way, those that wait, and the time of each. */
 export class RequestQueue implements Closable {
   private readonly limits: RequestLimits;
+  private readonly reserveMs: number;
   private readonly turns: Semaphore;
   private isClosed = false;
 
-  constructor(limits: RequestLimits) {
+  /**
+   * A request stops waiting for a connection `reserveMs` before its time-out. Under a lasting overload, each would otherwise
+   * get its turn just too late for an answer.
+   */
+  constructor(limits: RequestLimits, reserveMs = 0) {
+    this.reserveMs = reserveMs;
     this.limits = limits;
     this.turns = new Semaphore(limits.connectionsMax, limits.queueMax);
   }
@@ -33,11 +39,15 @@ export class RequestQueue implements Closable {
     const waiter: Waiter = { cancel: undefined };
     const deadline = new AbortController();
     return new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
+      const expire = () => {
         reject(new UnavailableError(`the server has not answered within ${timeoutMs} ms`));
         waiter.cancel?.();
         deadline.abort();
-      }, timeoutMs);
+      };
+      let timer = setTimeout(() => {
+        if (waiter.cancel === undefined && this.reserveMs > 0) timer = setTimeout(expire, this.reserveMs);
+        else expire();
+      }, timeoutMs - this.reserveMs);
       this.run(attempt, waiter, deadline.signal)
         .finally(() => clearTimeout(timer))
         .then(resolve, error =>

@@ -4,8 +4,11 @@ import { configLeaves, factsOf } from '../../../src/config/keys.js';
 import { authSettingsOf, strictListenersOf } from '../../../src/config/listeners.js';
 import { assertSecure } from '../../../src/config/security.js';
 import { withChains } from '../../../src/config/stored-chains.js';
+import { RecordsGate } from '../../../src/mqtt/auth/records-gate.js';
 import { allFields } from '../../../src/ops/definitions/fields.js';
 import { checkBridge, checkChain } from '../../../src/ops/definitions/stored.js';
+import { probeCertificates } from '../../../src/ops/monitor/probes.js';
+import { IS_AUTHORITY, issue } from '../../e2e/certificates.js';
 
 const configOf = (...set: string[]) => loadConfig({ set, env: {} });
 
@@ -72,4 +75,28 @@ it('auth.requireLogins serves other machines, and no stored chain lets anonymous
 it('only the listeners that use a stored chain refuse clients without a majority', () => {
   const config = configOf('listeners.ws.auth.passwordFile=own');
   expect([strictListenersOf(config), strictListenersOf(config, ['login'])]).toEqual([[], ['tcp']]);
+});
+
+it('a login waits until all chains that have arrived are open, even if the records become current meanwhile', () => {
+  const gate = new RecordsGate(() => 0);
+  const decisions: string[] = [];
+  const handshake = { passGate: (): void => void decisions.push(gate.decide(handshake, 'tcp')) };
+  handshake.passGate();
+  gate.hold();
+  gate.hold();
+  gate.setStatus({ state: 'current', untilMs: 1, strictListeners: [] });
+  gate.release();
+  expect(decisions).toEqual(['wait']);
+  gate.release();
+  expect(decisions).toEqual(['wait', 'admit']);
+});
+
+it('the alarm for certificates watches the pasted ones of a bridge', async () => {
+  const { cert } = issue('pasted', IS_AUTHORITY).identity;
+  const config = configOf(
+    'bridges.a.url=mqtts://a.example',
+    'bridges.a.topics=[{filter: x}]',
+    `bridges.a.caPem=${cert}`,
+  );
+  expect(await probeCertificates(config)).toMatchObject([{ key: 'bridges.a.caPem', part: 'authority' }]);
 });

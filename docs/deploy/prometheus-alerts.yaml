@@ -91,6 +91,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use a changed file of certificates, keys, passwords or rules."
           description: '"shoalmq status" names the file. Its previous content stays in force.'
+      - alert: ShoalmqDefinitionNotApplied
+        expr: max by (job, instance) (shoalmq_alarms{name="definitions"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply a stored bridge or chain."
+          description: '"shoalmq status" says why. The node refuses the clients of such a chain.'
       - alert: ShoalmqKeySpacesDiverged
         expr: max by (job, service) (shoalmq_kv_key_spaces) > 1
         for: 5m

@@ -447,6 +447,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'limit-drops',
     'files',
     'drops',
+    'definitions',
   ],
 });
 

@@ -285,6 +285,8 @@ describe('a stored chain', () => {
 
   it('that cannot be applied is an alarm, closes the listeners, and stops no start', async () => {
     const { broker, target } = await start();
+    const expectAlarms = (text: RegExp) =>
+      eventually(async () => expect(await alarmsOf(broker)).toMatch(text));
     const restore = (key: string, record: unknown) =>
       broker.api.send('POST /api/v1/records/import', {
         key: `$records/${key}`,
@@ -300,7 +302,6 @@ describe('a stored chain', () => {
       const client = await connect(target, ANN);
       await restore(`chain/${name}`, record);
       await client.expect('disconnect');
-      expect(await alarmsOf(broker)).toMatch(/refuses clients, because it cannot apply/);
       expect(await loginCode(target, ANN)).toBe(0x88);
       await define(broker, `DELETE /chains/${name}`);
     }
@@ -308,11 +309,14 @@ describe('a stored chain', () => {
     await restore('bridge/later', sinkOf('later', { laterKey: SECRET }));
     await broker.restart();
     expect(await loginCode(target, ANN)).toBe(0x88);
-    expect(await alarmsOf(broker)).toMatch(/cannot apply the stored bridge later/);
+    await expectAlarms(/refuses clients, because it cannot apply/);
+    expect(await broker.metric('shoalmq_alarms', /definitions/)).toBe(1);
     expect(JSON.stringify(await define(broker, 'GET'))).not.toContain('sesame');
     await define(broker, 'PUT /chains/login', USERS);
+    expect(await loginCode(target, ANN)).toBe(0);
+    await expectAlarms(/cannot apply the stored bridge later/);
     await define(broker, 'DELETE /bridges/later');
-    expect([await loginCode(target, ANN), await alarmsOf(broker)]).toEqual([0, '[]']);
+    await expectAlarms(/^\[\]$/);
   });
 });
 

@@ -16,7 +16,7 @@ import {
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { Election } from '../../control/election.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
-import { BRIDGE } from '../../records/definitions.js';
+import { BRIDGE, type BridgeRecord } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { clientsFeature } from '../clients/feature.js';
@@ -71,6 +71,8 @@ export class BridgeControl implements Hooks {
   /** The bridges of the configuration and the stored ones. It is empty before `open` and after `close`. */
   private configured: Bridges = {};
   private stored: Bridges = {};
+  /** The reasons why stored bridges cannot be applied, by their names. */
+  readonly problems = new Map<string, string>();
   private isOpen = false;
   private readonly election: Election;
   /** The names of the bridges that each thread was last given, as JSON. */
@@ -102,20 +104,25 @@ export class BridgeControl implements Hooks {
           })),
       }),
     });
-    const { records } = context.use(recordsFeature);
-    records.watch(BRIDGE, key => {
-      const name = key.slice(prefixOf(BRIDGE).length);
-      const { [name]: _, ...others } = this.stored;
-      const settings = checkBridge(name, records.get(BRIDGE, name)?.settings);
-      this.stored =
-        config.admin.definitions && typeof settings !== 'string' ? { ...others, [name]: settings } : others;
-      if (this.isOpen) this.reload();
-    });
+    if (config.admin.definitions)
+      context.use(recordsFeature).records.watch(BRIDGE, (key, record) => this.onRecord(key, record));
     this.election = new Election(context, 'bridges', () => Object.keys(this.all).length > 0);
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
       this.reports.set(ended, statuses);
       this.watchLosses();
     });
+  }
+
+  private onRecord(key: string, record: BridgeRecord | undefined): void {
+    const name = key.slice(prefixOf(BRIDGE).length);
+    const { [name]: _, ...others } = this.stored;
+    const checked = this.context.use(recordsFeature).records.stored.has(key)
+      ? checkBridge(name, record?.settings)
+      : undefined;
+    this.stored = typeof checked === 'object' ? { ...others, [name]: checked } : others;
+    if (typeof checked === 'string') this.problems.set(name, checked);
+    else this.problems.delete(name);
+    if (this.isOpen) this.reload();
   }
 
   /** The settings of all bridges. The configuration wins over a stored bridge of the same name. */

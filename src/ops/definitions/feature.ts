@@ -13,15 +13,18 @@
 import { z } from 'zod';
 import { TEST_MS_MAX, type TestResult } from '../../contract/bridges.js';
 import { type FeatureContext, feature } from '../../control/control.js';
+import { clean, type Finding } from '../../control/finding.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
 import { CHAIN, isDefinitionKey } from '../../records/definitions.js';
 import type { Records } from '../../records/records.js';
+import { bridgesFeature } from '../bridges/feature.js';
 import { type BridgeTest, TEST_BRIDGE } from '../bridges/thread.js';
 import { recordsFeature } from '../records/feature.js';
 import type { NodeState } from './node-state.js';
 import { storedBridgeNames, storedChainNames, storedChains } from './stored.js';
 import {
   ALL_RECORDS,
+  CHAIN_PROBLEM,
   type ChainTrial,
   RECORDS_NEEDED,
   STORED_CHAINS,
@@ -48,6 +51,8 @@ export class Definitions {
   readonly context: FeatureContext;
   readonly records: Records;
   readonly requests;
+  /** The last report of each mqtt thread. */
+  private readonly chainProblems: (string | undefined)[] = [];
 
   constructor(context: FeatureContext) {
     const { config, nodes, threads, use } = context;
@@ -56,6 +61,7 @@ export class Definitions {
     this.records = records;
     records.watch(CHAIN, () => threads.publish(STORED_CHAINS, storedChains(config, records)));
     threads.onReport(RECORDS_NEEDED, (_, thread) => threads.send(thread, ALL_RECORDS, all()));
+    threads.onReport(CHAIN_PROBLEM, (problem, { index }) => (this.chainProblems[index] = problem));
     importChecks.push(async keys => {
       if (keys.some(isDefinitionKey)) await (await import('./preconditions.js')).requireSupport(this, keys);
     });
@@ -89,5 +95,23 @@ export class Definitions {
           ),
       }),
     });
+  }
+
+  /** Describes the definitions that this node cannot apply. */
+  get alarm(): Pick<Finding, 'what' | 'remedy'> | undefined {
+    const ofChain = this.chainProblems.find(Boolean);
+    if (ofChain !== undefined)
+      return {
+        what: `The node refuses clients, because it cannot apply the stored logins or rights: ${clean(ofChain)}.`,
+        remedy:
+          'Correct the chain with "shoalmq chains set", or take the change back with "shoalmq chains undo".',
+      };
+    const [ofBridge] = this.context.use(bridgesFeature).problems;
+    return (
+      ofBridge && {
+        what: `The node cannot apply the stored bridge ${clean(ofBridge.join(': '))}.`,
+        remedy: 'Define the bridge again with "shoalmq bridges set". Its backlog is kept meanwhile.',
+      }
+    );
   }
 }

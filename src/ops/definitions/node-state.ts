@@ -10,7 +10,6 @@ import { prefixOf, type Records } from '../../records/records.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { AWAIT_BRIDGES } from '../bridges/thread.js';
 import { recordsFeature } from '../records/feature.js';
-import { checkBridge, storedBridgeNames } from './stored.js';
 import { CHAIN_STATUS, type ChainStatus } from './thread-messages.js';
 
 /** One node's report on the definitions, and on the parts of its configuration that compete with them. */
@@ -22,7 +21,6 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
-  readonly bridgeProblems: readonly (readonly [name: string, problem: string])[];
   readonly running: Readonly<Record<string, BridgeState>>;
   /** The listeners that have sources of their own. */
   readonly exempt: Readonly<Record<ChainName, readonly string[]>>;
@@ -68,10 +66,6 @@ export async function readNodeState(
     configured: statuses[0]?.configured ?? { login: [], rights: [] },
     problem: statuses.find(({ problem }) => problem !== undefined)?.problem,
     configuredBridges: Object.keys(config.bridges),
-    bridgeProblems: storedBridgeNames(records).flatMap(name => {
-      const checked = checkBridge(name, records.get(BRIDGE, name)?.settings);
-      return typeof checked === 'string' ? [[name, checked] as const] : [];
-    }),
     running: Object.fromEntries(use(bridgesFeature).running.map(({ name, state }) => [name, state])),
     exempt: { login: exemptFrom('login'), rights: exemptFrom('rights') },
     anonymous: namesOf(listeners.filter(one => authOf(config, one).anonymous)),

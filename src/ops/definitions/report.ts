@@ -1,4 +1,4 @@
-/** Describes the definitions without their secrets, and finds what keeps a node from applying them. */
+/** Describes the definitions without their secrets, and finds the nodes that do not use them. */
 import { z } from 'zod';
 import { type Data, model } from '../../base/data.js';
 import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
@@ -157,24 +157,11 @@ function findingsOf(records: Records, node: string, state: NodeState): Finding[]
       `Remove it from the configuration, or run "shoalmq ${kind}s delete ${name}".`,
     );
   const findings = [
-    ...state.bridgeProblems.map(([name, problem]) =>
-      wrong(
-        `Node ${node} cannot apply the stored bridge ${clean(name)}: ${clean(problem)}.`,
-        'Define the bridge again with "shoalmq bridges set". Its backlog is kept meanwhile.',
-      ),
-    ),
     ...storedBridgeNames(records)
       .filter(name => state.configuredBridges.includes(name))
       .map(name => overridden('bridge', name)),
     ...chains.filter(name => state.configured[name].length > 0).map(name => overridden('chain', name)),
   ];
-  if (state.problem !== undefined)
-    findings.push(
-      wrong(
-        `Node ${node} refuses clients, because it cannot apply the stored logins or rights: ${clean(state.problem)}.`,
-        'Correct the chain with "shoalmq chains set", or take the change back with "shoalmq chains undo".',
-      ),
-    );
   if (state.mayForget && chains.length > 0)
     findings.push(
       wrong(

@@ -6,6 +6,8 @@ import type { RecordChange } from '../../records/records.js';
 export const STORED_CHAINS = threadMessage<StoredChains>('stored-chains');
 /** A thread answers when the chains that it has received so far are in force. */
 export const CHAIN_STATUS = threadMessage<undefined, ChainStatus>('chain-status');
+/** A thread reports after each change why the stored chains are not in force, or that they are. */
+export const CHAIN_PROBLEM = threadMessage<string | undefined>('chain-problem');
 export const TRY_CHAINS = threadMessage<ChainTrial, TrialResult>('try-chains');
 /** A thread keeps no users or rules until a chain needs them. It then reports the first message, and gets the second. */
 export const RECORDS_NEEDED = threadMessage<undefined>('records-needed');

@@ -16,6 +16,7 @@ import { permitAll, REFUSE, refuse, UnavailableError } from '../../plugin/plugin
 import { applyAccess } from '../../records/access.js';
 import {
   ALL_RECORDS,
+  CHAIN_PROBLEM,
   CHAIN_STATUS,
   type ChainTrial,
   RECORDS_NEEDED,
@@ -72,6 +73,11 @@ class ThreadChains implements ThreadHooks {
     gate.hold();
     await this.context.renewAuth();
     gate.release();
+    this.reload();
+  }
+
+  reload(): void {
+    this.context.main.report(CHAIN_PROBLEM, this.problems.get(this.context.auth));
   }
 
   async extendAuth(config: Config, configured: Auth): Promise<Auth> {
@@ -83,7 +89,6 @@ class ThreadChains implements ThreadHooks {
       await configured.close();
       return auth;
     }
-    this.context.env.log.error({ problem: auth }, `${NOT_APPLIED}, and refuses their clients`);
     const byListener = new Map(configured.byListener);
     for (const listener of listenersUsing(config, names)) byListener.set(listener, CLOSED);
     const closed = { ...configured, byListener };

@@ -28,6 +28,8 @@ export interface Readings {
   readonly certificates: readonly CertificateReading[];
   /** The reasons why watched files are not in force. */
   readonly fileFaults: readonly string[];
+  /** Describes the stored definitions that this node cannot apply. */
+  readonly definitions?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
@@ -70,6 +72,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   'limit-drops': 0,
   files: 0,
   drops: 0,
+  definitions: 0,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -153,6 +156,7 @@ export class Alarms {
     drops,
     certificates,
     fileFaults,
+    definitions,
     refusals,
     connectionsFitting,
   }: Readings): void {
@@ -162,6 +166,7 @@ export class Alarms {
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.set('files', filesProblem(fileFaults));
+    this.set('definitions', definitions);
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
     this.setRefusals(refusals, memoryPressure, connectionsFitting);

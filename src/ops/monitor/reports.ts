@@ -79,7 +79,8 @@ export interface Alarm {
     | 'limits'
     | 'limit-drops'
     | 'files'
-    | 'drops';
+    | 'drops'
+    | 'definitions';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

@@ -36,6 +36,7 @@ import { listenerCounts } from '../../mqtt/connection/listener-slots.js';
 import { counterOf } from '../../mqtt/message/drops.js';
 import { AMOUNT, STATISTIC, type Statistics as UsageFigures } from '../../tenants/tenants.js';
 import { bridgesFeature } from '../bridges/feature.js';
+import { definitionsFeature } from '../definitions/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
@@ -118,6 +119,7 @@ export class Sampler {
       drops: Object.fromEntries(LOSS_REASONS.map(reason => [reason, total(blocks, counterOf(reason))])),
       certificates,
       fileFaults: this.fileFaults,
+      definitions: this.context.use(definitionsFeature).alarm,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
       connectionsFitting:
         connectionsMax < this.context.config.limits.connectionsMax ? connectionsMax : undefined,

@@ -33,7 +33,7 @@ export class Outages {
       this.open.delete(host);
       this.ended.set(host, { ...outage, endMs: nowMs });
     }
-    forgetOld(this.ended, nowMs);
+    for (const [host, outage] of this.ended) if (isOld(outage, nowMs)) this.ended.delete(host);
   }
 }
 
@@ -43,31 +43,33 @@ export class Outages {
  * of one node is therefore never taken for a fault of the others, unless there are only two. The class is pure.
  */
 export class Gaps {
-  private readonly reports = new Map<HostId, Outage>();
+  /** A node may report several outages, and a short one must not hide a long one. */
+  private reports: (Outage & { readonly from: HostId })[] = [];
   /** The reports are judged once after each new one, because a later cut makes the members fewer. */
   private dueMs = Number.POSITIVE_INFINITY;
 
   report(from: HostId, outage: Outage, nowMs: number): void {
-    this.reports.set(from, outage);
+    this.reports.push({ ...outage, from });
     this.dueMs = nowMs + SETTLE_MS;
   }
 
   /** Returns the time until which subscribers may have missed messages, once for each gap. `members` includes this node. */
   second(members: number, nowMs: number): number | undefined {
-    forgetOld(this.reports, nowMs);
+    this.reports = this.reports.filter(outage => !isOld(outage, nowMs));
     if (nowMs < this.dueMs) return undefined;
     this.dueMs = Number.POSITIVE_INFINITY;
-    const outages = [...this.reports.values()];
+    const outages = this.reports;
     for (const { startMs: atMs } of outages) {
       const together = outages.filter(({ startMs, endMs }) => startMs <= atMs && atMs <= endMs);
-      if (together.length * 2 < members || !together.some(({ wasGivenUp }) => wasGivenUp)) continue;
-      this.reports.clear();
+      const nodes = new Set(together.map(({ from }) => from));
+      if (nodes.size * 2 < members || !together.some(({ wasGivenUp }) => wasGivenUp)) continue;
+      this.reports = [];
       return Math.max(...outages.map(({ endMs }) => endMs));
     }
     return undefined;
   }
 }
 
-function forgetOld(outages: Map<HostId, Outage>, nowMs: number): void {
-  for (const [host, { endMs }] of outages) if (nowMs - endMs > KEPT_MS) outages.delete(host);
+function isOld({ endMs }: Outage, nowMs: number): boolean {
+  return nowMs - endMs > KEPT_MS;
 }

@@ -89,6 +89,16 @@ describe('a gap', () => {
     expect(ends).toEqual([undefined, isGap ? 9_000 : undefined, undefined]);
   });
 
+  it.each([
+    ['is not hidden by a later short outage of one link', [1, 2], 9_900],
+    ['does not arise from a report that one node has repeated', [1, 1], undefined],
+  ])('%s', (_, senders, endMs) => {
+    const gaps = new Gaps();
+    for (const from of senders) gaps.report(from, givenUp, 9_000);
+    gaps.report(1, { ...brief, startMs: 9_500, endMs: 9_900 }, 10_000);
+    expect(gaps.second(3, 12_000)).toBe(endMs);
+  });
+
   it('does not arise from an old report when further members are lost', () => {
     const gaps = new Gaps();
     gaps.report(1, givenUp, 10_000);

@@ -94,6 +94,8 @@ export interface BrokerOptions {
   readonly freeDiskBytes?: () => number;
   /** Without it, resumed queues are not held. */
   readonly setTimer?: ShardOptions['setTimer'];
+  /** Makes the shards wait for the event loop where they wait for input. */
+  readonly hasRealSockets?: boolean;
   /** The wall clock at the start. */
   readonly wallMs?: number;
   /** The database of an earlier broker, and the state of its store's random generator. */
@@ -285,6 +287,7 @@ export class InlineNode {
       schedule: () => this.mesh.schedule(peer),
       setTimer: this.options.setTimer,
       afterPoll: run => {
+        if (this.options.hasRealSockets) return void setImmediate(setImmediate, run);
         this.later.push(() => this.shards[shard] === made && !this.dead.has(peer) && run());
         this.mesh.schedule(peer);
       },

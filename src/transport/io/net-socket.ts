@@ -87,6 +87,10 @@ export class NetSocket implements ClientSocket {
     return this.transport === 'tls' ? this.#raw.bytesRead : undefined;
   }
 
+  get holdsClose(): boolean {
+    return this.#closeHeld;
+  }
+
   probe(seconds: number): void {
     probeSocket(this.#raw, seconds);
   }
@@ -198,8 +202,10 @@ export class NetSocket implements ClientSocket {
     this.#handler!.onClose(this.#cause);
   }
 
-  /** Calls the delayed `onClose`, unless the socket has been paused again. */
+  /** Delivers the input that the stream has buffered, and calls the delayed `onClose`, unless the socket has been paused again. */
   closeDue(): void {
+    // A closed stream emits no data, but still returns it.
+    while (this.#open && !this.#paused && this.#socket.readableLength > 0) this.received(this.#socket.read());
     if (!this.#closeHeld || (this.#open && this.#paused)) return;
     this.#closeHeld = false;
     this.#open = false;

@@ -3,7 +3,7 @@ import { afterAll, onTestFinished } from 'vitest';
 import { listenTcp } from '../../../src/transport/io/tcp/tcp.js';
 import { listenTls } from '../../../src/transport/io/tls/tls.js';
 import { chooseWebSockets, listenWs, type WsListenOptions } from '../../../src/transport/io/ws/ws.js';
-import type { ClientSocket, Listener } from '../../../src/transport/transport.js';
+import type { Accept, ClientSocket, Listener } from '../../../src/transport/transport.js';
 import { makeCertificates, removeCertificates } from '../../e2e/certificates.js';
 import { Recorder, until } from '../transport.contract.js';
 import { type ConnectOptions, connectBytes } from './byte-client.js';
@@ -31,7 +31,7 @@ export function useListeners() {
   afterAll(() => removeCertificates(certificates));
   const files = { keyFile: certificates.keyFile, certificateFile: certificates.certFile };
 
-  async function open(name: string, settings: Partial<WsListenOptions> = {}) {
+  async function open(name: string, settings: Partial<WsListenOptions> = {}, acceptor?: Accept) {
     const [transport, implementation] = name.split(' ') as [string, never];
     const recorders: Recorder[] = [];
     const rejected: string[] = [];
@@ -40,7 +40,7 @@ export function useListeners() {
     const options = { ...wsOptions(), tls: isSecure(name) ? files : undefined, onRejected, ...settings };
     const accept = (socket: ClientSocket) => recorders[recorders.push(new Recorder(socket)) - 1]!;
     const listen = transport === 'tcp' ? listenTcp : transport === 'tls' ? listenTls : listenWs;
-    const listener: Listener = await listen(options as never, accept, implementation);
+    const listener: Listener = await listen(options as never, acceptor ?? accept, implementation);
     onTestFinished(() => listener.destroy());
 
     async function dial({ tls, ...more }: Partial<Omit<ConnectOptions, 'tls'> & { tls: object }> = {}) {
@@ -66,7 +66,7 @@ export function useListeners() {
       return rejected[count];
     }
 
-    return { listener, recorders, rejected, pair, refusal };
+    return { listener, recorders, rejected, dial, pair, refusal };
   }
 
   return { certificates, files, open };

@@ -31,6 +31,8 @@ type ProbedHandle = OwnedHandle & Pick<TcpHandle, 'setKeepAlive'>;
 const UV_EOF = -4095;
 const READ_BYTES = 64 * 1024;
 
+/** A write has failed. The input that the kernel still has is delivered as in OPEN, and the close follows it. */
+const BROKEN = -1;
 const OPEN = 0;
 /** The FIN is queued behind the pending output, and input is discarded. */
 const ENDING = 1;
@@ -124,6 +126,10 @@ export class HandleSocket implements ClientSocket {
     return this.#writesPending === 0 || this.#state === CLOSED ? 0 : this.handle.writeQueueSize;
   }
 
+  get holdsClose(): boolean {
+    return this.#state === BROKEN;
+  }
+
   write(bytes: Buffer): number {
     if (this.#state !== OPEN || bytes.length === 0) return this.pendingBytes;
     const request = spareRequest ?? newWriteRequest();
@@ -145,7 +151,7 @@ export class HandleSocket implements ClientSocket {
   ): number {
     if (status !== 0) {
       spareRequest = request;
-      this.#fail(status);
+      this.#failWrite(status);
       return 0;
     }
     if (streamState[WRITE_WAS_ASYNC] === 0) {
@@ -167,7 +173,7 @@ export class HandleSocket implements ClientSocket {
   }
 
   pause(): void {
-    if (this.#paused || this.#state !== OPEN) return;
+    if (this.#paused || this.#state > OPEN) return;
     this.#paused = true;
     // The first pause lasts until CONNACK, and few clients send during it. Not stopping the read saves three system
     // calls.
@@ -176,13 +182,14 @@ export class HandleSocket implements ClientSocket {
   }
 
   resume(): void {
-    if (!this.#paused || this.#state !== OPEN) return;
+    if (!this.#paused || this.#state > OPEN) return;
     this.#paused = false;
     if (this.#held === undefined) this.#updateReading();
     else setImmediate(onHeldDue, this);
   }
 
   end(hasLeft = false): void {
+    if (this.#state === BROKEN) this.destroy();
     if (this.#state !== OPEN) return;
     if (hasLeft && this.#writesPending === 0) return this.#closeAtOnce();
     this.#state = ENDING;
@@ -263,7 +270,7 @@ export class HandleSocket implements ClientSocket {
 
   deliverHeld(): void {
     const held = this.#held;
-    if (held === undefined || this.#paused || this.#state !== OPEN) return;
+    if (held === undefined || this.#paused || this.#state > OPEN) return;
     this.#held = undefined;
     if (held.length === 0) return this.readFailed(UV_EOF);
     this.handler!.onData(held, 0, held.length);
@@ -281,7 +288,7 @@ export class HandleSocket implements ClientSocket {
   }
 
   readDone(length: number): void {
-    if (this.#state !== OPEN) return;
+    if (this.#state > OPEN) return;
     if (this.#isNew) {
       if (this.proxyHeader !== undefined) {
         const chunk = Buffer.from(readBuffer.subarray(0, length));
@@ -309,12 +316,12 @@ export class HandleSocket implements ClientSocket {
   }
 
   readFailed(status: number): void {
-    if (this.#paused && this.#state === OPEN) {
+    if (this.#paused && this.#state <= OPEN) {
       this.#clientEnded = true;
       if (status !== UV_EOF) this.#cause = { kind: 'error', code: getSystemErrorName(status) };
       return this.#hold(NO_BYTES);
     }
-    if (status !== UV_EOF) {
+    if (status !== UV_EOF || this.#state === BROKEN) {
       this.#fail(status);
       return;
     }
@@ -324,9 +331,9 @@ export class HandleSocket implements ClientSocket {
   }
 
   written(status: number): void {
-    if (this.#state === CLOSED) return;
+    if (this.#state === CLOSED || this.#state === BROKEN) return;
     this.#writesPending--;
-    if (status < 0) this.#fail(status);
+    if (status < 0) this.#failWrite(status);
     else if (this.#writesPending === 0 && this.#state === OPEN) this.handler!.onDrain();
   }
 
@@ -362,7 +369,7 @@ export class HandleSocket implements ClientSocket {
   #updateReading(): void {
     const ready = this.handler !== undefined || this.proxyHeader !== undefined;
     const wanted =
-      this.#state === OPEN ? ready && !this.#paused : this.#state === ENDING && !this.#clientEnded;
+      this.#state <= OPEN ? ready && !this.#paused : this.#state === ENDING && !this.#clientEnded;
     if (wanted === this.#reading || this.#state === CLOSED) return;
     this.#reading = wanted;
     const status = wanted ? this.handle.readStart() : this.handle.readStop();
@@ -371,6 +378,14 @@ export class HandleSocket implements ClientSocket {
 
   #isClosed(): boolean {
     return this.#state === CLOSED;
+  }
+
+  #failWrite(status: number): void {
+    if (this.#state !== OPEN) return this.#fail(status);
+    this.#cause ??= { kind: 'error', code: getSystemErrorName(status) };
+    this.#state = BROKEN;
+    this.#writesPending = 0;
+    this.setTimer(this.listener.endTimeoutMs);
   }
 
   #fail(status: number): void {

@@ -288,7 +288,7 @@ export class TlsStream implements OwnedHandle {
     }
   }
 
-  /** One failed request suffices, because the owner then closes. Without one, the next write or read fails too. */
+  /** One failed request suffices, because the owner then writes no more. Without one, the next write or read fails too. */
   #failWrites(requests: readonly WriteRequest[] | undefined): void {
     if (!this.isClosed) (requests?.[0] ?? this.#shutdown)?.oncomplete?.(this.#writeStatus);
   }

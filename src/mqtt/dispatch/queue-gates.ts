@@ -134,9 +134,13 @@ export class QueueGates {
     caller.send(this.router.storeOf(gate.tenant));
   }
 
+  /** The held publishers take turns with the other clients of the store. */
   private open(gate: Gate): void {
     this.closed = this.closed.filter(other => other !== gate);
-    for (const publisher of gate.held) publisher.advance();
+    const { storeRequests } = this.router.caller;
+    for (const publisher of gate.held)
+      if (storeRequests?.isReached) storeRequests.wait(gate.tenant, { onTurn: () => publisher.advance() });
+      else publisher.advance();
     for (const publisher of gate.withheld.keys()) gate.settle(publisher);
   }
 }

@@ -53,7 +53,7 @@ export class Caller {
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
   private readonly waiting: CallTable<Waiting>;
-  private readonly storeRequests: WorkLimit | undefined;
+  readonly storeRequests: WorkLimit | undefined;
   private readonly incarnations = new Map<number, number>();
   private lastId = 0;
   private call: Call | null = null;

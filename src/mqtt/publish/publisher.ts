@@ -181,6 +181,7 @@ export abstract class Publisher extends Source {
   advance(): void {
     if (this.advancing) return;
     this.advancing = true;
+    let awaitsRoutes = false;
     while (this.next < this.entries.length) {
       const publication = this.entries[this.next]!;
       if (publication instanceof Step) {
@@ -197,10 +198,12 @@ export abstract class Publisher extends Source {
       if (this.stepsUnderWay > 0) break;
       if (!this.router.cache.isRouted(topic)) {
         this.awaitReceivers(topic);
+        awaitsRoutes = publication.qos > 0;
         break;
       }
       if (!this.router.cacheLease.isCurrent) {
         this.router.cacheLease.hold(this);
+        awaitsRoutes = publication.qos > 0;
         break;
       }
       const gate = this.gateOf(publication);
@@ -209,6 +212,7 @@ export abstract class Publisher extends Source {
       if (publication.topic !== null) this.dispatch(publication);
     }
     this.advancing = false;
+    this.onAdvanced(awaitsRoutes);
     this.finish();
   }
 
@@ -316,6 +320,9 @@ export abstract class Publisher extends Source {
 
   /** Called when a message is queued because it cannot finish at once. */
   protected onKept(_publication: Publication): void {}
+
+  /** Called after each `advance`. `awaitsRoutes` is true if the next message has QoS 1 or 2, and waits for its routes. */
+  protected onAdvanced(_awaitsRoutes: boolean): void {}
 
   /** Called when the number of pending messages has decreased. */
   protected onPendingDecreased(): void {}

@@ -90,7 +90,7 @@ export class Session extends Publisher implements OrderedSession {
   mayHaveOrphans = false;
   /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
-  /** The ticket of the limit of store requests while a message waits for its receivers, and otherwise 0. */
+  /** The ticket of the limit of store requests while a message waits for its routes, and otherwise 0. */
   private ticket = 0;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
@@ -302,17 +302,21 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   protected override onKept(publication: Publication): void {
-    // A message that waits for its receivers has made no request yet, but counts as one.
-    if (this.ticket === 0 && publication.qos > 0 && publication.waits === 0)
-      this.ticket = this.io.workLimits.storeRequests.begin();
     // The will has no packet id from the client.
     if (publication.qos === 2 && !publication.kind.isWill) this.inflightIn!.wait(publication.packetId);
   }
 
+  /** A message reserves its slot while its routes are looked up, or a whole fleet would pass the limit in that moment. */
+  protected override onAdvanced(awaitsRoutes: boolean): void {
+    if (awaitsRoutes) this.ticket ||= this.io.workLimits.storeRequests.begin();
+    else if (this.ticket !== 0) {
+      this.io.workLimits.storeRequests.release(this.ticket);
+      this.ticket = 0;
+    }
+  }
+
   protected override onPendingDecreased(): void {
-    const { limits, workLimits } = this.io;
-    if (this.ticket !== 0) workLimits.storeRequests.end(this.ticket);
-    this.ticket = 0;
+    const { limits } = this.io;
     if (
       this.pendingCount * 2 <= limits.pendingPublishMax &&
       this.pendingBytes * 2 <= limits.pendingPublishBytesMax

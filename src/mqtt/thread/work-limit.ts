@@ -5,7 +5,7 @@ const TICK_MS_MIN = 50;
 const TICK_WEIGHT = 1 / 4;
 /** The limit is at most this multiple of its minimum. */
 const GROWTH_MAX = 16;
-/** Work counts as stalled if none of it has ended for this many ticks of 100 ms. */
+/** Work has stalled if neither it nor any older work has ended for this many ticks of 100 ms. */
 const STALL_TICKS = 5;
 /** A turn serves at most this many waiters. */
 const TURN_WAITERS_MAX = 256; // @tiny 1 2
@@ -36,12 +36,21 @@ export class WorkLimit {
   readonly limitMin: number;
   private limit: number;
   private readonly schedule: () => void;
-  /** The work in progress that has the present ticket, the one before it, and older ones. Each stall takes a new ticket. */
+  /** The work in progress that counts against the limit. */
   count = 0;
+  /** A ticket is the number of the tick in which its work began. */
+  private ticket = 1;
+  /** `count` by ticket, from `firstCounted` to the present one. */
+  private readonly counts = [0];
+  private firstCounted = 1;
+  /** The work of the latest stall, whose tickets begin with `firstLate`, and the work of earlier stalls. */
   private lateCount = 0;
   private stalledCount = 0;
-  private ticket = 1;
-  private idleTicks = 0;
+  private firstLate = 1;
+  /** The tick at which the latest stall was noticed. */
+  private stallTick = 0;
+  /** For each of the last ticks, newest first: the oldest ticket that has ended in it, or else the ticket of the next tick. */
+  private readonly oldestEnded = Array.from({ length: STALL_TICKS }, (_, age) => 2 - age);
   /** The work that has ended since the last tick, and its average in a millisecond. */
   endedCount = 0;
   private rate = 0;
@@ -75,20 +84,28 @@ export class WorkLimit {
   /** Counts work that begins, whether or not the limit is reached. Returns the ticket for `end`, which is never 0. */
   begin(): number {
     this.count++;
+    this.counts[this.ticket - this.firstCounted]!++;
     if (this.served !== null) this.credit--;
     this.update();
     return this.ticket;
   }
 
   end(ticket: number): void {
-    if (ticket === this.ticket) this.count--;
-    else if (ticket === this.ticket - 1) this.lateCount--;
+    if (ticket >= this.firstLate) this.endedCount++;
+    if (ticket < this.oldestEnded[0]!) this.oldestEnded[0] = ticket;
+    if (this.hasWaiters) this.credit += WAITERS_SHARE;
+    this.release(ticket);
+  }
+
+  /** Frees a slot. Unlike `end`, it does not count as progress. */
+  release(ticket: number): void {
+    if (ticket >= this.firstCounted) {
+      this.count--;
+      this.counts[ticket - this.firstCounted]!--;
+    } else if (ticket >= this.firstLate) this.lateCount--;
     else this.stalledCount--;
-    if (ticket >= this.ticket - 1) this.endedCount++;
     this.update();
-    if (!this.hasWaiters) return;
-    this.credit += WAITERS_SHARE;
-    this.schedule();
+    if (this.hasWaiters) this.schedule();
   }
 
   /** Appends a waiter to the line of `key`, which stands for a tenant or for one kind of its work. */
@@ -120,14 +137,26 @@ export class WorkLimit {
     this.endedCount = 0;
     this.rate += TICK_WEIGHT * (endedCount / Math.max(TICK_MS_MIN, elapsedMs) - this.rate);
     this.limit = Math.max(limitMin, Math.min(GROWTH_MAX * limitMin, Math.floor(this.rate * delayMs)));
-    this.idleTicks = endedCount > 0 || this.count === 0 ? 0 : this.idleTicks + 1;
-    if (this.idleTicks >= STALL_TICKS && this.freeCount <= 0) {
-      this.stalledCount += this.lateCount;
-      this.lateCount = this.count;
-      this.count = this.idleTicks = 0;
-      this.ticket++;
-    }
+    this.stopCountingBefore(Math.min(...this.oldestEnded));
+    this.ticket++;
+    this.counts.push(0);
+    this.oldestEnded.pop();
+    this.oldestEnded.unshift(this.ticket + 1);
     this.update();
+  }
+
+  private stopCountingBefore(ticket: number): void {
+    for (; this.firstCounted < ticket; this.firstCounted++) {
+      const count = this.counts.shift()!;
+      if (count > 0 && this.isReached && this.ticket - this.stallTick >= STALL_TICKS) {
+        this.stallTick = this.ticket;
+        this.stalledCount += this.lateCount;
+        this.lateCount = 0;
+        this.firstLate = this.firstCounted;
+      }
+      this.count -= count;
+      this.lateCount += count;
+    }
   }
 
   private update(): void {

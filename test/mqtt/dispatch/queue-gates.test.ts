@@ -77,6 +77,24 @@ it('a client that reconnects and resends adds nothing to the queue, and its will
   expect(drain(sink)).toBe('abcWcd');
 });
 
+it('waiting publishers hold no slot of the store, and take turns when the gate opens', () => {
+  const sink = open();
+  const { storeRequests } = broker.shards[0].io.workLimits;
+  const [withheld, ...held] = Array.from({ length: 6 }, () => broker.connect());
+  send(withheld, 'abc');
+  withheld.sendPublish('elsewhere', '-', { qos: 1 });
+  for (const [at, device] of held.entries()) send(device, `${at}`);
+  expect(storeRequests.count).toBe(0);
+  const others = Array.from({ length: storeRequests.limitMin - 1 }, () => storeRequests.begin());
+  expect(sink.receive().join('')).toBe('abc');
+  broker.advance(200);
+  // With one free slot, the first message above the bound closes the gate before the last publisher has passed it.
+  expect(broker.store.inbox.memory.messages).toBe(3);
+  for (const ticket of others) storeRequests.end(ticket);
+  expect(drain(sink)).toBe('01234');
+  for (const device of held) expectAnswers(device, 1);
+});
+
 it('a message of the API is refused', async () => {
   const sink = open();
   send(broker.connect(), 'abc');

@@ -49,13 +49,16 @@ function releaseStore(broker: Broker): void {
   broker.pump();
 }
 
-/** Lets time pass while the store answers so slowly that the waiters do not all get their turn. */
-function crawl(broker: Broker, ms: number): void {
-  const { storeRequests, openings } = broker.shards[0]!.io.workLimits;
-  for (let left = ms; left > 0; left -= 100) {
-    for (const limit of [storeRequests, openings]) limit.end(limit.begin());
-    broker.advance(100);
-  }
+/** Returns a function that lets time pass, while the store answers older work so slowly that some waiters get no turn. */
+function slowDown(broker: Broker, kind: 'storeRequests' | 'openings'): (ms: number) => void {
+  const limit = broker.shards[0]!.io.workLimits[kind];
+  const older = Array.from({ length: 80 }, () => limit.begin());
+  return ms => {
+    for (let left = ms; left > 0; left -= 200) {
+      limit.end(older.pop()!);
+      broker.advance(200);
+    }
+  };
 }
 
 describe('a fleet that publishes at once', { tags: 'slow' }, () => {
@@ -111,6 +114,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     const { broker, backend } = open();
     const devices = connectAll(broker, REQUESTS_MAX + 200);
     const waiting = broker.connect({ keepalive: 2 });
+    const crawl = slowDown(broker, 'storeRequests');
     holdStore(broker, () => {
       for (const [at, device] of devices.entries()) device.sendPublish(`data/${at}`, 'x', { qos: 1 });
       waiting.sendPublish('data/waiting', 'first', { qos: 1 });
@@ -118,7 +122,7 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
     for (let second = 0; second < 4; second++) {
       waiting.sendPublish('data/waiting', `${second}`);
       waiting.send({ cmd: 'pingreq' });
-      crawl(broker, 2000);
+      crawl(2000);
       waiting.take('pingresp');
     }
     waiting.expectNothing();
@@ -149,14 +153,15 @@ describe('a fleet that publishes at once', { tags: 'slow' }, () => {
 describe('a fleet that connects at once', () => {
   it('is attached in turn, is not timed out for the wait, and does not delay a clean session', () => {
     const { broker } = open();
+    const crawl = slowDown(broker, 'openings');
     let devices: TestClient[] = [];
     const pending = holdStore(broker, () => {
       devices = arrive(broker, CHANGES_MAX + 200, () => PERSISTENT);
-      crawl(broker, broker.limits.connectTimeoutMs / 2);
+      crawl(broker.limits.connectTimeoutMs / 2);
     });
     expect(pending).toBeLessThan(CHANGES_MAX + 100);
     broker.connect();
-    crawl(broker, broker.limits.connectTimeoutMs);
+    crawl(broker.limits.connectTimeoutMs);
     releaseStore(broker);
     devices.at(-1)!.take('connack', { reasonCode: 0 });
     broker.close();

@@ -68,6 +68,21 @@ describe('a limit of work in progress', () => {
     expect(tickets).toHaveLength(4);
   });
 
+  it('stops counting stalled work although newer work ends beside it', () => {
+    const { limit, tickets, offer, finish, tick } = open(8);
+    const stalled = Array.from({ length: 7 }, () => limit.begin());
+    tick();
+    offer('other', 1000);
+    for (let round = 0; round < 4; round++) {
+      expect(tickets).toHaveLength(1);
+      finish();
+      tick();
+    }
+    expect(tickets).toHaveLength(8);
+    for (const ticket of stalled) limit.end(ticket);
+    expect(limit.count).toBe(8);
+  });
+
   it('does not take slow work for stalled', () => {
     const { tickets, offer, finish, tick } = open(4);
     offer('a', 1000);

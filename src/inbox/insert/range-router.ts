@@ -71,6 +71,8 @@ export class RangeRouter {
   private readonly lines = new PublisherLines();
   /** The connections whose further messages are refused, because they have detached or are about to be closed. */
   private readonly closed = new WeakSet<GatewayConnection>();
+  /** False until `onRefused` has closed a connection, so that a healthy store looks nothing up. */
+  private hasRefused = false;
   private readonly deliveryContext: DeliveryContext;
 
   constructor(proposer: RangeProposer<InboxCoprocessor>, sessions: Sessions, context: RouterContext) {
@@ -207,6 +209,19 @@ export class RangeRouter {
     // The wills that sweepers publish name no publisher, and need no order among themselves.
     const line = lines.open(deduplicationId !== 0 && body.publisher === '' ? `${deduplicationId}` : name);
     new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
+  }
+
+  /** Closes the connection of a refused QoS 2 message, whose repeat the messages that are on their way would overtake. */
+  onRefused({ bytes, position, end }: ByteReader): void {
+    const { source, packetId } = new InsertReader().over(new ByteReader(bytes, position, end));
+    if (packetId === 0) return;
+    this.hasRefused = true;
+    this.close(source);
+  }
+
+  followsRefusal({ source }: InsertReader): boolean {
+    const session = this.hasRefused ? this.context.attachments.get(source) : undefined;
+    return session !== undefined && this.closed.has(session);
   }
 
   private close(attachment: number): void {

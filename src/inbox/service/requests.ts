@@ -87,7 +87,7 @@ export class InboxRequests implements RangeProposerOwner {
         writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();
       },
-      waits: body => waitsForRanges(new ByteReader(body), this.proposer, this.attachments),
+      waits: body => waitsForRanges(new ByteReader(body), this.attachments),
       reads: () => this.parts.reads,
       boundariesIn: span => this.proposer.boundariesIn(span),
       sessions: () => this.parts.sessions(),
@@ -144,6 +144,7 @@ export class InboxRequests implements RangeProposerOwner {
     const { proposer, fanout } = this;
     const insert = this.insert.over(this.insertBody.over(body.bytes, body.position, body.end)).readRest();
     const { count } = insert;
+    if (this.router.followsRefusal(insert)) return this.reply(peer, callId, STATUS.GONE);
     if (this.fullRanges.refuses(insert))
       return this.replyWith(peer, callId, Uint8Array.of(STATUS.UNAVAILABLE, DISK_FULL));
     // The thread may have had TAKES_BURSTS from ranges that have since been replaced.
@@ -269,6 +270,7 @@ export class InboxRequests implements RangeProposerOwner {
     const waits = this.waits(peer, callId, kind, command);
     if (kind === INBOX_COMMAND.INSERT_CHUNK && peer === SELF) this.fanout.timedOut(callId);
     if (waits) return 'waits';
+    if (kind === INBOX_COMMAND.INSERT) this.router.onRefused(command);
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
     return !CANCELLABLE.has(kind);
   }
@@ -276,9 +278,7 @@ export class InboxRequests implements RangeProposerOwner {
   /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
   private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return peer === SELF && this.fanout.waits(callId);
-    return (
-      kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.proposer, this.attachments)
-    );
+    return kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.attachments);
   }
 
   /**
@@ -287,6 +287,7 @@ export class InboxRequests implements RangeProposerOwner {
    */
   private refuse(peer: number, callId: number, kind: CommandKind, body: ByteReader, isFull: boolean): void {
     const closes = isFull && this.waits(peer, callId, kind, body);
+    if (kind === INBOX_COMMAND.INSERT) this.router.onRefused(body);
     if (peer !== SELF) this.reply(peer, callId, closes ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM);
     else if (kind !== INBOX_COMMAND.INSERT_CHUNK) return;
     else if (this.fanout.waits(callId)) this.fanout.applied(callId, undefined);

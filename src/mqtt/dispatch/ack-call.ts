@@ -59,7 +59,7 @@ export abstract class AckCall implements Call {
   onReply(status: Status, body: ByteReader): void {
     if (this.endsConnection(status)) return this.fail(lossOf(status));
     // A publisher that cannot be told of a refusal waits while the call is retried.
-    if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.send();
+    if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.repeat();
     if (status !== STATUS.OK)
       this.refuse(this.publication.kind.isRepeatedBySource ? statusForRepeat(status, body) : status);
     this.publisher.settle(this.publication);
@@ -85,7 +85,7 @@ export abstract class AckCall implements Call {
     const mayRepeat = qos === 1 && !kind.isRepeatedBySource && this.publisher.attachment === 0;
     if (reason !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(reason);
     this.hasChangedBackend = true;
-    this.send();
+    this.repeat();
   }
 
   protected fail(reason: StoreLoss): void {
@@ -94,6 +94,10 @@ export abstract class AckCall implements Call {
     this.publisher.settle(this.publication);
   }
 
-  /** Sends the request to the store. It is called again for each retry. */
+  /** Sends the request to the store. */
   abstract send(): void;
+
+  protected repeat(): void {
+    this.send();
+  }
 }

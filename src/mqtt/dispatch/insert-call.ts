@@ -76,7 +76,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
     return this.publication.kind.isWill ? 0 : this.publisher.attachment;
   }
 
-  /** True if the message would be sent again after NO_QUORUM, and nothing would stop ranges from storing it twice. */
+  /** True if the message would be sent again after NO_QUORUM, behind newer ones and perhaps to be stored twice. */
   get waits(): boolean {
     return (
       !this.publisher.supportsReasonCodes && this.mark === 0 && !this.publication.kind.isRepeatedBySource

@@ -94,6 +94,11 @@ class RetainCall extends AckCall {
   send(): void {
     this.retains.send(this.publication, this);
   }
+
+  /** The store may have accepted a newer value meanwhile, which this one must not replace. */
+  protected override repeat(): void {
+    this.retains.send(this.publisher.newestRetained(this.publication), this);
+  }
 }
 
 function fenceOf({ stamp, kind, publishedAtMs }: Publication, sentMs: number): RetainFence | undefined {

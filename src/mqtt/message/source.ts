@@ -45,6 +45,11 @@ export class Source {
     publication.waits--;
   }
 
+  /** Returns the last message that the source has retained on the topic of an unfinished one, which may be that one. */
+  newestRetained(publication: Publication): Publication {
+    return publication;
+  }
+
   // -- A client's connection -----------------------------------------------------------------------------------
 
   /** The publisher as taps record it. */

@@ -279,6 +279,16 @@ export abstract class Publisher extends Source {
     return undefined;
   }
 
+  override newestRetained(publication: Publication): Publication {
+    const { tenant, name } = publication.topic!;
+    for (let at = this.next - 1; at >= this.head && this.entries[at] !== publication; at--) {
+      const later = this.messageAt(at);
+      if (later?.retain && !later.kind.isWill && later.topic?.tenant === tenant && later.topic.name === name)
+        return later;
+    }
+    return publication;
+  }
+
   /** Sends the deferred inserts in order, and stops at the first message that still awaits a reply. */
   private insertDeferred(): void {
     for (let at = this.head; at < this.next && this.deferredCount > 0; at++) {

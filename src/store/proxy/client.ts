@@ -1,10 +1,11 @@
 import { BoundedWait } from '../../base/bounded-wait.js';
-import { type ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Clock, Log } from '../../base/env.js';
 import { TIMINGS } from '../../base/timings.js';
 import { duplicate } from '../../base/word-copy.js';
 import { OP, type Op, STATUS } from '../../contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../contract/hosts.js';
+import { InsertReader } from '../../contract/inbox-messages.js';
 import { BACKEND_STATE, beginProxyFrame, writeThreads } from '../../contract/store-proxy.js';
 import { beginStoreFrame, type Marks } from '../../contract/stores.js';
 import type { PendingWrites } from '../../kv/propose/write-barrier.js';
@@ -236,13 +237,14 @@ export class StoreProxyClient implements PendingWrites {
   }
 
   /**
-   * Answers a request with NO_QUORUM, and returns true if its frame may be dropped. A frame that records a fact, such
+   * Refuses a request, and returns true if its frame may be dropped. A frame that records a fact, such
    * as an acknowledgement, must still be forwarded later.
    */
   private refuse(peer: number, frame: Buffer): boolean {
     const callId = frame.readUInt32LE(1);
     if (callId !== 0) {
-      const { bytes, length } = this.writer.reset().u8(OP.REPLY).u32(callId).u8(STATUS.NO_QUORUM);
+      const status = mustWait(frame) ? STATUS.UNAVAILABLE : STATUS.NO_QUORUM;
+      const { bytes, length } = this.writer.reset().u8(OP.REPLY).u32(callId).u8(status);
       this.options.send(peer, bytes, 0, length);
       frame.writeUInt32LE(0, 1);
     }
@@ -353,11 +355,20 @@ export class StoreProxyClient implements PendingWrites {
   private timeOut(one: Waiting): void {
     this.heldBytes -= one.frame.length;
     if (one.barrier !== undefined) one.barrier();
-    else if (!this.refuse(one.peer, one.frame))
+    else if (mustWait(one.frame) || !this.refuse(one.peer, one.frame))
       this.hold({ ...one, dueMs: this.options.clock.monotonicMs() + TIMINGS.refuseAfterMs });
   }
 }
 
+/** Returns true for a message that NO_QUORUM would put behind newer ones (inbox/insert/waiting-inserts.ts). */
+function mustWait(frame: Buffer): boolean {
+  return (
+    frame[0] === OP.INBOX_INSERT && new InsertReader().over(new ByteReader(frame, BODY_AT)).readRest().waits
+  );
+}
+
+/** The offset of a request's body, after the op code and the call id. */
+const BODY_AT = 5;
 const NO_FRAME = Buffer.alloc(0);
 const MODULE_DATA: Readonly<Record<number, string>> = {
   [MODULE.INBOX]: 'sessions',

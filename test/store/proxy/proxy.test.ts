@@ -3,6 +3,9 @@ import { beforeEach, describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { OP, STATUS } from '../../../src/contract/contract.js';
 import { HOST_PEER, type HostList, MODULE, type RemoteHost } from '../../../src/contract/hosts.js';
+import { WAITS } from '../../../src/contract/inbox.js';
+import { writeInsert } from '../../../src/contract/inbox-messages.js';
+import { Message } from '../../../src/contract/message.js';
 import { BACKEND_STATE } from '../../../src/contract/store-proxy.js';
 import { StoreProxyClient } from '../../../src/store/proxy/client.js';
 import { StoreProxyServer } from '../../../src/store/proxy/server.js';
@@ -147,6 +150,13 @@ beforeEach(() => {
   });
 });
 
+function insert(callId: number, waits: boolean): void {
+  const writer = new ByteWriter(64).u8(OP.INBOX_INSERT).u32(callId);
+  writeInsert(writer, 'tenant', 0, 0, 'device', true, new Message(), 0);
+  if (waits) writer.u8(WAITS);
+  proxyClient.take(MQTT, writer.bytes, 0, writer.length);
+}
+
 describe('a frontend', () => {
   it('gets a backend of its own if there are enough, and is served like a local thread', () => {
     const front = hostOf(8, 'f1', MODULE.MQTT | MODULE.STORE_PROXY);
@@ -216,7 +226,7 @@ describe('a frontend', () => {
     isStalled = true;
     pass(100);
     proxyClient.onResponse(MQTT, received[0]!.callId);
-    ask(OP.INBOX_INSERT, 2);
+    insert(2, false);
     pass(10_100);
     expect(received).toMatchObject([{ op: OP.BACKEND_LOST }, { op: OP.REPLY, callId: 2 }]);
   });
@@ -244,14 +254,15 @@ describe('a frontend', () => {
 });
 
 describe('a frontend without a backend', () => {
-  it('refuses requests after ten seconds, and forwards facts such as DETACH to the next backend', () => {
+  it('refuses requests after ten seconds, and keeps facts and the messages of MQTT 3 for the next backend', () => {
     proxyClient.hosts(list(1));
     backends.delete(HOST_PEER + 1);
     proxyClient.lost(HOST_PEER + 1);
     proxyClient.hosts(list());
     proxyClient.onResponse(MQTT, received[0]!.callId);
     received = [];
-    ask(OP.INBOX_INSERT, 5);
+    insert(4, true);
+    insert(5, false);
     ask(OP.INBOX_DETACH, 6);
     pass(REFUSE_AFTER_MS - 200);
     expect(received).toEqual([]);
@@ -261,7 +272,10 @@ describe('a frontend without a backend', () => {
       [6, STATUS.NO_QUORUM],
     ]);
     proxyClient.hosts(list(2));
-    expect(backendNow().asked).toMatchObject([{ op: OP.INBOX_DETACH, callId: 0 }]);
+    expect(backendNow().asked).toMatchObject([
+      { op: OP.INBOX_INSERT, callId: 4 },
+      { op: OP.INBOX_DETACH, callId: 0 },
+    ]);
   });
 });
 

@@ -15,6 +15,20 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: 'a takeover discarded the messages of a waiting client',
+    file: 'test/mqtt/server/read-ahead.test',
+    test: 'returns while its DISCONNECT is kept',
+    edits: [
+      edit('src/mqtt/server/dismissals', 'this.byConnection.set(connection, dismissal);', 'return end();'),
+    ],
+  },
+  {
+    about: 'newer messages of MQTT 3 publishers overtook those that an outage had refused',
+    file: 'test/sim/devices/outages.test',
+    test: 'after ten seconds without a majority',
+    edits: [edit('src/inbox/insert/waiting-inserts', 'return waits &&', 'return false &&')],
+  },
+  {
     about: 'a ban skipped quiet clients',
     file: 'test/mqtt/connection/quiet.test',
     test: 'is closed when its client is banned',

@@ -9,6 +9,7 @@ import { REASON } from '../../../src/codec/codec.js';
 import { PAUSE } from '../../../src/mqtt/connection/connection.js';
 import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
+import { SLOW } from '../../e2e/rotation.js';
 import { cases } from '../../seed.js';
 import type { AnyPacket, Version } from '../fake-socket.js';
 import { Broker, type BrokerOptions } from '../harness.js';
@@ -195,7 +196,7 @@ it('every reason for a pause has a wait below', () => {
   expect(Object.values(WAITS).map(({ pause }) => pause)).toEqual(expect.arrayContaining(Object.keys(PAUSE)));
 });
 
-describe.each(Object.entries(WAITS))('a client that waits for %s', (name, wait) => {
+describe.each(Object.entries(WAITS))('a client that waits for %s', SLOW, (name, wait) => {
   it.each(Object.entries(ENDS))('loses nothing by %s', async (endName, end) => {
     const changesNothing = fc.asyncProperty(HISTORIES, async history => {
       const { version, messages, disconnects, readBytes } = history;

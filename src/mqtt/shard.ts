@@ -74,16 +74,8 @@ export class Shard {
   private socketGuard: SocketGuard | null = null;
 
   constructor(options: ShardOptions) {
-    const { env, limits, features, counters, links, remote, keys, schedule, reads, setTimer, afterPoll } =
-      options;
-    const turns = new Turns({
-      clock: env.clock,
-      schedule,
-      reads,
-      setTimer,
-      afterPoll,
-      onBegin: ms => this.onBegin(ms),
-    });
+    const { env, limits, features, counters, links, remote, keys, schedule } = options;
+    const turns = new Turns({ ...options, clock: env.clock, onBegin: ms => this.onBegin(ms) });
     const wallMs = () => turns.wallMs();
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);

@@ -17,7 +17,7 @@ interface TurnOptions {
   readonly clock: Env['clock'];
   /** Asks the thread for the end of the turn. It may be called many times in a turn. */
   readonly schedule: () => void;
-  readonly reads: ReadScope | undefined;
+  readonly reads?: ReadScope;
   readonly setTimer?: SetTimer | undefined;
   readonly afterPoll?: ((run: () => void) => void) | undefined;
   /** Is given the monotonic time before each input, and returns it. */

@@ -123,6 +123,12 @@ const TICK_MS = 100;
 /** The interval between checks of whether draining is complete. */
 const DRAIN_POLL_MS = 10;
 
+const EVENT_LOOP = {
+  setTimer: (ms: number, run: () => void) => setTimeout(run, ms).unref(),
+  // The first immediate may run before the loop polls again.
+  afterPoll: (run: () => void) => setImmediate(setImmediate, run),
+};
+
 /**
  * Runs an mqtt thread until it is told to stop. Rejects if an invariant is violated, and the thread must then be
  * restarted. It always closes its sockets first, because a thread that ends with open uWebSockets.js sockets crashes
@@ -247,9 +253,7 @@ class MqttWorker implements ThreadContext {
       sharedUsage: this.admission,
       schedule: () => this.loop.schedule(),
       reads: this.readScope(),
-      setTimer: (ms, run) => setTimeout(run, ms).unref(),
-      // The first immediate may run before the loop polls again.
-      afterPoll: run => setImmediate(setImmediate, run),
+      ...EVENT_LOOP,
     });
     this.listeners = new ListenerSet(this.shard, this.admission, env.log);
     this.mesh.onDrained = () => this.shard.onDrained();

@@ -131,7 +131,10 @@ export class ClusterStats implements StatsSource, Hooks {
       history: nodeRequest({
         request: historyWindow,
         response: series,
-        handle: window => this.sampler.history.read(window),
+        handle: async window => {
+          await this.historyFile?.load();
+          return this.sampler.history.read(window);
+        },
       }),
     });
     threads.onReport(FULL_QUEUE, queue => this.sampler.alarms.noteFullQueue(queue));
@@ -139,17 +142,11 @@ export class ClusterStats implements StatsSource, Hooks {
     threads.onReport(FILLING_QUEUES, queues => this.sampler.alarms.noteFillingQueues(queues));
   }
 
-  async open(): Promise<void> {
-    const { config, env, node } = this.context;
-    this.openSys();
-    if (!hasDataFiles(config)) return;
+  open(): void {
+    const { config, env, node, threads } = this.context;
     const isDiskFull = () => node.fullDisk() !== undefined;
-    this.historyFile = new HistoryFile(config.node.dataDir, this.sampler.history, env, isDiskFull);
-    await this.historyFile.load();
-  }
-
-  private openSys(): void {
-    const { config, threads } = this.context;
+    if (hasDataFiles(config))
+      this.historyFile = new HistoryFile(config.node.dataDir, this.sampler.history, env, isDiskFull);
     const [publisher] = threads.mqtt;
     if (publisher === undefined) return;
     const send = (bytes: Uint8Array, end: number) => threads.sendFrame(publisher, bytes, end);

@@ -22,8 +22,8 @@ export class HistoryFile implements Closable {
   private readonly isDiskFull: () => boolean;
   private savedMs: number;
   private savedBusySamples = 0;
-  /** The read or write that is under way. */
-  private work: Promise<void> | undefined;
+  private loaded: Promise<void> | undefined;
+  private writing: Promise<void> | undefined;
   private hasFailed = false;
 
   constructor(dataDir: string, history: History, env: HistoryFile['env'], isDiskFull: () => boolean) {
@@ -34,27 +34,25 @@ export class HistoryFile implements Closable {
     this.savedMs = env.clock.monotonicMs();
   }
 
+  /** Reads the file once. That waits for the first chart or save, so that a start does not pay for it. */
   load(): Promise<void> {
-    return this.track(this.read());
+    return (this.loaded ??= this.read());
   }
 
   async saveIfDue(): Promise<void> {
     const { busySamples } = this.history;
     const nowMs = this.env.clock.monotonicMs();
     const intervalMs = busySamples > this.savedBusySamples ? SAVE_MS.BUSY : SAVE_MS.IDLE;
-    if (this.work !== undefined || nowMs - this.savedMs < intervalMs) return;
+    if (this.writing !== undefined || nowMs - this.savedMs < intervalMs) return;
     this.savedMs = nowMs;
     this.savedBusySamples = busySamples;
-    await this.track(this.write());
+    await (this.writing = this.write());
+    this.writing = undefined;
   }
 
   async close(): Promise<void> {
-    await this.work;
-    await this.track(this.write());
-  }
-
-  private track(work: Promise<void>): Promise<void> {
-    return (this.work = work.finally(() => (this.work = undefined)));
+    await this.writing;
+    await this.write();
   }
 
   private async read(): Promise<void> {
@@ -78,6 +76,7 @@ export class HistoryFile implements Closable {
     const { file } = this;
     // The store needs the last free space to delete data.
     if (this.isDiskFull()) return;
+    await this.load();
     try {
       await writeDurably(file, gzipSync(JSON.stringify(this.history.rows()), { level: 1 }));
       this.hasFailed = false;

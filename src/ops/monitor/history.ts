@@ -51,7 +51,8 @@ export class History {
 
   add(statistics: Statistics, wallMs: number): void {
     if (statistics.messagesReceivedRate > 0) this.busySamples++;
-    for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), statistics);
+    const means = STATISTIC_NAMES.map(name => statistics[name]);
+    for (const [stepMs, ring] of this.rings) ring.add(Math.floor(wallMs / stepMs), means, 1);
   }
 
   rows(): HistoryRow[] {
@@ -73,12 +74,7 @@ export class History {
   restore(rows: readonly HistoryRow[]): void {
     for (const [stepMs, step, samples, ...means] of rows) {
       const ring = this.rings.get(stepMs);
-      if (ring?.hasRoomFor(step))
-        ring.add(
-          step,
-          eachStatistic((_, at) => means[at] ?? 0),
-          samples,
-        );
+      if (ring?.hasRoomFor(step)) ring.add(step, means, samples);
     }
   }
 
@@ -115,14 +111,14 @@ class Ring {
     return this.values[row + ROW.SAMPLES] === 0 || this.values[row + ROW.STEP] === step;
   }
 
-  add(step: number, statistics: Statistics, samples = 1): void {
+  add(step: number, means: readonly number[], samples: number): void {
     const { values } = this;
     const row = (step % this.rows) * ROW.LENGTH;
     if (values[row + ROW.STEP] !== step) values.fill(0, row, row + ROW.LENGTH);
     values[row + ROW.STEP] = step;
     values[row + ROW.SAMPLES]! += samples;
-    for (const [statistic, name] of STATISTIC_NAMES.entries())
-      values[row + ROW.SUMS + statistic]! += samples * statistics[name];
+    for (let statistic = 0; statistic < STATISTIC_NAMES.length; statistic++)
+      values[row + ROW.SUMS + statistic]! += samples * (means[statistic] ?? 0);
   }
 
   mean(step: number, statistic: number): number | null {

@@ -16,11 +16,11 @@ const path = () => join(folder, 'history.json.gz');
 beforeEach(() => void (folder = mkdtempSync(join(tmpdir(), 'shoalmq-history-'))));
 afterEach(() => rmSync(folder, { recursive: true }));
 
-async function started(history = new History()) {
+async function started(history = new History(), isViewed = true) {
   const node = { nowMs: 0, isFull: false, history, warn: vi.fn() };
   const env = { clock: { monotonicMs: () => node.nowMs }, log: { warn: node.warn } } as never;
   const file = new HistoryFile(folder, history, env, () => node.isFull);
-  await file.load();
+  if (isViewed) await file.load();
   return Object.assign(node, { file });
 }
 
@@ -35,6 +35,8 @@ it('restores a week of any figures from less than 100 kB', async () => {
       START_MS + ms,
     );
   await before.file.close();
+  // A run in which nobody looks at the charts passes them on.
+  await (await started(new History(), false)).file.close();
   const after = await started();
   for (const seconds of [900, 3_600, 21_600, 86_400, 604_800]) {
     const window = windowOf(seconds, START_MS + WEEK_MS);

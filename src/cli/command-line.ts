@@ -238,6 +238,17 @@ export function commandLine(): Command {
   addUserCommands(program);
   addAccessCommands(program);
   addCompletionCommands(program);
+  addPasswdCommand(program);
+  program
+    .command('version')
+    .description('print the version')
+    .action(() => print(packageVersion()));
+  acceptSynonyms(program);
+  groupByTask(program);
+  return program;
+}
+
+function addPasswdCommand(program: Command): void {
   program
     .command('passwd <file> <user>')
     .description('set or delete a password; creates the file if it is missing')
@@ -254,11 +265,4 @@ export function commandLine(): Command {
 A running broker reads changes within seconds.`,
     )
     .action(passwd);
-  program
-    .command('version')
-    .description('print the version')
-    .action(() => print(packageVersion()));
-  acceptSynonyms(program);
-  groupByTask(program);
-  return program;
 }

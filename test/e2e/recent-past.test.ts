@@ -46,7 +46,7 @@ it("lists refusals by API and command, and gives a tenant's key only its own", a
 });
 
 it('lists failed handshakes, without the query of their URL', async () => {
-  for (const port of [broker.ports.tls, broker.ports.ws])
+  for (const port of [broker.ports.tcp, broker.ports.tls, broker.ports.ws])
     openTcp(port!, broker.host)
       .on('error', () => undefined)
       .resume()
@@ -55,6 +55,7 @@ it('lists failed handshakes, without the query of their URL', async () => {
       );
   await eventually(async () => {
     const text = JSON.stringify((await api.send('GET /api/v1/refusals')).body);
+    expect(text).toContain('an HTTP request');
     expect(text).toContain('both use TLS');
     expect(text).toContain('WebSocket handshake failed');
     expect(text).not.toContain('hunter2');
@@ -89,5 +90,5 @@ it('keeps the charts through a restart, and starts with a damaged file', async (
   writeFileSync(join(String(broker.settings()['node.dataDir']), 'history.json.gz'), 'damaged');
   await broker.launch();
   expect(await peak()).toBe(0);
-  expect(broker.log()).toContain('history cannot be read');
+  await eventually(() => expect(broker.log()).toContain('history cannot be read'));
 });

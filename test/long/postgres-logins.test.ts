@@ -243,9 +243,10 @@ describe.skipIf(lacksPostgres())('PostgreSQL', () => {
 
     it('cancels a query that does not end in time', async () => {
       const rig = await startRig({
-        login: [anybody(', pg_sleep(3600)', { ...named('slow'), timeoutMs: 300, connectionsMax: 1 })],
+        login: [anybody(`, pg_sleep(${USER}::int)`, { ...named('slow'), timeoutMs: 300, connectionsMax: 1 })],
       });
-      for (const { code } of await Promise.all(['a', 'b', 'c'].map(user => rig.login(user, 'pw'))))
+      await eventually(async () => expect((await rig.login('0', 'pw')).code).toBe(0));
+      for (const { code } of await Promise.all(['3601', '3602', '3603'].map(user => rig.login(user, 'pw'))))
         expect(code).toBe(0x88);
       await eventually(async () => expect(await backends('slow')).toEqual([]));
     });

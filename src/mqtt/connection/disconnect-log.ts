@@ -62,6 +62,13 @@ export class DisconnectLog {
 
   /** Records that the socket has closed without a DISCONNECT. */
   closed(connection: Connection, cause: CloseCause | undefined): void {
+    if (cause?.kind === 'protocol')
+      connection.io.clientLog.count(
+        connection,
+        'connection',
+        undefined,
+        `the listener cannot use the client's input: ${cause.reason}`,
+      );
     const failure = cause?.kind === 'error' ? `the socket failed with ${cause.code}` : cause?.reason;
     this.ended(
       connection,

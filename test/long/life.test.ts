@@ -10,7 +10,7 @@ import { lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
 const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {
   'one-store': ['reload', 'stop', 'salvage', 'move'],
   'several-stores': ['upgrade', 'go-back', 'quotas', 'import'],
-  cluster: ['stall', 'outage', 'drain', 'kill', 'restore'],
+  cluster: ['define', 'stall', 'outage', 'drain', 'kill', 'restore'],
 };
 const DRAWN_ACTIONS = 7;
 

@@ -7,6 +7,7 @@ import type { ClusterHost } from '../../e2e/cluster-host.js';
 import { eventually } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { now } from './client.js';
+import type { Connectors } from './connectors.js';
 import type { Effects } from './history.js';
 import { type Action, SMALL_TENANT, TENANTS } from './plan.js';
 import type { Records } from './records.js';
@@ -18,13 +19,14 @@ export interface ActionContext {
   readonly host: ClusterHost;
   readonly traffic: Traffic;
   readonly records: Records;
+  readonly connectors: Connectors;
   readonly random: SeededRandom;
   readonly beganAt: number;
   /** A later step goes back to the previous release. */
   readonly willGoBack: boolean;
 }
 
-const STOPPED: Effects = { closesConnections: true, losesCounts: true, defersWills: true };
+const STOPPED: Effects = { closesConnections: true, endsNode: true, defersWills: true };
 const CRASHED: Effects = { ...STOPPED, hasGaps: true, losesCleanWills: true };
 
 export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promise<Effects>>> = {
@@ -98,7 +100,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
     // The other nodes either declare the node dead, or learn of its end from its next start.
     if (site.isCluster) await sleep(random.pick([0, 8000]));
     await site.launch(host);
-    return { hasGaps: true, losesCounts: true, losesCleanWills: !site.isCluster };
+    return { hasGaps: true, endsNode: true, losesCleanWills: !site.isCluster };
   },
 
   /** The node is late for every answer, but is not declared dead. */
@@ -132,6 +134,14 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
   async 'go-back'(context) {
     await installOnAll(context, 'previous');
     return CRASHED;
+  },
+
+  /** New logins disconnect the clients that were admitted without them. */
+  async define({ records, connectors, random }) {
+    await connectors.defineSink(random.pick(['default', 'acme']));
+    await connectors.defineBridge(random.pick(['default', 'acme']));
+    await records.requireLogins();
+    return { closesConnections: true };
   },
 };
 

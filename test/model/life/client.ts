@@ -20,7 +20,11 @@ export interface Will {
   readonly delaySeconds: number;
 }
 
-export const LOGIN = { username: 'fleet', password: 'pw' };
+export const USER = 'fleet';
+export const loginOf = (tenant: Tenant) => ({
+  username: tenant === 'default' ? USER : `${tenant}/${USER}`,
+  password: 'pw',
+});
 
 /** Each message and will of MQTT 5 has these properties, and an expiry. */
 export const PROPERTIES = {
@@ -186,7 +190,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
     connection.will =
       will && record(context.history, 'offline', { ...will, from: profile, connection, sentAt: now() });
     socket.sendConnect({
-      ...LOGIN,
+      ...loginOf(profile.tenant),
       clientId: this.clientId,
       clean: !profile.isPersistent || this.clientId === '',
       expiry: profile.isPersistent ? EXPIRY_SECONDS : 0,

@@ -61,8 +61,8 @@ export interface Effects {
   closesConnections?: boolean;
   /** Messages that are not stored may be lost without a count ("What clean subscribers miss"). */
   hasGaps?: boolean;
-  /** A node has ended, and its counts of drops with it. */
-  losesCounts?: boolean;
+  /** A node has ended, and with it its counts of drops and its pending repeats of statuses. */
+  endsNode?: boolean;
   losesCleanWills?: boolean;
   /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */
   defersWills?: boolean;

@@ -77,7 +77,7 @@ describe('messages', () => {
     const message = scene.send();
     scene.send({ acceptedAt: undefined });
     scene.drops.slow_consumer = 5;
-    expect(scene.broken({ hasGaps: true, losesCounts: true })).toEqual(['loss']);
+    expect(scene.broken({ hasGaps: true, endsNode: true })).toEqual(['loss']);
     expect(scene.receive(message, message).broken()).toEqual([]);
   });
 
@@ -175,6 +175,17 @@ describe('statuses', () => {
     expect(scene.receive(online, will).retain(will).broken()).toEqual(['status', 'last-status']);
     expect(scene.retain(online).broken()).toEqual(['last-status']);
     expect(scene.receive(online).broken()).toEqual([]);
+  });
+
+  it('demands the repeat of a status for a resumed session, unless a node has ended', () => {
+    const scene = new Scene();
+    const { will } = scene.announce();
+    scene.reconnect();
+    const { online } = scene.announce();
+    expect(scene.receive(online, will).retain(online).broken({ endsNode: true })).toEqual(['last-status']);
+    scene.receiving.push({ node: 1, readyAt: 100, isSessionPresent: true });
+    expect(scene.broken()).toEqual(['last-status']);
+    expect(scene.broken({ endsNode: true })).toEqual([]);
   });
 
   it('misses the will of a clean session after a stop, but not after the kill of a lone node', () => {

@@ -131,7 +131,7 @@ function* judgeLosses(history: History, { drops }: Observation): Iterable<Violat
   if (live.length > liveDropsOf(drops)) yield* live;
   const counted = drops.queue_full ?? 0;
   // During an outage the broker itself repeats messages, and a full queue refuses each attempt.
-  if (!round.losesCounts && (counted < overflowMin || (counted > overflowMax && !round.hasGaps))) {
+  if (!round.endsNode && (counted < overflowMin || (counted > overflowMax && !round.hasGaps))) {
     const evidence = `full queues have missed ${overflowMin} to ${overflowMax} messages, but ${counted} are counted`;
     yield { rule: 'count', evidence };
   }
@@ -189,6 +189,9 @@ function* judgeStatuses(history: History, { retained, drops }: Observation): Ite
       // An older status must not follow the true one, even if the true one was not owed.
       const isOverwritten = (isNew ? arrived.has(truth.payload) : seen !== undefined) && !round.rewind;
       if (!isDue && !isOverwritten) continue;
+      // A repeat for a connection that has ended needs a stored queue, and a node that keeps running.
+      const hasLeftSince = isOverwritten && profile.isPersistent && seen!.at < connections.at(-1)!.readyAt!;
+      if (hasLeftSince && (round.endsNode || !isStoredFor(profile, truth))) continue;
       const all = arrivals.filter(({ topic }) => topic === truth.topic).slice(-4);
       const got = all.map(({ payload, at }) => `${tell(payload)} at ${timeOf(at)}`).join(', ') || 'nothing';
       const evidence = `${nameOf(profile)} got ${got}, but the truth is ${describe(truth)}`;

@@ -20,6 +20,7 @@ export const ACTIONS = [
   'outage',
   'upgrade',
   'go-back',
+  'define',
 ] as const;
 export type Action = (typeof ACTIONS)[number];
 
@@ -101,7 +102,7 @@ const QOS: readonly QoS[] = [0, 1, 2];
 const VERSIONS: readonly Version[] = [3, 4, 5, 5];
 const NEED_CLUSTER: readonly Action[] = ['drain', 'outage'];
 /** After these actions the data is no longer that of the previous release. */
-const PREVENT_GOING_BACK: readonly Action[] = ['restore', 'import', 'salvage'];
+const PREVENT_GOING_BACK: readonly Action[] = ['restore', 'import', 'salvage', 'define'];
 
 export function drawPlan(random: SeededRandom, scope: Scope): Plan {
   const { topology } = scope;
@@ -125,6 +126,8 @@ function drawOrder(random: SeededRandom, { topology, actions }: Scope): Action[]
     .sample(actions, actions.length)
     .filter(action => action !== 'upgrade' && action !== 'go-back')
     .filter(action => topology === 'cluster' || !NEED_CLUSTER.includes(action));
+  // Definitions are made early, so that they meet the other actions.
+  order.sort((one, other) => Number(other === 'define') - Number(one === 'define'));
   if (actions.includes('go-back')) {
     const first = order.findIndex(action => PREVENT_GOING_BACK.includes(action));
     // A cluster keeps today's promises only after the switch of its formats, which rules out going back.
@@ -139,8 +142,8 @@ function drawStep(random: SeededRandom, action: Action, nodes: number, waitChanc
     node: random.below(nodes),
     offsetMs: random.pick([-200, 100, 700]),
     flushMs: random.pick([0, 20, 200, 300]),
-    messagesPerSecond: random.pick([100, 400]),
-    storm: random.pick(['none', 'reconnect', 'takeover']),
+    messagesPerSecond: random.pick([150, 600]),
+    storm: random.pick(['none', 'reconnect', 'reconnect', 'takeover', 'takeover']),
     stormMs: random.pick([0, 1000]),
     readings: random.pick([0, 3]),
     absentShare: random.pick([0.05, 0.3]),

@@ -13,7 +13,8 @@ import { connect, sleep } from '../../e2e/client/client.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { PERFORM } from './actions.js';
-import { LOGIN, now } from './client.js';
+import { loginOf, now } from './client.js';
+import { Connectors } from './connectors.js';
 import { emptyHistory, type History, type Observation, type Round } from './history.js';
 import { isFinal, judge, type Violation } from './oracle.js';
 import { describeFields, describePlan, type Plan, type Step, TENANTS, type Tenant } from './plan.js';
@@ -61,6 +62,7 @@ class Run {
   private readonly history: History;
   private readonly traffic: Traffic;
   private readonly records: Records;
+  private readonly connectors: Connectors;
   private dropsBefore = new Map<string, number>();
 
   constructor(plan: Plan, random: SeededRandom) {
@@ -69,6 +71,7 @@ class Run {
     this.site = new Site(plan);
     this.history = emptyHistory(this.site.isCluster);
     this.records = new Records(this.site);
+    this.connectors = new Connectors(this.history, this.records);
     this.traffic = new Traffic(plan, {
       history: this.history,
       random: random.fork('traffic'),
@@ -101,6 +104,7 @@ class Run {
       host: site.hosts[node]!,
       traffic,
       records,
+      connectors: this.connectors,
       random,
       beganAt: round.beganAt,
       willGoBack,
@@ -176,7 +180,7 @@ class Run {
   }
 
   private async readRetained(tenant: Tenant, node: number): Promise<[string, string][]> {
-    const reader = await connect(this.site.route(tenant, node)!.target, LOGIN);
+    const reader = await connect(this.site.route(tenant, node)!.target, loginOf(tenant));
     await reader.subscribe('+/+/#');
     await reader.subscribe(END_TOPIC);
     const entries: [string, string][] = [];
@@ -189,6 +193,7 @@ class Run {
   async close(): Promise<void> {
     this.traffic.close();
     await this.site.remove();
+    await this.connectors.close();
   }
 }
 

@@ -6,7 +6,7 @@ import type { Arrival, Connection, Receiver } from './history.js';
 import { type DeviceProfile, type PublisherProfile, SMALL_TENANT, type SubscriberProfile } from './plan.js';
 
 /** A publisher stays below the broker's Receive Maximum. */
-const INFLIGHT_MAX = 500;
+const INFLIGHT_MAX = 1000;
 /** A publisher that retains goes on to a new topic after this many messages, so that later ones hide no wrong value. */
 const MESSAGES_PER_TOPIC = 8;
 const SUBSCRIPTION_ID = 77;

@@ -7,6 +7,8 @@ import type { Plan, Step } from './plan.js';
 import { Device, Publisher, Subscriber } from './roles.js';
 
 const FIRST_MESSAGES = 4;
+/** This share of the messages is published on the node that the action concerns. */
+const NEAR_SHARE = 0.7;
 const TICK_MS = 2;
 /** A later tick is not made up for, so an overloaded machine gets a lighter load. */
 const TICK_MS_MAX = 50;
@@ -41,8 +43,9 @@ export class Traffic {
   }
 
   /** Starts the publishers, lets the absent devices return, and chooses those that will stay away in this step. */
-  async begin({ absentShare, messagesPerSecond }: Step): Promise<void> {
+  async begin({ node, absentShare, messagesPerSecond }: Step): Promise<void> {
     const { random } = this.context;
+    await this.rebalance();
     for (const device of this.absent) device.join();
     this.absent = new Set(this.devices.filter(device => device.isReady && random.chance(absentShare)));
     for (const device of this.absent) device.stayAway();
@@ -55,12 +58,13 @@ export class Traffic {
       for (let at = 0; at < FIRST_MESSAGES; at++) publisher.publishNext();
     await this.answered(this.publishers);
     const roaming = this.subscribers.filter(({ profile }) => profile.habit === 'roaming');
+    const near = this.publishers.filter(({ connections }) => connections.at(-1)!.node === node);
     let [credit, tickedAt] = [0, now()];
     this.timer = setInterval(() => {
       const elapsedMs = Math.min(TICK_MS_MAX, now() - tickedAt);
       tickedAt = now();
       for (credit += (messagesPerSecond * elapsedMs) / 1000; credit >= 1; credit--)
-        random.pick(this.publishers).publishNext();
+        random.pick(near.length > 0 && random.chance(NEAR_SHARE) ? near : this.publishers).publishNext();
       for (const subscriber of roaming) {
         if (!subscriber.isReady || !random.chance(elapsedMs / ROAM_MS)) continue;
         subscriber.roam();
@@ -99,6 +103,15 @@ export class Traffic {
       // The previous release lets a will overwrite the "online" of another client id.
       const isUnsure = (hasGaps && qos === 0) || (hasOldRelease && device.changesId);
       if (isRefused || (isUnsure && sentAt > beganAt)) device.announce();
+    }
+    await this.answered();
+  }
+
+  /** Sends the publishers and subscribers back that have had to change nodes, so that each node has some. */
+  private async rebalance(): Promise<void> {
+    for (const client of [...this.publishers, ...this.subscribers]) {
+      const { habit, node } = client.profile;
+      if (habit !== 'roaming' && client.connections.at(-1)!.node !== node) client.hangUp();
     }
     await this.answered();
   }

@@ -261,11 +261,8 @@ export class ShardTenants implements AccountOwner {
     if (reason !== undefined) {
       const reasonCode = REASON.administrativeAction;
       this.io.clientLog.rejected(connection, { reasonCode }, `a client is disconnected: ${reason}`);
-      return connection.disconnect(
-        reasonCode,
-        reason,
-        policy.refusal === undefined ? 'defer-will' : 'drop-will',
-      );
+      if (policy.refusal === undefined) return connection.dismiss(reasonCode, reason, 'defer-will');
+      return connection.disconnect(reasonCode, reason, 'drop-will');
     }
     const { throttle } = connection;
     session.setPolicy(policy);

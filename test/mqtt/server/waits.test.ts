@@ -281,3 +281,18 @@ it('a kicked client that keeps sending passes its rate by a bounded amount, and 
   expect(watcher.messages().map(({ topic }) => topic)).toEqual([...Array(10).fill('reading'), 'state']);
   broker.close();
 });
+
+it('a waiting client loses nothing if a lower limit makes it reconnect', () => {
+  const broker = new Broker(WAITS['a rate'].options);
+  const device = broker.connect(DEVICE);
+  WAITS['a rate'].begin(device);
+  device.sendPublish('reading', 'a', { retain: true });
+  const tenant = { name: 'default', state: 'active', changedAtMs: 0, limits: { qosMax: 1 } };
+  broker.shards[0].tenants.apply([['$records/tenant/default', JSON.stringify(tenant)]]);
+  broker.advance(1000);
+  device.take('disconnect', { reasonCode: REASON.administrativeAction });
+  const reader = broker.connect();
+  reader.subscribe('reading');
+  expect(reader.payloads()).toEqual(['a']);
+  broker.close();
+});

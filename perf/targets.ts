@@ -15,7 +15,7 @@ const NATIVE = path.join(ROOT, 'native-bench', 'build');
 export const LOAD = path.join(NATIVE, 'load');
 export const FLOOR = path.join(NATIVE, 'floor');
 
-const START_TIMEOUT_MS = 20_000;
+const START_TIMEOUT_MS = 60_000;
 const STOP_TIMEOUT_MS = 10_000;
 
 /** A server under measurement; `stop` ends it and removes its directory. */

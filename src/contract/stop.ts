@@ -31,6 +31,8 @@ export interface StopReport {
   readonly left: number;
   /** The number of sessions that nobody finishes as a stop should. */
   readonly abandoned: number;
+  /** The number of connections for which there was no time. They close with the thread. */
+  readonly connected: number;
   /** The wills for the file, as a sequence of {@link LeftWill}. */
   readonly wills: Uint8Array;
 }

@@ -333,8 +333,8 @@ class Node {
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.features.open());
     await scope.own(this.listeners).bind(config);
-    if (previous !== undefined) await this.unlessDead(finishPreviousStop(previous, control, env));
-    await this.stopFile?.remove(true);
+    const [file, isStopping] = [this.stopFile, () => this.stopping !== undefined];
+    if (file) await this.unlessDead(finishPreviousStop(previous, { control, env, file, isStopping }));
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
     return this.running(metrics, admin);

@@ -1,9 +1,8 @@
 import type { Access } from '../../auth/auth.js';
-import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
-import type { StopPlan, StopReport } from '../../contract/stop.js';
+import type { StopPlan } from '../../contract/stop.js';
 import type { Accept, OnRejected } from '../../transport/transport.js';
 import type { LoginRecords } from '../auth/ban-check.js';
 import type { WillPolicy } from '../connection/connection.js';
@@ -17,7 +16,7 @@ import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
 import { Dismissals } from './dismissals.js';
-import { writeCleanWill } from './session-end.js';
+import { ThreadStop } from './thread-stop.js';
 
 /** A faster CONNECT is answered even if its client has closed its half of the socket, as a probe with netcat does. */
 const SLOW_CONNECT_MS = 500;
@@ -40,6 +39,7 @@ export class Server implements Sweeper<ClientConnection> {
   /** The reason code that redirects new clients to another node, or 0 while this node accepts them. */
   redirectReason = 0;
   draining = false;
+  stop: ThreadStop | null = null;
   readonly serverReference: string | undefined;
   readonly takeConnect: () => boolean;
   readonly sessions: Sessions;
@@ -114,31 +114,11 @@ export class Server implements Sweeper<ClientConnection> {
   /**
    * Closes all connections. MQTT 5 clients get reason code 0x8B, or a redirection if a Server Reference is configured.
    */
-  drain(willPolicy: WillPolicy, plan: StopPlan = { stores: [], cleanWills: 'none' }): void {
-    if (this.draining) return;
+  drain(willPolicy: WillPolicy, plan: StopPlan = { stores: [], cleanWills: 'none' }): ThreadStop {
     this.draining = true;
-    this.sessions.closing.stopPlan = plan;
     const isPointed = this.serverReference !== undefined;
     const reason = isPointed ? REASON.useAnotherServer : REASON.serverShuttingDown;
-    this.sendAway(reason, 'the server shuts down', willPolicy);
-  }
-
-  /** Returns the wills of clean sessions that `drain` would make due on a lone node, as a sequence of LeftWill. */
-  listWills(willPolicy: WillPolicy): Uint8Array {
-    const writer = new ByteWriter(256);
-    this.sessions.closing.writeWills(writer);
-    for (const { session } of this.connections.all())
-      if (session !== null && (session.will?.retain || willPolicy === 'keep-will'))
-        writeCleanWill(writer, session, false);
-    return writer.copy();
-  }
-
-  /** Closes the connections that are still being read after `drain`, and reports the sessions that have not ended. */
-  endDrain(willPolicy: WillPolicy): StopReport {
-    for (const connection of this.connections.all())
-      connection.disconnect(REASON.serverShuttingDown, 'the server shuts down', willPolicy);
-    this.turns.endTurn();
-    return this.sessions.closing.report();
+    return (this.stop ??= new ThreadStop(this, plan, reason, willPolicy));
   }
 
   /** Disconnects the `countMax` oldest clients that have a session, or every connection if `countMax` is left out. */

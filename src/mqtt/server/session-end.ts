@@ -29,6 +29,18 @@ export function endSession(session: Session, willPolicy: WillPolicy): void {
   if (!end.isComplete) sessions.closing.begin(connection.id).end = end;
 }
 
+/** Returns whether others would finish a session as a stop should, even if its connection only closes with the thread. */
+export function isCoveredIfOpen(session: Session, willPolicy: WillPolicy, plan: StopPlan): boolean {
+  const { will, queue } = session;
+  // Such a filter may name a shared group, whose messages must move to other members.
+  if (!queue.isStored)
+    for (const filter of session.subscriptions.filters()) if (filter.startsWith('$')) return false;
+  const end = new SessionEnd(session, willPolicy);
+  const dropsWill =
+    !queue.isStored && will?.retain === false && willPolicy !== 'keep-will' && !end.defersWill;
+  return dropsWill ? session.sessions.cluster === null : end.isCoveredBy(plan);
+}
+
 /**
  * The work that the broker owes for a closed connection: it publishes the will, detaches the stored session, and releases
  * the client id. Until its turn comes, the work is only this object.
@@ -41,7 +53,7 @@ class SessionEnd implements UnfinishedEnd {
   private fate: Fate | undefined;
   /** The delay of the will and the expiry of the session count from this time. */
   private readonly closedMs: number;
-  private readonly defersWill: boolean;
+  readonly defersWill: boolean;
 
   constructor(session: Session, willPolicy: WillPolicy) {
     this.session = session;

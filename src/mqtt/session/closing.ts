@@ -1,5 +1,5 @@
-import { ByteWriter } from '../../base/bytes.js';
-import type { StopPlan, StopReport } from '../../contract/stop.js';
+import type { ByteWriter } from '../../base/bytes.js';
+import type { StopPlan } from '../../contract/stop.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
 
 /**
@@ -57,16 +57,14 @@ export class ClosingSessions {
     return ++this.endsAtStop > ENDS_AT_STOP_MAX && this.postpone(connection, end);
   }
 
-  /** Describes the ends that a stop has not finished. Those that it reports as left no longer begin. */
-  report(): StopReport {
+  /** Counts the ends that a stop has not finished. Those that it reports as left no longer begin. */
+  report(): { left: number; abandoned: number } {
     const plan = this.stopPlan!;
-    const wills = new ByteWriter(256);
     const counts = { left: 0, abandoned: 0 };
     this.endsAtStop = ENDS_AT_STOP_MAX;
     for (const { end } of this.byConnection.values())
       if (end !== null) counts[end.isCoveredBy(plan) ? 'left' : 'abandoned']++;
-    if (plan.cleanWills === 'file') this.writeWills(wills);
-    return { ...counts, wills: wills.copy() };
+    return counts;
   }
 
   /** Appends the unpublished wills that the file of a stop can keep. */

@@ -7,58 +7,71 @@ import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { type LeftWill, readLeftWills } from '../../contract/stop.js';
 import type { ControlPlane } from '../control-plane.js';
 import { HOLD_WILLS } from './messages.js';
-import type { StopRecord } from './stop-file.js';
+import type { StopFile, StopRecord } from './stop-file.js';
 
-const POLL_MS = 50;
-/** A lone node gives up the remaining wills if none has been published for this long. */
-const STALL_MS = 30_000;
-
-/** Publishes the wills that the node's previous stop has left. Call it just before the listeners open. */
-export async function finishPreviousStop(record: StopRecord, control: ControlPlane, env: Env): Promise<void> {
-  const { threads, cluster, dict } = control;
-  const wills = readLeftWills(new ByteReader(record.wills));
-  threads.block.values[STOP_ABANDONED]! += record.abandoned;
-  if (wills.length === 0) return;
-  env.log.info({ wills: wills.length }, 'the node publishes the wills that its last stop has left');
-  let abandoned = 0;
-  if (threads.mqtt.length === 0) abandoned = wills.length;
-  else if (cluster === undefined) abandoned = await publishAlone(wills, control, env);
-  // The clients may have moved to other nodes, which need a moment to register them with this one.
-  else dict.adopt(wills, TIMINGS.reconnectGraceMs);
-  threads.block.values[STOP_ABANDONED]! += abandoned;
-  if (abandoned > 0)
-    env.log.warn(
-      { wills: abandoned },
-      'some wills of the last stop cannot be published and are lost; run "shoalmq doctor"',
-    );
+export interface StartContext {
+  readonly control: ControlPlane;
+  readonly env: Env;
+  readonly file: StopFile;
+  isStopping(): boolean;
 }
 
+const POLL_MS = 50;
 /**
- * Publishes the wills before any client can connect, so that all clients find them as if the stop had published them.
- * The directory of a lone node is otherwise unused, and acts as a cluster of one meanwhile. Returns the number of lost wills.
+ * A lone node keeps its clients waiting this long for the wills. Later ones cannot replace the status of a newer connection
+ * (contract/fence.ts). That does not protect unretained wills, which therefore get as long as a supervisor usually allows.
  */
+const RETAINED_WAIT_MS = 5000;
+const UNRETAINED_WAIT_MS = 60_000;
+
+/** Publishes the wills that the node's previous stop has left, and resolves when the listeners may open. */
+export async function finishPreviousStop(
+  record: StopRecord | undefined,
+  context: StartContext,
+): Promise<void> {
+  const { control, env, file } = context;
+  const { threads, cluster, dict } = control;
+  const wills = record === undefined ? [] : readLeftWills(new ByteReader(record.wills));
+  threads.block.values[STOP_ABANDONED] = record?.abandoned ?? 0;
+  if (record === undefined || wills.length === 0) return file.remove(true);
+  if (threads.mqtt.length === 0) {
+    threads.block.values[STOP_ABANDONED] += wills.length;
+    env.log.warn(
+      { wills: wills.length },
+      'the wills that the last stop has left are lost; drain a node before you turn off services.mqtt',
+    );
+    return file.remove(true);
+  }
+  env.log.info({ wills: wills.length }, 'the node publishes the wills that its last stop has left');
+  if (cluster !== undefined) {
+    // The clients may have moved to other nodes, which need a moment to register them with this one.
+    dict.adopt(wills, TIMINGS.reconnectGraceMs);
+    return file.remove(true);
+  }
+  const waitMs = record.stop.defersWills ? RETAINED_WAIT_MS : UNRETAINED_WAIT_MS;
+  await Promise.race([publishAlone(wills, context), sleep(waitMs, undefined, { ref: false })]);
+  // The minute of the persistent sessions begins when the listeners open.
+  for (const store of threads.stores) threads.send(store, HOLD_WILLS, STOP_GRACE_MS);
+}
+
+/** The directory of a lone node is otherwise unused, and acts as a cluster of one meanwhile. A stop takes over the rest. */
 async function publishAlone(
   wills: readonly LeftWill[],
-  { dict, threads, loop }: ControlPlane,
-  { clock, log }: Env,
-): Promise<number> {
+  { control, env, file, isStopping }: StartContext,
+): Promise<void> {
+  const { dict, threads, loop } = control;
   dict.join({
     self: 0,
-    clock,
-    log,
+    clock: env.clock,
+    log: env.log,
     publishers: threads.mqtt.map(({ peer }) => peer),
     willBytesMax: Number.POSITIVE_INFINITY,
     schedule: loop.schedule,
     sendBatch: () => undefined,
   });
   dict.adopt(wills, 0);
-  let count = dict.unpublishedCount;
-  for (let stalledMs = 0; count > 0 && stalledMs < STALL_MS; count = dict.unpublishedCount) {
-    await sleep(POLL_MS);
-    stalledMs = dict.unpublishedCount < count ? 0 : stalledMs + POLL_MS;
-    // The minute of the persistent sessions begins when the listeners open.
-    for (const store of threads.stores) threads.send(store, HOLD_WILLS, STOP_GRACE_MS);
-  }
+  while (dict.unpublishedCount > 0 && !isStopping()) await sleep(POLL_MS);
+  if (isStopping()) return;
   dict.part();
-  return count;
+  await file.remove(true);
 }

@@ -42,7 +42,7 @@ export function decodeStopRecord(bytes: Uint8Array): StopRecord {
 export class StopFile {
   private readonly file: string;
   private readonly log: Log;
-  /** The last write, for which a stop on a slow disk has not waited. */
+  /** The last change of the file. The next one waits for it. */
   private writing = Promise.resolve(true);
 
   constructor(dataDir: string, log: Log) {
@@ -76,7 +76,10 @@ export class StopFile {
 
   /** `mustFlush` is needed if a power cut could otherwise bring back wills that have been published. */
   async remove(mustFlush: boolean): Promise<void> {
-    await this.writing;
+    await (this.writing = this.writing.finally(() => this.removeNow(mustFlush)));
+  }
+
+  private async removeNow(mustFlush: boolean): Promise<void> {
     try {
       await rm(this.file);
       if (mustFlush) syncDirectory(dirname(this.file));

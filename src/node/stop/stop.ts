@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import {
+  type LeftWill,
   type NodeStop,
   readLeftWills,
   type StopPlan,
@@ -39,7 +40,7 @@ export async function stopServing(context: StopContext): Promise<void> {
   const listed = await listWills(context, timeLeft(1 / 2));
   // Leaderships move first, so that reconnecting clients find leaders elsewhere and local clients notice nothing.
   const [plan] = await Promise.all([
-    announce(context, Buffer.concat(listed), timeLeft(1 / 4)),
+    announce(context, listed, timeLeft(1 / 4)),
     cluster?.handOver(timeLeft(1 / 4)),
   ]);
   // Without a quorum, pending requests may never finish, so they get less time.
@@ -69,11 +70,14 @@ async function listWills({ control, shards, file }: StopContext, timeoutMs: numb
 /** Records the stop wherever that is possible, and returns what the threads may therefore leave. */
 async function announce(
   { stop, control, file }: StopContext,
-  wills: Uint8Array,
+  listed: readonly Uint8Array[],
   timeoutMs: number,
 ): Promise<StopPlan> {
   const { cluster, dict, threads } = control;
-  const hasCopies = dict.announceStop(stop.defersWills);
+  const hasCopies = dict.announceStop(stop.defersWills) && cluster !== undefined;
+  // A lone node may still be publishing the wills of its previous stop.
+  if (cluster === undefined) dict.part();
+  const wills = joinWills(dict.unplacedWills.due, listed);
   // A disk or a store that misses the time-out still records the stop, and would be too slow to end all sessions.
   const [isWritten, ...areAnnounced] = await Promise.all([
     file && Promise.race([file.write({ stop, abandoned: 0, wills }), sleep(timeoutMs, true, { ref: false })]),
@@ -96,10 +100,11 @@ async function recordRest(
   const silentThreads = responses.length - reports.length;
   const left = reports.reduce((sum, report) => sum + report.left, 0);
   let abandoned = reports.reduce((sum, report) => sum + report.abandoned, waitingCount);
-  const writer = new ByteWriter(256);
-  for (const [at, report] of responses.entries()) writer.raw(report?.wills ?? listed[at] ?? NO_BYTES);
-  for (const { key, message } of due) writeLeftWill(writer, key, Buffer.from(message, 'latin1'));
-  const wills = writer.view();
+  const withoutDisconnect = reports.reduce((sum, report) => sum + report.connected, 0);
+  const wills = joinWills(
+    due,
+    responses.map((report, at) => report?.wills ?? listed[at] ?? NO_BYTES),
+  );
   if (left + abandoned + silentThreads + wills.length > 0) {
     const isWritten = await file?.write({ stop, abandoned, wills });
     if (!isWritten) abandoned += readLeftWills(new ByteReader(wills)).length;
@@ -110,10 +115,21 @@ async function recordRest(
       );
   } else await file?.remove(false);
   if (left > 0)
-    log.info({ sessions: left }, 'the stop leaves some sessions to the other nodes or to the next start');
+    log.info(
+      { sessions: left, withoutDisconnect },
+      'the stop leaves some sessions to the other nodes or to the next start',
+    );
   if (abandoned + silentThreads > 0)
     log.warn(
       { sessions: abandoned, silentThreads },
       `the stop abandons some sessions, whose wills may be lost or early; ${REMEDY}`,
     );
+}
+
+/** The wills of the threads come first, because they are newer, and the next start keeps the first will of a client id. */
+function joinWills(ofDirectory: readonly LeftWill[], ofThreads: readonly Uint8Array[]): Uint8Array {
+  const writer = new ByteWriter(256);
+  for (const wills of ofThreads) writer.raw(wills);
+  for (const { key, message } of ofDirectory) writeLeftWill(writer, key, Buffer.from(message, 'latin1'));
+  return writer.view();
 }

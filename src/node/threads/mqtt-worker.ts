@@ -24,6 +24,7 @@ import type { LinkPort } from '../../links/io/link-port.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { WillPolicy } from '../../mqtt/connection/connection.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
+import { listWills } from '../../mqtt/server/thread-stop.js';
 import { Shard } from '../../mqtt/shard.js';
 import type { ReadScope } from '../../mqtt/thread/turns.js';
 import { THREAD_FEATURES } from '../../ops/thread-features.js';
@@ -101,7 +102,7 @@ export type MqttControl =
   /** This node was evicted. Disconnect the clients so that they notice. */
   | { readonly kind: 'evicted' }
   /** Stop accepting and disconnect all clients. The thread answers with `drained`. */
-  | { readonly kind: 'drain'; readonly plan: StopPlan }
+  | { readonly kind: 'drain'; readonly plan: StopPlan; readonly timeoutMs: number }
   | { readonly kind: 'stop' };
 
 export type MqttReport =
@@ -193,7 +194,7 @@ class MqttWorker implements ThreadContext {
   private readonly watch: ListenerWatch;
   private readonly listeners: ListenerSet;
   private readonly features: readonly ThreadHooks[];
-  /** Resolves when a stop has disconnected the clients. */
+  /** Resolves when a stop has begun to disconnect the clients. */
   private disconnected = Promise.resolve();
   private stop: () => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
@@ -279,8 +280,8 @@ class MqttWorker implements ThreadContext {
     });
     main.on(PREPARE_RELOAD, config => this.prepareReload(config));
     main.on(END_RELOAD, end => this.endReload(end).catch(this.fail));
-    main.on(LIST_WILLS, () => this.shard.server.listWills(this.willPolicy));
-    main.on(REPORT_STOP, () => this.disconnected.then(() => this.shard.server.endDrain(this.willPolicy)));
+    main.on(LIST_WILLS, () => listWills(this.shard.server, this.willPolicy));
+    main.on(REPORT_STOP, () => this.disconnected.then(() => this.shard.server.stop!.end()));
     main.on(REFUSING, isRefusing => {
       this.shard.server.redirectReason = isRefusing ? REASON.useAnotherServer : 0;
       if (isRefusing)
@@ -392,7 +393,7 @@ class MqttWorker implements ThreadContext {
         );
         return;
       case 'drain':
-        this.disconnected = this.drain(control.plan).catch(this.fail);
+        this.disconnected = this.drain(control.plan, control.timeoutMs).catch(this.fail);
         return;
       case 'stop':
         this.stop();
@@ -476,11 +477,12 @@ class MqttWorker implements ThreadContext {
     return publishWills ? 'keep-will' : 'defer-will';
   }
 
-  private async drain(plan: StopPlan): Promise<void> {
+  private async drain(plan: StopPlan, timeoutMs: number): Promise<void> {
+    const earlyEndMs = performance.now() + timeoutMs / 2;
     await this.listeners.stopAccepting();
-    this.shard.server.drain(this.willPolicy, plan);
+    const stop = this.shard.server.drain(this.willPolicy, plan);
     const polling = setInterval(() => {
-      if (!this.shard.idle) return;
+      if (!this.shard.idle && !(stop.mayEndEarly && performance.now() > earlyEndMs)) return;
       clearInterval(polling);
       this.post({ kind: 'drained' });
     }, DRAIN_POLL_MS);
@@ -494,6 +496,8 @@ class MqttWorker implements ThreadContext {
     for (const feature of this.features) await feature.close?.();
     await this.vitals.close();
     this.memoryWatch?.close();
+    // The sessions that a stop has left connected must not end with their sockets.
+    if (this.shard.server.draining) this.shard.halt();
     await this.listeners.destroy();
     this.links?.close();
     this.loop.close();

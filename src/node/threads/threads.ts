@@ -148,7 +148,7 @@ export async function sendClientsAway(
   const drained = shards.map(shard =>
     Promise.race([shard.next('drained'), shard.ended, late]).catch(() => undefined),
   );
-  for (const shard of shards) shard.send({ kind: 'drain', plan });
+  for (const shard of shards) shard.send({ kind: 'drain', plan, timeoutMs });
   await Promise.all(drained);
 }
 

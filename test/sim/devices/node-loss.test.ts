@@ -1,6 +1,8 @@
 /** The wills of a fleet whose node stops or dies, on three whole nodes. All times are virtual. */
+
 import { expect, it } from 'vitest';
 import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
+import { STOP_SLICE } from '../../../src/mqtt/server/thread-stop.js';
 import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
@@ -58,7 +60,7 @@ function stopWith(names: readonly string[], defersWills: boolean) {
   );
   world.time.run(2000);
   expect(lost.shard.idle).toBe(true);
-  return { ...scene, report: lost.shard.server.endDrain(policy) };
+  return { ...scene, report: lost.shard.server.stop!.end() };
 }
 
 it('the other nodes finish the sessions that a stop has left', () => {
@@ -118,7 +120,22 @@ it('a stop without a majority keeps the retained wills, and counts the sessions 
     lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' }),
   );
   world.time.run(4000);
-  expect(lost.shard.server.endDrain('defer-any-will')).toMatchObject({ left: 2, abandoned: 1 });
+  expect(lost.shard.server.stop!.end()).toMatchObject({ left: 2, abandoned: 1 });
   lost.dict.part();
   expect(lost.dict.unplacedWills.due).toMatchObject([{ key: expect.stringMatching(/retained$/) }]);
+});
+
+it('a stop that runs out of time has disconnected the clients that others cannot finish', () => {
+  const { world, lost, willsWithin } = begin('out of time');
+  for (let at = 0; at < STOP_SLICE; at++) connect(lost, `filler ${at}`);
+  for (const name of ['stored', 'retained', 'plain', 'assigned plain']) device(lost, name);
+  world.time.run(3000);
+  lost.store.manager.setStop({ defersWills: true });
+  lost.dict.announceStop(true);
+  const stop = lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' });
+  expect(stop.end()).toMatchObject({ connected: 4, abandoned: 0 });
+  world.time.run(2000);
+  world.freeze(lost);
+  expect(willsWithin(NOTICED_MS)).toEqual(['retained']);
+  expect(willsWithin(STOP_GRACE_MS)).toEqual(['plain', 'stored']);
 });

@@ -1,0 +1,87 @@
+import { ByteWriter } from '../../base/bytes.js';
+import type { StopPlan, StopReport } from '../../contract/stop.js';
+import type { Connection, WillPolicy } from '../connection/connection.js';
+import type { Session } from '../session/session.js';
+import type { Sessions } from '../session/sessions.js';
+import { isCoveredIfOpen, writeCleanWill } from './session-end.js';
+
+/** A stop dismisses this many connections between two polls, so that the thread keeps responding. */
+export const STOP_SLICE = 1024;
+const REASON_TEXT = 'the server shuts down';
+
+type Client = Connection & { readonly session: Session | null };
+
+interface StoppingServer {
+  readonly sessions: Sessions;
+  readonly connections: { readonly size: number; all(): Iterable<Client> };
+}
+
+/**
+ * Disconnects the clients of a thread that stops, for as long as the node gives it time. The connections that remain
+ * close with the thread and get no DISCONNECT, so those whose sessions nobody else could finish go first.
+ */
+export class ThreadStop {
+  private readonly server: StoppingServer;
+  private readonly plan: StopPlan;
+  private readonly reasonCode: number;
+  private readonly willPolicy: WillPolicy;
+  /** The connections in their order, of which the first `uncoveredCount` need this thread. */
+  private readonly order: Client[];
+  private readonly uncoveredCount: number;
+  private dismissedCount = 0;
+
+  constructor(server: StoppingServer, plan: StopPlan, reasonCode: number, willPolicy: WillPolicy) {
+    this.server = server;
+    this.plan = server.sessions.closing.stopPlan = plan;
+    this.reasonCode = reasonCode;
+    this.willPolicy = willPolicy;
+    const [uncovered, covered]: [Client[], Client[]] = [[], []];
+    const mustChoose = server.connections.size > STOP_SLICE;
+    for (const client of server.connections.all())
+      (mustChoose && this.isCovered(client) ? covered : uncovered).push(client);
+    this.order = uncovered.concat(covered);
+    this.uncoveredCount = uncovered.length;
+    this.dismissSome();
+  }
+
+  /** True if the thread is only busy with connections whose sessions others can finish. */
+  get mayEndEarly(): boolean {
+    return this.dismissedCount > this.uncoveredCount + STOP_SLICE && this.dismissedCount < this.order.length;
+  }
+
+  private isCovered({ session }: Client): boolean {
+    return session !== null && isCoveredIfOpen(session, this.willPolicy, this.plan);
+  }
+
+  private dismissSome(): void {
+    const { turns } = this.server.sessions;
+    const slice = this.order.slice(this.dismissedCount, (this.dismissedCount += STOP_SLICE));
+    for (const client of slice) client.dismiss(this.reasonCode, REASON_TEXT, this.willPolicy);
+    if (this.dismissedCount < this.order.length) turns.afterPoll(() => this.dismissSome());
+    turns.endTurn();
+  }
+
+  /** Dismisses no further client, and reports the sessions that have not ended. */
+  end(): StopReport {
+    const { server, plan, willPolicy } = this;
+    const { sessions, connections } = server;
+    for (const client of this.order.splice(0).slice(0, this.dismissedCount))
+      client.disconnect(this.reasonCode, REASON_TEXT, willPolicy);
+    sessions.turns.endTurn();
+    const counts = sessions.closing.report();
+    for (const client of connections.all())
+      if (client.session !== null) counts[this.isCovered(client) ? 'left' : 'abandoned']++;
+    const wills = plan.cleanWills === 'file' ? listWills(server, willPolicy) : new Uint8Array();
+    return { ...counts, connected: connections.size, wills };
+  }
+}
+
+/** Returns the unpublished wills of clean sessions that a stop makes due on a lone node, as a sequence of LeftWill. */
+export function listWills({ sessions, connections }: StoppingServer, willPolicy: WillPolicy): Uint8Array {
+  const writer = new ByteWriter(256);
+  sessions.closing.writeWills(writer);
+  for (const { session } of connections.all())
+    if (session !== null && (session.will?.retain || willPolicy === 'keep-will'))
+      writeCleanWill(writer, session, false);
+  return writer.copy();
+}

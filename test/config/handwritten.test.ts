@@ -162,6 +162,7 @@ it('the commented configuration works as it is, and with all its lines switched 
     limits: {
       ...load('').limits,
       backlogAwaySecondsMax: 604_800,
+      burstBytesMax: 2 ** 29 / 8,
       connectedQueuesBytesMax: expect.any(Number),
     },
   });

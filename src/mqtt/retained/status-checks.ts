@@ -42,7 +42,10 @@ class Check implements Copies {
   readonly openedMs: number;
   /** The latest time of publication among the messages. */
   newestMs = 0;
-  hash = 0;
+  /** The hash of the last payload that the client has taken, or null if that may be either of two. */
+  hash: number | null = null;
+  /** True once a message was sent that the client cannot discard as a duplicate. */
+  hasCertainMessage = false;
   sentTick = 0;
   queuedTick = 0;
   dueTick = 0;
@@ -96,8 +99,13 @@ export class StatusChecks {
     this.io = io;
   }
 
-  /** Notes a message that was published or sent with RETAIN. */
-  onSent(session: OrderedSession, publication: Publication, ids: readonly number[] | null): void {
+  /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */
+  onSent(
+    session: OrderedSession,
+    publication: Publication,
+    ids: readonly number[] | null,
+    mayBeDiscarded: boolean,
+  ): void {
     const watch = this.watches.get(session);
     // The feed has just read its messages from the store, so they open no check.
     const isFromFeed = !publication.retain && session.retainedFeed !== null;
@@ -106,7 +114,9 @@ export class StatusChecks {
     let check = watch?.checks.get(keyOf(topic, ids));
     if (check === undefined && !isFromFeed) check = this.open(session, topic, ids);
     if (check === undefined) return;
-    check.hash = hashOfPayload(publication);
+    const hash = hashOfPayload(publication);
+    check.hash = mayBeDiscarded && check.hasCertainMessage && hash !== check.hash ? null : hash;
+    check.hasCertainMessage ||= !mayBeDiscarded;
     check.newestMs = Math.max(check.newestMs, publication.publishedAtMs);
     check.sentTick = this.ticks;
     check.dueTick = this.ticks + WAIT_TICKS;

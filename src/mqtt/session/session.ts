@@ -414,12 +414,13 @@ export class Session extends Publisher implements OrderedSession {
       overflow === null
         ? this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids)
         : overflow.commit(publication, qos, packetId, dup, retain, ids);
-    if (isSent && (publication.retain || retain === 1)) this.onRetainedSent(publication, ids);
+    if (isSent && (publication.retain || retain === 1))
+      this.onRetainedSent(publication, ids, qos === 2 && dup === 1);
     return isSent;
   }
 
-  onRetainedSent(publication: Publication, ids: readonly number[] | null): void {
-    this.sessions.statusChecks.onSent(this, publication, ids);
+  onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
+    this.sessions.statusChecks.onSent(this, publication, ids, mayBeDiscarded);
   }
 
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */

@@ -151,6 +151,20 @@ describe('a resumed session', () => {
     expect(settled(broker.connect({ ...PERSISTENT, shard: 1 }))).toEqual(['online']);
   });
 
+  it('gets a QoS 2 status anew that it may have discarded behind a resent will', () => {
+    const subscriber = open(PERSISTENT, { qos: 2 });
+    broker.connect({ will: WILL }).cut();
+    announce({}, 2);
+    subscriber.cut();
+    const resumed = broker.connect(PERSISTENT);
+    broker.advance(2000);
+    expect(resumed.messages().map(({ payload, dup }) => `${payload} ${dup}`)).toEqual([
+      'offline true',
+      'online true',
+      'online false',
+    ]);
+  });
+
   it('leaves its repeat to no other session, even with the same or a longer client id', () => {
     const subscriber = open(PERSISTENT);
     returnBeforeWill();

@@ -83,6 +83,7 @@ export class Subscriber {
     } else if (cmd === 'connack' && reasonCode === 0) {
       this.#isResumed = sessionPresent;
       if (sessionPresent) return;
+      this.#received.clear();
       this.#unreleased.clear();
       socket.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: 'state/#', qos: this.#qos }] });
     }

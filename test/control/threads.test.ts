@@ -157,7 +157,7 @@ describe('published state', () => {
       { kind: 'message', name: LIMIT, value: 7 },
     ];
     expect(worker.input).toEqual({ port: 1, state });
-    expect([store.input, store.inbox]).toEqual([{ port: 2 }, []]);
+    expect([store.input, store.inbox]).toEqual([{ port: 2, state: [] }, []]);
   });
 
   it('ends a thread that cannot apply it', async () => {

@@ -35,7 +35,7 @@ limits:
   # A persistent session ends when its client has been away for this long.
   #sessionExpirySecondsMax: 7d
   # For this long, an absent client's queue may grow beyond 1,000 messages, while the disk has room.
-  #backlogAwaySecondsMax: 7d
+  #backlogAwaySecondsMax: 1h
 
 log:
   # The log goes to standard error. The levels are debug, info, warn, error and silent.

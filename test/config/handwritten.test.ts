@@ -161,7 +161,7 @@ it('the commented configuration works as it is, and with all its lines switched 
     auth: { rights: [{ kind: 'rules' }] },
     limits: {
       ...load('').limits,
-      backlogAwaySecondsMax: 604_800,
+      backlogAwaySecondsMax: 3_600,
       burstBytesMax: 2 ** 29 / 8,
       connectedQueuesBytesMax: expect.any(Number),
     },

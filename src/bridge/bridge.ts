@@ -61,6 +61,7 @@ import {
   BRIDGE_ID_PREFIX,
   type BridgeDrop,
   type BridgeStatus,
+  NO_LOCAL_SESSION,
   noFlowCounts,
   shownUrl,
 } from '../contract/bridges.js';
@@ -340,7 +341,7 @@ export class Bridge {
     if (this.remote !== undefined) this.backoff.onFailed();
     this.close();
     this.localDueMs = this.nowMs + LOCAL_RETRY_MS;
-    this.reporter.setState('disconnected', `the local session has no connection: ${reason}`);
+    this.reporter.setState('disconnected', `${NO_LOCAL_SESSION}: ${reason}`);
   }
 
   // -- the remote connection -------------------------------------------------------------------------------------

@@ -125,3 +125,11 @@ export function droppedOf({ dropped }: FlowCounts): number {
 export function shownUrl(url: string): string {
   return url.replace(/\?.*/s, '').replace(/(?<=\/\/[^:/@]*):[^/]*@/s, '@');
 }
+
+/** The problem of a bridge begins with these words while it has no connection to its own broker. */
+export const NO_LOCAL_SESSION = 'the local session has no connection';
+
+/** Returns whether a running bridge has subscribed at its own broker, so that it keeps the messages from now on. */
+export function isCollecting({ state, problem }: BridgeStatus): boolean {
+  return state !== 'starting' && !problem?.startsWith(NO_LOCAL_SESSION);
+}

@@ -32,7 +32,13 @@ import { Backoff } from '../connector/backoff.js';
 import { SEE_BRIDGES } from '../connector/connector.js';
 import { Reporter } from '../connector/reporter.js';
 import { encodeBatch, NUMBER_BITS, type Numbered, type RecordId } from '../connector/sink-record.js';
-import { type BridgeDrop, type BridgeStatus, noFlowCounts, shownUrl } from '../contract/bridges.js';
+import {
+  type BridgeDrop,
+  type BridgeStatus,
+  NO_LOCAL_SESSION,
+  noFlowCounts,
+  shownUrl,
+} from '../contract/bridges.js';
 import type { Publication } from '../mqtt/message/publication.js';
 import { BatchLimits } from './batch-limits.js';
 import { RejectionTime } from './rejection-time.js';
@@ -305,7 +311,7 @@ export class Sink {
 
   onLocalLost(reason: string): void {
     this.forgetStored();
-    this.local = { isReady: false, problem: `the local session has no connection: ${reason}` };
+    this.local = { isReady: false, problem: `${NO_LOCAL_SESSION}: ${reason}` };
     this.report();
   }
 

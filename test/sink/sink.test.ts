@@ -3,6 +3,7 @@ import { crc32 } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { bridges } from '../../src/config/bridges.js';
 import { decodeBatch, encodeBatch, type SinkRecord } from '../../src/connector/sink-record.js';
+import { isCollecting } from '../../src/contract/bridges.js';
 import { Message } from '../../src/contract/message.js';
 import { encodeOrigin } from '../../src/contract/origin.js';
 import { Publication } from '../../src/mqtt/message/publication.js';
@@ -507,4 +508,14 @@ describe('the id of a record', () => {
       ]).size,
     ).toBe(8);
   });
+});
+
+it('collects while its target is down, but not while it has no local session', () => {
+  const world = new World(randomFor('collecting'));
+  world.answer = () => DOWN;
+  world.store('a');
+  world.run(20);
+  expect([world.sink.status.state, isCollecting(world.sink.status)]).toEqual(['disconnected', true]);
+  world.sink.onLocalLost('another node has taken it over');
+  expect([world.sink.status.state, isCollecting(world.sink.status)]).toEqual(['disconnected', false]);
 });

@@ -85,7 +85,7 @@ export async function setBridge(
     return { settings: written, changedAtMs: Math.round(context.env.clock.wallMs()) };
   });
   const { states, warnings } = await settle(definitions, nodes =>
-    nodes.some(({ running }) => (running[name] ?? 'starting') !== 'starting'),
+    nodes.some(({ running }) => running[name] === true),
   );
   return {
     ...describeBridge(records, states, name),

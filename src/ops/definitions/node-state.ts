@@ -3,7 +3,7 @@ import { hasDataFiles } from '../../config/cluster.js';
 import { authOf, listenersOf, listenersUsing, strictListenersOf } from '../../config/listeners.js';
 import { isLoopback } from '../../config/security.js';
 import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
-import type { BridgeState } from '../../contract/bridges.js';
+import { isCollecting } from '../../contract/bridges.js';
 import type { FeatureContext } from '../../control/control.js';
 import { BRIDGE, CHAIN } from '../../records/definitions.js';
 import { prefixOf, type Records } from '../../records/records.js';
@@ -21,7 +21,8 @@ export interface NodeState extends ChainStatus {
   /** The digest of the definitions that the node has saved and applied. */
   readonly digest: string;
   readonly configuredBridges: readonly string[];
-  readonly running: Readonly<Record<string, BridgeState>>;
+  /** The bridges that the node runs, and whether each collects its messages already. */
+  readonly running: Readonly<Record<string, boolean>>;
   /** The listeners that have sources of their own. */
   readonly exempt: Readonly<Record<ChainName, readonly string[]>>;
   /** The listeners whose configuration admits anonymous clients, whatever chain is stored. */
@@ -66,7 +67,7 @@ export async function readNodeState(
     configured: statuses[0]?.configured ?? { login: [], rights: [] },
     problem: statuses.find(({ problem }) => problem !== undefined)?.problem,
     configuredBridges: Object.keys(config.bridges),
-    running: Object.fromEntries(use(bridgesFeature).running.map(({ name, state }) => [name, state])),
+    running: Object.fromEntries(use(bridgesFeature).running.map(one => [one.name, isCollecting(one)])),
     exempt: { login: exemptFrom('login'), rights: exemptFrom('rights') },
     anonymous: namesOf(listeners.filter(one => authOf(config, one).anonymous)),
     requiresLogins: config.auth.requireLogins,

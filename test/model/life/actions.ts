@@ -64,16 +64,18 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
   },
 
   async reload({ site, random }) {
+    // Clients must connect again if a limit is lowered on which they have agreed.
+    const lowersAgreed = random.pick([false, true]);
     const limits = {
-      inflightOutboundMax: random.pick([64, 1000]),
+      inflightOutboundMax: lowersAgreed ? 64 : 1000,
       clientMessagesPerSecondMax: random.pick([0, 15, 1000]),
-      sessionExpirySecondsMax: random.pick(['1h', '30d']),
+      sessionExpirySecondsMax: lowersAgreed ? '1h' : '30d',
       connectionBufferBytesMax: random.pick(['2MiB', '8MiB']),
     };
     site.note(`the limits become ${JSON.stringify(limits)}`);
     site.writeLimits(limits);
     for (const node of site.hosts.keys()) await site.api(node).ask('POST /config/reload');
-    return {};
+    return { closesConnections: lowersAgreed };
   },
 
   /** A quota below the usage takes nothing away, and a rate only delays. */

@@ -53,12 +53,13 @@ export class Records {
     this.requiresLogins = true;
   }
 
-  /** The API answers 503 while a node is late, as it may be on a busy machine. */
+  /** The API answers 503 or warns while a node is late, as it may be on a busy machine. */
   private async define(path: string, body: object): Promise<void> {
     this.site.note(`${path} is defined as ${JSON.stringify(body)}`);
     const answer = await eventually(async () => {
       const one = await this.site.api().once(`PUT /definitions/${path}`, {}, body);
       expect(one.status, JSON.stringify(one.body)).not.toBe(503);
+      expect(String(one.body.warnings)).not.toContain('not yet in force');
       return one;
     });
     expect(answer.status, JSON.stringify(answer.body)).toBeLessThan(300);

@@ -9,6 +9,9 @@ import { Device, Publisher, Subscriber } from './roles.js';
 const FIRST_MESSAGES = 4;
 /** This share of the messages is published on the node that the action concerns. */
 const NEAR_SHARE = 0.7;
+/** An action that outlasts the broker's longest wait continues under a light load, which saves CPU time. */
+const FULL_RATE_MS = 13_000;
+const CALM_RATE = 50;
 const TICK_MS = 2;
 /** A later tick is not made up for, so an overloaded machine gets a lighter load. */
 const TICK_MS_MAX = 50;
@@ -59,11 +62,13 @@ export class Traffic {
     await this.answered(this.publishers);
     const roaming = this.subscribers.filter(({ profile }) => profile.habit === 'roaming');
     const near = this.publishers.filter(({ connections }) => connections.at(-1)!.node === node);
+    const calmAt = now() + FULL_RATE_MS;
     let [credit, tickedAt] = [0, now()];
     this.timer = setInterval(() => {
       const elapsedMs = Math.min(TICK_MS_MAX, now() - tickedAt);
       tickedAt = now();
-      for (credit += (messagesPerSecond * elapsedMs) / 1000; credit >= 1; credit--)
+      const rate = tickedAt < calmAt ? messagesPerSecond : CALM_RATE;
+      for (credit += (rate * elapsedMs) / 1000; credit >= 1; credit--)
         random.pick(near.length > 0 && random.chance(NEAR_SHARE) ? near : this.publishers).publishNext();
       for (const subscriber of roaming) {
         if (!subscriber.isReady || !random.chance(elapsedMs / ROAM_MS)) continue;

@@ -163,6 +163,14 @@ describe('the grace after a crash', () => {
     expect(published(store, 2000)).toBe(3);
   });
 
+  it('outlasts a pause in a long line of CONNECTs', () => {
+    const store = crashed(3000, 60_000);
+    const connectedMs = store.nowMs;
+    whileReturning(store, 4);
+    attach(store, { clientId: '4', nowMs: connectedMs });
+    expect([10_000, 2000].map(ms => published(store, ms))).toEqual([0, 5]);
+  });
+
   it('ends at its bound', () => {
     expect(whileReturning(crashed(3000, 7000), 4)).toEqual([0, 0, 0, 6]);
   });

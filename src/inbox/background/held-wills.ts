@@ -1,5 +1,9 @@
 import { type GraceSettings, graceEndMs } from '../../base/reconnect-grace.js';
 
+/** A CONNECT that has waited this long shows a line of others. A longer wait counts up to the maximum. */
+const LINE_MS_MIN = 1000;
+const LINE_MS_MAX = 15_000;
+
 /**
  * Holds back the due wills of sessions that have lost their node, while such sessions are still being resumed
  * (base/reconnect-grace.ts). A will is recognised by its deadline, so a fleet needs no entry for each session.
@@ -22,14 +26,19 @@ export class HeldWills {
     this.lostMsByDueMs.set(dueMs, nowMs);
   }
 
-  /** Notes that the client of a will with this deadline has connected again. */
-  onReturned(dueMs: number, nowMs: number): void {
-    if (this.lostMsByDueMs.has(dueMs)) this.extend(nowMs);
+  /**
+   * Notes that a client has connected again. A long line moves in waves, so a CONNECT that has waited extends the grace by
+   * its wait. That also holds if its own will has fired, or one pause would end the grace of the whole fleet.
+   */
+  onReturned(dueMs: number, connectedMs: number, nowMs: number): void {
+    const waitedMs = nowMs - connectedMs;
+    if (waitedMs >= LINE_MS_MIN) this.extend(nowMs + Math.min(waitedMs, LINE_MS_MAX));
+    else if (this.lostMsByDueMs.has(dueMs)) this.extend(nowMs);
   }
 
   /** Starts the grace again, within its bound. */
-  extend(nowMs: number): void {
-    this.lastReturnMs = nowMs;
+  extend(fromMs: number): void {
+    this.lastReturnMs = Math.max(this.lastReturnMs, fromMs);
   }
 
   /** Holds the wills until a time, whatever the bound is. */

@@ -313,8 +313,8 @@ export class InboxService implements ApplyListener {
     this.heldWills.add(willDueMs, this.options.nowMs());
   }
 
-  clientReturned(willDueMs: number): void {
-    this.heldWills.onReturned(willDueMs, this.options.nowMs());
+  clientReturned(willDueMs: number, connectedMs: number): void {
+    this.heldWills.onReturned(willDueMs, connectedMs, this.options.nowMs());
   }
 
   /** Every replica sees the drop, so only the leader counts it. */

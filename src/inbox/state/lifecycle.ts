@@ -57,8 +57,8 @@ export interface LifecycleListener {
   sessionEnded(session: SessionRecord, reason: SessionEnd): void;
   /** Reports the deadline of a will whose connection has ended through no fault of its client. */
   graceBegan(willDueMs: number): void;
-  /** Reports that a client has connected while its will was scheduled. */
-  clientReturned(willDueMs: number): void;
+  /** Reports that the client of a session has connected again. The deadline is 0 unless its will was scheduled. */
+  clientReturned(willDueMs: number, connectedMs: number): void;
   readonly dropped: DropSink;
 }
 
@@ -95,7 +95,7 @@ export class SessionLifecycle {
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
-    else if (session?.hasWill) this.listener.clientReturned(session.willDueMs);
+    if (session !== undefined) this.listener.clientReturned(session.willDueMs, nowMs);
     const isExpired = session?.isExpired(nowMs, request.expirySeconds);
     if (session !== undefined && (cleanStart || isExpired)) {
       this.listener.sessionEnded(session, isExpired ? 'expired' : 'discarded');

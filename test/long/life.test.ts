@@ -16,6 +16,7 @@ const DRAWN_ACTIONS = 7;
 
 describe.skipIf(lacksProgram('cc') || lacksCommit(SEVENTH_RELEASE))(
   'a busy system',
+  { tags: ['smoke'] },
 
   () => {
     it.for(TOPOLOGIES)('keeps its guarantees while it is operated: %s', async topology => {

@@ -9,6 +9,7 @@ import {
   type BridgeRow,
   type BridgeStatus,
   type BridgesReport,
+  isCollecting,
   type Leftover,
   noFlowCounts,
   shownUrl,
@@ -238,7 +239,7 @@ export class BridgeControl implements Hooks {
     if (awaited.length === 0) return;
     await this.election.awaitStart(async () => {
       const all = (await this.requests.list.requestAll({})).responses.flatMap(({ value }) => value);
-      const started = all.filter(({ state }) => state !== 'unassigned' && state !== 'starting');
+      const started = all.filter(one => one.state !== 'unassigned' && isCollecting(one));
       return awaited.every(([name]) => started.some(one => one.name === name));
     });
   }

@@ -7,7 +7,7 @@ import { Broker, type BrokerOptions } from './harness.js';
 
 /** Node b for the threads of a, and the thread of a that calls b. */
 export const B = HOST_PEER + 1;
-const A_AT_B = callerPeer(1, 0);
+export const A_AT_B = callerPeer(1, 0);
 
 /** The way from one broker to the other, by hand. */
 export class Way implements Remote {

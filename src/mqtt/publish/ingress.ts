@@ -12,6 +12,7 @@ import type { Remote } from '../peers/remote.js';
 import type { Router } from '../routing/router.js';
 import { FrameReply } from './frame-reply.js';
 import { Publisher } from './publisher.js';
+import { Step } from './step.js';
 
 /** The sources of one link are hashed onto this many queues. */
 const SOURCE_QUEUES = 64;
@@ -75,7 +76,17 @@ class SourceQueue extends Publisher {
 
   protected override onPendingDecreased(): void {
     this.count();
-    this.ingress.resumeIfDrained(this.link);
+    this.ingress.onPendingDecreased(this.link);
+  }
+}
+
+/** Holds up a queue until another one has dispatched its messages. */
+class Barrier extends Step {
+  readonly begin: () => void;
+
+  constructor(queue: SourceQueue, earlier: SourceQueue) {
+    super();
+    this.begin = () => earlier.whenDispatched(() => queue.end(this));
   }
 }
 
@@ -90,6 +101,8 @@ export class Ingress {
   private readonly isCongested: () => boolean;
   private readonly links = new Map<number, IncomingLink>();
   private readonly held = new Set<IncomingLink>();
+  /** The links that have ended while some of their messages are pending. */
+  private readonly lost = new Set<IncomingLink>();
   private readonly view = new HostPublish();
   /** The current frame's reply and shared group, if it has them, and its bytes. */
   private reply: FrameReply | null = null;
@@ -123,16 +136,23 @@ export class Ingress {
             view.take,
             view.source,
           );
-    const sourceQueue = (link.sourceQueues[view.source % SOURCE_QUEUES] ??= new SourceQueue(
-      this,
-      link,
-      this.dispatcher,
-    ));
+    const index = view.source % SOURCE_QUEUES;
+    const sourceQueue = (link.sourceQueues[index] ??= this.openQueue(link, index));
     const isWhole = view.hasPackets
       ? this.takePackets(sourceQueue, tenant, bytes, end)
       : this.takeMessage(sourceQueue, tenant, bytes, end);
     if (link.isFull || this.isCongested()) this.hold(link);
     return isWhole;
+  }
+
+  /** A publisher may continue on a new link, even under another peer number, and must not overtake its messages of a lost one. */
+  private openQueue(link: IncomingLink, index: number): SourceQueue {
+    const queue = new SourceQueue(this, link, this.dispatcher);
+    for (const { sourceQueues } of this.lost) {
+      const earlier = sourceQueues[index];
+      if (earlier !== undefined) queue.submitStep(new Barrier(queue, earlier));
+    }
+    return queue;
   }
 
   private tenantOf(link: IncomingLink, bytes: Buffer): Tenant {
@@ -253,7 +273,12 @@ export class Ingress {
     this.remote.hold(link.peer);
   }
 
-  resumeIfDrained(link: IncomingLink): void {
+  onPendingDecreased(link: IncomingLink): void {
+    if (link.pending === 0 && this.lost.size > 0) this.lost.delete(link);
+    this.resumeIfDrained(link);
+  }
+
+  private resumeIfDrained(link: IncomingLink): void {
     if (!link.isHeld || !link.hasCapacity || this.isCongested()) return;
     link.isHeld = false;
     this.held.delete(link);
@@ -270,6 +295,7 @@ export class Ingress {
     const link = this.links.get(peer);
     if (link === undefined) return;
     this.links.delete(peer);
+    if (link.pending > 0) this.lost.add(link);
     this.held.delete(link);
     link.isHeld = false;
   }

@@ -6,7 +6,7 @@ import { HostTarget } from '../../../src/mqtt/message/receivers.js';
 import { DEFAULT_TENANT } from '../../../src/plugin/plugin.js';
 import type { Broker, BrokerOptions } from '../harness.js';
 import type { PublishOptions, TestClient } from '../test-client.js';
-import { B, openPair, setReceivers } from '../two-nodes.js';
+import { A_AT_B, B, openPair, setReceivers } from '../two-nodes.js';
 
 const TENANT = DEFAULT_TENANT;
 const QOS_0 = 1;
@@ -63,6 +63,35 @@ describe('a message for another node', () => {
       expect(`${first.payload}`).toBe('x');
       expect(second).toMatchObject({ qos: 0 });
     }
+  });
+
+  it.each([
+    ['the same number', A_AT_B],
+    ['another number', A_AT_B + 1],
+  ])('is not overtaken there when its link is replaced by one with %s', (_, peer) => {
+    const { b, publisher, there, carry } = open(QOS_0, ['t', 'unrouted']);
+    const subscriber = b.connect();
+    subscriber.subscribe('t');
+    publisher.publish('t', 'first');
+    carry();
+    const shard = b.shards[0]!;
+    const { cache } = shard.router;
+    const isRouted = cache.isRouted.bind(cache);
+    const slowMatch = vi
+      .spyOn(cache, 'isRouted')
+      .mockImplementation(topic => topic.name === 't' && isRouted(topic));
+    const arriveFrom = (from: number) => {
+      for (const { bytes } of there.frames.splice(0)) shard.onFrame(from, bytes, 0, bytes.length);
+    };
+    publisher.publish('unrouted', 'holds up the next');
+    publisher.publish('t', 'second');
+    arriveFrom(A_AT_B);
+    shard.linkReset(A_AT_B);
+    publisher.publish('t', 'third');
+    arriveFrom(peer);
+    slowMatch.mockRestore();
+    b.pump();
+    expect(subscriber.receive()).toEqual(['first', 'second', 'third']);
   });
 
   it('is recognized there as the retained message that a lookup finds, although the clocks differ', () => {

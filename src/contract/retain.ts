@@ -200,6 +200,14 @@ export function isStatusLookup(reader: ByteReader): boolean {
   return reader.remaining > 0 && reader.u8() === 1;
 }
 
+/** Returns whether a whole RETAIN_LOOKUP frame is the broker's own check of statuses. */
+export function asksForStatuses(frame: ByteReader): boolean {
+  frame.u8();
+  frame.u32();
+  readLookup(frame);
+  return isStatusLookup(frame);
+}
+
 /** Reads the start of a reply. Returns false if it comes from a release that cannot look up statuses. */
 export function hasStatuses(reader: ByteReader): boolean {
   return reader.u32() === 0;

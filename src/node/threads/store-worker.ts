@@ -10,6 +10,7 @@ import type { StoreKind, ThreadRequest } from '../../clients/requests.js';
 import { isClustered } from '../../config/cluster.js';
 import { usableMemoryBytesOf } from '../../config/memory.js';
 import { OP, type Op } from '../../contract/contract.js';
+import { asksForStatuses } from '../../contract/retain.js';
 import { type Envelope, MainThread } from '../../control/worker.js';
 import { journalLimitsFor } from '../../inbox/state/journal.js';
 import { LONE_VERSION } from '../../kv/balance/conversion.js';
@@ -111,7 +112,7 @@ class StoreWorker {
   private readonly main: MainThread;
   private readonly expired: ExpiredSessions;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
-  private readonly kvReader = new ByteReader();
+  private readonly frameReader = new ByteReader();
   private readonly dataDir: string;
   private ticks = 0;
   /** The number of requests that were handled by the end of the last turn. */
@@ -359,7 +360,7 @@ class StoreWorker {
   }
 
   private control(bytes: Buffer, start: number, end: number): void {
-    this.kv.onFrame(this.kvReader.over(bytes, start, end));
+    this.kv.onFrame(this.frameReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Frontends are sent away only once, because a frontend that finds no other backend comes back.
     if (isLeaving && !this.isLeaving) this.network?.proxy.proxyServer.closeAll();
@@ -368,7 +369,8 @@ class StoreWorker {
 
   /** Handles a request from a local thread or a proxied remote one. */
   private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    if (bytes[start] === OP.RETAIN_LOOKUP) this.counters.values[RETAIN_SCANS]! += 1;
+    if (bytes[start] === OP.RETAIN_LOOKUP && !asksForStatuses(this.frameReader.over(bytes, start, end)))
+      this.counters.values[RETAIN_SCANS]! += 1;
     if (!this.diskGuard?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
   }
 

@@ -30,7 +30,7 @@ const CASES = [
   ["shoalmq cluster ''", 'members doctor evict leave help'],
   [
     'shoalmq start --set log.level=warn --set node.',
-    'node.name= node.dataDir= node.zone= node.memoryBytesMax= node.internalBindings=',
+    'node.name= node.dataDir= node.reconnectGraceMs= node.reconnectGraceMsMax= node.zone= node.memoryBytesMax= node.internalBindings=',
   ],
   ['shoalmq cluster evict b --y', '--yes'],
   ["shoalmq completion ''", 'bash zsh fish'],

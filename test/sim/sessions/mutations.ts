@@ -42,11 +42,7 @@ export const MUTATIONS: readonly Mutation[] = [
       'a restarted node does not detach the clients of its previous incarnation, so their wills are never published',
     scenario: 'session-crashes',
     edits: [
-      edit(
-        'src/inbox/attach/restart',
-        'const attachments = readAttachments(response);',
-        'if (!isAlone) return; const attachments = readAttachments(response);',
-      ),
+      edit('src/inbox/attach/restart', 'const detachStore =', 'if (!isAlone) return; const detachStore ='),
     ],
   },
   {

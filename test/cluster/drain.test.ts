@@ -3,7 +3,7 @@ import { expect, it } from 'vitest';
 import { connect, unique } from '../e2e/client/client.js';
 import { type ClusterHost, LARGE_QUEUES, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { LONG } from '../e2e/rotation.js';
+import { LONG } from '../e2e/tiers.js';
 import { CleanClients, drain, expectInRotation, useLoadBalancer } from './maintenance.js';
 import { RoamingClients } from './roaming-clients.js';
 

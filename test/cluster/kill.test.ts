@@ -11,7 +11,7 @@ import {
   useCluster,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { LONG } from '../e2e/rotation.js';
+import { LONG } from '../e2e/tiers.js';
 
 const DEVICES = 24;
 /** A node copies a will to another node within two ticks of its client's CONNECT. Nothing shows when that has happened. */

@@ -6,7 +6,7 @@ import { setPassword } from '../../src/auth/io/password-edit.js';
 import { useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, unique, VERSIONS } from './client/client.js';
 import { eventually } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const directory = mkdtempSync(join(tmpdir(), 'shoalmq-auth-'));
 const passwordFile = join(directory, 'passwords');

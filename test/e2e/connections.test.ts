@@ -5,7 +5,7 @@ import { get, useBroker } from './broker.js';
 import { attempt, connackCode, connect, open, sleep, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const MAX = 12;
 

@@ -3,7 +3,7 @@ import { randomFor } from '../seed.js';
 import { type Broker, useBroker } from './broker.js';
 import { connect, cutAllClients, sleep } from './client/client.js';
 import { eventually, Member, Publisher, Subscriber } from './crash-load.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 /** Every so many kills, and after the last, all clients catch up and their messages are counted. */
 const CHECK_EVERY = 11;

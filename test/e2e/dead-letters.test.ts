@@ -8,8 +8,8 @@ import { connect, type TestClient } from './client/client.js';
 import { at, FileBroker } from './config-file.js';
 import { eventually } from './deadline.js';
 import { HttpServer } from './http-target.js';
-import { LONG } from './rotation.js';
 import { readWhenThere } from './sink-suite.js';
+import { LONG } from './tiers.js';
 
 const RESEND = 'POST /api/v1/dead-letters/resend';
 const numbered = (count: number, bytes = 0) =>

@@ -5,8 +5,8 @@ import { useComparison } from '../model/explain/explain.js';
 import { ClientRunner } from '../model/explain/runner.js';
 import { cases } from '../seed.js';
 import { Broker, useBrokers } from './broker.js';
-import { LONG } from './rotation.js';
 import { usualShape } from './shapes.js';
+import { LONG } from './tiers.js';
 
 const { settings, expectAgreement } = await useComparison('a few', 'filter');
 const brokers = useBrokers();

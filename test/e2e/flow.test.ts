@@ -3,7 +3,7 @@ import { useBroker } from './broker.js';
 import { connect, type TestClient, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const broker = useBroker({
   transports: TRANSPORTS,

@@ -7,7 +7,7 @@ import { lacks } from '../requirements.js';
 import { Broker, get } from './broker.js';
 import { connect, cutAllClients } from './client/client.js';
 import { eventually } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const disk = mkdtempSync(join(tmpdir(), 'shoal-full-'));
 const isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=8m', 'tmpfs', disk]).status === 0;

@@ -7,8 +7,8 @@ import { makeCertificates, removeCertificates } from './certificates.js';
 import { connect } from './client/client.js';
 import { at, FileBroker } from './config-file.js';
 import { HttpServer } from './http-target.js';
-import { LONG } from './rotation.js';
 import { expectDeadLetter, expectProblem, readWhenThere, sinkSuite, useSinkBrokers } from './sink-suite.js';
+import { LONG } from './tiers.js';
 
 describe('a bridge to HTTP', () => {
   const certificates = makeCertificates();

@@ -4,7 +4,7 @@ import { useBroker } from './broker.js';
 import { connectBytes, field, packet, properties } from './client/bytes.js';
 import { connect, open, unique } from './client/client.js';
 import { offline, resume } from './protocol/sessions.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const broker = useBroker({
   transports: ['tcp', 'ws'],

@@ -6,7 +6,7 @@ import { runCli, useBroker } from './broker.js';
 import { connect, open, unique } from './client/client.js';
 import type { Transport } from './client/wire.js';
 import { PRODUCTION_TIMING } from './cluster-host.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 /**
  * Covers what depends on the version of Node.js and on the system: every transport, each native module, several threads on

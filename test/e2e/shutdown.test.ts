@@ -9,7 +9,7 @@ import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
 import { offline, resume } from './protocol/sessions.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const brokers = useBrokers();
 

@@ -3,7 +3,7 @@ import { BREAKING_TOPIC, breakingPlugin, threadBreaker } from './breakage.js';
 import { get, useBroker } from './broker.js';
 import { connect, type TestClient, unique } from './client/client.js';
 import { until } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 async function alive(client: TestClient): Promise<boolean> {
   try {

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { lacks } from '../requirements.js';
 import { get, useBroker } from './broker.js';
 import { connect, unique } from './client/client.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 /** Returns the CPUs that each thread of a process may run on, in the kernel's list format. */
 function allowedCpus(pid: number | 'self'): string[] {

@@ -7,7 +7,7 @@ import { useBroker } from './broker.js';
 import { makeCertificates, protectKey, removeCertificates } from './certificates.js';
 import { connect, unique } from './client/client.js';
 import { eventually } from './deadline.js';
-import { LONG } from './rotation.js';
+import { LONG } from './tiers.js';
 
 const SECURE = ['tls', 'wss'] as const;
 

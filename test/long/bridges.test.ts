@@ -11,7 +11,7 @@ import { Broker, freePort, runCli } from '../e2e/broker.js';
 import { attempt, connackCode, connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';
 import { bridgesCommand, bridgesOf, expectConnected, Mosquitto, Relay } from './bridge-rig.js';

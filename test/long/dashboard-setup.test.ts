@@ -12,7 +12,7 @@ import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { connect, cutAllClients } from '../e2e/client/client.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { ANN, loginCode } from '../e2e/definitions.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { Mosquitto } from './bridge-rig.js';
 import { QUIET } from './browser.js';

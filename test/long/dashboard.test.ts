@@ -11,7 +11,7 @@ import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { Operator } from '../e2e/operator.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { QUIET } from './browser.js';
 import { Fleet } from './fleet.js';

@@ -7,7 +7,7 @@ import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { ANN, addAnn, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { lacksProgram } from '../requirements.js';
 import { run, scratchFolder } from './backups.js';
 import { Mosquitto } from './bridge-rig.js';

@@ -9,7 +9,7 @@ import { freePort, get } from '../e2e/broker.js';
 import { attempt, type ConnectOptions, connackCode, connect } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { lacksProgram } from '../requirements.js';
 
 const TIME = expect.stringMatching(/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}\+00:00$/);

@@ -1,8 +1,8 @@
 /** Mixed loads and generated programs run against one node of a tiny build (test/tiny), whose buffers are full all the time. */
 import { describe, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
-import { SMOKE } from '../e2e/rotation.js';
 import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { drawSetup, expectMixedLoads } from '../model/mixed/sockets.js';
 import { brokerOf, expectPrograms } from '../model/model.js';
 import { sized } from '../seed.js';

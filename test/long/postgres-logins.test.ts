@@ -12,7 +12,7 @@ import { Broker, runCli } from '../e2e/broker.js';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { sleep } from '../e2e/client/client.js';
 import { eventually, until } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { blocks } from '../markdown.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';
 

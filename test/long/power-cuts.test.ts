@@ -6,7 +6,7 @@ import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { cases, randomFor } from '../seed.js';

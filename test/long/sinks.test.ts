@@ -6,7 +6,6 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
 import {
   expectDeadLetter,
   expectProblem,
@@ -14,6 +13,7 @@ import {
   sinkSuite,
   useSinkBrokers,
 } from '../e2e/sink-suite.js';
+import { SMOKE } from '../e2e/tiers.js';
 import { bridgesCommand, bridgesOf, expectConnected } from './bridge-rig.js';
 import { Kafka, lacksKafka, PARTITIONS } from './sinks/kafka.js';
 import { lacksPostgres, Postgres } from './sinks/postgres.js';

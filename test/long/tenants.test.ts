@@ -15,7 +15,7 @@ import {
 } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
-import { SMOKE } from '../e2e/rotation.js';
+import { SMOKE } from '../e2e/tiers.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const NO_SUBSCRIBERS = 0x10;

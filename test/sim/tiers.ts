@@ -3,7 +3,7 @@
  * that is played twice. `npm run fuzz` plays all variants at their full length, and the mutants.
  */
 import { describe, expect, it } from 'vitest';
-import { LONG } from '../e2e/rotation.js';
+import { LONG } from '../e2e/tiers.js';
 import { SEED } from '../seed.js';
 import { loadSuite } from './bundle.js';
 import { MUTABLE_SUITES, mutationsOf } from './mutants.js';

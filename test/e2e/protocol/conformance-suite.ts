@@ -3,7 +3,7 @@ import type { Broker } from '../broker.js';
 import { connectBytes, field, packet, properties, u8, u16 } from '../client/bytes.js';
 import { type ConnectOptions, connect, open, unique, VERSION_NAMES, VERSIONS } from '../client/client.js';
 import { TRANSPORTS } from '../client/wire.js';
-import { oneQuick } from '../rotation.js';
+import { oneQuick } from '../tiers.js';
 
 const QOS = [0, 1, 2] as const;
 const KIB = 1024;

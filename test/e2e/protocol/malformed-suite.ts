@@ -4,7 +4,7 @@ import type { Broker } from '../broker.js';
 import { field, packet, properties, u8, u16 } from '../client/bytes.js';
 import { connect, open, sleep, type TestClient, unique } from '../client/client.js';
 import { TRANSPORTS } from '../client/wire.js';
-import { oneQuick } from '../rotation.js';
+import { oneQuick } from '../tiers.js';
 
 const none = Buffer.alloc(0);
 

@@ -8,7 +8,7 @@ import { findProgram, lacksProgram } from '../../requirements.js';
 import { type Broker, freePort, PEER } from '../broker.js';
 import { connect, unique } from '../client/client.js';
 import { eventually, until } from '../deadline.js';
-import { oneQuick } from '../rotation.js';
+import { oneQuick } from '../tiers.js';
 
 export function realClientsSuite(broker: Broker): void {
   describe('MQTT.js', () => {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Broker } from '../broker.js';
 import { connect, unique } from '../client/client.js';
-import { SLOW } from '../rotation.js';
+import { SLOW } from '../tiers.js';
 import { delayedWill, offline, resume } from './sessions.js';
 
 /** Stores something in a broker, and returns the check to make after the restart. */

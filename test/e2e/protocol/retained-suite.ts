@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import type { Broker } from '../broker.js';
 import { connect, unique, VERSIONS } from '../client/client.js';
-import { LONG } from '../rotation.js';
+import { LONG } from '../tiers.js';
 
 export function retainedSuite(broker: Broker): void {
   it.each(VERSIONS)(

@@ -2,7 +2,7 @@ import { describe, it } from 'vitest';
 import { brokerOf, expectPrograms } from '../../model/model.js';
 import { cases } from '../../seed.js';
 import type { Broker } from '../broker.js';
-import { SLOW } from '../rotation.js';
+import { SLOW } from '../tiers.js';
 import { apiSuite } from './api-suite.js';
 import { connectSuite } from './connect-suite.js';
 import { expirySuite } from './expiry-suite.js';

@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { packageVersion } from '../../../src/base/io/version.js';
-import { SMOKE } from '../../e2e/rotation.js';
+import { SMOKE } from '../../e2e/tiers.js';
 import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { lacksShell, MACHINES, paste as runPasted } from './shell.js';

@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { RunningCommand } from '../../cli/command.js';
-import { SMOKE } from '../../e2e/rotation.js';
+import { SMOKE } from '../../e2e/tiers.js';
 import { linksOf } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
 import { featureSuite } from './features.js';

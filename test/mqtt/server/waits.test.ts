@@ -9,7 +9,7 @@ import { REASON } from '../../../src/codec/codec.js';
 import { PAUSE } from '../../../src/mqtt/connection/connection.js';
 import type { ClientConnection } from '../../../src/mqtt/server/client-connection.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
-import { SLOW } from '../../e2e/rotation.js';
+import { SLOW } from '../../e2e/tiers.js';
 import { cases } from '../../seed.js';
 import type { AnyPacket, Version } from '../fake-socket.js';
 import { Broker, type BrokerOptions } from '../harness.js';

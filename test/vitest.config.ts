@@ -99,11 +99,11 @@ const BUILT_PRODUCT: Plugin = {
   },
 };
 
-/** Starts the files that install and build first. Each takes many minutes, and at the end it would leave the other cores idle. */
-class InstallsFirst extends BaseSequencer {
+/** Starts the files that take many minutes first, because at the end they would leave the other cores idle. */
+class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rank = ({ moduleId }: TestSpecification) =>
-      /\/test\/long\/(release|upgrade)/.test(moduleId) ? 0 : 1;
+      /\/test\/long\/(life|release|upgrade)/.test(moduleId) ? 0 : 1;
     return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
   }
 }
@@ -128,7 +128,7 @@ export default defineConfig({
     ...(REPORTS && {
       reporters: ['default', ['json', { outputFile: join(REPORTS, `${process.pid}.json`) }]],
     }),
-    sequence: { sequencer: InstallsFirst },
+    sequence: { sequencer: LongestFirst },
     globalSetup: ['test/runner/watch.ts'],
     // Vitest does not see which tests depend on a source file, because they import its build.
     forceRerunTriggers: [normalized(join(COMMON.root, '{src,workers}/**'))],

@@ -1,5 +1,6 @@
 import { readFile, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { crc32 } from 'node:zlib';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
@@ -40,6 +41,8 @@ export function decodeStopRecord(bytes: Uint8Array): StopRecord {
  * finished its work. Older releases ignore it. A failure is logged, and prevents neither a stop nor a start.
  */
 export class StopFile {
+  /** The duration of the last write that has succeeded. */
+  writeMs = 0;
   private readonly file: string;
   private readonly log: Log;
   /** The last change of the file. The next one waits for it. */
@@ -66,7 +69,9 @@ export class StopFile {
 
   private async writeNow(record: StopRecord): Promise<boolean> {
     try {
+      const beganMs = performance.now();
       await writeDurably(this.file, encodeStopRecord(record));
+      this.writeMs = performance.now() - beganMs;
       return true;
     } catch (error) {
       this.warn(error, 'written');

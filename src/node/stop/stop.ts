@@ -44,7 +44,10 @@ export async function stopServing(context: StopContext): Promise<void> {
     cluster?.handOver(timeLeft(1 / 4)),
   ]);
   // Without a quorum, pending requests may never finish, so they get less time.
-  await sendClientsAway(shards, plan, timeLeft(context.hasQuorum() ? 1 / 2 : 1 / 4));
+  const shareMs = timeLeft(context.hasQuorum() ? 1 / 2 : 1 / 4);
+  // The two writes of the record count against that share, because a slow disk needs the rest to close the stores.
+  const recordMs = 2 * (context.file?.writeMs ?? 0);
+  await sendClientsAway(shards, plan, Math.max(shareMs / 2, shareMs - recordMs));
   const reports = shards.map(shard =>
     threads.request(shard, REPORT_STOP, undefined, timeLeft(3 / 4)).catch(() => undefined),
   );

@@ -50,7 +50,11 @@ export class Site {
         'threads.apply': stores,
         'shutdown.timeoutMs': stopTimeoutMs,
       };
-      if (steps.some(({ action }) => action === 'move')) set['storage.groups'] = GROUP;
+      if (steps.some(({ action }) => action === 'move')) {
+        set['storage.groups'] = GROUP;
+        // The group takes one of the stores.
+        set['threads.apply'] = stores + 1;
+      }
       for (const tenant of TENANTS) {
         set[`listeners.${tenant}.port`] = await freePort();
         set[`listeners.${tenant}.kind`] = 'tcp';

@@ -259,7 +259,7 @@ describe('one node with tenants and an ACL', async () => {
     expect((await operator.explain('stranger', 'home/lamp')).facts).toEqual([
       expect.stringContaining('refused its CONNECT'),
     ]);
-    expect((await operator.once('GET /clients/stranger', { tenant: 'acme' })).body.error).not.toContain(
+    expect((await operator.once('GET /clients/stranger', { tenant: 'acme' })).body.error).toContain(
       'refused',
     );
   });

@@ -39,6 +39,14 @@ const NEW_ROUTES: Exception = {
   reason: 'Later releases add routes. Each route of this release must still exist.',
 };
 
+const HIDDEN_REFUSAL: Exception = {
+  file: 'long/clients.test.ts',
+  was: "stranger', { tenant: 'acme' })).body.error).not.",
+  is: "stranger', { tenant: 'acme' })).body.error).",
+  reason:
+    "An administrator who named a tenant was not told of a refusal. Only a tenant's key must not learn of it.",
+};
+
 const LATE_LISTENER: readonly Exception[] = [
   { was: 'import { connectAsync,', is: 'import { connect, connectAsync,' },
   { was: 'const again = connectAsync(', is: 'const again = connect(' },
@@ -116,6 +124,7 @@ export const RELEASES: readonly Release[] = [
     suites: ['e2e/api', 'embed/plugins', 'long/clients'],
     exceptions: [
       NEW_ROUTES,
+      HIDDEN_REFUSAL,
       {
         file: 'e2e/clients-suite.ts',
         was: "'maybe shared-group'",
@@ -130,6 +139,7 @@ export const RELEASES: readonly Release[] = [
     suites: RECENT_SUITES,
     exceptions: [
       NEW_ROUTES,
+      HIDDEN_REFUSAL,
       ...LATE_LISTENER,
       {
         file: 'e2e/api.test.ts',
@@ -149,8 +159,18 @@ export const RELEASES: readonly Release[] = [
     version: '0.5.0',
     commit: FIFTH_RELEASE,
     suites: RECENT_SUITES,
-    exceptions: [NEW_ROUTES, ...LATE_LISTENER],
+    exceptions: [NEW_ROUTES, HIDDEN_REFUSAL, ...LATE_LISTENER],
   },
-  { version: '0.6.0', commit: SIXTH_RELEASE, suites: RECENT_SUITES, exceptions: [NEW_ROUTES] },
-  { version: '0.7.0', commit: SEVENTH_RELEASE, suites: RECENT_SUITES, exceptions: [NEW_ROUTES] },
+  {
+    version: '0.6.0',
+    commit: SIXTH_RELEASE,
+    suites: RECENT_SUITES,
+    exceptions: [NEW_ROUTES, HIDDEN_REFUSAL],
+  },
+  {
+    version: '0.7.0',
+    commit: SEVENTH_RELEASE,
+    suites: RECENT_SUITES,
+    exceptions: [NEW_ROUTES, HIDDEN_REFUSAL],
+  },
 ];

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
-import type { RangesReport } from '../src/ops/storage/ranges.js';
+import type { RangesReport, StoresReport } from '../src/ops/storage/ranges.js';
 
 /** The numbers of mqtt threads and stores that a host gets by default. */
 export interface Shape {
@@ -93,9 +93,16 @@ async function takeStep(port: AdminPort, keys: readonly string[], stores: number
     return false;
   }
   const nodes = new Set(ranges.flatMap(({ members }) => members.map(({ name }) => name.split('@')[1])));
+  // The stores of named groups leave gaps in the numbers.
+  const known = await requestAdmin<StoresReport>(port, 'GET', '/kv/stores');
+  const names = known.stores
+    .map(({ name }) => name)
+    .filter(name => nodes.has(name.split('@')[1]))
+    .sort();
+  if (nodes.size === 1 && names.length < stores) return false;
   for (const [at, { id, members, state }] of ranges.entries()) {
     if (state !== 'well') return false;
-    const to = `apply-${at % stores}@${[...nodes][0]}`;
+    const to = names[at % stores];
     if (nodes.size > 1 || members.every(({ name }) => name === to)) continue;
     if (members.length === 1)
       await requestAdmin(port, 'POST', '/kv/move', { range: id, from: members[0]!.name, to });

@@ -70,7 +70,7 @@ function* judgeArrivals(history: History, { profile, roots, arrivals }: Receiver
 }
 
 /** The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. */
-function* judgeOrder(history: History, { profile, arrivals }: Receiver): Iterable<Violation> {
+function* judgeOrder(history: History, { profile, arrivals, connections }: Receiver): Iterable<Violation> {
   const { beganAt, hasOldRelease } = history.rounds.at(-1)!;
   const seen = new Set<Message>();
   const newest = new Map<string, Message>();
@@ -81,8 +81,8 @@ function* judgeOrder(history: History, { profile, arrivals }: Receiver): Iterabl
     if (message.sentAt < beganAt || isRewound(history, message)) continue;
     if (message.qos > 0 && message.acceptedAt === undefined) continue;
     const isKept = isStoredFor(profile, message) && profile.tenant !== SMALL_TENANT;
-    // The first attempt may have been dropped for this receiver.
-    if (message.isResent && !isKept) continue;
+    // The first attempt may have been dropped for this receiver, or have preceded its subscription.
+    if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;
     const newer = newest.get(message.topic);
     if (newer === undefined || newer.sentAt < message.sentAt) newest.set(message.topic, message);
     // Live messages of two connections keep their order only while the nodes answer within 750 ms.

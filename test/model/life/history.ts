@@ -49,6 +49,8 @@ export interface Party {
 
 /** A subscriber, or the target of a sink or a bridge. */
 export interface Receiver extends Party {
+  /** True for a bridge, which also sends the retained values after each connect. Its target cannot tell them from live ones. */
+  readonly copiesRetained?: boolean;
   /** The first levels of the topics that it receives. */
   readonly roots: readonly string[];
   /** The messages that have arrived in the present round. */

@@ -70,7 +70,10 @@ function* judgeArrivals(history: History, { profile, roots, arrivals }: Receiver
 }
 
 /** The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. */
-function* judgeOrder(history: History, { profile, arrivals, connections }: Receiver): Iterable<Violation> {
+function* judgeOrder(
+  history: History,
+  { profile, arrivals, connections, copiesRetained }: Receiver,
+): Iterable<Violation> {
   const { beganAt, hasOldRelease } = history.rounds.at(-1)!;
   const seen = new Set<Message>();
   const newest = new Map<string, Message>();
@@ -80,6 +83,7 @@ function* judgeOrder(history: History, { profile, arrivals, connections }: Recei
     seen.add(message);
     if (message.sentAt < beganAt || isRewound(history, message)) continue;
     if (message.qos > 0 && message.acceptedAt === undefined) continue;
+    if (copiesRetained && message.retain) continue;
     const isKept = isStoredFor(profile, message) && profile.tenant !== SMALL_TENANT;
     // The first attempt may have been dropped for this receiver, or have preceded its subscription.
     if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;

@@ -37,6 +37,7 @@ const RANKS: Readonly<Record<string, number>> = {
   rings: 1,
   plugin: 1,
   transport: 1,
+  sparkplug: 1,
   auth: 2,
   underlay: 2,
   overlay: 3,
@@ -102,6 +103,7 @@ const MQTT_CIRCLE_FILES_MAX = 6;
 const PURE_PACKAGES: Readonly<Record<string, string>> = {
   'mqtt-packet': 'src/',
   flatbuffers: 'src/schema/',
+  protobufjs: 'src/sparkplug/schema.ts',
   zod: 'src/',
   'node:crypto': 'src/base/digest.ts',
 };

@@ -16,7 +16,8 @@ The trace runs on all nodes until its time is over or you press Ctrl-C. An event
   $ shoalmq trace sensor-17
   $ shoalmq trace --topic 'home/+/temperature' --for 30s
   $ shoalmq trace --address 10.1.0.0/16 --json
-  $ shoalmq trace --topic '#' --published                 # only the messages that enter the broker`;
+  $ shoalmq trace --topic '#' --published                 # only the messages that enter the broker
+  $ shoalmq trace --topic 'spBv1.0/#' --sparkplug         # their metrics, one in each line`;
 
 const TRACE = 'GET /api/v1/trace';
 
@@ -24,6 +25,7 @@ interface TraceOptions extends TenantOptions {
   readonly topic?: string;
   readonly address?: string;
   readonly published?: true;
+  readonly sparkplug?: true;
   readonly for?: number;
 }
 
@@ -37,6 +39,7 @@ export function addTraceCommand(program: Command): void {
     .option('--topic <filter>', 'only messages and subscriptions that match this filter')
     .option('--address <address>', 'only connections from this IP address or range')
     .option('--published', 'only the messages that enter the broker')
+    .option('--sparkplug', 'show Sparkplug B messages as their metrics')
     .option(
       '--for <duration>',
       `how long, up to 1h (default: ${TRACE_SECONDS_DEFAULT / 60}m)`,
@@ -45,7 +48,16 @@ export function addTraceCommand(program: Command): void {
     .action(async (clientId: string | undefined, options: TraceOptions) => {
       const { tenant, topic, address, published } = options;
       const packets = published && 'published';
-      const { path } = requestOf(TRACE, { tenant, clientId, topic, address, packets, seconds: options.for });
+      const decode = options.sparkplug && 'sparkplug';
+      const { path } = requestOf(TRACE, {
+        tenant,
+        clientId,
+        topic,
+        address,
+        packets,
+        decode,
+        seconds: options.for,
+      });
       for await (const event of streamAdmin<ResultOf<typeof TRACE>>(portOf(options), 'GET', path))
         printReport(options, event, traceLine);
     });

@@ -1,8 +1,9 @@
 import { type AddressRange, parseRange, rangeContains } from '../../base/address.js';
-import type { ThreadEvent, ThreadTrace } from '../../contract/trace.js';
+import { TEXT_LENGTH_MAX, type ThreadEvent, type ThreadTrace } from '../../contract/trace.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { overlaps, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
+import { type PayloadBytes, SparkplugPayloads } from './sparkplug-payloads.js';
 
 /** The client that an event concerns. Either name is undefined until the handshake has established it. */
 export interface Client {
@@ -23,13 +24,13 @@ export interface TracedSocket {
 
 export type EventFields = Omit<ThreadEvent, 'atMs' | 'tenant' | 'clientId' | 'address'>;
 
-/** Longer texts are cut off, which bounds the size of an event. */
-const TEXT_LENGTH_MAX = 1_024;
 const SKIPPED = 'events were skipped, because the trace has reached its rate limit';
 
 /** One trace on one mqtt thread: its conditions, its rate limit, and the events that are not reported yet. */
 export class Trace {
   readonly spec: ThreadTrace;
+  /** Undefined unless the trace decodes Sparkplug. */
+  readonly sparkplug: SparkplugPayloads | undefined;
   private readonly filterBytes: Buffer | undefined;
   private readonly range: AddressRange | undefined;
   private readonly inRange = new WeakMap<TracedSocket, boolean>();
@@ -46,6 +47,7 @@ export class Trace {
 
   constructor(spec: ThreadTrace, nowMs: number) {
     this.spec = spec;
+    this.sparkplug = spec.isSparkplug ? new SparkplugPayloads() : undefined;
     this.filterBytes = spec.topic === undefined ? undefined : Buffer.from(spec.topic);
     this.range = spec.address === undefined ? undefined : parseRange(spec.address);
     this.tokens = spec.eventsPerSecondMax;
@@ -127,12 +129,20 @@ export class Trace {
     });
   }
 
+  /** Reports a message that enters the broker, if it is a birth that the trace's decoder may need. */
+  addBirth(atMs: number, tenant: string, topic: string, message: PayloadBytes): void {
+    if ((this.spec.tenant ?? tenant) !== tenant) return;
+    const fields = this.sparkplug!.birthOf(topic, message, atMs);
+    if (fields !== undefined) this.events.push({ atMs, kind: 'notice', tenant, detail: '', ...fields });
+  }
+
   /** Refills the tokens, and returns the events since the last call. Skipped events get one notice a second. */
   drain(nowMs: number, wallMs: number): readonly ThreadEvent[] {
     const { events } = this;
     const rate = this.spec.eventsPerSecondMax;
     this.events = [];
     this.tokens = Math.min(rate, this.tokens + ((nowMs - this.refilledMs) / 1_000) * rate);
+    this.sparkplug?.refill(nowMs - this.refilledMs);
     this.refilledMs = nowMs;
     this.isThrottled = false;
     if (nowMs - this.secondMs < 1_000) return events;

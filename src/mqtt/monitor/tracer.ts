@@ -26,6 +26,7 @@ export class Tracer {
   /** The traces that select more than the messages that enter the broker. */
   private whole: readonly Trace[] = [];
   private others: readonly Trace[] = [];
+  private decoding: readonly Trace[] = [];
 
   constructor(turns: Turns, report: (batch: TraceBatch) => void) {
     this.turns = turns;
@@ -40,6 +41,7 @@ export class Tracer {
     );
     this.whole = this.traces.filter(({ spec }) => spec.packets === 'all');
     this.others = this.traces.filter(({ spec }) => spec.packets !== 'all');
+    this.decoding = this.traces.filter(({ sparkplug }) => sparkplug !== undefined);
     for (const trace of this.traces)
       if (!before.includes(trace)) this.report({ id: trace.spec.id, events: [] });
   }
@@ -62,12 +64,13 @@ export class Tracer {
     topic: Topic,
     stage: 'received' | 'accepted',
   ): boolean {
-    let isTraced = false;
+    let isTraced = stage === 'accepted' && this.reportBirth(identity.tenant, topic.name, view);
     for (const trace of stage === 'received' ? this.whole : this.others) {
       if (!trace.selects(identity, socket, topic.topicBytes) || !trace.takeFor(topic.name)) continue;
       const properties = view.forwardedBuffer.subarray(view.forwardedStart, view.forwardedEnd);
       const detail = publishText(view.packetId, view.dup, view.messageExpirySeconds, properties);
-      this.add(trace, identity, socket, messageFields('in', topic.topicBytes, view, detail));
+      const fields = messageFields('in', topic.topicBytes, view, detail);
+      this.add(trace, identity, socket, withPayload(trace, fields, view, this.turns.wallMs()));
       isTraced = true;
     }
     return isTraced;
@@ -76,9 +79,19 @@ export class Tracer {
   /** Traces a message that enters the broker without a PUBLISH packet. */
   published(client: Client, message: Publication, detail: string): void {
     const { topicBytes } = message;
-    for (const trace of this.traces)
-      if (trace.selects(client, undefined, topicBytes) && trace.takeFor(topicBytes.toString()))
-        this.add(trace, client, undefined, messageFields('in', topicBytes, message, detail));
+    if (this.decoding.length > 0) this.reportBirth(client.tenant!, topicBytes.toString(), message);
+    for (const trace of this.traces) {
+      if (!trace.selects(client, undefined, topicBytes) || !trace.takeFor(topicBytes.toString())) continue;
+      const fields = messageFields('in', topicBytes, message, detail);
+      this.add(trace, client, undefined, withPayload(trace, fields, message, this.turns.wallMs()));
+    }
+  }
+
+  /** Returns whether the topic may be one of births, which must not hide in a burst. */
+  private reportBirth(tenant: string, topic: string, message: MessageBytes): boolean {
+    if (this.decoding.length === 0 || !topic.includes('BIRTH/')) return false;
+    for (const trace of this.decoding) trace.addBirth(this.turns.wallMs(), tenant, topic, message);
+    return true;
   }
 
   publishSent(
@@ -97,7 +110,8 @@ export class Tracer {
         const properties = part.properties.subarray(part.propertiesStart, part.propertiesEnd);
         const expiry = part.remainingSeconds(this.turns.wallMs());
         const detail = publishText(part === message ? packetId : part.packetId, dup, expiry, properties);
-        const fields = messageFields('out', part.topicBytes, part, detail);
+        const plain = messageFields('out', part.topicBytes, part, detail);
+        const fields = withPayload(trace, plain, part, part.publishedAtMs);
         this.add(trace, identity, socket, { ...fields, qos, retain: retain === 1 });
       }
     }
@@ -108,10 +122,8 @@ export class Tracer {
       if (!trace.selects(client, socket, message.topicBytes)) continue;
       for (const part of this.partsOf(message)) {
         if (!trace.take()) break;
-        this.add(trace, client, socket, {
-          ...messageFields('dropped', part.topicBytes, part, DROP_TEXTS[reason]),
-          reason,
-        });
+        const fields = { ...messageFields('dropped', part.topicBytes, part, DROP_TEXTS[reason]), reason };
+        this.add(trace, client, socket, withPayload(trace, fields, part, part.publishedAtMs));
       }
     }
   }
@@ -173,6 +185,12 @@ export class Tracer {
   private add(trace: Trace, client: Client, socket: TracedSocket | undefined, fields: EventFields): void {
     trace.add(this.turns.wallMs(), client, socket, fields);
   }
+}
+
+/** Adds the whole payload of a Sparkplug message, if the trace decodes those. */
+function withPayload(trace: Trace, fields: EventFields, message: MessageBytes, atMs: number): EventFields {
+  const whole = trace.sparkplug?.of(fields.topic!, message, atMs);
+  return whole === undefined ? fields : { ...fields, whole };
 }
 
 export function messageFields(

@@ -31,5 +31,5 @@ export const tracesFeature = feature({
     threads.onReport(TRACE_BATCH, batch => hub.onBatch(batch));
     return { hub, close: everyTick(TICK_MS, () => hub.tick()).close };
   },
-  routes: async ({ hub }) => (await import('./routes.js')).traceRoutes(hub),
+  routes: async ({ hub }, context) => (await import('./routes.js')).traceRoutes(hub, context),
 });

@@ -1,11 +1,15 @@
 import { z } from 'zod';
 import { parseRange } from '../../base/address.js';
 import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
-import { traceEventSchema } from '../../contract/trace-event.js';
+import { sparkplugViewSchema, traceEventSchema } from '../../contract/trace-event.js';
+import type { FeatureContext } from '../../control/control.js';
 import { checkedText } from '../../control/invoke.js';
-import { refusal } from '../../control/response.js';
+import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { clientsFeature } from '../clients/feature.js';
+import type { SparkplugTraceOptions } from './sparkplug-trace.js';
 
 function filterError(text: string): string | undefined {
   const filter = parseFilter(text, PROTOCOL_TOPIC_LIMITS);
@@ -25,10 +29,11 @@ const query = z.object({
     .enum(['all', 'published'])
     .default('all')
     .describe('`published` shows only the messages that enter the broker.'),
+  decode: z.enum(['sparkplug']).optional().describe('`sparkplug` adds the metrics of Sparkplug B messages.'),
   seconds: z.coerce.number().int().min(1).max(TRACE_SECONDS_MAX).default(TRACE_SECONDS_DEFAULT),
 });
 
-export function traceRoutes(traces: Traces) {
+export function traceRoutes(traces: Traces, context: FeatureContext) {
   return [
     route({
       method: 'GET',
@@ -40,15 +45,53 @@ export function traceRoutes(traces: Traces) {
       query,
       response: traceEventSchema,
       isStream: true,
-      handle: ({ query: { clientId, topic, address, packets, seconds }, tenant, caller, signal }) => {
-        const seesAllTenants = caller!.tenant === undefined;
-        const items = traces.open(
-          { tenant, seesAllTenants, clientId, topic, address, packets },
+      handle: async ({ query: { seconds, decode, ...conditions }, tenant, caller, signal }) => {
+        const { clientId, topic, address, packets } = conditions;
+        const filter = {
+          tenant,
+          seesAllTenants: caller!.tenant === undefined,
+          clientId,
+          topic,
+          address,
+          packets,
+        };
+        const decoder =
+          decode && new (await import('./sparkplug-trace.js')).SparkplugTrace(optionsOf(context));
+        const events = traces.open(
+          { ...filter, ...(decoder && { isSparkplug: true }) },
           seconds,
           signal,
+          decoder?.admit,
         );
-        return typeof items === 'string' ? refusal(429, items) : { status: 200, items };
+        if (typeof events === 'string') return refusal(429, events);
+        return { status: 200, items: decoder?.decode(events, signal) ?? events };
+      },
+    }),
+    route({
+      method: 'GET',
+      path: '/api/v1/retained/sparkplug',
+      summary: 'Decode the retained message of a Sparkplug topic, such as a certificate',
+      role: 'viewer',
+      scope: 'tenant',
+      query: z.object({
+        topic: checkedText(text =>
+          parseTopicOrCertificate(text)
+            ? undefined
+            : 'expected a topic such as $sparkplug/certificates/spBv1.0/GROUP/NBIRTH/EDGE_NODE',
+        ),
+      }),
+      response: sparkplugViewSchema,
+      handle: async ({ query, tenant }) => {
+        const { payloadBase64 } = await context.use(clientsFeature).clients.getRetained({ ...query, tenant });
+        return ok((await import('./sparkplug-view.js')).viewOf(payloadBase64));
       },
     }),
   ];
+}
+
+function optionsOf({ env, use }: FeatureContext): SparkplugTraceOptions {
+  return {
+    clock: env.clock,
+    readRetained: (tenant, topic) => use(clientsFeature).clients.getRetained({ tenant, topic }),
+  };
 }

@@ -1,10 +1,10 @@
 import { z } from 'zod';
 import type { Clock } from '../../base/env.js';
 import type {
+  NodeEvent,
   ThreadEvent,
   ThreadTrace,
   TraceBatch,
-  TraceEvent,
   TraceFilter,
   Traces,
 } from '../../contract/trace.js';
@@ -46,14 +46,16 @@ const RUNNING_MAX = 32;
 /** The threads of a node share this rate of each trace, but each gets at least the minimum. */
 const NODE_EVENTS_PER_SECOND = 1_000;
 const THREAD_EVENTS_PER_SECOND_MIN = 100;
-/** An event has less than 30 kB of JSON, so this many fit into an overlay message. */
-const EVENTS_PER_MESSAGE = 32;
+/** An event has less than 30 kB of JSON besides a whole payload, so 32 of them fit into an overlay message. */
+const EVENT_BYTES_MAX = 30_000;
+const MESSAGE_BYTES_MAX = 32 * EVENT_BYTES_MAX;
 const START_MS_MAX = 2_000;
 
 /** A trace whose caller is connected to this node. */
 interface OpenTrace {
   readonly filter: TraceFilter;
   readonly stream: TraceStream;
+  readonly admit: (event: NodeEvent) => boolean;
   readonly beganMs: number;
   readonly endMs: number;
   /** The nodes that were sent `start`, with their names. */
@@ -93,7 +95,12 @@ export class TraceHub implements Traces {
     return [...this.running.values()].map(({ trace }) => trace);
   }
 
-  open(filter: TraceFilter, seconds: number, signal: AbortSignal): AsyncIterable<TraceEvent> | string {
+  open(
+    filter: TraceFilter,
+    seconds: number,
+    signal: AbortSignal,
+    admit: OpenTrace['admit'] = () => true,
+  ): AsyncIterable<NodeEvent> | string {
     const refusal = this.refusalOf(filter);
     if (refusal !== undefined) return refusal;
     const { clock, self } = this.options;
@@ -104,6 +111,7 @@ export class TraceHub implements Traces {
     const trace = {
       filter,
       stream,
+      admit,
       beganMs,
       endMs,
       asked: new Map(),
@@ -188,8 +196,10 @@ export class TraceHub implements Traces {
     const trace = this.opened.get(message.id);
     const node = trace?.asked.get(from);
     if (trace === undefined || node === undefined) return;
-    if (message.kind === 'events') for (const event of message.events) trace.stream.push({ ...event, node });
-    else if (message.kind === 'refused')
+    if (message.kind === 'events') {
+      for (const event of message.events.map(one => ({ ...one, node })))
+        if (trace.admit(event)) trace.stream.push(event);
+    } else if (message.kind === 'refused')
       trace.stream.notice(`node ${node} runs too many traces for a further one`);
     else if (message.kind === 'started') {
       trace.started.add(from);
@@ -221,13 +231,16 @@ export class TraceHub implements Traces {
     if (trace === undefined) return;
     const { origin } = trace;
     if (events.length === 0 && --trace.unconfirmedThreads === 0) this.send(origin, { kind: 'started', id });
-    for (let at = 0; at < events.length; at += EVENTS_PER_MESSAGE) {
-      const part = events.slice(at, at + EVENTS_PER_MESSAGE);
-      const notices =
-        trace.lost === 0 ? [] : [this.notice(`${trace.lost} events were lost on a congested link`)];
+    for (const part of partsOf(events)) {
+      const notices = trace.lost === 0 ? [] : this.lossNotices(trace);
       const isSent = this.send(origin, { kind: 'events', id, events: [...notices, ...part] });
       trace.lost = isSent ? 0 : trace.lost + part.length;
     }
+  }
+
+  private lossNotices({ trace, lost }: RunningTrace): ThreadEvent[] {
+    const notice = this.notice(`${lost} events were lost on a congested link`);
+    return trace.isSparkplug ? [notice, { ...notice, birth: { publishedAtMs: notice.atMs } }] : [notice];
   }
 
   private notice(detail: string): ThreadEvent {
@@ -239,4 +252,20 @@ export class TraceHub implements Traces {
     this.onMessage(host, message);
     return true;
   }
+}
+
+/** Divides events into the contents of overlay messages. */
+function* partsOf(events: readonly ThreadEvent[]): Iterable<ThreadEvent[]> {
+  let part: ThreadEvent[] = [];
+  let bytes = 0;
+  for (const event of events) {
+    const eventBytes = EVENT_BYTES_MAX + ((event.whole ?? event.birth)?.base64?.length ?? 0);
+    if (part.length > 0 && bytes + eventBytes > MESSAGE_BYTES_MAX) {
+      yield part;
+      [part, bytes] = [[], 0];
+    }
+    part.push(event);
+    bytes += eventBytes;
+  }
+  if (part.length > 0) yield part;
 }

@@ -1,23 +1,29 @@
 import { Fifo } from '../../base/fifo.js';
-import type { TraceEvent } from '../../contract/trace.js';
+import type { NodeEvent } from '../../contract/trace.js';
 
 const WAITING_MAX = 4_096;
+/** The bound for the whole payloads of the waiting events, as Base64. */
+const WAITING_BYTES_MAX = 16 * 1024 * 1024;
 
 /** The events of a trace that its caller has not read yet. A full stream skips new events, and says so afterwards. */
-export class TraceStream implements AsyncIterable<TraceEvent> {
-  private readonly waiting = new Fifo<TraceEvent>();
-  private readonly noticeOf: (detail: string) => TraceEvent;
+export class TraceStream implements AsyncIterable<NodeEvent> {
+  private readonly waiting = new Fifo<NodeEvent>();
+  private readonly noticeOf: (detail: string) => NodeEvent;
+  private bytes = 0;
   private skipped = 0;
   private isEnded = false;
   private wake: () => void = () => undefined;
 
-  constructor(noticeOf: (detail: string) => TraceEvent) {
+  constructor(noticeOf: (detail: string) => NodeEvent) {
     this.noticeOf = noticeOf;
   }
 
-  push(event: TraceEvent): void {
-    if (this.waiting.length >= WAITING_MAX) this.skipped++;
-    else this.waiting.push(event);
+  push(event: NodeEvent): void {
+    if (this.waiting.length >= WAITING_MAX || this.bytes + bytesOf(event) > WAITING_BYTES_MAX) this.skipped++;
+    else {
+      this.waiting.push(event);
+      this.bytes += bytesOf(event);
+    }
     this.wake();
   }
 
@@ -32,19 +38,25 @@ export class TraceStream implements AsyncIterable<TraceEvent> {
     this.wake();
   }
 
-  async *[Symbol.asyncIterator](): AsyncIterator<TraceEvent> {
+  async *[Symbol.asyncIterator](): AsyncIterator<NodeEvent> {
     for (;;) {
       const { skipped } = this;
-      if (skipped > 0 && this.waiting.length <= WAITING_MAX / 2) {
+      if (skipped > 0 && this.waiting.length <= WAITING_MAX / 2 && this.bytes <= WAITING_BYTES_MAX / 2) {
         this.skipped = 0;
         this.notice(`${skipped} events were skipped, because the caller reads too slowly`);
       }
-      if (this.waiting.length > 0) yield this.waiting.shift()!;
-      else if (this.isEnded) return;
+      if (this.waiting.length > 0) {
+        this.bytes -= bytesOf(this.waiting.at(0)!);
+        yield this.waiting.shift()!;
+      } else if (this.isEnded) return;
       else
         await new Promise<void>(resolve => {
           this.wake = resolve;
         });
     }
   }
+}
+
+function bytesOf({ whole }: NodeEvent): number {
+  return whole?.base64?.length ?? 0;
 }

@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is short of memory in its process, its container or the heap of a thread."
           description: GET /api/v1/alarms says which, and what to do. A node slows down publishers from 70 % of its limit on.
+      - alert: ShoalmqFleetTooLarge
+        expr: max by (job, instance) (shoalmq_alarms{name="fleet"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} would run out of memory if all its clients acted at once."
+          description: '"shoalmq status" names a value of limits.connectionsMax that fits.'
       - alert: ShoalmqBacklogFilling
         expr: max by (job, instance) (shoalmq_alarms{name="backlogs"}) == 1
         for: 1m

@@ -448,6 +448,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'files',
     'drops',
     'definitions',
+    'fleet',
   ],
 });
 

@@ -7,6 +7,8 @@ import { expect, it, onTestFinished, vi } from 'vitest';
 import { Day } from '../../perf/fleet-day/day.js';
 import { FleetNode } from '../../perf/fleet-day/fleet-node.js';
 import { shapeOf } from '../../perf/shape.js';
+import { COMMAND, RunningCommand } from '../cli/command.js';
+import { until } from '../e2e/deadline.js';
 import { ROOT } from '../project-files.js';
 import { lacks } from '../requirements.js';
 import { randomFor, sized } from '../seed.js';
@@ -66,3 +68,44 @@ it.skipIf(lacksProc).for([2, 8])(
     await day.end();
   },
 );
+
+it.skipIf(lacksProc)('a node warns of a growing fleet, and a fleet of the suggested size fits', async () => {
+  const limitBytes = 256 * 2 ** 20;
+  const settings = [`node.memoryBytesMax=${limitBytes}`];
+  const options = {
+    root: ROOT,
+    bundle: 'dist/bundle',
+    fleetFile: await buildDevices(),
+    shape: shapeOf(2),
+    settings,
+  };
+
+  const growing = await FleetNode.start(options);
+  onTestFinished(growing.stop);
+  const status = () => new RunningCommand(process.execPath, [COMMAND, 'status'], growing.directory).outcome();
+  let advice: RegExpExecArray | null = null;
+  for (let devices = 1000; advice === null; devices += 1000) {
+    growing.order(() => ({ kind: 'connect', prefix: `d${devices}-`, devices: 1000, atOnce: 1000 }));
+    await until(`${devices} devices are admitted`, async () => (await growing.count()).admitted === devices);
+    const { code, stdout } = await status();
+    expect(code, stdout).toBe(0);
+    advice = /yellow.*limits\.connectionsMax\s+to\s+(\d+)/s.exec(stdout);
+  }
+  expect(growing.log()).toContain('"alarm":"fleet"');
+  await growing.stop();
+
+  const node = await FleetNode.start(options);
+  onTestFinished(node.stop);
+  const day = await Day.begin(node, {
+    devicesPerThread: Number(advice[1]),
+    threads: 1,
+    atOnce: 2000,
+    stepSecondsMax: 240,
+  });
+  for (const step of ['connect', 'broadcast', 'report', 'vanish', 'connect'] as const) {
+    const result = await day[step]();
+    expect(result).toMatchObject({ isComplete: true, counts: { refused: 0 } });
+    expect(result.peakBytes).toBeLessThan(limitBytes);
+  }
+  await day.end();
+});

@@ -6,6 +6,7 @@ import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { type DropCounts, RecentLosses } from './drop-alarms.js';
+import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
@@ -20,6 +21,8 @@ export interface Readings {
   readonly memoryPressure: number;
   /** The node's share of the fullest control group that has other processes. */
   readonly sharedMemory?: MemoryShare | undefined;
+  /** Undefined until the node has measured its memory. */
+  readonly fleet?: FleetReading | undefined;
   readonly hasQuorum: boolean;
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
@@ -73,6 +76,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   files: 0,
   drops: 0,
   definitions: 0,
+  fleet: 60_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -103,6 +107,7 @@ export class Alarms {
   private refusals = 0;
   private wasShortOfMemory = false;
   private readonly losses = new RecentLosses();
+  private readonly fleet = new FleetEstimate();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
   private readonly loggedCauses = {
     limits: new Set<string>(),
@@ -150,6 +155,7 @@ export class Alarms {
     memory,
     memoryPressure,
     sharedMemory,
+    fleet,
     hasQuorum,
     queueDrops,
     nearlyFullLimits,
@@ -162,6 +168,7 @@ export class Alarms {
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
     this.setMemory(memory, memoryPressure, sharedMemory);
+    this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));

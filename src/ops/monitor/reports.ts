@@ -80,7 +80,8 @@ export interface Alarm {
     | 'limit-drops'
     | 'files'
     | 'drops'
-    | 'definitions';
+    | 'definitions'
+    | 'fleet';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

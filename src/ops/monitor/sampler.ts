@@ -14,7 +14,9 @@ import {
   LED_QUEUED,
   LINK_DROPS,
   LOOP_UTILIZATION,
+  MEMORY_LIMIT_BYTES,
   MEMORY_PRESSURE,
+  MEMORY_USED_BYTES,
   METRICS,
   OWN_SESSIONS,
   PUBLISHES,
@@ -104,15 +106,19 @@ export class Sampler {
     } = this.context;
     const { blocks } = threads;
     this.sampleRemoteQueues();
-    this.history.add(this.meter.sample(readingOf(blocks), clock.monotonicMs()), clock.wallMs());
+    const reading = readingOf(blocks);
+    this.history.add(this.meter.sample(reading, clock.monotonicMs()), clock.wallMs());
     if (this.samplesUntilProbe-- === 0) void this.probe();
     void this.probeDisk();
     const connectionsMax = threads.block.values[CONNECTIONS_MAX]!;
+    const usedBytes = threads.block.values[MEMORY_USED_BYTES]!;
+    const limitBytes = threads.block.values[MEMORY_LIMIT_BYTES]!;
     alarms.update({
       disk,
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
       sharedMemory: node.sharedMemory(),
+      fleet: limitBytes > 0 ? { connections: reading.connections, usedBytes, limitBytes } : undefined,
       hasQuorum: node.hasQuorum(),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       nearlyFullLimits: this.nearlyFullLimits,

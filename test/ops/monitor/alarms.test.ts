@@ -4,6 +4,7 @@ import { ALARM_NAMES, Alarms, type Readings } from '../../../src/ops/monitor/ala
 import { LOSS_REASONS } from '../../../src/ops/monitor/drop-alarms.js';
 import { alarmFields, alarmFindings } from '../../../src/ops/monitor/merge.js';
 
+const MIB = 2 ** 20;
 const GIB = 2 ** 30;
 const DAY_MS = 86_400_000;
 const WELL: Readings = {
@@ -165,4 +166,52 @@ it('the alarm for drops is hidden from older nodes, which would take it for a fa
     newerAlarms: [],
     mildAlarms: [{ name: 'drops' }],
   });
+});
+
+/** Returns a node with a limit of 512 MiB that takes 150 MiB when it is empty. */
+function fleetNode() {
+  const { time, alarms } = watch();
+  const at = (second: number, connections: number, clientBytes: number, otherMib = 0) => {
+    time.ms = second * 1_000;
+    const usedBytes = (150 + otherMib) * MIB + connections * clientBytes;
+    alarms.update({ ...WELL, fleet: { connections, usedBytes, limitBytes: 512 * MIB } });
+    return alarms.list[0];
+  };
+  at(0, 0, 0);
+  return { alarms, at };
+}
+
+it.each([
+  [4_000, 55_000, 57_000, 47_000],
+  [33_000, 10_500, 10_700, 9_100],
+])('clients of %i bytes fit up to %i, and at %i the alarm names %i', (bytes, most, tooMany, fitting) => {
+  const { at } = fleetNode();
+  expect(at(1, most, bytes)).toBeUndefined();
+  expect(at(2, tooMany, bytes)).toMatchObject({
+    name: 'fleet',
+    what: expect.stringMatching(new RegExp(`its ${tooMany} clients .* 5\\d\\d MiB .* limit is 512 MiB`)),
+    remedy: expect.stringContaining(`limits.connectionsMax to ${fitting} `),
+  });
+  expect(at(62, fitting, bytes)).toBeUndefined();
+});
+
+it('a burst of messages is not taken for the cost of a fleet, but lasting growth is', () => {
+  const { at } = fleetNode();
+  const alarms = [at(1, 40_000, 4_000), at(2, 40_000, 4_000, 150), at(300, 40_000, 4_000, 150)];
+  expect([...alarms, at(301, 40_000, 4_000, 150)?.name]).toEqual([undefined, undefined, undefined, 'fleet']);
+});
+
+it('clients are not blamed for memory that was full without them', () => {
+  const { at } = fleetNode();
+  expect([at(1, 100, 4_000, 370), at(2, 10_000, 4_000, 370)]).toEqual([undefined, undefined]);
+});
+
+it('the alarm for a fleet is a note, and is hidden from older nodes', () => {
+  const { alarms, at } = fleetNode();
+  at(1, 80_000, 4_000);
+  const value = alarmFields(alarms.list);
+  expect(value).toMatchObject({ alarms: [], newerAlarms: [] });
+  expect(alarmFindings({ responses: [{ value }], missing: [] } as never)).toMatchObject([
+    { name: 'fleet', severity: 'note' },
+  ]);
 });

@@ -56,28 +56,31 @@ export async function whenLinked(cluster: Running): Promise<void> {
   throw new Error('the nodes do not pass messages to each other');
 }
 
-/** Starts a new server for the measurement, so that no row sees the state of another, and stops it afterwards. */
+/** Measures a row. Each target but `running` gets a new server, so that no row sees the state of another. */
 export async function measure(
   row: Row,
   target: TargetName,
   duration: Duration,
   variant: Variant = {},
 ): Promise<Measurement> {
+  const play = async (address: readonly string[]): Promise<Measurement> => {
+    const warmup = Math.max(duration.warmupSeconds, row.warmupMin ?? 0);
+    const times = ['--warmup', String(warmup), '--seconds', String(duration.seconds)];
+    return {
+      kind: 'measured',
+      row: row.name,
+      target,
+      result: await runLoad([...row.load, ...address, ...times]),
+    };
+  };
   try {
+    if (target === 'running') return await play(variant.running!.load);
     const server = await (row.nodes === undefined
       ? startTarget(target, { ...variant, rules: row.rules, transport: row.transport })
       : startCluster(row.nodes, { ...variant, transport: row.transport }));
     try {
       if (row.nodes !== undefined) await whenLinked(server);
-      const result = await runLoad([
-        ...row.load,
-        ...addressOf(server, row.transport, row.isApart),
-        '--warmup',
-        String(Math.max(duration.warmupSeconds, row.warmupMin ?? 0)),
-        '--seconds',
-        String(duration.seconds),
-      ]);
-      return { kind: 'measured', row: row.name, target, result };
+      return await play(addressOf(server, row.transport, row.isApart));
     } finally {
       await server.stop();
     }

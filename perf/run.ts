@@ -3,7 +3,8 @@
  *
  * For every row of scenarios.ts and every round, each target in turn is started afresh, loaded by native-bench/load,
  * and stopped; no two servers run at a time. Targets alternate inside a round (A B C, A B C, ...), so that a machine
- * that grows slower by the hour slows all of them alike. A table compares medians.
+ * that grows slower by the hour slows all of them alike. A table compares medians. The broker at `--url` is the
+ * exception: it runs throughout, and idles while the others have their turn.
  *
  *   scenarios.ts    the rows: what is loaded, and the goals that are judged
  *   targets.ts      how each server is started, and the build of native-bench
@@ -56,6 +57,7 @@ import { compareBuilds } from './compare.js';
 import { measureCores } from './cores/cores.js';
 import { measureDeployments } from './deployments.js';
 import { measureFirmware } from './firmware.js';
+import { brokerAt } from './fleet/brokers.js';
 import { measureFleet } from './fleet/fleet.js';
 import { measureFleetDay } from './fleet-day/fleet-day.js';
 import { measureFleetLoss } from './fleet-day/fleet-loss.js';
@@ -73,7 +75,7 @@ import { ROWS, type Row, serverOf, TARGETS, type TargetName } from './scenarios.
 import { CHOSEN_SHAPE, environmentOfShape } from './shape.js';
 import { measureSinks } from './sinks.js';
 import { measureStored } from './stored.js';
-import { buildNative, ROOT, targetVersion, type Variant } from './targets.js';
+import { buildNative, ROOT, type RunningBroker, targetVersion, type Variant } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
 import { measureWear } from './wear.js';
@@ -88,6 +90,8 @@ interface Options {
   readonly flashmq?: string;
   readonly nats?: string;
   readonly with?: string;
+  readonly url?: string;
+  readonly pid?: string;
 }
 
 function parse(): Options {
@@ -113,6 +117,8 @@ function parse(): Options {
     .option('--with <directory>', 'another checkout, built, as the target "other"', directory =>
       path.resolve(directory),
     )
+    .option('--url <url>', 'a broker at mqtt://HOST:PORT, as the target "running" of the rows over TCP')
+    .option('--pid <pids>', "that broker's processes on this machine, for its CPU time and memory")
     .option('--rounds <n>', 'runs of each row on each target', positive, 3)
     .option('--seconds <s>', 'measured seconds of a run', positive, 4)
     .option('--warmup <s>', 'seconds before them', positive, 2)
@@ -127,8 +133,15 @@ function parse(): Options {
     .opts<Options>();
 }
 
-function variantOf(target: TargetName, options: Options): Variant {
+async function runningBroker({ url, pid }: Options): Promise<RunningBroker> {
+  const { version, transports, start } = brokerAt('the running broker', [url!], pid);
+  if (!transports.includes('tcp')) throw new Error('--url must begin with mqtt://.');
+  return { version, load: (await start('tcp')).load };
+}
+
+async function variantOf(target: TargetName, options: Options): Promise<Variant> {
   return {
+    running: target === 'running' ? await runningBroker(options) : undefined,
     isSecured: options.secured,
     flashmq: options.flashmq,
     nats: options.nats,
@@ -138,13 +151,20 @@ function variantOf(target: TargetName, options: Options): Variant {
 
 function isChosen(target: TargetName, options: Options): boolean {
   if (target === 'other') return options.with !== undefined;
+  if (target === 'running') return options.url !== undefined;
   return options.targets.includes(target) || options.targets.includes(serverOf(target));
 }
 
-function versionsOf(options: Options): Record<string, string> {
+/** A running broker gets the rows that mosquitto gets over TCP. */
+function plays(target: TargetName, row: Row): boolean {
+  if (target === 'running') return row.transport === 'tcp' && row.targets.includes('mosquitto');
+  return row.targets.includes(serverOf(target));
+}
+
+async function versionsOf(options: Options): Promise<Record<string, string>> {
   const versions: Record<string, string> = {};
   for (const target of TARGETS.filter(name => isChosen(name, options))) {
-    const version = targetVersion(target, variantOf(target, options));
+    const version = targetVersion(target, await variantOf(target, options));
     if (version === undefined)
       process.stderr.write(`${target} is not installed, not built or not named: left out\n`);
     else versions[target] = version;
@@ -155,7 +175,7 @@ function versionsOf(options: Options): Record<string, string> {
 async function measureAll(options: Options, present: ReadonlySet<string>): Promise<Measurement[]> {
   const steps: { row: Row; target: TargetName; round: number }[] = [];
   for (const row of options.only) {
-    const targets = TARGETS.filter(target => row.targets.includes(serverOf(target)) && present.has(target));
+    const targets = TARGETS.filter(target => plays(target, row) && present.has(target));
     for (let round = 1; round <= options.rounds; round++) {
       for (const target of targets) steps.push({ row, target, round });
     }
@@ -176,7 +196,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
         row,
         target,
         { warmupSeconds: options.warmup, seconds: options.seconds },
-        variantOf(target, options),
+        await variantOf(target, options),
       ),
     );
   }
@@ -188,7 +208,7 @@ async function measureAll(options: Options, present: ReadonlySet<string>): Promi
 async function main(): Promise<void> {
   const options = parse();
   buildNative();
-  const versions = versionsOf(options);
+  const versions = await versionsOf(options);
   if (options.secured && versions.shoalmq !== undefined)
     versions.shoalmq += ' with JWT login, cached HTTP rights and quotas';
   const now = new Date();

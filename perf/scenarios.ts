@@ -4,8 +4,17 @@ export type Yardstick =
   | { readonly kind: 'row'; readonly row: string }
   | { readonly kind: 'number' };
 
-/** `other` is ShoalMQ in another checkout, and `flashmq-1` is FlashMQ with one thread. */
-export const TARGETS = ['shoalmq', 'other', 'mosquitto', 'flashmq', 'flashmq-1', 'nats', 'floor'] as const;
+/** `other` is ShoalMQ in another checkout, `flashmq-1` is FlashMQ with one thread, and `running` is the broker at `--url`. */
+export const TARGETS = [
+  'shoalmq',
+  'other',
+  'mosquitto',
+  'flashmq',
+  'flashmq-1',
+  'nats',
+  'running',
+  'floor',
+] as const;
 export type TargetName = (typeof TARGETS)[number];
 
 /** Returns the server that a target runs. Rows and goals name only servers. */
@@ -426,6 +435,14 @@ export const ROWS: readonly Row[] = [
     transport: 'tcp',
     targets: BROKERS,
     goals: [{ ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: 40_000 }],
+  },
+  {
+    name: 'single-500',
+    title: '500 pairs, QoS 1, one message in flight',
+    load: 'pairs -P 500 --qos 1 --window 1 --window-by both'.split(' '),
+    transport: 'tcp',
+    targets: BROKERS,
+    goals: [overMosquitto(1)],
   },
   {
     name: 'stored-500',

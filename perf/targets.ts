@@ -32,6 +32,13 @@ export interface Running {
   stop(): Promise<void>;
 }
 
+/** A broker that somebody else has started. It serves all rounds, so a long warm-up is needed only once. */
+export interface RunningBroker {
+  readonly version: string | undefined;
+  /** The arguments with which the load generator finds the broker and its processes. */
+  readonly load: readonly string[];
+}
+
 interface Ports {
   readonly tcp: number;
   readonly tls: number;
@@ -60,11 +67,15 @@ export interface Variant {
   readonly flashmq?: string | undefined;
   /** The path of NATS's server. */
   readonly nats?: string | undefined;
+  /** The broker of the target `running`. */
+  readonly running?: RunningBroker | undefined;
   /** The host whose threads the server gets; by default that of `SHOALMQ_CORES`, or this one. */
   readonly shape?: Shape | undefined;
   /** False if the load has no persistent sessions, which then need not be spread over the stores. */
   readonly spreadsSessions?: boolean;
 }
+
+export type StartedTarget = Exclude<TargetName, 'running'>;
 
 type Launcher = (directory: string, ports: Ports, variant: Variant) => Launch;
 
@@ -157,7 +168,7 @@ function launchFloor(_directory: string, ports: Ports): Launch {
   };
 }
 
-const LAUNCHERS: Readonly<Record<TargetName, Launcher>> = {
+const LAUNCHERS: Readonly<Record<StartedTarget, Launcher>> = {
   shoalmq: launchShoalMq,
   other: launchShoalMq,
   mosquitto: launchMosquitto,
@@ -179,8 +190,9 @@ export function buildNative(): void {
 /** A one-line version, or undefined when the target is not there to be measured. */
 export function targetVersion(
   name: TargetName,
-  { root = ROOT, flashmq, nats }: Variant = {},
+  { root = ROOT, flashmq, nats, running }: Variant = {},
 ): string | undefined {
+  if (name === 'running') return running?.version;
   if (serverOf(name) === 'flashmq')
     return flashmq && /Version (\S+)/.exec(execFileSync(flashmq, ['--version'], { encoding: 'utf8' }))?.[1];
   if (name === 'nats')
@@ -267,7 +279,7 @@ export async function startServer(
 }
 
 /** Starts a target on free ports with a directory of its own. */
-export async function startTarget(name: TargetName, variant: Variant = {}): Promise<Running> {
+export async function startTarget(name: StartedTarget, variant: Variant = {}): Promise<Running> {
   const directory = mkdtempSync(path.join(os.tmpdir(), `shoalmq-perf-${name}-`));
   const ports = {
     tcp: await freePort(),

@@ -12,10 +12,9 @@ import { describeMachine, machineLine } from '../machine.js';
 import { addressOf, faults, runLoad } from '../measurement.js';
 import { positive, someOf } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
-import type { TargetName } from '../scenarios.js';
 import { CHOSEN_SHAPE, nameOfShape, SHAPES, type Shape, shapeOf } from '../shape.js';
 import { median, metric } from '../statistics.js';
-import { buildNative, type Running, startTarget, type Variant } from '../targets.js';
+import { buildNative, type Running, type StartedTarget, startTarget, type Variant } from '../targets.js';
 import { LOADS, type Load } from './loads.js';
 import { type Cost, ceilingOf, threadNamesIn, type Usage, usageOf } from './usage.js';
 
@@ -42,14 +41,14 @@ interface Run {
 /** A server in one shape, with its runs of one load. */
 interface Side {
   readonly name: string;
-  readonly target: TargetName;
+  readonly target: StartedTarget;
   readonly variant: Variant & { readonly shape: Shape };
   readonly runs: Run[];
 }
 
 function sidesOf(options: Options): Side[] {
   return options.cores.map(shapeOf).flatMap(shape => {
-    const side = (name: string, target: TargetName, more: Variant = {}): Side => ({
+    const side = (name: string, target: StartedTarget, more: Variant = {}): Side => ({
       name,
       target,
       variant: { ...more, shape },

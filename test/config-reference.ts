@@ -31,7 +31,7 @@ function summary({ key, type, default: initial, meaning, isLive }: Row): string 
   const facts = [
     shown && `The default is \`${shown}\`.`,
     takes !== 'text' && (takes !== 'true or false' || shown === '') && `It takes ${takes}.`,
-    isLive ? `A reload applies ${change}${agreed}.` : `Only a restart applies ${change}.`,
+    isLive && `A reload applies ${change}${agreed}.`,
   ];
   return `${sentence}. ${facts.filter(Boolean).join(' ')}`;
 }

@@ -44,12 +44,12 @@ export const LIMITS = {
     'largest CONNECT packet, which is read before the client is authenticated',
   ),
   connectTimeoutMs: whole(20_000, 100, 600_000, 'time allowed from the opened socket to a complete CONNECT'),
-  connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections per second, whole node'),
+  connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections that the node accepts in a second'),
   connectionsMax: whole(
     1_000_000,
     1,
     100_000_000,
-    'open connections, whole node; fewer where the limit of open files is lower',
+    'open connections of the whole node; fewer where the limit of open files is lower',
   ),
   keepAliveSecondsMax: perTenant(
     whole(
@@ -137,7 +137,7 @@ export const LIMITS = {
     128 * MIB,
     0,
     64 * GIB,
-    'bytes of QoS 0 messages that may wait up to ten seconds behind full buffers, whole node; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
+    'bytes of QoS 0 messages that the node keeps for up to ten seconds behind full buffers; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
   ),
   pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
   pendingPublishBytesMax: whole(
@@ -146,13 +146,13 @@ export const LIMITS = {
     4 * GIB,
     'bytes of one publisher being routed before reading stops',
   ),
-  retainedMessagesMax: fixed(whole(10_000_000, 0, 1_000_000_000, 'retained messages, whole cluster')),
-  retainedBytesMax: fixed(whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages, whole cluster')),
+  retainedMessagesMax: fixed(whole(10_000_000, 0, 1_000_000_000, 'retained messages in the whole cluster')),
+  retainedBytesMax: fixed(whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages in the whole cluster')),
   delayedMessagesMax: perTenant(
-    whole(100_000, 0, 100_000_000, 'delayed messages of one tenant, whole cluster'),
+    whole(100_000, 0, 100_000_000, 'delayed messages of one tenant in the whole cluster'),
   ),
   delayedBytesMax: perTenant(
-    whole(64 * MIB, 0, 64 * GIB, 'bytes of delayed messages of one tenant, whole cluster'),
+    whole(64 * MIB, 0, 64 * GIB, 'bytes of delayed messages of one tenant in the whole cluster'),
   ),
   deadLetterBytesMax: whole(
     256 * MIB,
@@ -183,24 +183,19 @@ export const LIMITS = {
       65_536,
       16,
       16_777_216,
-      'combinations of receivers that are remembered, per mqtt thread; topics with the same receivers share one',
+      'combinations of receivers that each mqtt thread remembers; topics with the same receivers share one',
     ),
   ),
   topicCacheBytesMax: fixed(
-    whole(64 * MIB, MIB, 64 * GIB, 'memory for the remembered receivers, per mqtt thread'),
+    whole(64 * MIB, MIB, 64 * GIB, 'memory in which each mqtt thread remembers receivers'),
   ),
   sharedGroupMembersMax: fixed(whole(10_000, 1, 1_000_000, 'members of one shared subscription')),
-  authVerificationsMax: fixed(whole(2, 1, 64, 'passwords verified at the same time, per mqtt thread')),
+  authVerificationsMax: fixed(whole(2, 1, 64, 'passwords that each mqtt thread verifies at the same time')),
   authQueueMax: fixed(
-    whole(
-      32_768,
-      1,
-      1_000_000,
-      'clients that wait for a verification before others are refused as busy, per mqtt thread',
-    ),
+    whole(32_768, 1, 1_000_000, 'clients that may wait for a verification in each mqtt thread'),
   ),
   authCacheEntriesMax: fixed(
-    whole(16_384, 0, 1_000_000, 'users whose verified password is remembered, per mqtt thread'),
+    whole(16_384, 0, 1_000_000, 'verified passwords that each mqtt thread remembers'),
   ),
   authCacheSeconds: fixed(whole(60, 0, 3600, 'how long a verified password is remembered')),
 };

@@ -65,14 +65,14 @@ const network = {
 };
 
 const identity = {
-  certFile: file('certificate chain, PEM'),
-  keyFile: file('private key, PEM'),
+  certFile: file("PEM file with the listener's certificate chain"),
+  keyFile: file('PEM file with the private key of certFile'),
   passphraseFile: file('file holding the passphrase of the private key'),
 };
 
 const clientIdentity = {
-  caFile: file('authorities that client certificates are checked against, PEM'),
-  crlFile: file('revocation lists of all authorities of client certificates, PEM'),
+  caFile: file('PEM file with the authorities that sign client certificates'),
+  crlFile: file('PEM file with the revocation lists for client certificates'),
   clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
 };
 
@@ -210,7 +210,7 @@ const cluster = z.strictObject({
   host: address
     .default('127.0.0.1')
     .describe('address to bind, UDP and TCP; anything but loopback needs a key'),
-  port: whole(4800, 1, 65_535, 'port, UDP and TCP'),
+  port: whole(4800, 1, 65_535, 'port to listen on, for both UDP and TCP'),
   advertise: text
     .optional()
     .describe('host or host:port at which other hosts reach this one; detected if not set'),
@@ -233,10 +233,10 @@ const cluster = z.strictObject({
   ),
   tls: z
     .strictObject({
-      certFile: file('certificate chain of this host, PEM; makes TCP between hosts TLS'),
-      keyFile: file('private key, PEM'),
+      certFile: file("PEM file with this node's certificate chain; with it, nodes connect by TLS"),
+      keyFile: file('PEM file with the private key of certFile'),
       caFile: file(
-        "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+        "PEM file with the cluster's certificate authority; both sides must present a certificate that it signed",
       ),
     })
     .prefault({}),
@@ -274,10 +274,12 @@ const rpc = z.strictObject({
   ),
   tls: z
     .strictObject({
-      certFile: file('certificate chain of this host, PEM; if no key of rpc.tls is set, cluster.tls is used'),
-      keyFile: file('private key, PEM'),
+      certFile: file(
+        'PEM file with the certificate chain of this node; if no key of rpc.tls is set, cluster.tls is used',
+      ),
+      keyFile: file('PEM file with the private key of certFile'),
       caFile: file(
-        "the cluster's certificate authority, PEM; both sides must present a certificate that it signed",
+        "PEM file with the cluster's certificate authority; both sides must present a certificate that it signed",
       ),
     })
     .prefault({}),
@@ -513,8 +515,8 @@ export const configSchema = z.strictObject({
       keysFile: file('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
       tls: z
         .strictObject({
-          certFile: file('certificate chain, PEM; makes the port speak HTTPS'),
-          keyFile: file('private key, PEM'),
+          certFile: file('PEM file with a certificate chain; with it, the port speaks HTTPS'),
+          keyFile: file('PEM file with the private key of certFile'),
         })
         .prefault({}),
     })

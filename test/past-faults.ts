@@ -1,4 +1,12 @@
-/** The faults that simulations have found, each with the scripted test that catches it. past-faults.test.ts puts them back. */
+/**
+ * The faults that simulations have found, each with the scripted test that catches it. past-faults.test.ts puts them back.
+ *
+ * A seed stops reaching its fault when the code changes, so each fault becomes a scripted test:
+ *
+ * 1. Write its steps as a test, with `GatewayCluster`, `DeviceWorld` or as a script in test/data/raft.
+ * 2. Add the test here, with the edit of the source that puts the fault back.
+ * 3. Run `npx vitest run --config test/vitest.config.ts test/past-faults.test.ts`.
+ */
 
 import { FORMAT_CHANGES } from './golden/changes.js';
 import { type Edit, edit } from './sim/mutation.js';

@@ -3,6 +3,27 @@
  * instead.
  *
  *     describe.skipIf(lacksProgram('mosquitto_pub', 'mosquitto_sub'))('real clients', () => { ... });
+ *
+ * | suites | need |
+ * | --- | --- |
+ * | real clients, examples of the manual | `mosquitto`, `mosquitto_pub` and `mosquitto_sub` |
+ * | bridges to PostgreSQL, InfluxDB and Kafka | PostgreSQL's server; `influxd` 1.x; Java 17 and `mvn`, which fetches Kafka once |
+ * | programs of the manual, the load balancer, the proxy | `haproxy` and `nginx`; the tests install `paho-mqtt` from PyPI |
+ * | real clients beside mosquitto | also `paho.mqtt.c-examples` and `libnginx-mod-stream` |
+ * | load generator, slow disks, power cuts | a C compiler, `make`, `openssl` and OpenSSL's headers (`libssl-dev`) |
+ * | devices with small TLS buffers | a C compiler, `libmbedtls-dev` and `libbearssl-dev` |
+ * | a program written for EMQX, a generated client | Python 3.11 with `venv`; the tests install `emqx-client-monitor` and `openapi-python-client` from PyPI |
+ * | commands at a terminal | `script` and `bash` |
+ * | full disk, PID 1 | root on Linux |
+ * | full btrfs | root on Linux, and `btrfs-progs` |
+ * | generated FlatBuffers code | `flatc` |
+ * | network namespaces | root on Linux with the right to raise priorities, `ip` and `iptables` |
+ * | the state of threads and processes; leaked child processes and descriptors | `/proc` |
+ * | the check of committed files | a clone |
+ * | old releases | the clone's whole history; the scenes also need `ss` |
+ * | dashboard | `chromium`. With `SHOALMQ_SCREENSHOTS=FOLDER` the test saves a picture of each page |
+ * | alert rules and Grafana board | `promtool` |
+ * | Helm chart | `micromamba`, which installs Helm and a Kubernetes API server once |
  */
 import { accessSync, constants, existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';

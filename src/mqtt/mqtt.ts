@@ -26,6 +26,15 @@
  * | output/ | `Outbox`: one write for each connection and turn |
  * | thread/ | `Turns`: the clocks, and the handling of one input at a time |
  *
+ * | for each client | job | shares with the thread's other clients |
+ * | --- | --- | --- |
+ * | `ClientConnection` | hands each packet to its handler; its base class `Connection` reads and writes the bytes | `Server`: listeners, bans and time-outs; `Io`: clocks, outbox and backpressure |
+ * | `Session` | keeps the client's messages in order, and has its subscriptions and its will | `Sessions`: the index, client ids and the dispatcher |
+ * | `SessionQueue` | sends QoS 1 and 2, and handles their acknowledgements; it is a `MemoryQueue` or an `InboxQueue` | the budget for queues; the cache of stored messages |
+ *
+ * `connection.policy.limits` has the limits that a tenant may set, and `io.limits` has those of the node. `policy.rules` says
+ * from which rules the internal sessions of bridges, sinks and queues are exempt.
+ *
  * **The path of a PUBLISH.** `receivePublish` checks the packet, fills the thread's reusable `Publication`, and submits
  * it. Usually the message is dispatched and acknowledged within that call, so nothing is allocated. Otherwise the
  * `Publisher` keeps it. It dispatches its messages in order once their receivers are known, and acknowledges them in
@@ -91,6 +100,27 @@
  * **Differences from BifroMQ.** A subscription is in effect by the time of its SUBACK (BifroMQ's caches expire by
  * time). No thread serves a connection for another, and no queue lies between decoding and delivery. One handler serves
  * all versions of MQTT. A new connection waits until the previous owner of its client id is gone.
+ *
+ * **Adding a feature.**
+ *
+ * 1. Declare its switch or limit in config/limits.ts, with `perTenant` if a tenant may have its own. If CONNACK announces it,
+ *    add it to server/negotiation.ts and to the agreed settings in policy/policy.ts.
+ * 2. Decode and encode new fields of packets in the component `codec`.
+ * 3. Put the behaviour where this table says.
+ *
+ *    | the feature concerns | place |
+ *    | --- | --- |
+ *    | who may connect | server/connect.ts |
+ *    | a check of a client's PUBLISH | session/publish-in.ts |
+ *    | a new source of messages, or a new kind of receiver | message/kind.ts, dispatch/dispatcher.ts |
+ *    | which filters are granted | subscriptions/grant.ts; subscribe-at-once.ts must agree or decline |
+ *    | what one subscriber gets | session/deliver.ts for live messages, and the component `inbox` for stored ones |
+ *    | the sending of QoS 1 and 2 | delivery/session-queue.ts and its two subclasses |
+ *
+ * 4. Keep it free while it is off: its state is a field that stays null, and a message allocates nothing. Report each dropped
+ *    message to `Drops`.
+ * 5. Test it with `Broker` of test/mqtt/harness.ts, for a clean and for a persistent session. That runs the shards, the match
+ *    thread and a store in one thread, with a clock that the test advances.
  */
 
 import type { CounterBlock } from '../base/metrics.js';

@@ -18,6 +18,23 @@
  * - A command refuses bad input with a status and a sentence that says what it expected. It never throws for user input.
  * - Nodes of the previous release ask the same questions during an upgrade, so the names of services, questions and
  *   channels stay.
+ *
+ * To add a feature, follow `bridges`, which has every part, or `health`, which is small:
+ *
+ * 1. Define it in feature.ts with `feature({ name, start, routes, metrics, findings })`, and add it to the list below. `start`
+ *    returns its part in the main thread, which may have the hooks `open`, `reload`, `stop` and `close`. Its findings appear in
+ *    `shoalmq status`, the doctor, the alarms and the dashboard.
+ * 2. To query all nodes, declare a request with its schemas and its handler. `nodes.channel` carries one-way messages instead,
+ *    once and in order.
+ *
+ *        const { count } = nodes.serve('widgets', {
+ *          count: nodeRequest({ request: NOTHING, response: z.number(), handle: () => widgets.size }),
+ *        });
+ *        const { responses, silent, lost } = await count.requestAll({});
+ *
+ * 3. Declare the messages for its part in the mqtt threads with `threadMessage`. `threads.publish` sends state that a restarted
+ *    thread gets again, `threads.request` calls one thread, and `threads.onReport` listens.
+ * 4. Add its command to cli/command-line.ts, and its page to dashboard/shell.tsx. Both get their types from its routes.
  */
 import type { Feature, FeatureContext } from '../control/control.js';
 import { accessFeature } from './access/feature.js';

@@ -26,6 +26,23 @@ import { RouteTable } from './route-table.js';
  * | service.ts | queries and changes from the mqtt threads, and the barrier before a SUBACK |
  * | table-feed.ts | loading the mqtt threads' tables, sending them changes, and awaiting their confirmations |
  *
+ * Matching
+ * 1. A filter has a *shape*: the number of its levels and the positions of its wildcards. Its *fingerprint* is a keyed hash of
+ *    64 bits over the tenant, the shape and the other levels. A table finds all filters of a topic with one probe for each of
+ *    the tenant's shapes that fits.
+ * 2. The match thread gives the receivers of each filter a number, their *class*. Filters with equal receivers share it. Each
+ *    mqtt thread has a copy of the table from fingerprints to classes, and a second table for its own subscriptions.
+ * 3. The classes that a topic finds are its *signature*. A million topics have few signatures, so the thread remembers the
+ *    receivers of each, and asks the match thread only for a new one. A filter with shared groups has a class of its own.
+ * 4. The match thread sends each change of a class to the mqtt threads, which apply it between two messages.
+ *
+ * A collision of fingerprints can add a receiver, but never remove one. Every receiver compares the topic again, so no client
+ * gets a wrong message.
+ *
+ * On a standalone node, each mqtt thread writes the fingerprints of its ordinary filters into one table in shared memory, which
+ * publishers read. Such a SUBSCRIBE wakes no other thread. Only shared groups, stored subscriptions and unusual shapes go through
+ * the match thread. The node also skips the lookup of retained messages if no retained topic begins as the filter does.
+ *
  * Invariants
  * - The tables hold exactly the routes that the live mqtt threads have reported. On a standalone node, they report few
  *   ordinary filters (mqtt/routing/thread-filters.ts).

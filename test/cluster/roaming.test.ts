@@ -1,6 +1,8 @@
 /**
  * Persistent clients move between three nodes that are killed, frozen and restarted, while the ranges of their sessions
  * split and merge. Nothing acknowledged is lost, order holds, and QoS 2 messages and wills arrive exactly once.
+ *
+ * `SHOALMQ_FAULTS=32 SHOALMQ_BETWEEN_MS=5500 SHOALMQ_KILL_SHARE=1` makes a long run with kills only.
  */
 import { expect, it, onTestFinished } from 'vitest';
 import { TIMINGS } from '../../src/base/timings.js';

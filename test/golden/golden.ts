@@ -1,10 +1,29 @@
 /**
  * Golden bytes pin every format that is stored or goes between nodes. A change of a writer and its reader alike passes all
- * other tests, but it breaks upgrades and old data. docs/testing.md says how to add a format.
+ * other tests, but it breaks upgrades and old data.
  *
  * A file in test/data/golden consists of entries: `## name`, and lines of `label: bytes`. Bytes are hexadecimal, or
  * ASCII in single quotes. `<name>` stands for a random number. White space means nothing, and an indented line continues
  * the one before. The files name no function and no source file, so they stay as they are when code moves.
+ *
+ * | file | formats |
+ * | --- | --- |
+ * | frames | frames between nodes, the store proxy and links |
+ * | inbox | a scenario of sessions and retained messages: requests, commands, results, reads, stored keys and exports |
+ * | ranges | Raft, snapshots, the records and commands of ranges, the journal, the map, orders and statuses |
+ * | cluster | gossip, replicated maps, RPC, the registry of client ids, hashes and placements |
+ * | files | the data directory, the redo log, backups and records |
+ * | features | each field of the JSON schemas between nodes, but not the answers about clients, bridges and queues, which have none |
+ *
+ * complete.test.ts fails if a frame, command, read or kind of key has no golden bytes. To add a format:
+ *
+ * 1. Declare it with `golden.format`, giving each field another value, or add a step at the end of a scenario.
+ * 2. Run `SHOALMQ_GOLDEN=add npm test -- test/golden`. It appends the missing entries, and never changes an existing one.
+ * 3. Run `npm test -- test/golden`, and commit the entries with the code.
+ *
+ * If an existing entry fails, fix the product. A new version of a format gets entries of its own. If a store deliberately
+ * sends other values in the same format, its step states the difference, and the entry stays. changes.ts lists changes of
+ * formats that these tests must catch.
  */
 import { appendFileSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
@@ -177,6 +196,6 @@ export class Golden {
       appendFileSync(this.path, `${this.entries.size > 0 ? '\n' : ''}## ${name}\n${text}\n`);
       this.entries.set(name, text);
     }
-    expect(text, 'a released format must not change (docs/testing.md)').toBe(this.entries.get(name));
+    expect(text, 'a released format must not change (test/golden/golden.ts)').toBe(this.entries.get(name));
   }
 }

@@ -1,4 +1,17 @@
-/** The protocols in shared memory, each with its tiny sizes, the bounds of its programs, and faults that it must reveal. */
+/**
+ * The protocols in shared memory, each with its tiny sizes, the bounds of its programs, and faults that it must reveal.
+ *
+ * The file of each protocol says what it checks, and explorer.ts how. A protocol's programs are all sequences of its operations
+ * up to a size, and a failure prints the programs and the schedule. `npm test` explores a few drawn programs. The tests with the
+ * tag `long` explore all up to the size below and some larger ones, and must find each mutant. With `--reporter=verbose` they
+ * print the numbers of interleavings.
+ *
+ * A test fails if a file of the product uses `Atomics` or allocates shared memory, and has neither a mutant nor a reason here.
+ * To add a protocol, write a file that exports a `Protocol` (protocol.ts), and list it here with its mutants.
+ *
+ * Limits: only `slots` and `filters` allow data races, because their look-ups use plain reads. A processor's reordering of those
+ * reads is not tested. Neither is a third thread, nor a thread that dies within an operation.
+ */
 import { type Edit, edit } from '../sim/mutation.js';
 
 /** The seed draws `count` cases, whose two programs have `size` operations together. */

@@ -1,4 +1,8 @@
-/** Receivers are away while devices keep publishing, on real nodes and real disks. */
+/**
+ * Receivers are away while devices keep publishing, on real nodes and real disks.
+ *
+ * With `SHOALMQ_CASES=10`, a receiver is away for two million messages.
+ */
 import { execFileSync } from 'node:child_process';
 import { statfsSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,8 @@
-/** Clients on all three nodes fight over the same client ids. Each id keeps one connection and its session. */
+/**
+ * Clients on all three nodes fight over the same client ids. Each id keeps one connection and its session.
+ *
+ * `SHOALMQ_FIGHTERS=1000 SHOALMQ_FIGHT_MS=60000` makes a long run.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';

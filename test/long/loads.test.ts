@@ -1,4 +1,8 @@
-/** Generated loads on nodes with a memory limit. Each depends only on the seed and its name, so `-t NAME` replays it. */
+/**
+ * Generated loads on nodes with a memory limit. Each depends only on the seed and its name, so `-t NAME` replays it.
+ *
+ * Loads need the cores for themselves, or the nodes' time-outs refuse messages.
+ */
 import { describe, it } from 'vitest';
 import { type Broker, useBroker } from '../e2e/broker.js';
 import { TRANSPORTS } from '../e2e/client/wire.js';

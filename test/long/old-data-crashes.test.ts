@@ -1,4 +1,8 @@
-/** Nodes crash while they migrate the data directories of released builds. Everything stored is still served once. */
+/**
+ * Nodes crash while they migrate the data directories of released builds. Everything stored is still served once.
+ *
+ * `E2E_OLD_DATA_CRASHED=12` makes a long run.
+ */
 
 import { join } from 'node:path';
 import { expect, it } from 'vitest';

@@ -1,6 +1,8 @@
 /**
  * Records all that nodes and commands do to a disk, from the first start on, and checks what a power cut could have left.
  * A new kind of file is checked without a change here. power-cuts.test.ts covers the commits of a database under load.
+ *
+ * `SHOALMQ_CASES=10` makes a long run.
  */
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';

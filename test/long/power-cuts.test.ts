@@ -1,6 +1,8 @@
 /**
  * A kill leaves the page cache, so it cannot show a missing flush. These tests record a real node's writes, flushes and
  * acknowledgements, and open the folders that a power cut could have left at any of them.
+ *
+ * `SHOALMQ_CASES=10` plays a thousand power cuts.
  */
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';

@@ -1,6 +1,8 @@
 /**
  * Three nodes in network namespaces are cut off, killed and frozen, while persistent clients reach all of them and move
  * between them. Nothing acknowledged is lost, order holds, and QoS 2 messages and wills arrive exactly once.
+ *
+ * `SHOALMQ_FAULTS_SECONDS=600` makes a long run.
  */
 import { describe, expect, it } from 'vitest';
 import { useNetnsCluster } from '../cluster/netns/cluster.js';

@@ -1,6 +1,8 @@
 /**
  * Five nodes in network namespaces, each with only some ranges of sessions, are cut off or fall sick. The full run has
  * twenty faults, and prints how long the healthy nodes take for a PUBACK from 15 s into each kind of them.
+ *
+ * `SHOALMQ_FAULTS=20` makes the full run.
  */
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';

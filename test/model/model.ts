@@ -11,8 +11,27 @@
  * | checker.ts, timeline.ts | the outcomes that the model allows when steps race |
  * | shrink.ts | making a failing program small |
  * | cases.ts | programs that have found faults |
- * | rights/ | programs of their own, in which rules, users and bans change |
  * | mosquitto.ts, split.ts | two further deployments: mosquitto, and a cluster whose tenant is split |
+ *
+ * A program has up to four racing clients, with all MQTT options, takeovers, moves and paused nodes. It passes if a sequential
+ * server could have produced its outcome. Programs use ids and topics of their own, so any broker or cluster can run them.
+ * mosquitto does, which checks the model. After `splitTenant(hosts)`, each program spans two ranges of sessions and two of
+ * retained messages.
+ *
+ * A failure prints the shrunk program and all events of its run. Add the program to cases.ts. The seed fixes the programs but
+ * not their timing, so a race may need several runs to fail again. A round is not judged if it takes longer than 750 ms,
+ * because some guarantees end there. Expiries, limits and the death of nodes are not part of the model.
+ *
+ * Further models are in folders of their own:
+ *
+ * | folder | generates | checks | tests |
+ * | --- | --- | --- | --- |
+ * | rights/ | changes of rules, users and bans, while clients come and go | Exactly the allowed messages and wills arrive. | `model-rights` |
+ * | explain/ | situations with rules, quotas, full queues, groups, bridges and tenants | A message arrives as Explain has said. | `explain` |
+ * | loads/ | payloads of up to 4 MB, 400 publishers, and 1,000 receivers of any speed | Each node stays within 384 MiB, nobody is disconnected, and every loss is counted. | `long/loads` |
+ * | mixed/ | tenants with bursts, retained floods, wills, groups and stalled readers | Nothing is foreign, damaged or unanswered, and every loss is counted. | `sim/overload`, `long/model-tiny` |
+ * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered or foreign, and each status ends true. | `long/life` |
+ * | conversations/ | 200 conversations of a device | The packets are those of mosquitto, but for the documented differences. | `long/conversations` |
  */
 import { timingsAt } from '../../src/base/timings.js';
 import { REPLY_TIMEOUT_MS } from '../../src/mqtt/dispatch/egress.js';

@@ -1,6 +1,15 @@
 /**
  * Plays mutants, to show that the faults and checkers of a suite find a product that is wrong. Each mutant breaks one rule
  * in an in-memory copy of the source (bundle.ts), so the product contains no hooks for it.
+ *
+ *     npm run sim -- --suite kv --mutants               # which checker catches each mutant
+ *     npm run sim -- --suite kv --mutants votes-twice   # one mutant
+ *
+ * - The folder of a suite lists its mutants in mutations.ts. mutants.test.ts checks that the replaced text still exists, so
+ *   update a mutant when you change its line.
+ * - `npm run fuzz -- mutants` plays each mutant with new seeds until a run fails, and fails if 100 seeds miss it. A run counts
+ *   only if it passes without the mutation.
+ * - Add only a mutant that most seeds catch. A rule that only a rare schedule breaks belongs in a unit test or an assertion.
  */
 
 import { loadSuite } from './bundle.js';

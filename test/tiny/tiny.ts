@@ -9,6 +9,15 @@
  *
  * The build also records each "full" branch that it takes. Such a branch is a comparison with a tagged bound, a `Math.min`
  * of one, or the place of a comment `// @full`, which marks a check that does not name its bound.
+ *
+ * Tag each new bound. Its sizes must fit all sizes of the other bounds, because each is drawn alone.
+ *
+ * | command | effect |
+ * | --- | --- |
+ * | `npm run sim -- --suite overload --tiny` | plays the mixed load of test/model/mixed in the simulator; `--tiny` works with every suite |
+ * | `npm run test:release -- test/long/model-tiny.test.ts` | plays that load and the model's programs against real threads |
+ * | `npm run fuzz -- --for 10m tiny/` | plays both with new seeds, and lists each "full" branch that no run has taken |
+ * | `SHOALMQ_TINY_ONLY=REGEX` | shrinks only the bounds whose file and name match, which finds those that a failure needs |
  */
 import { readFileSync } from 'node:fs';
 import { join, posix } from 'node:path';

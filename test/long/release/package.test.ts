@@ -1,4 +1,8 @@
-/** Installs the package of the last commit into an empty folder, as its users do: from a packed file or from a git URL. */
+/**
+ * Installs the package of the last commit into an empty folder, as its users do: from a packed file or from a git URL.
+ *
+ * It then uses each feature through the command and through `import 'shoalmq'`. Add a new feature to features.ts.
+ */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,6 +1,26 @@
 /**
  * Compares today's build with the last releases by what clients get in drawn scenes (scenes/comparison.ts). With
  * SHOALMQ_CLI, another build stands in for today's.
+ *
+ * A new default can pass all other tests and still serve an existing setup worse. A scene fails if today's build
+ *
+ * - gives a receiver fewer messages than any release,
+ * - refuses a client that all releases admit, or
+ * - publishes the will of a device that is alive.
+ *
+ * Each scene has drawn settings, publishers, devices with wills, and receivers that are prompt, slow, stalled or away. The
+ * release tests play one scene of each subject. The search plays two, with more tenants, stops and middleboxes.
+ *
+ * | subject | what is drawn besides |
+ * | --- | --- |
+ * | cluster | one of three nodes is stopped or restarted, and its devices move; the release tests judge only the wills of today's build |
+ * | tenants | quotas, rates, lengths of queues and full job queues; a restart or a kill; a middlebox that forgets idle connections |
+ * | container | a simulated control group that another program has nearly filled |
+ * | budget | a short burst for slow receivers, above `limits.connectedQueuesBytesMax` |
+ *
+ * Messages are compared only up to the count that their queue holds at any speed, and the budget only if the burst has taken
+ * at most two seconds. The test prints each difference that it excuses, and scenes/exceptions.ts lists the intended ones.
+ * A failure prints the scene, the drops and warnings of today's nodes, and the command that replays it.
  */
 import { resolve } from 'node:path';
 import { beforeAll, describe, expect, it, vi } from 'vitest';

@@ -211,7 +211,7 @@ async function rightsLink(name: string, settings: RightsSettings, sources: Sourc
   }
 }
 
-const AS_LINK = 'Name the module in a link of auth.rights instead: { kind: plugin, module: FILE }.';
+const AS_LINK = 'Name the module in a source of auth.rights instead: { kind: plugin, module: FILE }.';
 
 function lacks(module: string, hook: string, link: string): never {
   throw pluginError(module, `has no ${hook}, which ${link} needs`);

@@ -88,7 +88,7 @@ function statusText(status: number): string {
 }
 
 function otherFormat(error: string): UnavailableError {
-  return new UnavailableError(`the answer ${error}; check the link's responseFormat`);
+  return new UnavailableError(`the answer ${error}; check the source's responseFormat`);
 }
 
 function objectOf(text: string): Claims {

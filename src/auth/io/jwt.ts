@@ -74,7 +74,7 @@ function foreignReason({ iss, aud }: Claims, { issuer, audience, claims }: JwtSe
     return aud === undefined ? 'the token lacks the claim aud' : 'the token is meant for another audience';
   // RFC 7519, 4.1.3 forbids accepting such a token.
   if (aud !== undefined && audience === undefined && claims.aud === undefined)
-    return 'the token is meant for an audience, but the link names none';
+    return 'the token is meant for an audience, but the source names none';
   return undefined;
 }
 

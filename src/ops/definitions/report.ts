@@ -29,7 +29,7 @@ export const bridgeRow = model('BridgeDefinition', {
 export const chainRow = model('ChainDefinition', {
   name: z.enum(CHAIN_NAMES),
   source: z.enum(['stored', 'file', 'none']),
-  links: z.array(settingsSchema).describe('The links of a configuration file have only their kinds.'),
+  links: z.array(settingsSchema).describe('The sources of a configuration file have only their kinds.'),
   anonymous: z.boolean(),
   hasPrevious: z
     .boolean()

@@ -25,7 +25,10 @@ const bridge = z.strictObject({
   settings: settings.describe(`The keys of bridges.NAME in the configuration. ${SECRETS}`),
 });
 const chain = z.strictObject({
-  links: z.array(settings).max(LINKS_MAX).describe(`The links, as in auth.login or auth.rights. ${SECRETS}`),
+  links: z
+    .array(settings)
+    .max(LINKS_MAX)
+    .describe(`The sources, as in auth.login or auth.rights. ${SECRETS}`),
   anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
 });
 const client = z.strictObject({
@@ -53,7 +56,7 @@ export function definitionRoutes(definitions: Definitions) {
       ...ACCESS,
       method: 'GET',
       path: '/api/v1/definitions/fields',
-      summary: 'Describe the keys of each kind of bridge and link',
+      summary: 'Describe the keys of each kind of bridge and source',
       response: fieldsSchema,
       handle: () => ok(allFields()),
     }),

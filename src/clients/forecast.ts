@@ -26,6 +26,10 @@ export interface StoredQueue {
   readonly allowanceBytes?: number | undefined;
   /** The size of the largest entry that it may take beyond those bounds, if it may grow with the disk. */
   readonly growthBytes?: number | undefined;
+  /** It is set if the queue takes messages at QoS 0 while its client is away. They may grow less far. */
+  readonly qos0?: { readonly growthBytes?: number | undefined } | undefined;
+  /** True if the queue may hold messages at QoS 0, which give way to others. */
+  readonly mayHaveQos0?: boolean | undefined;
   /** True if its range has no leader, or its disks are full. */
   readonly isUnavailable: boolean;
 }

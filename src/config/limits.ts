@@ -214,6 +214,7 @@ export const FEATURES = {
     true,
     'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
   ),
+  queueQos0: flag(false, 'queue QoS 0 messages too for persistent sessions whose clients are away'),
 };
 
 type Declared = typeof LIMITS;

@@ -76,6 +76,7 @@ const KEYS: ReadonlyMap<string, Conversion> = new Map<string, Conversion>([
     'persistent_client_expiration',
     ['limits.sessionExpirySecondsMax', line => secondsOf(line) || FOREVER_SECONDS],
   ],
+  ['queue_qos0_messages', ['features.queueQos0', flagOf]],
   ['retain_available', ['features.retain', flagOf]],
   ['sys_interval', ['sys.intervalSeconds', line => Math.min(3600, integerOf(line))]],
 ]);
@@ -102,7 +103,6 @@ const NOTES: ReadonlyMap<string, string> = new Map([
   ['memory_limit', 'has no match: memory is bounded by limits.*'],
   ['message_size_limit', 'becomes a limit for the whole packet, with 64 KiB more for topic and properties'],
   ['pid_file', 'has no match: the service manager knows the process'],
-  ['queue_qos0_messages', 'has no match: only QoS 1 and 2 messages are queued for offline clients'],
   ['retain_expiry_interval', 'has no match: expired retained messages are removed without a setting'],
   ['upgrade_outgoing_qos', 'has no match: a message never has a higher QoS than it was published with'],
   ['user', 'has no match: start the broker as that user'],

@@ -20,6 +20,7 @@ export const DROP_TEXTS = {
   delayed_limit: 'the tenant has reached limits.delayedMessagesMax or limits.delayedBytesMax',
   delay_unsupported: 'delayed messages need all nodes that store sessions to be upgraded from 0.3.0',
   store_unavailable: 'the store did not take the message: it has no quorum, its disk is full, or it restarts',
+  store_behind: 'absent sessions miss the message, because QoS 0 arrives faster than the store can queue it',
   publisher_waiting:
     'earlier messages of the client wait, and it has left or sent too much behind them (limits.pendingPublishBytesMax)',
   plugin_refused: 'the plugin refuses the message',
@@ -49,6 +50,7 @@ export const LOSS_REMEDIES: Readonly<Record<DropReason, string | null>> = {
   delayed_limit: 'Raise limits.delayedMessagesMax or limits.delayedBytesMax.',
   delay_unsupported: 'Upgrade the remaining nodes.',
   store_unavailable: 'Start the missing nodes or free disk space; "shoalmq cluster doctor" names the cause.',
+  store_behind: 'Publish more slowly or at QoS 1, add stores, or set features.queueQos0 to false.',
   publisher_waiting:
     'Relieve the full queue or the slow store for which the publisher waits, or raise limits.pendingPublishBytesMax.',
   plugin_failed: 'Correct the plugin; the log has its error.',

@@ -41,6 +41,7 @@
  * - QueueLimits stay with the session until another request replaces them. The reply to ATTACH says if there are any.
  * - isStalled says that the client has stopped reading. It lasts until the next such request or ATTACH.
  * - The QueueFlags come last instead of within the QueueLimits, so that a range below version 9 ignores them.
+ * - qos0.ts has further fields, for a queue that also holds messages at QoS 0.
  *
  * INBOX_UNSUBSCRIBE
  *   request: u53 attachment, u32 n, n × text filter (as subscribed, with $share/…)
@@ -149,6 +150,8 @@ export const INSERT_RESULT = {
   OVER_BUDGET: 4,
   /** The message was queued although the queue is full, and publishers must now wait. From range version 9 on. */
   OVERFLOWED: 5,
+  /** The queue has no room for a copy at QoS 0, of which no publisher is told. From range version 12 on. */
+  DROPPED_QOS0: 6,
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
 

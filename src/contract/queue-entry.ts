@@ -94,6 +94,10 @@ export function messageOffset(entry: Uint8Array): number {
   return READER.position;
 }
 
+export function isQos0Entry(entry: Uint8Array): boolean {
+  return entry[0] === 0;
+}
+
 /** Returns the size with which an entry counts for limits and quotas. A Reference counts as its Message. */
 export function entryBytes(entry: Uint8Array): number {
   if (!isReference(entry)) return entry.length;

@@ -12,6 +12,8 @@ export const OPTION = {
    * The other matching subscriptions of a session share one copy.
    */
   OWN_COPY: 0x40,
+  /** A range sets this bit on the subscriptions of a session that may queue messages at QoS 0 (qos0.ts). */
+  QUEUES_QOS0: 0x80,
 } as const;
 
 export interface StoredSubscription {

@@ -2,6 +2,7 @@ import { assert } from '../base/assert.js';
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { STATUS } from '../contract/contract.js';
 import { readAttachment, readQueueReport, withQueueFlags } from '../contract/inbox.js';
+import { readQos0Change } from '../contract/qos0.js';
 import { readFilters, readSubscriptions } from '../contract/subscription.js';
 import { ImportProgress } from '../kv/coprocessor/import-progress.js';
 import type { Placements } from '../kv/coprocessor/placements.js';
@@ -16,7 +17,7 @@ import {
   type RangeHints,
   type RangeSplit,
 } from '../kv/kv.js';
-import { BACKLOG_VERSION, CAPACITY_VERSION, POLICY_VERSION } from '../kv/replicated/records.js';
+import { BACKLOG_VERSION, CAPACITY_VERSION, POLICY_VERSION, QOS0_VERSION } from '../kv/replicated/records.js';
 import { replayOf } from '../kv/replicated/replay.js';
 import { INBOX_COMMAND } from './format/commands.js';
 import { readPin } from './format/import-commands.js';
@@ -30,6 +31,7 @@ import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
 import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
+import { optionsIn } from './state/qos0-queues.js';
 import { Queue, type QueueListener } from './state/queue.js';
 import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
@@ -82,8 +84,8 @@ import { RangeTally } from './state/tallies.js';
  * ranges of a store, so the slowest node bounds the throughput of a store group.
  *
  * Differences from BifroMQ: BifroMQ serves an inbox through its range's leader and queues QoS 0 too. Here a node with a
- * replica serves its clients from that, live QoS 0 never touches the store, and packet ids are derived from sequence
- * numbers.
+ * replica serves its clients from that, QoS 0 is queued only on request and for absent clients, and packet ids are
+ * derived from sequence numbers.
  */
 export class InboxCoprocessor implements Coprocessor {
   readonly meta: RangeMeta;
@@ -229,6 +231,7 @@ export class InboxCoprocessor implements Coprocessor {
     if (session === undefined) return;
     output.u53(session.nextSeq);
     for (const subscription of readSubscriptions(input)) {
+      subscription.options = optionsIn(session, subscription.options);
       const { filter, options, subscriptionId } = subscription;
       const key = sessions.keys.filter(session, filter);
       const previous = writer.get(key);
@@ -247,6 +250,11 @@ export class InboxCoprocessor implements Coprocessor {
     if (isStalled !== undefined && this.meta.version >= BACKLOG_VERSION) session.isStalled = isStalled;
     if (flags !== undefined && this.meta.version >= CAPACITY_VERSION) {
       session.queueLimits &&= withQueueFlags(session.queueLimits, flags);
+      output.u8(1);
+    }
+    const qos0Change = this.meta.version >= QOS0_VERSION ? readQos0Change(input) : undefined;
+    if (qos0Change !== undefined) {
+      this.queue.qos0.change(session, qos0Change, writer);
       output.u8(1);
     }
     sessions.touch(session);

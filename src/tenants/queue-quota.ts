@@ -46,6 +46,11 @@ export function roomBytesOf(statistics: Statistics, quota: number | undefined, f
   return Math.min(leftBytes, quota - othersBytes - (statistics[STATISTIC.LETTER_BYTES] ?? 0));
 }
 
+/** Messages at QoS 0 are queued only while the tenant's queues hold less than half of the quota. */
+export function hasRoomForQos0(statistics: Statistics, quota = Number.POSITIVE_INFINITY): boolean {
+  return (statistics[AMOUNT.QUEUED_BYTES] ?? 0) * 2 < quota;
+}
+
 const FLAGS = Object.values(NO_CAPACITY);
 
 /** Returns the flags of NO_ROOM. */

@@ -1,4 +1,5 @@
 /** The frames between the threads of different nodes, and the links that carry them. inbox.test.ts has those of stores. */
+
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { CounterBlock } from '../../src/base/metrics.js';
 import { DISK_FULL, OP, type Op, STATUS } from '../../src/contract/contract.js';
@@ -33,6 +34,7 @@ import {
   writeHello,
 } from '../../src/contract/interest.js';
 import { Message, NO_CAPACITY, readMessage, writeMessage } from '../../src/contract/message.js';
+import { QOS0_MODE, type Qos0Change, readQos0Change, writeQos0Change } from '../../src/contract/qos0.js';
 import {
   OUTCOME,
   QUEUE_FRAME,
@@ -169,6 +171,17 @@ golden.format('detach request', frame(OP.INBOX_DETACH, writeDetach, readDetach),
   will: WILL.DEFER,
   sentSeq: 5,
 });
+
+golden.format(
+  'change of the mode of QoS 0',
+  frame<Qos0Change>(
+    OP.INBOX_SUBSCRIBE,
+    (writer, change) => writeQos0Change(writer, 3, undefined, change),
+    // The attachment, the empty list of filters and the report on the queue come first.
+    reader => reader.skip(15) && readQos0Change(reader),
+  ),
+  { mode: QOS0_MODE.QUEUED, late: { comparedSeq: 4, firstSeq: 5, entries: [Uint8Array.of(6, 7)] } },
+);
 
 golden.format('reply to an attach request', fields(writeAttached, readAttached), {
   attachment: 3,

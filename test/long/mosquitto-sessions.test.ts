@@ -6,6 +6,7 @@ import { afterEach, describe, expect, it } from 'vitest';
 import { COMMAND, RunningCommand } from '../cli/command.js';
 import { freePort } from '../e2e/broker.js';
 import { connect, cutAllClients } from '../e2e/client/client.js';
+import { offline, resume as resumeSession } from '../e2e/protocol/sessions.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 
 describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosquitto', () => {
@@ -103,5 +104,28 @@ describe.skipIf(lacksProgram('mosquitto'))('sessions after an import from mosqui
     await far.receive({ payload: 'imported' });
     await writer.subscribe('a/held');
     expect(await writer.receiveTexts(1)).toEqual(['unreleased']);
+  });
+
+  it('keep their messages at QoS 0, and queue more, with queue_qos0_messages', async () => {
+    directory = mkdtempSync(join(tmpdir(), 'shoalmq-import-'));
+    const port = await freePort();
+    const lines = [`listener ${port} 127.0.0.1`, 'persistence true', 'queue_qos0_messages true'];
+    const { mosquitto, file } = await startMosquitto(...lines);
+    const target = { host: '127.0.0.1', ports: { tcp: port } };
+    const publish = async (text: string) => {
+      const writer = await connect(target);
+      writer.post('t', `${text} 0`);
+      await writer.publish('t', `${text} 1`, { qos: 1 });
+    };
+    await offline(target, 'reader', 't', 5, 0);
+    await publish('before');
+    mosquitto.child.kill('SIGTERM');
+    await mosquitto.outcome();
+    expect((await run(process.execPath, COMMAND, 'import', file).outcome()).code).toBe(0);
+    const start = ['start', '--config', 'shoalmq.yaml', '--set', 'metrics.port=0'];
+    await run(process.execPath, COMMAND, ...start).waitFor(/^tcp /m);
+    await publish('after');
+    const reader = await resumeSession(target, 'reader');
+    expect(await reader.receiveTexts(4)).toEqual(['before 0', 'before 1', 'after 0', 'after 1']);
   });
 });

@@ -332,6 +332,16 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       expect([(await client.receive()).properties?.subscriptionIdentifier].flat().sort()).toEqual([1, 2]);
     },
   ],
+  'features.queueQos0': [
+    true,
+    async tenant => {
+      await tenant.leaveSession('away');
+      const publisher = await tenant.connect(C);
+      publisher.post('t', 'kept');
+      await publisher.ping();
+      await (await tenant.connect(C, { clientId: 'away', ...STORED })).receive({ payload: 'kept', qos: 0 });
+    },
+  ],
 };
 
 describe('a setting applies on the other nodes', () => {

@@ -110,7 +110,9 @@ async function importConf(main: ConfFile, options: MosquittoOptions): Promise<Fi
   await attempt(problems, `${database} is not imported`, async () => {
     const found = readMosquittoDb(readBytes(database), database);
     // The data is imported even if the listeners need the operator's attention, so only these keys are loaded.
-    const needed = [...settings].filter(([key]) => /^(node|limits|log)\.|^auth\.passwordFile$/.test(key));
+    const needed = [...settings].filter(([key]) =>
+      /^(node|limits|features|log)\.|^auth\.passwordFile$/.test(key),
+    );
     const config = loadConfig({ set: [], env: {}, values: Object.fromEntries(needed) });
     await importDatabase(found, config, id => bridges.some(bridge => isSessionOf(bridge, id)), result);
   });

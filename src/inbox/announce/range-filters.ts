@@ -1,6 +1,6 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { isSameSet, type RangeSetId, readRangeSetId, writeRangeSetId } from '../../contract/range-sets.js';
-import { OPTION, readFilters, type StoredSubscription, writeFilters } from '../../contract/subscription.js';
+import { readFilters, type StoredSubscription, writeFilters } from '../../contract/subscription.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
@@ -76,9 +76,7 @@ export class RangeFilters {
     done: (isInEffect: boolean) => void,
   ): void {
     const { tenant, clientId } = client;
-    const filters = subscriptions
-      .filter(({ options }) => (options & OPTION.QOS) > 0)
-      .map(({ filter }) => filter);
+    const filters = subscriptions.map(({ filter }) => filter);
     const span = onlyKey(this.keys.client(tenant, clientId));
     if (filters.length === 0) return done(true);
     writeFilters(this.writer.reset().text(tenant), filters);

@@ -4,6 +4,7 @@ import { boundOf } from '../../base/queue-policy.js';
 import type { StoredQueue } from '../../clients/forecast.js';
 import { STATUS } from '../../contract/contract.js';
 import type { FillingQueue } from '../../contract/events.js';
+import { QOS0_MODE } from '../../contract/qos0.js';
 import { remedyFor } from '../../contract/queue-remedies.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
@@ -13,7 +14,7 @@ import type { Replica } from '../../kv/replicated/replica.js';
 import { type Client, nameOf } from '../format/keys.js';
 import { WHOLE_BUDGET } from '../format/queue-commands.js';
 import { READ } from '../format/read-kinds.js';
-import { growthBytesOf } from '../state/backlog-capacity.js';
+import { growthBytesOf, QOS0_SIZE_PER_CAPACITY } from '../state/backlog-capacity.js';
 import { awayMsOf, budgetPartOf, policyOf } from '../state/growth.js';
 import type { SessionRecord } from '../state/session-record.js';
 import type { Sessions } from '../state/sessions.js';
@@ -60,6 +61,8 @@ export class Backlogs {
     const replica = replicaOf(session);
     const capacity = replica && capacityOf(replica);
     const shares = capacity?.grant.shares ?? WHOLE_BUDGET;
+    const growthBytes = (sizePerCapacity?: number) =>
+      capacity && bound === 'disk' ? growthBytesOf(session, capacity.leftBytes, sizePerCapacity) : undefined;
     return {
       messages: session.queueMessages,
       bytes: session.queueBytes,
@@ -67,7 +70,10 @@ export class Backlogs {
       bound,
       hasOwnLimits: session.queueLimits !== undefined,
       allowanceBytes: policy.budgetBytes > 0 ? budgetPartOf(session, policy.budgetBytes, shares) : undefined,
-      growthBytes: capacity && bound === 'disk' ? growthBytesOf(session, capacity.leftBytes) : undefined,
+      growthBytes: growthBytes(),
+      qos0:
+        session.qos0Mode === QOS0_MODE.OFF ? undefined : { growthBytes: growthBytes(QOS0_SIZE_PER_CAPACITY) },
+      mayHaveQos0: session.mayHaveQos0 || undefined,
     };
   }
 

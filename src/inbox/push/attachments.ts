@@ -30,6 +30,8 @@ export interface GatewayConnection extends Client {
   readonly instance: number;
   readonly lastAttachment: number;
   readonly expirySeconds: number;
+  /** True once the connection has changed its session's mode of QoS 0 (contract/qos0.ts). */
+  mayQueueQos0?: boolean;
 }
 
 interface Attachment extends GatewayConnection, PushTarget {

@@ -2,11 +2,12 @@ import { BoundedWait } from '../../base/bounded-wait.js';
 import { ByteReader, type ByteWriter } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { DISK_FULL, OP, type Op, STATUS, type Status } from '../../contract/contract.js';
-import { readAttachment, WILL, writeDetach } from '../../contract/inbox.js';
+import { readAttachment, readQueueReport, WILL, writeDetach } from '../../contract/inbox.js';
 import { InsertReader, TAKES_BURSTS, writeInsert, writeTargets } from '../../contract/inbox-messages.js';
 import { PullReader } from '../../contract/inbox-push.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { readSubscriptions } from '../../contract/subscription.js';
+import { readQos0Change } from '../../contract/qos0.js';
+import { OPTION, readSubscriptions } from '../../contract/subscription.js';
 import type { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { DELAYED_REFUSALS_MAX, type DelayedRefusal } from '../../kv/coprocessor/placements.js';
 import { copyOf } from '../../kv/keys.js';
@@ -245,7 +246,11 @@ export class InboxRequests implements RangeProposerOwner {
   private subscribed(peer: number, callId: number, command: ByteReader, reply: Uint8Array): void {
     const client = this.attachments.get(readAttachment(command));
     if (client === undefined) return this.reply(peer, callId, STATUS.GONE);
-    this.parts.rangeFilters.whenInEffect(peer, client, readSubscriptions(command), isInEffect =>
+    const queuing = readSubscriptions(command).filter(
+      ({ options }) => (options & OPTION.QOS) > 0 || client.mayQueueQos0,
+    );
+    if (readQueueReport(command) && readQos0Change(command)) client.mayQueueQos0 = true;
+    this.parts.rangeFilters.whenInEffect(peer, client, queuing, isInEffect =>
       this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),
     );
   }

@@ -14,6 +14,8 @@ const KIND_CAPACITY = 0x72;
 const OVERHEAD_BYTES = 160;
 /** A backlog may grow until it is this many times as large as the capacity that is left. */
 export const SIZE_PER_CAPACITY = 8;
+/** Messages at QoS 0 stop at half of the space, and leave the rest to those of a higher QoS. */
+export const QOS0_SIZE_PER_CAPACITY = 1;
 /** A session's record counts its messages in 32 bits. */
 const MESSAGES_MAX = 2 ** 31;
 

@@ -103,6 +103,11 @@ export class Growth {
     this.sessions.markGrowth(session, Math.min(queueBytesMax, Math.floor(session.queueBytes * share)));
   }
 
+  /** False if the tenant's quota has no room for messages at QoS 0, however short their queue is. */
+  get hasQuotaForQos0(): boolean {
+    return ((this.message?.noCapacity ?? 0) & NO_CAPACITY.OTHERS) === 0;
+  }
+
   /** Returns false if the tenant's quota does not let the session's queue grow. */
   private hasQuota(session: SessionRecord): boolean {
     const noCapacity = this.message?.noCapacity ?? 0;

@@ -1,11 +1,12 @@
 import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { TIMINGS } from '../../base/timings.js';
 import { Message, readMessage } from '../../contract/message.js';
+import { QOS0_MODE } from '../../contract/qos0.js';
 import { groupOfEntry } from '../../contract/queue-entry.js';
-import type { StoredSubscription } from '../../contract/subscription.js';
+import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type ImportProgress, peekSource, peekStepBody } from '../../kv/coprocessor/import-progress.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import { RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { QOS0_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { matches, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { bytesOf } from '../format/delivered-set.js';
 import type { QueuedEntry, SessionExport } from '../format/import-commands.js';
@@ -104,6 +105,9 @@ export class SessionImporter {
     const { keys, value } = this.sessions;
     const key = keys.filter(session, subscription.filter);
     if (writer.get(key) !== undefined) return;
+    const asksForQos0 =
+      (subscription.options & OPTION.QUEUES_QOS0) !== 0 && this.meta.version >= QOS0_VERSION;
+    if (asksForQos0 && !session.isAttached) session.qos0Mode = QOS0_MODE.LIVE;
     writer.put(key, subscriptionValue(value, subscription));
     this.sessions.subscribed(session, subscription);
   }

@@ -230,7 +230,7 @@ export class Insertion {
     for (const wanted of matched) {
       if (wanted.session?.isCached !== true)
         wanted.session = this.sessions.load(tenant, wanted.clientId, writer);
-      if (wanted.session === undefined) continue;
+      if (wanted.session === undefined || (wanted.qos === 0 && !wanted.session.queuesQos0)) continue;
       const entry = this.entries.entryFor(wanted, writer);
       this.outcome.add(wanted.clientId, this.queue.enqueue(wanted.session, entry, writer));
     }
@@ -254,7 +254,7 @@ export class Insertion {
     const { clientId, group } = one;
     const { entries, meta, queue } = this;
     const isMember = group !== '' && clientId !== '' && !meta.replay;
-    if (isMember && meta.version >= RETURNS_VERSION) {
+    if (isMember && one.qos > 0 && meta.version >= RETURNS_VERSION) {
       const entry = entries.memberEntryFor(one, group, writer);
       const isReturned = isReturnedId(this.request.deduplicationId);
       return queue.enqueueReturnable({ tenant, clientId }, entry, isReturned, writer);

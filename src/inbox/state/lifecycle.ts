@@ -6,6 +6,7 @@ import { isNewer } from '../../contract/fence.js';
 import { type AttachRequest, readAttach, readDetach, readWillDelay, WILL } from '../../contract/inbox.js';
 import { remainingSeconds } from '../../contract/message.js';
 import { PHASE } from '../../contract/placement.js';
+import { QOS0_MODE } from '../../contract/qos0.js';
 import { lifetimeOf } from '../../contract/queue-entry.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
@@ -135,6 +136,7 @@ export class SessionLifecycle {
     session.followsLimit = request.followsLimit === true && this.meta.version >= EXPIRY_LIMIT_VERSION;
     session.hasWill = hasWill;
     session.isStalled = false;
+    if (session.qos0Mode === QOS0_MODE.LIVE) session.qos0Mode = QOS0_MODE.QUEUED;
     this.sessions.touch(session);
     if (!hasWill) return;
     session.willDelaySeconds = readWillDelay(will);

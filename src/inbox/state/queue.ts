@@ -12,10 +12,10 @@ import {
   readSeqCount,
   readSeqList,
 } from '../../contract/inbox-messages.js';
-import { entryBytes, isReference } from '../../contract/queue-entry.js';
+import { entryBytes, isQos0Entry, isReference } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf } from '../../kv/keys.js';
-import { BODIES_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { BODIES_VERSION, QOS0_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
 import { type Client, DATA, PENDING_PUBREL_FROM } from '../format/keys.js';
 import { readMark } from '../format/message-commands.js';
 import { readReturn } from '../format/queue-commands.js';
@@ -23,6 +23,7 @@ import { SIZE_PER_CAPACITY } from './backlog-capacity.js';
 import { returnableTo } from './group-messages.js';
 import { Growth, policyOf } from './growth.js';
 import type { PublisherDedup } from './publisher-dedup.js';
+import { Qos0Queues } from './qos0-queues.js';
 import type { RangeMeta } from './range-meta.js';
 import { NOT_GROWN, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
@@ -46,6 +47,7 @@ export interface QueueListener {
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
   readonly growth: Growth;
+  readonly qos0: Qos0Queues;
   /** The request whose message is being queued, or undefined during an import. */
   private request: InsertReader | undefined;
   private readonly sessions: Sessions;
@@ -59,6 +61,9 @@ export class Queue {
     this.sessions = sessions;
     this.listener = listener;
     this.growth = new Growth(sessions, meta);
+    this.qos0 = new Qos0Queues(sessions, this, (session, reason, count) =>
+      listener.dropped(session, reason, count),
+    );
   }
 
   /** Call it before a message is appended to the queues of its receivers. */
@@ -117,6 +122,8 @@ export class Queue {
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
   enqueue(session: SessionRecord, entry: Uint8Array, writer: KvWriter): InsertResult {
+    if (isQos0Entry(entry) && this.meta.version >= QOS0_VERSION)
+      return this.qos0.enqueue(session, entry, writer);
     const bytes = entryBytes(entry);
     const limits = this.growth.limitsOf(session, bytes);
     if (
@@ -145,6 +152,8 @@ export class Queue {
       this.store(session, entry, bytes, writer);
       return INSERT_RESULT.QUEUED;
     }
+    if (session.mayHaveQos0 && this.qos0.displace(session, entry, writer))
+      return INSERT_RESULT.DROPPED_OLDEST;
     // Nobody waits for a QoS 0 message.
     if (limits.waitsWhenFull && this.request?.message.qos !== 0)
       return this.overflow(policy, session, entry, writer);
@@ -196,7 +205,7 @@ export class Queue {
   }
 
   /** Like `enqueue`, but without the queue limits. */
-  private store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void {
+  store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void {
     const isInJournal = this.sessions.journal.append(session, entry);
     const seq = session.nextSeq++;
     if (!isInJournal) this.writeKey(session, seq, entry, writer);
@@ -210,6 +219,7 @@ export class Queue {
     const limits = session.queueLimits ?? this.growth.settings;
     if (admissionOf(limits, session.queueMessages, session.queueBytes, entryBytes(entry)) !== 'fits')
       this.growth.mark(session, limits);
+    if (isQos0Entry(entry) && this.meta.version >= QOS0_VERSION) this.qos0.note(session, seq);
     this.writeKey(session, seq, entry, writer);
     this.sessions.countQueued(session, 1, entryBytes(entry));
     if (isReference(entry)) this.sessions.journal.bodies.count(copyOf(entry), 1);
@@ -226,7 +236,7 @@ export class Queue {
   }
 
   /** Removes a message from a session's queue. Returns false if the message is not there. */
-  private unqueue(session: SessionRecord, seq: number, writer: KvWriter): boolean {
+  unqueue(session: SessionRecord, seq: number, writer: KvWriter): boolean {
     const { sessions } = this;
     const entry = sessions.journal.get(session, seq, writer);
     if (entry === undefined) return false;

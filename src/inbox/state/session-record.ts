@@ -3,6 +3,7 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import { type QueueLimits, readQueueLimits, writeQueueLimits } from '../../contract/inbox.js';
 import { recipientOf } from '../../contract/inbox-push.js';
+import { QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
 import type { Tail } from './tail.js';
 
 /**
@@ -65,6 +66,11 @@ export class SessionRecord {
   isStalled = false;
   /** True from the first returnable message (group-messages.ts) until the session detaches with an empty queue. */
   hasGroupMessages = false;
+  /** These two are stored from range version 12 on (qos0-queues.ts). */
+  qos0Mode: Qos0Mode = QOS0_MODE.OFF;
+  mayHaveQos0 = false;
+  /** No QoS 0 entry has a lower sequence number. It only shortens a search, and is not stored. */
+  oldestQos0Seq = 0;
   /** The id of the source from which the session was imported, or 0 if it was not imported. */
   source = 0;
   /** Caches the session's tail. Only the journal uses it. */
@@ -94,6 +100,11 @@ export class SessionRecord {
 
   get isAttached(): boolean {
     return this.attachment !== 0;
+  }
+
+  /** True if the range now queues the QoS 0 copies of the subscriptions that ask for it. */
+  get queuesQos0(): boolean {
+    return this.qos0Mode === QOS0_MODE.QUEUED || (this.qos0Mode === QOS0_MODE.LIVE && !this.isAttached);
   }
 
   /** True for the session of a bridge, a sink or a queue. */
@@ -131,7 +142,7 @@ export class SessionRecord {
    * Layout: u8 flags, u53 instance, u53 attachment, [u53 store, u53 storeIncarnation, u32 claim, if attached], u53
    * lastAttachment, u32 expirySeconds, u32 willDelaySeconds, u53 detachedAtMs, u53 willDueMs, u53 nextSeq, u53 sentSeq, u32
    * queueMessages, u53 queueBytes, then as the flags say [u53 source], [QueueLimits], [u53 connectedMs], and last
-   * [u53 grownFromBytes], [u8 1 if followsLimit].
+   * [u53 grownFromBytes], [u8 further flags, unless they are 0].
    */
   read(reader: ByteReader): this {
     const flags = reader.u8();
@@ -160,7 +171,10 @@ export class SessionRecord {
     this.queueLimits = (flags & HAS_QUEUE_LIMITS) === 0 ? undefined : readQueueLimits(reader);
     this.connectedMs = (flags & HAS_CONNECTED_MS) === 0 ? 0 : reader.u53();
     this.grownFromBytes = reader.remaining > 1 ? reader.u53() : NOT_GROWN;
-    this.followsLimit = reader.remaining > 0 && reader.u8() === 1;
+    const further = reader.remaining > 0 ? reader.u8() : 0;
+    this.followsLimit = (further & FOLLOWS_LIMIT) !== 0;
+    this.mayHaveQos0 = (further & MAY_HAVE_QOS0) !== 0;
+    this.qos0Mode = ((further >> QOS0_MODE_SHIFT) & 3) as Qos0Mode;
     return this;
   }
 
@@ -184,7 +198,11 @@ export class SessionRecord {
     if (this.queueLimits !== undefined) writeQueueLimits(writer, this.queueLimits);
     if (this.connectedMs !== 0) writer.u53(this.connectedMs);
     if (this.grownFromBytes !== NOT_GROWN) writer.u53(this.grownFromBytes);
-    if (this.followsLimit) writer.u8(1);
+    const further =
+      (this.followsLimit ? FOLLOWS_LIMIT : 0) |
+      (this.mayHaveQos0 ? MAY_HAVE_QOS0 : 0) |
+      (this.qos0Mode << QOS0_MODE_SHIFT);
+    if (further !== 0) writer.u8(further);
   }
 }
 
@@ -198,3 +216,7 @@ const HAS_CONNECTED_MS = 16;
 const IS_STALLED = 64;
 const HAS_GROUP_MESSAGES = 32;
 const HAS_QUEUE_LIMITS = 128;
+// The further flags.
+const FOLLOWS_LIMIT = 1;
+const MAY_HAVE_QOS0 = 2;
+const QOS0_MODE_SHIFT = 2;

@@ -319,6 +319,13 @@ export class Sessions {
     if (tenantState.subscribers?.isEmpty) tenantState.subscribers = undefined;
   }
 
+  /** Changes the options of a subscription, whose filter stays announced. */
+  resubscribed({ tenant, clientId }: SessionRecord, old: StoredSubscription, now: StoredSubscription): void {
+    const subscribers = this.subscribersOf(tenant);
+    subscribers?.remove(clientId, old);
+    subscribers?.add(clientId, now);
+  }
+
   subscribersOf(tenant: string): Subscribers | undefined {
     return this.tenantStates.get(tenant)?.subscribers;
   }

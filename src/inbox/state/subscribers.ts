@@ -30,6 +30,8 @@ export class MatchedSession {
   qos = 0;
   retain = false;
   ids: readonly number[] = NONE;
+  /** True if a matching subscription has `OPTION.QUEUES_QOS0`. */
+  takesQos0 = false;
   /** The session, if it has been looked up. Later messages use it while it stays in the cache. */
   session: SessionRecord | undefined;
 
@@ -41,6 +43,7 @@ export class MatchedSession {
   add(options: number, id: number, isRetained: boolean, qos: number): void {
     const effective = Math.min(qos, options & OPTION.QOS);
     if (effective > this.qos) this.qos = effective;
+    if ((options & OPTION.QUEUES_QOS0) !== 0) this.takesQos0 = true;
     if (id !== 0 && this.ids.length < IDS_MAX) this.ids = [...this.ids, id];
     if ((options & OPTION.RETAIN_AS_PUBLISHED) !== 0 && isRetained) this.retain = true;
   }
@@ -281,13 +284,14 @@ type Shared = Extract<ParsedFilter, { kind: 'shared' }>;
 const NONE: readonly never[] = [];
 const NO_MEMBERS: ReadonlyMap<string, string> = new Map();
 
-/** The four low option bits of a subscription and its OWN_COPY are encoded as one character, counted from `@`. */
+/** The four low option bits of a subscription and the broker's own two are encoded as one character, counted from `@`. */
 const OPTIONS_AT = 0x40;
 const OWN_COPY_BIT = 0x10;
+const KEPT_OPTIONS = 15 | OPTION.QUEUES_QOS0;
 
 function textOf(clientId: string, { options, subscriptionId }: StoredSubscription): string {
   const ownCopy = (options & OPTION.OWN_COPY) === 0 ? 0 : OWN_COPY_BIT;
-  const first = String.fromCharCode(OPTIONS_AT | ownCopy | (options & 15));
+  const first = String.fromCharCode(OPTIONS_AT | ownCopy | (options & KEPT_OPTIONS));
   return `${first}${subscriptionId === 0 ? '' : subscriptionId.toString(36)}\0${clientId}`;
 }
 
@@ -312,7 +316,7 @@ function merged(matched: readonly string[], insert: InsertReader, hasCopies: boo
       if (session !== undefined) byClient.set(session.clientId, session);
     }
   }
-  const copies = [...byClient.values()].filter(session => session.qos > 0);
+  const copies = [...byClient.values()].filter(session => session.qos > 0 || session.takesQos0);
   // The order of the trie differs between replicas, but all must give a session's copies the same sequence numbers.
   for (const text of separate.sort()) {
     const session = matchedSessionOf(text, qos, isRetained, insert);
@@ -328,11 +332,12 @@ function matchedSessionOf(
   from?: Pick<InsertReader, 'publisher'>,
   known?: ReadonlyMap<string, MatchedSession>,
 ): MatchedSession | undefined {
-  const options = text.charCodeAt(0) & 15;
+  const options = text.charCodeAt(0) & KEPT_OPTIONS;
   const end = text.indexOf('\0');
   const clientId = text.slice(end + 1);
   if ((options & OPTION.NO_LOCAL) !== 0 && clientId === from?.publisher) return undefined; // [MQTT-3.8.3-3]
-  if (known === undefined && Math.min(qos, options & OPTION.QOS) === 0) return undefined;
+  const isLive = Math.min(qos, options & OPTION.QOS) === 0 && (options & OPTION.QUEUES_QOS0) === 0;
+  if (known === undefined && isLive) return undefined;
   const session = known?.get(clientId) ?? new MatchedSession(clientId);
   session.add(options, end === 1 ? 0 : Number.parseInt(text.slice(1, end), 36), isRetained, qos);
   return session;

@@ -56,8 +56,9 @@ export const RECORDS_VERSION = 2;
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
  *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts),
- *      a status yields to a later connection with any client id (retain/fence.ts), and
- *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts)
+ *      a status yields to a later connection with any client id (retain/fence.ts),
+ *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts), and
+ *      a queue may hold messages at QoS 0 (contract/qos0.ts)
  */
 export const RANGE_VERSION = 12;
 export const BACKLOG_VERSION = 8;
@@ -77,5 +78,6 @@ export const STOP_VERSION = 12;
 /** From this version on, a cluster may store bridges and chains (ops/definitions). */
 export const DEFINITIONS_VERSION = 12;
 export const EXPIRY_LIMIT_VERSION = 12;
+export const QOS0_VERSION = 12;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

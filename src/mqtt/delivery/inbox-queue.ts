@@ -4,7 +4,9 @@ import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type AttachReply, writeDetach } from '../../contract/inbox.js';
 import { writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { recipientOf, writePull } from '../../contract/inbox-push.js';
+import { QOS0_MODE } from '../../contract/qos0.js';
 import type { EntryHead } from '../../contract/queue-entry.js';
+import { OPTION } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import type { LocalGroup } from '../message/local-group.js';
 import type { Publication } from '../message/publication.js';
@@ -18,6 +20,7 @@ import type { Handover } from './handover.js';
 import type { InboxQueues } from './inbox-queues.js';
 import { deleteSubscriptions, type QueueMark, setQueueLimits } from './inbox-requests.js';
 import { AWAITING } from './inflight-out.js';
+import { Qos0Paths, queuesQos0 } from './qos0-paths.js';
 import { countDenied, subscriptionsTo } from './read-acl.js';
 import { type QueueOwner, SessionQueue } from './session-queue.js';
 import { type PushedEntry, StoredDelivery } from './stored-delivery.js';
@@ -76,6 +79,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   private namedUntilMs = 0;
   /** Set while a change of subscriptions moves topics between the live path and the inbox. */
   handover: Handover | null = null;
+  declare qos0Paths: Qos0Paths | null;
   /** True while a handover delays the inbox's messages (handover.ts). */
   isPaused = false;
   /** True while the inbox is told that the client has stopped reading (inbox-queues.ts). */
@@ -103,6 +107,8 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     this.sentSeq = this.redeliverTo = attached.sentSeq;
     this.resumedSeq = attached.lastQueuedSeq;
     this.creditMax = Math.min(inflightMax, session.prefetchMax) + CREDIT_AHEAD;
+    if (attached.subscriptions.some(({ options }) => (options & OPTION.QUEUES_QOS0) !== 0))
+      this.qos0Paths = new Qos0Paths(this, QOS0_MODE.QUEUED, attached.nextSeq);
   }
 
   get isStored(): boolean {
@@ -146,9 +152,14 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     return this.waiting[this.head];
   }
 
+  /** The messages before this sequence number have been sent or skipped. */
+  get nextSeqToSend(): number {
+    return this.nextToSend?.seq ?? this.pushedSeq + 1;
+  }
+
   /** True once the messages up to `resumedSeq` have been sent. */
   get hasResumed(): boolean {
-    return (this.nextToSend?.seq ?? this.pushedSeq + 1) > this.resumedSeq;
+    return this.nextSeqToSend > this.resumedSeq;
   }
 
   override get hasCapacityForShared(): boolean {
@@ -174,6 +185,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   override detach(will: number, seconds: number, closedMs: number, done: () => void): void {
+    if (this.qos0Paths?.defers(() => this.detach(will, seconds, closedMs, done))) return;
     const { attachment, sentSeq, session } = this;
     const { caller } = session.router;
     const { version, policy } = session.connection;
@@ -204,6 +216,14 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     }
     // A PULL from 0 would continue where the last push ended. The lowest possible sequence number is 1.
     this.pull(1);
+    this.qos0Paths?.resume();
+    this.followQos0Setting();
+  }
+
+  /** Tells the inbox whether to queue QoS 0 when the client is away, if that has changed. */
+  followQos0Setting(): void {
+    if (queuesQos0(this.session)) this.qos0Paths ??= new Qos0Paths(this, QOS0_MODE.OFF, 0);
+    this.qos0Paths?.followSetting();
   }
 
   /** Renews the credit when half of it is used, unless too many messages wait. */
@@ -369,6 +389,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
       }
     }
     if (!session.ended) this.pull(0);
+    this.qos0Paths?.onPumped();
   }
 
   /** Sends the oldest waiting message, or finishes it unsent. Returns false if it must go on waiting. */
@@ -387,6 +408,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const mayRead =
       session.readAcl === null || session.readAcl.allowsQueued({ publication, qos, ids, isShared, seq });
     if (mayRead === undefined) return false;
+    if (qos === 0) return this.sendQos0(delivery, publication, mayRead);
     const id = this.takeSeq(seq, qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC)
       ? idOf(seq)
       : this.takeOtherId(seq, qos);
@@ -398,6 +420,22 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const isNeedless = !this.isNews(publication, head, seq) && dup === 0;
     if (!isNeedless && !mayRead) countDenied(session, publication);
     if (isNeedless || !mayRead || !session.write(publication, qos, id, dup, retain, ids)) this.finish(id);
+    return true;
+  }
+
+  /** A message at QoS 0 is finished when it is sent. */
+  private sendQos0(
+    { seq, entry: { head } }: StoredDelivery,
+    publication: Publication,
+    mayRead: boolean,
+  ): true {
+    const { session } = this;
+    this.head++;
+    if (seq > this.sentSeq) this.sentSeq = seq;
+    if (!head.isShared) this.qos0Paths?.noteStored(publication, head.ids);
+    if (!mayRead) countDenied(session, publication);
+    else if (this.isNews(publication, head, seq)) session.write(publication, 0, 0, 0, head.retain, head.ids);
+    this.finishSeq(seq);
     return true;
   }
 
@@ -480,10 +518,14 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
   }
 
   private finish(id: number): void {
-    if (this.finished.length === 0) this.all.reportLater(this);
-    if (this.finished === NO_SEQS) this.finished = [this.seqOf(id)];
-    else this.finished.push(this.seqOf(id));
+    this.finishSeq(this.seqOf(id));
     this.release(id);
+  }
+
+  private finishSeq(seq: number): void {
+    if (this.finished.length === 0) this.all.reportLater(this);
+    if (this.finished === NO_SEQS) this.finished = [seq];
+    else this.finished.push(seq);
   }
 
   /** The id is far from those of the next and the last messages. */

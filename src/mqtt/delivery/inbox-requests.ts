@@ -9,6 +9,7 @@ import {
   writeSetLimits,
 } from '../../contract/inbox.js';
 import { writeReleased } from '../../contract/inbox-messages.js';
+import { type Qos0Change, readQos0Reply, writeQos0Change } from '../../contract/qos0.js';
 import { type StoredSubscription, writeFilters, writeSubscriptions } from '../../contract/subscription.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import { type Call, callback } from '../peers/caller.js';
@@ -65,6 +66,19 @@ export function setQueueLimits(to: Attachment, isStalled: boolean, onFlagsIgnore
     if (flags !== 0 && body !== undefined && !hasStoredFlags(body)) onFlagsIgnored();
   });
   send(to, OP.INBOX_SUBSCRIBE, call, frame => writeSetLimits(frame, to.attachment, limits, isStalled));
+}
+
+/** Changes the session's mode of QoS 0. `done` receives the next sequence number, or undefined if nothing has changed. */
+export function changeQos0Mode(to: Attachment, change: Qos0Change, done: (nextSeq?: number) => void): void {
+  const { connection, dispatcher } = to.session;
+  const call = orDisconnect(to, body => {
+    const nextSeq = body && readQos0Reply(body);
+    if (body !== undefined && nextSeq === undefined) dispatcher.dropLog.qos0Unsupported();
+    done(nextSeq);
+  });
+  send(to, OP.INBOX_SUBSCRIBE, call, frame =>
+    writeQos0Change(frame, to.attachment, connection.policy.queueLimits, change),
+  );
 }
 
 /** Asks where the queue ends. After a failure, the mark is already reached. */

@@ -131,8 +131,8 @@ function isMatch(filter: string, topic: string): boolean {
 }
 
 /** Returns those of the matching subscriptions that would queue such a copy. */
-function causesOf({ ids, isShared }: QueuedCopy, matching: readonly Subscription[]): Subscription[] {
-  const queuing = matching.filter(({ qos, group }) => qos > 0 && (group !== null) === isShared);
+function causesOf({ ids, isShared, qos }: QueuedCopy, matching: readonly Subscription[]): Subscription[] {
+  const queuing = matching.filter(one => (one.qos > 0 || qos === 0) && (one.group !== null) === isShared);
   const own = queuing.filter(one => one.hasOwnCopy && ids?.includes(one.ids![0]!));
   return own.length > 0 ? own : queuing.filter(({ hasOwnCopy }) => !hasOwnCopy);
 }

@@ -77,6 +77,12 @@ interface OutputGate {
   judgeStored(delivery: StoredDelivery, publication: Publication): Verdict;
 }
 
+/** Takes live messages at QoS 0 while a persistent session returns or leaves (qos0-paths.ts). */
+interface Qos0Gate {
+  readonly isMoving: boolean;
+  take(publication: Publication, subscription: Subscription): boolean;
+}
+
 export function ownerOf({ subscriber }: Subscription): QueueOwner {
   return subscriber as QueueOwner;
 }
@@ -102,6 +108,8 @@ export abstract class SessionQueue extends InflightOut {
   readonly inflightMax: number;
   /** The id after which a queue in memory looks for a free one. A stored message brings its own id. */
   lastPacketId = 0;
+  /** Null unless the session is persistent, and has had `features.queueQos0`. */
+  qos0Paths: Qos0Gate | null = null;
   protected route: StoreRoute | null = null;
 
   constructor(session: QueueOwner, inflightMax: number) {

@@ -19,6 +19,7 @@ import type { Egress } from './egress.js';
 import type { Fence } from './fence.js';
 import { Forwarder } from './forwarder.js';
 import { Inserts } from './inserts.js';
+import { Qos0Inserts } from './qos0-inserts.js';
 import { QueueGates } from './queue-gates.js';
 import { Retains } from './retains.js';
 import { SharedRouter } from './shared-router.js';
@@ -48,6 +49,7 @@ export class Dispatcher {
   readonly taps = new Taps();
   readonly gates: QueueGates;
   readonly inserts: Inserts;
+  readonly qos0Inserts: Qos0Inserts;
   readonly retains: Retains;
   readonly shared: SharedRouter;
   /** Null on a standalone node. */
@@ -63,8 +65,16 @@ export class Dispatcher {
     this.wallMs = wallMs;
     this.gates = new QueueGates(router, this.taps);
     this.inserts = new Inserts(router, drops, dropLog, this.gates);
+    this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
     this.retains = new Retains(router, drops, wallMs);
-    this.shared = new SharedRouter(router, drops, this.inserts, wallMs, () => this.cluster!.egress);
+    this.shared = new SharedRouter(
+      router,
+      drops,
+      this.inserts,
+      this.qos0Inserts,
+      wallMs,
+      () => this.cluster!.egress,
+    );
     this.forwarder = new Forwarder(router);
   }
 
@@ -115,6 +125,8 @@ export class Dispatcher {
         isBehind || awaitsRepliesFirst(publication, isFenced),
       );
     }
+    if (spans !== null && publication.qos === 0 && topic.tenant.queuesQos0)
+      this.qos0Inserts.insert(publication, source);
     if (publication.receivers === 0 && spans === null) this.drops.drop('no_receiver', publication, source);
   }
 

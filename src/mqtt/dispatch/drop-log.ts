@@ -1,6 +1,7 @@
 import type { Log } from '../../base/env.js';
 import type { QueueLimits } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, type QueueSettings, queuePolicyOf } from '../../base/queue-policy.js';
+import type { Features } from '../../config/limits.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { DEAD_LETTERS_ID_PREFIX } from '../../contract/dead-letters.js';
 import type { FullQueue } from '../../contract/events.js';
@@ -10,12 +11,17 @@ import { letterBytesMaxOf } from '../../tenants/queue-quota.js';
 import type { Quotas } from '../../tenants/settings.js';
 import type { TenantQuotas } from '../message/tenant.js';
 
+const QOS0_NEEDS_FORMAT =
+  'the storage has the format of an older release; upgrade all nodes of the cluster, or restore a backup of a lone node into a new directory';
 const WINDOW_MS = 60_000;
 /** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;
 
-/** A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. */
-export type DropBound = Extract<QueueBound, 'limits' | 'budget'>;
+/**
+ * A queue that drops a message either has only its limits, or has a part in the budget for connected sessions. A stored
+ * message at QoS 0 has lower bounds of its own.
+ */
+export type DropBound = Extract<QueueBound, 'limits' | 'budget'> | 'qos0';
 
 /** The settings and the usage of a tenant, which tell why a queue is full. */
 interface Account extends TenantQuotas {
@@ -23,6 +29,7 @@ interface Account extends TenantQuotas {
     readonly limits: QueueSettings & { readonly deadLetterBytesMax: number };
     readonly queueLimits: QueueLimits | undefined;
     readonly quotas: Quotas;
+    readonly features: Features;
   };
 }
 
@@ -34,11 +41,19 @@ export class DropLog {
   report: ((queue: FullQueue) => void) | undefined;
   private readonly named = new Set<string>();
   private sinceMs = 0;
+  private hasWarnedOfQos0 = false;
 
   constructor(log: Log, accountOf: (tenant: string) => Account, nowMs: () => number) {
     this.log = log;
     this.accountOf = accountOf;
     this.nowMs = nowMs;
+  }
+
+  /** Reports, once, that a range is too old to queue messages at QoS 0. */
+  qos0Unsupported(): void {
+    if (this.hasWarnedOfQos0) return;
+    this.hasWarnedOfQos0 = true;
+    this.log.warn({}, `features.queueQos0 has no effect, because ${QOS0_NEEDS_FORMAT}`);
   }
 
   /** Reports that a session's full queue has dropped a message. `isRefusal` says that a store has dropped the new one. */
@@ -84,14 +99,15 @@ function ownRemedyFor(clientId: string, { policy: { limits, quotas }, noCapacity
 /** A store's refusal does not say for how long a client has been away. */
 function clientRemedyFor(
   clientId: string,
-  { policy, noCapacity }: Account,
+  { policy, noCapacity, hasCapacityForQos0 }: Account,
   dropBound: DropBound,
   isRefusal: boolean,
 ): string {
   const { limits: node, queueLimits } = policy;
   const lift = (bound: QueueBound) =>
     remedyFor(bound, { clientId, hasOwnLimits: queueLimits !== undefined, node });
-  if (!isRefusal) return lift(dropBound);
+  if (dropBound === 'qos0' && !hasCapacityForQos0) return lift('quota');
+  if (dropBound !== 'qos0' && !isRefusal) return lift(dropBound);
   const isConnected = dropBound === 'budget';
   const bound = boundOf(queuePolicyOf(node, isConnected ? 'connected' : 'away', queueLimits), 0);
   if (bound === 'limits') return lift(bound);

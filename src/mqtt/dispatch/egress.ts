@@ -349,7 +349,8 @@ function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
 
 /** Returns the time of a message's arrival if a session may get another copy of it, stored or retained, and otherwise 0. */
 function stampOf({ qos, retain, topic, publishedAtMs }: Publication, offer: Offer | null): number {
-  return offer === null && (retain || (qos > 0 && topic!.receivers.spans !== null)) ? publishedAtMs : 0;
+  const isQueued = topic!.receivers.spans !== null && (qos > 0 || topic!.tenant.queuesQos0);
+  return offer === null && (retain || isQueued) ? publishedAtMs : 0;
 }
 
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */

@@ -127,6 +127,10 @@ export class Inserts implements InsertSender {
   }
 
   onQueueFull(tenant: string, clientId: string, result: InsertResult): boolean {
+    if (result === INSERT_RESULT.DROPPED_QOS0) {
+      this.dropLog.queueFull(tenant, clientId, 'qos0');
+      return false;
+    }
     const isLeftover = this.leftovers?.has(`${tenant}\0${clientId}`) === true;
     const refuses = result !== INSERT_RESULT.DROPPED_OLDEST && !isLeftover;
     this.dropLog.queueFull(

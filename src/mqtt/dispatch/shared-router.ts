@@ -23,6 +23,7 @@ import type { Router } from '../routing/router.js';
 import { reportQueueFull } from './deliver.js';
 import type { Egress, FrameCall } from './egress.js';
 import type { Inserts } from './inserts.js';
+import type { Qos0Inserts } from './qos0-inserts.js';
 
 /** For a group with persistent members, a node has this many reply time-outs of mqtt/dispatch/egress.ts to answer. */
 const STORED_ROUNDS = 4;
@@ -53,6 +54,7 @@ export class SharedRouter {
   private readonly router: Router;
   private readonly drops: Drops;
   private readonly inserts: Inserts;
+  private readonly qos0Inserts: Qos0Inserts;
   private readonly wallMs: () => number;
   /** Returns the way to other nodes. Only a cluster has destinations that need it. */
   readonly egress: () => Egress;
@@ -66,10 +68,18 @@ export class SharedRouter {
   /** Counts the messages for which the range picks the member, which varies its pick. */
   private draws = 0;
 
-  constructor(router: Router, drops: Drops, inserts: Inserts, wallMs: () => number, egress: () => Egress) {
+  constructor(
+    router: Router,
+    drops: Drops,
+    inserts: Inserts,
+    qos0Inserts: Qos0Inserts,
+    wallMs: () => number,
+    egress: () => Egress,
+  ) {
     this.router = router;
     this.drops = drops;
     this.inserts = inserts;
+    this.qos0Inserts = qos0Inserts;
     this.wallMs = wallMs;
     this.egress = egress;
   }
@@ -226,13 +236,16 @@ export class SharedRouter {
   }
 
   private deliverOffline(publication: Publication, group: TopicGroup, publisher: Source): void {
-    if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
-    else if (group.spans !== null && publication.qos > 0) {
+    const { qos, topic } = publication;
+    if (publication.isOffered && qos > 0) publication.refuse(FAILURE.NO_MEMBER);
+    else if (group.spans !== null && (qos > 0 || (topic!.tenant.queuesQos0 && !topic!.isReserved))) {
       const source = sourceOf(publication, group, publisher);
       const draw = group.ordered ? source : (source + ++this.draws) >>> 0;
       const member = { ...insertTarget({ group: group.key, draw }), spans: group.spans };
-      this.inserts.insertShared(publication, publisher, member);
-    } else this.drops.drop('no_receiver', publication, publisher);
+      if (qos > 0) this.inserts.insertShared(publication, publisher, member);
+      else this.qos0Inserts.insert(publication, publisher, member);
+    } else if (publication.isOffered) publication.refuse(FAILURE.NO_MEMBER);
+    else this.drops.drop('no_receiver', publication, publisher);
   }
 
   /**

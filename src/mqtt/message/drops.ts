@@ -25,6 +25,7 @@ const COUNTERS: Readonly<Record<CountedReason, readonly number[]>> = {
   delay_invalid: dropsOf(DROP.DELAY_INVALID),
   delay_unsupported: dropsOf(DROP.DELAY_UNSUPPORTED),
   store_unavailable: dropsOf(DROP.STORE_UNAVAILABLE),
+  store_behind: dropsOf(DROP.STORE_UNAVAILABLE),
   publisher_waiting: dropsOf(DROP.PUBLISHER_WAITING),
   plugin_refused: dropsOf(DROP.PLUGIN_REFUSED),
   plugin_failed: dropsOf(DROP.PLUGIN_FAILED),

@@ -151,6 +151,15 @@ export class Publication extends MessageContent {
     return (this.cachedCopy = copy.cachedCopy = copy);
   }
 
+  /** Returns a copy of a message or a burst that keeps its topic, and outlasts the refilling of this object. */
+  copyForLater(): Publication {
+    const copy = new Publication();
+    copy.copyCompactly(this, this.topic!.topicBytes);
+    copy.topic = this.topic;
+    copy.deduplicationId = this.deduplicationId;
+    return copy;
+  }
+
   /** Returns a new publication with the same content and no routing state. */
   cloneForRepublish(): Publication {
     const copy = new Publication();

@@ -37,6 +37,11 @@ export class Subscription {
     this.parts = parts;
   }
 
+  copy(): Subscription {
+    const options = this.options | (this.hasOwnCopy ? OPTION.OWN_COPY : 0);
+    return new Subscription(this.subscriber, this.filter, options, this.ids, this.group, this.parts);
+  }
+
   /** Returns the options byte in the format of SUBSCRIBE, without Retain Handling. */
   get options(): number {
     return this.qos | (this.noLocal ? 4 : 0) | (this.retainAsPublished ? 8 : 0);

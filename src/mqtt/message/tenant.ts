@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import type { Features } from '../../config/limits.js';
 import { type Quotas, quotaKey } from '../../tenants/settings.js';
 import type { Resource } from '../../tenants/tenants.js';
 import type { Shape } from '../../topic/fingerprint.js';
@@ -6,11 +7,13 @@ import { type HashKeys, hashBytes } from '../../topic/hash.js';
 import type { LocalGroup } from './local-group.js';
 import type { LocalRoute } from './local-route.js';
 
-/** The quotas of a tenant that apply when a message is stored. */
+/** The settings and quotas of a tenant that apply when a message is stored. */
 export interface TenantQuotas {
-  readonly policy: { readonly quotas: Quotas };
+  readonly policy: { readonly quotas: Quotas; readonly features: Features };
   /** The queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_CAPACITY. */
   readonly noCapacity: number;
+  /** False once the tenant's queues hold so much that the rest of its quota is kept for QoS 1 and 2. */
+  readonly hasCapacityForQos0: boolean;
   /** Returns whether the tenant may have one more of an AMOUNT. */
   hasCapacityFor(amount: number): boolean;
   countRefusal(): void;
@@ -42,6 +45,11 @@ export class Tenant {
     this.name = name;
     this.nameBytes = Buffer.from(name, 'utf8');
     this.hash = hashBytes(keys, this.nameBytes, 0, this.nameBytes.length);
+  }
+
+  /** True if QoS 0 messages also go to the stores, for absent sessions (contract/qos0.ts). */
+  get queuesQos0(): boolean {
+    return this.account?.policy.features.queueQos0 === true;
   }
 }
 

@@ -9,6 +9,7 @@ import { type CopyForecast, dropped, later, maybe, type Probe, refused } from '.
 import { counted, quote } from '../../clients/words.js';
 import { plainPublishLength } from '../../codec/publish-encoder.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
+import { NO_CAPACITY } from '../../contract/message.js';
 import { queueEntryBytes } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
@@ -50,6 +51,8 @@ interface Match extends Copy {
 
 const READ_FASTER =
   'Make the client read and acknowledge faster, or spread its load over a shared subscription.';
+const RAISE_QUOTA =
+  'Raise that quota, or empty the queues that "shoalmq clients list --largest-queues" shows.';
 const RAISE_RATES = "Raise the tenant's quotas.messagesOutPerSecondMax or quotas.bytesOutPerSecondMax.";
 
 export class Forecaster {
@@ -219,7 +222,7 @@ export class Forecaster {
   private forecastOf(copy: Copy, rivals: number): Forecast {
     const { session } = this.recipient;
     const qos = this.qosOf(copy);
-    if (qos === 0) return this.atQos0(copy);
+    if (qos === 0) return session === undefined ? this.awayAtQos0(copy, rivals) : this.atQos0(copy, session);
 
     const waits = session === undefined || !session.queue.canSendNow(qos);
     const queue = session?.queue;
@@ -236,13 +239,38 @@ export class Forecaster {
     return passed;
   }
 
-  private atQos0(copy: Copy): Forecast {
-    const connection = this.recipient.session?.connection;
-    if (connection === undefined)
+  private awayAtQos0(copy: Copy, rivals: number): Forecast {
+    const { topic, qos, queue } = this.probe;
+    const isOn = this.account.policy.features.queueQos0;
+    // A message of a higher QoS goes to the store whatever the setting is.
+    if (queue?.qos0 === undefined || isReserved(topic) || (qos === 0 && !isOn))
       return refused(
         'not-connected',
         'the client is not connected, and messages at QoS 0 are not queued',
-        'Publish and subscribe at QoS 1 or 2.',
+        isOn
+          ? 'Publish and subscribe at QoS 1 or 2. features.queueQos0 applies to a client that has connected since it was set.'
+          : 'Publish and subscribe at QoS 1 or 2, or set features.queueQos0.',
+      );
+    const { account } = this;
+    const hasQuota = qos === 0 ? account.hasCapacityForQos0 : (account.noCapacity & NO_CAPACITY.OTHERS) === 0;
+    if (!hasQuota && (qos === 0 || account.hasCapacityFor(AMOUNT.QUEUED_BYTES)))
+      return dropped(
+        'queue_full',
+        "the rest of the tenant's quotas.queuedBytesMax is kept for QoS 1 and 2",
+        RAISE_QUOTA,
+      );
+    return this.inStore(copy, rivals) ?? this.waiting(this.passedOn(0));
+  }
+
+  private atQos0(copy: Copy, { connection, queue }: Session): Forecast {
+    if (queue.qos0Paths?.isMoving && !isReserved(this.probe.topic))
+      return (
+        this.tooLarge(copy) ??
+        maybe(
+          'slow-subscriber',
+          'the client is still being sent its queue, so the message would follow it if there is room',
+          READ_FASTER,
+        )
       );
     if (!connection.isBehind || connection.mayOverflow) return this.tooLarge(copy) ?? this.passedOn(0);
     const [reason, remedy] = connection.throttle?.holdsOutput
@@ -255,17 +283,21 @@ export class Forecaster {
   private inStore(copy: Copy, rivals: number): Forecast | undefined {
     const { queue, payloadBytes } = this.probe;
     if (!this.account.hasCapacityFor(AMOUNT.QUEUED_BYTES))
-      return dropped(
-        'queue_quota',
-        DROP_TEXTS.queue_quota,
-        'Raise that quota, or empty the queues that "shoalmq clients list --largest-queues" shows.',
-      );
+      return dropped('queue_quota', DROP_TEXTS.queue_quota, RAISE_QUOTA);
     if (queue === undefined || queue.isUnavailable)
       return maybe(
         'store-unavailable',
         'the store of its session takes no messages now, because it has no majority or its disk is full',
         'Run "shoalmq cluster doctor".',
       );
+    if (this.qosOf(copy) === 0) {
+      const bytes = queueEntryBytes(copy.ids, '', this.topicBytes, payloadBytes);
+      const held = { ...queue, growthBytes: queue.qos0!.growthBytes };
+      return new QueueForecast(this.account, this.recipient.clientId, undefined, held).takeQos0(
+        bytes,
+        rivals,
+      );
+    }
     const bytes = queueEntryBytes(copy.ids, copy.shared?.filter ?? '', this.topicBytes, payloadBytes);
     return this.queueForecast()!.take(bytes, rivals);
   }

@@ -1,7 +1,7 @@
 /** Tells Explain how long the queue of a session may get now, and whether it would take a message. */
 
 import { duration } from '../../base/duration.js';
-import { admissionOf } from '../../base/queue-limits.js';
+import { type Admission, admissionOf } from '../../base/queue-limits.js';
 import { boundOf, type QueueBound, queuePolicyOf } from '../../base/queue-policy.js';
 import type { Forecast } from '../../clients/clients.js';
 import { dropped, later, maybe, type StoredQueue } from '../../clients/forecast.js';
@@ -80,13 +80,14 @@ export class QueueForecast {
 
   /** Returns undefined if the queue would simply take a copy of `bytes` behind `rivals` others of the same message. */
   take(bytes: number, rivals: number): Forecast | undefined {
-    const { messages, limits, allowanceBytes } = this.held;
-    const behind = (others: number) => {
-      if (this.quotaBytes > 0 && bytes * (others + 1) <= this.growthBytes) return 'fits';
-      const admission = admissionOf(limits, messages + others, this.held.bytes + others * bytes, bytes);
-      return admission === 'displaces' && allowanceBytes !== undefined ? 'refused' : admission;
-    };
-    const admission = behind(0);
+    const { limits, mayHaveQos0 } = this.held;
+    const admission = this.admissionBehind(0, bytes);
+    if (admission === 'refused' && mayHaveQos0)
+      return maybe(
+        'queue-full',
+        `${this.full}, so the message needs the place of some at QoS 0`,
+        this.remedy,
+      );
     if (admission === 'refused' && !limits.waitsWhenFull) return this.refusal();
     if (admission === 'refused')
       return later(
@@ -94,11 +95,30 @@ export class QueueForecast {
         `${this.full}, so a publisher would wait at QoS 1 or 2, and lose its message at QoS 0`,
         this.remedy,
       );
-    if (rivals > 0 && behind(rivals) !== 'fits')
+    if (rivals > 0 && this.admissionBehind(rivals, bytes) !== 'fits')
       return maybe('queue-full', "its queue has no room for all of this message's copies", this.remedy);
     return admission === 'displaces'
       ? later('queue-full', `${this.full}, so the oldest would be dropped`, this.remedy)
       : undefined;
+  }
+
+  /** Like `take`, for a copy at QoS 0, which displaces only others at QoS 0. */
+  takeQos0(bytes: number, rivals: number): Forecast | undefined {
+    const admission = this.admissionBehind(0, bytes);
+    if (admission === 'fits') return this.take(bytes, rivals);
+    if (admission === 'refused' || !this.held.mayHaveQos0) return this.refusal();
+    return maybe(
+      'queue-full',
+      `${this.full}, so the message needs the place of others at QoS 0`,
+      this.remedy,
+    );
+  }
+
+  private admissionBehind(others: number, bytes: number): Admission {
+    const { messages, limits, allowanceBytes } = this.held;
+    if (this.quotaBytes > 0 && bytes * (others + 1) <= this.growthBytes) return 'fits';
+    const admission = admissionOf(limits, messages + others, this.held.bytes + others * bytes, bytes);
+    return admission === 'displaces' && allowanceBytes !== undefined ? 'refused' : admission;
   }
 
   refusal(): Forecast {

@@ -20,6 +20,8 @@ export interface Wire {
 
 /** Receives the outcome of a request. Exactly one of the two methods is called, once. */
 export interface Call {
+  /** True if the request has a bound of its own, so that no client must wait for its turn behind it. */
+  readonly isUnlimited?: boolean;
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: Status, body: ByteReader): void;
   /**
@@ -112,7 +114,7 @@ export class Caller {
     const isMessage = op === OP.INBOX_INSERT || op === OP.RETAIN_SET;
     // Attaching and detaching have limits of their own.
     const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
-    const ticket = isLimited ? (this.storeRequests?.begin() ?? 0) : 0;
+    const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin() ?? 0) : 0;
     if (isMessage) this.openMessages++;
     this.waiting.add({
       id: this.lastId,

@@ -1,5 +1,5 @@
 import { type AdmissionTables, HELD_AMOUNTS, TenantAdmissions } from '../../tenants/admissions.js';
-import { countedBytesOf, noCapacityOf } from '../../tenants/queue-quota.js';
+import { countedBytesOf, hasRoomForQos0, noCapacityOf } from '../../tenants/queue-quota.js';
 import { NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import { type Demand, SharedRate } from '../../tenants/shared-rate.js';
 import {
@@ -104,6 +104,10 @@ export class TenantAccount {
   /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_ROOM. */
   get noCapacity(): number {
     return noCapacityOf(this.others, this.policy.quotas.queuedBytesMax);
+  }
+
+  get hasCapacityForQos0(): boolean {
+    return hasRoomForQos0(this.others, this.policy.quotas.queuedBytesMax);
   }
 
   /** Returns whether the tenant may have one more of an amount. */

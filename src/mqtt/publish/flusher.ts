@@ -5,6 +5,7 @@ import { FLUSH } from '../../contract/shard.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Inserts } from '../dispatch/inserts.js';
+import type { Qos0Inserts } from '../dispatch/qos0-inserts.js';
 import type { Retains } from '../dispatch/retains.js';
 import { callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
@@ -22,6 +23,7 @@ type Done = () => void;
 export class Flusher {
   private readonly router: Router;
   private readonly inserts: Inserts;
+  private readonly qos0Inserts: Qos0Inserts;
   private readonly retains: Retains;
   private readonly otherNodes: Cluster | null;
   private readonly ringRounds: Rounds;
@@ -32,9 +34,14 @@ export class Flusher {
   private flushedStoreCalls = 0;
   private pending = 0;
 
-  constructor({ router, inserts, retains }: Dispatcher, cluster: Cluster | null, nowMs: () => number) {
+  constructor(
+    { router, inserts, qos0Inserts, retains }: Dispatcher,
+    cluster: Cluster | null,
+    nowMs: () => number,
+  ) {
     this.router = router;
     this.inserts = inserts;
+    this.qos0Inserts = qos0Inserts;
     this.retains = retains;
     this.otherNodes = cluster;
     this.ringRounds = new Rounds(done => this.flushRings(done), nowMs);
@@ -107,6 +114,7 @@ export class Flusher {
     this.requestFromNodes(this.otherNodes?.egress.takeUsedLinks() ?? [], FLUSH.LINK, all);
     this.ringRounds.after(all.add());
     this.flushStores(all.add());
+    this.qos0Inserts.watch(() => all.add());
     all.close();
   }
 

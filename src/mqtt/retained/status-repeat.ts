@@ -14,7 +14,11 @@ import type { RetainedStatus } from './status-lookup.js';
 /** Reports whether a connected session has been sent all messages that are queued for it now. */
 export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolean) => void): void {
   const { storedQueue, queue, turns } = session;
-  const isFree = () => !session.ended && session.outputOrder === null && session.retainedFeed === null;
+  const isFree = () =>
+    !session.ended &&
+    session.outputOrder === null &&
+    session.retainedFeed === null &&
+    !queue.qos0Paths?.isMoving;
   if (storedQueue === null || !isFree()) return done(isFree() && queue.queuedCount === 0);
   markQueueEnd(storedQueue, mark => {
     const check = () => {

@@ -142,6 +142,7 @@ function removeSession(session: Session): void {
   session.published?.clear();
   sessions.queueMembers?.onEnded(session);
   sessions.statusChecks.onEnded(session);
+  session.storedQueue?.qos0Paths?.leave(session.expirySeconds > 0 && sessions.closing.stopPlan === null);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
   dispatcher.gates.onEnded(session);

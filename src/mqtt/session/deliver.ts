@@ -23,6 +23,7 @@ export function deliverTo(
   const effective = qos < subscription.qos ? qos : subscription.qos;
   // A persistent session gets QoS 1 and 2 from its inbox.
   if (effective > 0 && session.queue.isStored) return true;
+  if (session.queue.qos0Paths?.take(publication, subscription)) return true;
   if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
   if (session.outputOrder?.held.take(publication, subscription, effective)) return true;
   if (effective > 0) return session.queue.offer(publication, subscription, effective);
@@ -36,7 +37,7 @@ export function deliverBurstTo(
   subscription: Subscription,
   isOwn: boolean,
 ): boolean {
-  if (isOwn || session.outputOrder !== null) return false;
+  if (isOwn || session.outputOrder !== null || session.queue.qos0Paths?.isMoving) return false;
   if (burst.qos === 0) return session.writeBurst(burst, subscription.ids);
   return (
     burst.qos === 1 && subscription.qos > 0 && subscription.ids === null && session.queue.offerBurst(burst)
@@ -53,8 +54,9 @@ export function deliverSharedTo(
   // A queue's member may lack rights, and a node that does not know the queue sends it messages all the same.
   if (readAcl?.extentOf(member.filter) === 'some' && !readAcl.allows(member, publication.topic!.name))
     countDenied(session, publication);
-  else if (effective === 0) deliverQos0(session, publication, member);
-  else if (session.queue.isStored) return 'store';
+  else if (effective === 0) {
+    if (!session.queue.qos0Paths?.take(publication, member)) deliverQos0(session, publication, member);
+  } else if (session.queue.isStored) return 'store';
   else if (!session.queue.offer(publication, member, effective)) return 'full';
   return 'done';
 }

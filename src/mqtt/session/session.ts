@@ -148,6 +148,7 @@ export class Session extends Publisher implements OrderedSession {
     this.connection.setPolicy(policy);
     this.published?.forgetLast();
     if (!haveSameQueueLimits(before, policy)) this.queue.storeLimits();
+    this.storedQueue?.followQos0Setting();
   }
 
   /** Frees the memory that only speeds up further messages. */

@@ -171,7 +171,7 @@ class ChunkParser {
     const retainAndDup = body.u8();
     const direction = body.u8();
     const { queue, unreleased } = this.session(body.raw(idBytes).toString());
-    if (message === undefined || qos === 0) return;
+    if (message === undefined) return;
     if (direction !== TO_CLIENT) {
       if (qos === 2) unreleased.push({ packetId, message });
       return;

@@ -137,10 +137,13 @@ class Converter {
       if (!isValid) this.left.push(`the subscription of ${clientId} to ${filter} (limits.topic*)`);
       return isValid;
     });
-    const queued = stored.queue.map(one => ({
-      ...one,
-      ids: one.subscriptionId > 0 ? [one.subscriptionId] : [],
-    }));
+    const { queueQos0 } = this.config.features;
+    const queued = stored.queue
+      .filter(({ qos }) => qos > 0 || queueQos0)
+      .map(one => ({
+        ...one,
+        ids: one.subscriptionId > 0 ? [one.subscriptionId] : [],
+      }));
     return {
       tenant: this.tenantOf(stored),
       clientId,
@@ -149,7 +152,7 @@ class Converter {
       will: undefined,
       subscriptions: subscriptions.map(({ filter, options, id }) => ({
         filter,
-        options,
+        options: queueQos0 ? options | OPTION.QUEUES_QOS0 : options,
         subscriptionId: id,
       })),
       received: unreleased.map(({ packetId }) => packetId),

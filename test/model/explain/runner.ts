@@ -165,7 +165,8 @@ export class ClientRunner extends Runner<ClientSituation> {
       this.situation;
     await this.setRules('allow', areRulesEarly ? rules : [ALLOW_ALL]);
     await this.api('PUT /access-rules/users/rival', { rules: [ALLOW_ALL] });
-    await this.configure({ limits, quotas: isOverRate ? { bytesOutPerSecondMax: 1 } : {} });
+    const features = { queueQos0: this.situation.queuesQos0 === true };
+    await this.configure({ limits, features, quotas: isOverRate ? { bytesOutPerSecondMax: 1 } : {} });
     await this.subscribe();
     if (state === 'stalled') this.held = [];
     this.answer();

@@ -32,6 +32,7 @@ export interface ClientSituation extends Common {
   readonly areRulesEarly: boolean;
   readonly limits: Readonly<Record<string, number | string>>;
   readonly isOverRate: boolean;
+  readonly queuesQos0?: boolean;
   readonly tenant: 'own' | 'other' | 'suspended';
 }
 
@@ -107,6 +108,7 @@ export function generateSituation(random: SeededRandom): Situation {
     },
     isOverRate: random.chance(0.12),
     tenant: random.chance(0.05) ? random.pick(['other', 'suspended']) : 'own',
+    queuesQos0: random.chance(0.5),
   };
 }
 

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { WHEN_FULL } from '../base/queue-limits.js';
+import { matchesWholeEdgeNodes } from '../sparkplug/topics.js';
 import { checkTopicName, isReserved, PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { splitShare } from './bridge-filter.js';
 import { sinkKindOf, takesTlsKeys, URL_ERROR, urlError } from './bridge-urls.js';
@@ -127,6 +128,10 @@ const keys = z.strictObject({
     'a full sink drops new messages (refuse), or withholds the acknowledgements of its publishers (wait)',
   ),
   storeQos0: flag(false, "a sink's queue also stores messages with QoS 0"),
+  sparkplug: z
+    .enum(['json', 'rows'])
+    .optional()
+    .describe('a sink writes Sparkplug B as json, or to PostgreSQL as rows, one for each metric'),
   deadLetterTopic: publishable
     .optional()
     .describe("topic for the messages that a sink's target can never take; by default $dead-letters/NAME"),
@@ -154,7 +159,7 @@ const keys = z.strictObject({
   table: text
     .regex(/^[^.]+(\.[^.]+)?$/)
     .default('mqtt_messages')
-    .describe('the table in PostgreSQL, as TABLE or SCHEMA.TABLE'),
+    .describe('the table in PostgreSQL, as TABLE or SCHEMA.TABLE; sparkplug_metrics for Sparkplug rows'),
   statement: text
     .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
     .optional()
@@ -184,6 +189,7 @@ const SINK_KEYS = [
   'durable',
   'whenFull',
   'storeQos0',
+  'sparkplug',
   'deadLetterTopic',
   'batchMessagesMax',
   'batchBytesMax',
@@ -218,6 +224,7 @@ export function appliesTo(kind: Kind, key: string): boolean {
 
 const kindsOf = ({ url }: Pick<Keys, 'url'>): Kind[] => [url].flat().map(one => sinkKindOf(one) ?? 'mqtt');
 const kindOf = (settings: Pick<Keys, 'url'>): Kind => kindsOf(settings)[0]!;
+const decodes = (settings: Keys): boolean => settings.sparkplug !== undefined && kindOf(settings) !== 'mqtt';
 
 export const bridgeSchema = keys
   .refine(
@@ -266,6 +273,18 @@ export const bridgeSchema = keys
     'only sends, and keeps each topic as it is, so its topics take only filter and qos',
   )
   .refine(({ durable, storeQos0 }) => durable || !storeQos0, 'cannot have storeQos0 without being durable')
+  .refine(
+    settings => settings.sparkplug !== 'rows' || ['postgres', 'mqtt'].includes(kindOf(settings)),
+    'writes rows only to PostgreSQL; set sparkplug: json',
+  )
+  .refine(
+    settings => !decodes(settings) || (settings.storeQos0 && settings.topics.every(({ qos }) => qos > 0)),
+    'must store every Sparkplug birth, which has QoS 0; set storeQos0: true, and give no topic qos: 0',
+  )
+  .refine(
+    settings => !decodes(settings) || settings.topics.every(({ filter }) => matchesWholeEdgeNodes(filter)),
+    'needs all messages of an edge node to resolve its aliases; use the filters spBv1.0/#, spBv1.0/GROUP/# or spBv1.0/GROUP/+/EDGE_NODE/#',
+  )
   .refine(
     ({ whenFull, durable, queueWhileDisconnected, queueDropPolicy }) =>
       whenFull !== 'wait' || (durable && queueWhileDisconnected && queueDropPolicy === 'newest'),

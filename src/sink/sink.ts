@@ -9,6 +9,8 @@
  * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
  * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
  * | io/kafka-batch.ts, io/postgres-arrays.ts, io/http-body.ts | the formats of their batches |
+ * | sparkplug-stage.ts, io/sparkplug-input.ts, io/sparkplug-decoder.ts | decode Sparkplug B before the sink gets it |
+ * | io/checkpoints.ts, io/postgres-metrics.ts | the stored births of such a sink; its rows |
  *
  * Sinks are configured under `bridges`, and ops/bridges/runner.ts runs both kinds.
  *
@@ -73,6 +75,8 @@ export interface Write {
   readonly url: string;
   /** An empty batch only checks the target. */
   readonly batch: Uint8Array;
+  /** The JSON that replaces the payload of each record. It is undefined unless the sink decodes. */
+  readonly json?: readonly (string | undefined)[] | undefined;
   /** True if the batch before is still under way. This one is then written only if that one is stored. */
   readonly isPipelined: boolean;
   /** True after a pause, when the URL or the files with the secrets may have changed. */
@@ -84,6 +88,8 @@ export interface SinkMessage {
   /** The sequence number in the session's queue, or 0 if the message is not stored. */
   readonly seq: number;
   readonly id?: RecordId | undefined;
+  /** The decoded payload. A dead letter and the record's id keep to the original. */
+  readonly json?: string | undefined;
   acknowledge(): void;
 }
 
@@ -238,13 +244,27 @@ export class Sink {
 
   push(message: SinkMessage): void {
     const { publication, seq, id } = message;
-    const bytes = bytesOf(publication);
+    const bytes = bytesOf(publication) + (message.json === undefined ? 0 : Buffer.byteLength(message.json));
     // A message with an id was moved here by the operator, and waits whatever the settings say.
     const drop = id === undefined ? this.dropOf(seq !== 0, bytes) : undefined;
     if (drop !== undefined) {
       this.countDrop(drop, publication);
       return message.acknowledge();
     }
+    this.waiting.push(this.take(message, bytes));
+    if (this.waiting.length > 1 && this.loneDueMs === 0) return;
+    this.loneDueMs = 0;
+    if (this.lingerMs > 0) this.lingerDueMs = this.nowMs + this.lingerMs;
+    this.options.flushSoon();
+  }
+
+  /** Makes a dead letter of a message that the target is not to get. */
+  reject(message: SinkMessage, reason: string): void {
+    this.keepLetter(this.take(message, bytesOf(message.publication)), reason);
+  }
+
+  private take(message: SinkMessage, bytes: number): Item {
+    const { publication, seq, id } = message;
     const item = {
       message,
       publication,
@@ -256,11 +276,7 @@ export class Sink {
       stream: undefined,
     };
     this.count(item, 1);
-    this.waiting.push(item);
-    if (this.waiting.length > 1 && this.loneDueMs === 0) return;
-    this.loneDueMs = 0;
-    if (this.lingerMs > 0) this.lingerDueMs = this.nowMs + this.lingerMs;
-    this.options.flushSoon();
+    return item;
   }
 
   private dropOf(isStored: boolean, bytes: number): 'offline' | 'congested' | undefined {
@@ -354,7 +370,8 @@ export class Sink {
     const url = this.settings.url[this.urlIndex]!;
     this.reconnects = false;
     if (!isPipelined) this.startedMs = this.nowMs;
-    this.options.write({ url, batch: encodeBatch(batch, bytes), isPipelined, reconnects }, outcome => {
+    const json = this.settings.sparkplug && batch.map(({ message }) => message.json);
+    this.options.write({ url, batch: encodeBatch(batch, bytes), json, isPipelined, reconnects }, outcome => {
       if (underWay[0] !== batch) return;
       underWay.shift();
       if (outcome.kind === 'stored') {
@@ -472,6 +489,10 @@ export class Sink {
     this.triage.onGivenUp(item);
     this.backoff.reset();
     this.onProgress();
+    this.keepLetter(item, reason);
+  }
+
+  private keepLetter(item: Item, reason: string): void {
     this.countDrop('dead_letter', item.publication, reason);
     this.options.deadLetter(item.publication, reason, () => this.finish(item), item);
   }

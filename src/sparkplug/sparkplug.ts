@@ -7,6 +7,9 @@
  * | topics.ts | the topics |
  * | decode.ts, schema.ts, values.ts | a payload from its bytes; only these load the protobuf library |
  * | birth.ts | the names and types that a birth defines |
+ * | edge-nodes.ts | the births that are valid at one place in a stream of messages |
+ * | message-counts.ts | the counts by which the reader of a stream recognises a lost birth |
+ * | words.ts | metrics as text |
  * | bounded-map.ts | the bound for what is kept about edge nodes |
  *
  * | type | JSON |

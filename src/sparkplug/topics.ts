@@ -48,3 +48,13 @@ export function parseTopicOrCertificate(topic: string): SparkplugTopic | undefin
 export function isSequenced({ type }: SparkplugTopic): boolean {
   return type !== 'NCMD' && type !== 'DCMD' && type !== 'NDEATH';
 }
+
+/** Returns `GROUP/EDGE_NODE`, which identifies an edge node within a tenant. */
+export function edgeNodeOf({ group, edgeNode }: SparkplugTopic): string {
+  return `${group}/${edgeNode}`;
+}
+
+/** Returns whether a filter matches only Sparkplug's topics, and either all or none of each edge node's. */
+export function matchesWholeEdgeNodes(filter: string): boolean {
+  return /^spBv1\.0\/([^/]+\/(\+\/([^/]+\/)?)?)?#$/.test(filter);
+}

@@ -1,7 +1,8 @@
 import { counted, quote } from '../../clients/words.js';
-import type { SparkplugView, TraceEvent } from '../../contract/trace.js';
+import type { TraceEvent } from '../../contract/trace.js';
 import { clean } from '../../control/finding.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { metricLines } from '../../sparkplug/words.js';
 import { textOf } from './clients.js';
 
 const PREVIEW_MAX = 80;
@@ -29,21 +30,9 @@ export function traceLine(event: TraceEvent): string {
     client,
     what,
   ];
-  const lines = [columns.filter(Boolean).join('  '), ...metricLines(event.sparkplug)];
-  return lines.map(line => clean(line)).join('\n');
-}
-
-function metricLines(view: SparkplugView | undefined): string[] {
-  if (view === undefined) return [];
-  const lines = view.metrics.map(({ name, alias, type, value, isHistorical }) => {
-    const text = /^U?Int64$/.test(type ?? '') ? String(value) : JSON.stringify(value);
-    const shown = text.length > PREVIEW_MAX ? `${text.slice(0, PREVIEW_MAX)}…` : text;
-    const facts = [type, isHistorical && 'historical'].filter(Boolean).join(', ');
-    return `${name ?? (alias === undefined ? 'no name' : `alias ${alias}`)} = ${shown}${facts && ` (${facts})`}`;
-  });
-  if (view.omitted !== undefined) lines.push(`and ${counted(view.omitted, 'further metric')}`);
-  if (view.error !== undefined) lines.push(view.error);
-  return lines.map(line => `    ${line}`);
+  const metrics = event.sparkplug === undefined ? [] : metricLines(event.sparkplug, PREVIEW_MAX);
+  const lines = [columns.filter(Boolean).join('  '), ...metrics.map(line => `    ${line}`)];
+  return lines.map(clean).join('\n');
 }
 
 function payloadOf({ payloadBase64, payloadBytes, sparkplug }: TraceEvent): string | undefined {

@@ -35,6 +35,8 @@ export interface OwnSessionOptions {
   readonly filters: readonly { readonly filter: string; readonly qos: number }[];
   /** The most unacknowledged messages, up to 65,535. */
   readonly inflightMax: number;
+  /** By default the session never expires. */
+  readonly expirySeconds?: number;
   /** While this returns true, stored messages wait. It is asked again after each acknowledgement. */
   isFull(): boolean;
   /** It may be called before `onReady`, and within the dispatch of a message. */
@@ -99,7 +101,7 @@ export class OwnSession {
       clientId,
       cleanStart: false,
       keepAliveSeconds: 0,
-      sessionExpirySeconds: SESSION_EXPIRY_NEVER,
+      sessionExpirySeconds: this.options.expirySeconds ?? SESSION_EXPIRY_NEVER,
       receiveMax: inflightMax,
       packetBytesMax: PACKET_BYTES_MAX,
     };
@@ -147,7 +149,8 @@ export class OwnSession {
     client.unsubscribe(obsolete, nextId, () => client.subscribe(wanted, nextId, onReady));
   }
 
-  private onLost(reason: string): void {
+  /** Ends the connection, and opens another after a pause. */
+  onLost(reason: string): void {
     this.disconnect();
     this.dueMs = this.options.clock.monotonicMs() + RETRY_MS;
     this.options.onLost(reason);

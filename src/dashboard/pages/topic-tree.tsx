@@ -4,11 +4,10 @@ import type { ItemOf } from '../../api/calls.js';
 import { NEVER, usePages } from '../loading.js';
 import { useOneTenant } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
-import { payloadOf } from '../values/bytes.js';
 import { count, plural } from '../values/format.js';
 import type { LiveLevel, LiveTree } from '../values/live-tree.js';
 import { Await, Empty, Link, Name } from '../widgets/layout.js';
-import { PayloadPreview } from '../widgets/payload.js';
+import { MessagePreview } from '../widgets/sparkplug.js';
 
 const LEVELS_PER_PAGE = 100;
 const BY_NUMBERS = new Intl.Collator('en', { numeric: true }).compare;
@@ -170,7 +169,7 @@ function Level({ topic, name, retained, live, ...props }: LevelProps): VNode {
         {retained?.message && <span class="flag" role="img" aria-label="retained" title="Retained" />}
         <span class="grow">
           {message ? (
-            <PayloadPreview payload={payloadOf(message)} />
+            <MessagePreview message={message} />
           ) : (
             live && <span class="muted">{plural(live.topics, 'live topic')}</span>
           )}

@@ -1,5 +1,7 @@
 import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
+import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
+import { metricName } from '../../sparkplug/words.js';
 import { NEVER, useLoad, usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
@@ -13,7 +15,8 @@ import { CopyButton } from '../widgets/copy.js';
 import { Checkbox, Form, Input, QosSelect, Select, TextArea, type Values } from '../widgets/forms.js';
 import { Await, Card, ClientLink, Empty, Link, Name, Notice } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
-import { Payload, PayloadPreview } from '../widgets/payload.js';
+import { Payload } from '../widgets/payload.js';
+import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
 import { keyOfSubscription, SUBSCRIPTION } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
 import { RetainedDeletion } from './retained.js';
@@ -25,15 +28,20 @@ interface TopicProps {
   readonly topic: string;
   /** The filter that the page follows. */
   readonly filter: string;
+  /** True if Sparkplug is shown as metrics. */
+  readonly decodes: boolean;
   /** The last messages, oldest first. */
   readonly values: readonly TraceEvent[];
   /** Is called when the retained message may have changed. */
   readonly onChange: () => void;
 }
 
-export function TopicDetails({ topic, filter, values, onChange }: TopicProps): VNode {
+export function TopicDetails({ topic, filter, decodes, values, onChange }: TopicProps): VNode {
   const { mayChange } = useSession();
-  const retained = useLoad('GET /api/v1/retained/message', { topic, tenant: useOneTenant() });
+  const name = { topic, tenant: useOneTenant() };
+  const retained = useLoad('GET /api/v1/retained/message', name);
+  const isDecodable = decodes && retained.data !== undefined && parseTopicOrCertificate(topic) !== undefined;
+  const decoded = useLoad('GET /api/v1/retained/sparkplug', isDecodable ? name : undefined);
   const changed = () => {
     retained.reload();
     onChange();
@@ -43,7 +51,7 @@ export function TopicDetails({ topic, filter, values, onChange }: TopicProps): V
       title="Retained message"
       aside={mayChange && <RetainedDeletion action="Delete" filter={topic} onDeleted={changed} />}
     >
-      <Await loaded={retained}>{message => <Message message={message} />}</Await>
+      <Await loaded={retained}>{message => <Message message={message} decoded={decoded.data} />}</Await>
     </Card>
   );
   return (
@@ -93,7 +101,7 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
         onClick={() => pin(value === pinned ? undefined : value)}
       >
         <time>{timeOfDay(value.atMs)}</time>
-        <PayloadPreview payload={payloadOf(value)} />
+        <MessagePreview message={value} />
       </button>
     </li>
   );
@@ -113,7 +121,10 @@ function LiveValues({ values }: Pick<TopicProps, 'values'>): VNode {
           </button>
         )}
       </p>
-      <Payload payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
+      {shown.sparkplug && <Metrics view={shown.sparkplug} />}
+      {(!shown.sparkplug || shown.sparkplug.error) && (
+        <Payload payload={payloadOf(shown)} previous={previous && payloadOf(previous)} />
+      )}
       <NumberChart values={values} shown={shown} />
       <h3>Last values ({count(values.length)})</h3>
       <ol class="values" aria-label="Last values">
@@ -135,9 +146,23 @@ const numbersByMessage = new WeakMap<TraceEvent, ReadonlyMap<string, number>>();
 function numbersOf(message: TraceEvent): ReadonlyMap<string, number> {
   if (!numbersByMessage.has(message)) {
     const payload = payloadOf(message);
-    numbersByMessage.set(message, numbersIn(textOf(payload) ?? '', isCut(payload)));
+    const { sparkplug } = message;
+    numbersByMessage.set(
+      message,
+      sparkplug ? numbersOfMetrics(sparkplug) : numbersIn(textOf(payload) ?? '', isCut(payload)),
+    );
   }
   return numbersByMessage.get(message)!;
+}
+
+/** The chart has the times of arrival, so it leaves historical values out. */
+function numbersOfMetrics({ metrics }: SparkplugView): Map<string, number> {
+  const isCharted = ({ type = '', value, isHistorical }: SparkplugView['metrics'][number]) =>
+    /^(U?Int\d+|Float|Double|Boolean)$/.test(type) &&
+    value !== null &&
+    Number.isFinite(Number(value)) &&
+    !isHistorical;
+  return new Map(metrics.filter(isCharted).map(one => [`.${metricName(one)}`, Number(one.value)]));
 }
 
 /** A chart of the time in a payload is a straight line, so another number is the default. */
@@ -148,9 +173,9 @@ function NumberChart({
   shown,
 }: Pick<TopicProps, 'values'> & { readonly shown: TraceEvent }): VNode | null {
   const [chosen, choose] = useState<string | undefined>(undefined);
-  const paths = [
-    ...new Set([values[0]!, shown].flatMap(value => [...numbersOf(value).keys()]).concat(chosen ?? [])),
-  ];
+  // A Sparkplug message has only the metrics that have changed.
+  const sources = shown.sparkplug ? values : [values[0]!, shown];
+  const paths = [...new Set(sources.flatMap(value => [...numbersOf(value).keys()]).concat(chosen ?? []))];
   const path = chosen ?? paths.find(one => !TIME_PATH.test(one)) ?? paths[0];
   const chart = useMemo(() => {
     // Messages from different threads may arrive out of order.

@@ -7,6 +7,7 @@ import { count, plural, visible } from '../values/format.js';
 import { LEVELS_MAX, LiveTree } from '../values/live-tree.js';
 import { Form, Input } from '../widgets/forms.js';
 import { Badge, Card, Empty, Heading, Link, Notice } from '../widgets/layout.js';
+import { useDecoding } from '../widgets/sparkplug.js';
 import { Publish, TopicDetails } from './topic.js';
 import { TopicTree } from './topic-tree.js';
 
@@ -14,9 +15,15 @@ const TRACE_SECONDS = 600;
 /** A notice with one of these words means that the trace has missed messages. */
 const GAP = /skipped|lost|does not take part|too many/;
 
+/** Returns about the kilobytes of an event. */
+function weightOf({ sparkplug }: TraceEvent): number {
+  return sparkplug === undefined ? 1 : 1 + Math.floor(JSON.stringify(sparkplug).length / 1_000);
+}
+
 export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNode {
   const tenant = useOneTenant();
-  const tree = useMemo(() => new LiveTree<TraceEvent>(), [filter]);
+  const { decode, switchFor } = useDecoding();
+  const tree = useMemo(() => new LiveTree(weightOf), [filter, decode]);
   tree.watched = topic;
   const [gap, setGap] = useState<{ tree: object; text: string } | undefined>(undefined);
   // The retained levels of the tree are loaded again when this page has changed them.
@@ -29,7 +36,7 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
     }
   };
   const live = useTrace(
-    { topic: filter, packets: 'published', seconds: TRACE_SECONDS, tenant },
+    { topic: filter, packets: 'published', seconds: TRACE_SECONDS, tenant, decode },
     onEvents,
     true,
   );
@@ -43,6 +50,7 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
         about={`The retained topics, and ${plural(messages, 'message')} on ${plural(topics, 'topic')} since this page opened.`}
       >
         <LiveControl live={live} />
+        {switchFor([filter, topic, ...tree.root.children.keys()])}
       </Heading>
       {live.problem && <Notice tone="warn">{visible(live.problem)}</Notice>}
       {missed && <Missed reason={missed} filter={filter} topic={topic} />}
@@ -71,6 +79,7 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
               key={topic}
               topic={topic}
               filter={filter}
+              decodes={decode !== undefined}
               values={tree.find(topic)?.values ?? []}
               onChange={onChange}
             />

@@ -2,11 +2,10 @@ import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import { type PageProps, useSession } from '../session.js';
 import { type TraceEvent, useTrace } from '../tracing.js';
-import { payloadOf } from '../values/bytes.js';
 import { timeOfDay, visible } from '../values/format.js';
 import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
-import { PayloadPreview } from '../widgets/payload.js';
 import { queryOf, SearchForm } from '../widgets/search.js';
+import { MessagePreview, OpenablePreview, useDecoding } from '../widgets/sparkplug.js';
 import { type Column, Table } from '../widgets/table.js';
 
 const ROWS_MAX = 300;
@@ -45,7 +44,11 @@ function messageCell(row: Row): VNode | false {
     row.topic !== undefined && (
       <div>
         <Name text={row.topic} />
-        {row.payloadBase64 !== undefined && <PayloadPreview payload={payloadOf(row)} />}
+        {row.sparkplug !== undefined ? (
+          <OpenablePreview message={row} view={row.sparkplug} />
+        ) : (
+          row.payloadBase64 !== undefined && <MessagePreview message={row} />
+        )}
       </div>
     )
   );
@@ -65,9 +68,10 @@ const COLUMNS: readonly Column<Row>[] = [
 export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps): VNode {
   const { tenant } = useSession();
   const [rows, setRows] = useState<readonly Row[]>([]);
+  const { decode, switchFor } = useDecoding();
   const query = queryOf(CONDITIONS, by, text);
   useEffect(() => setRows([]), [by, text]);
-  const trace = useTrace(by in query ? { ...query, seconds: SECONDS, tenant } : undefined, events =>
+  const trace = useTrace(by in query ? { ...query, seconds: SECONDS, tenant, decode } : undefined, events =>
     setRows(old => {
       const added = events.map((event, index) => ({ ...event, number: (old[0]?.number ?? 0) + index + 1 }));
       return [...added.reverse(), ...old].slice(0, ROWS_MAX);
@@ -90,6 +94,7 @@ export function TracePage({ params: { by = 'clientId', text = '' } }: PageProps)
         about={`The last ${ROWS_MAX} packets, denials and drops on all nodes, newest first. A trace ends after five minutes.`}
       >
         {isRunning && <Badge tone="good">{trace.state}</Badge>}
+        {switchFor([text, ...rows.map(({ topic }) => topic)])}
       </Heading>
       <Card>
         <SearchForm

@@ -2,7 +2,7 @@
 
 export const LEVELS_MAX = 20_000;
 export const VALUES_PER_TOPIC_MAX = 500;
-/** The most values that the tree keeps beside the latest of each topic. A trace gives 1 kB of each at most. */
+/** The most values that the tree keeps beside the latest of each topic. One of more than 1 kB counts several times. */
 export const EARLIER_VALUES_MAX = 30_000;
 
 export class LiveLevel<Value> {
@@ -23,6 +23,11 @@ export class LiveTree<Value> {
   isFull = false;
   private levels = 0;
   private earlierValues = 0;
+  private readonly weightOf: (value: Value) => number;
+
+  constructor(weightOf: (value: Value) => number = () => 1) {
+    this.weightOf = weightOf;
+  }
 
   add(topic: string, value: Value): void {
     const isWatched = topic === this.watched;
@@ -46,9 +51,9 @@ export class LiveTree<Value> {
       if (isNew) level.topics++;
     }
     if (isNew) return;
-    const hasCapacity = isWatched || this.earlierValues < EARLIER_VALUES_MAX;
-    if (hasCapacity && values.length <= VALUES_PER_TOPIC_MAX) this.earlierValues++;
-    else values.shift();
+    this.earlierValues += this.weightOf(values.at(-2)!);
+    const isOver = !isWatched && this.earlierValues > EARLIER_VALUES_MAX;
+    if (values.length > VALUES_PER_TOPIC_MAX || isOver) this.earlierValues -= this.weightOf(values.shift()!);
   }
 
   find(topic: string): LiveLevel<Value> | undefined {

@@ -4,16 +4,24 @@ import { duration } from '../../base/duration.js';
 import { payloadOf } from '../values/bytes.js';
 import { Facts, Name, When } from './layout.js';
 import { Payload } from './payload.js';
+import { Metrics, type SparkplugView } from './sparkplug.js';
 
 export type StoredMessage = ResultOf<'GET /api/v1/retained/message'>;
 
 /** Renders a stored message with its properties. */
-export function Message({ message }: { readonly message: StoredMessage }): VNode {
+export function Message({
+  message,
+  decoded,
+}: {
+  readonly message: StoredMessage;
+  readonly decoded?: SparkplugView | undefined;
+}): VNode {
   const { contentType, responseTopic, messageExpiryInterval, userProperties } = message.properties;
   const named = (text: string | undefined) => (text === undefined ? undefined : <Name text={text} />);
   return (
     <>
-      <Payload payload={payloadOf(message)} />
+      {decoded && <Metrics view={decoded} />}
+      {(!decoded || decoded.error) && <Payload payload={payloadOf(message)} />}
       <Facts
         facts={{
           Published: <When atMs={message.publishedAtMs} />,

@@ -171,12 +171,12 @@ export class Dispatcher {
   /** Applies the matching taps to a message that was published on this thread, before it goes to any receiver. */
   private toTaps(publication: Publication, source: Source): void {
     const topic = publication.topic!;
-    for (const { clientId, storesQos0, receive } of this.taps.of(topic)) {
+    for (const { clientId, storesQos0, propertyOf, receive } of this.taps.of(topic)) {
       publication.origin ??= this.taps.encode(source.origin);
       if (clientId === source.clientId) continue;
       if (receive !== undefined) receive(publication.compactCopy());
       else if (storesQos0 && publication.qos === 0 && !topic.isReserved)
-        this.inserts.insertTapped(publication, source, clientId);
+        this.inserts.insertTapped(publication, source, clientId, propertyOf?.(topic, source));
       else continue;
       publication.receivers++;
     }

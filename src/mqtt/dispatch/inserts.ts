@@ -82,11 +82,12 @@ export class Inserts implements InsertSender {
   }
 
   /** Inserts a QoS 0 message for the owner of a tap. If its source does not wait, a failure only counts as a drop. */
-  insertTapped(publication: Publication, source: Source, clientId: string): void {
+  insertTapped(publication: Publication, source: Source, clientId: string, property?: Buffer): void {
     const owner = [insertTarget({ clientId, qos: 1, retain: publication.retain })];
     if (source.awaitsStoresAtQos0) return this.insertFor(publication, source, owner, source.storeRoute);
     const copy = publication.compactCopy().cloneForRepublish();
     copy.topic = publication.topic;
+    if (property !== undefined) copy.prependProperty(property);
     this.insertFor(copy, NO_SOURCE, owner, source.storeRoute);
   }
 

@@ -19,6 +19,8 @@ export interface Tap {
   readonly filters: readonly string[];
   /** True to store QoS 0 messages in the owner's session. Their publishers do not wait for that. */
   readonly storesQos0?: boolean;
+  /** Returns an encoded user property for the stored copy of such a message, which precedes the publisher's properties. */
+  readonly propertyOf?: ((topic: Topic, source: Source) => Buffer | undefined) | undefined;
   /** Says what `receive` would do with a message. */
   readonly forecast?: (qos: number, payloadBytes: number) => Forecast;
   /** True if clients wait while the owner's session is full (mqtt/dispatch/queue-gates.ts). */

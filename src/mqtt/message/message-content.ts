@@ -187,6 +187,16 @@ export class MessageContent {
     this.expirySeconds = from.expirySeconds;
   }
 
+  /** Puts an encoded property before the others. Call it only for a copy that is to be stored. */
+  prependProperty(property: Buffer): void {
+    this.properties = Buffer.concat([
+      property,
+      this.properties.subarray(this.propertiesStart, this.propertiesEnd),
+    ]);
+    this.propertiesStart = 0;
+    this.propertiesEnd = this.properties.length;
+  }
+
   /** Fills `into` for writing to a frame. Its buffers are views that are valid until this object is refilled. */
   toMessage(into: Message): Message {
     into.qos = this.qos;

@@ -15,6 +15,7 @@ import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
+import { MessageCounter } from '../../sparkplug/message-counts.js';
 
 const TICK_MS = 100;
 const TICKS_PER_REPORT = 10;
@@ -45,12 +46,14 @@ export class BridgeRunner {
   >();
   private readonly closing = new Set<Promise<void>>();
   private readonly sinkThread: SinkThread;
+  private readonly counter: MessageCounter;
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
 
   constructor(options: RunnerOptions) {
     this.options = options;
     this.sinkThread = new SinkThread(options.openSinkPool, options.env.log);
+    this.counter = new MessageCounter(options.env.random);
   }
 
   /** Replaces the set of bridges. A bridge whose settings are the same as before keeps its connections. */
@@ -63,7 +66,9 @@ export class BridgeRunner {
     for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
     this.options.shard.dispatcher.taps.set('bridges', [
-      ...all.flatMap(([name, one]) => (isSink(one) && one.durable ? tapsOfDurable(name, one) : [])),
+      ...all.flatMap(([name, one]) =>
+        isSink(one) && one.durable ? tapsOfDurable(name, one, this.counter) : [],
+      ),
       ...[...running.values()].flatMap(({ bridge }) => bridge.tap ?? []),
     ]);
     clearInterval(this.timer);

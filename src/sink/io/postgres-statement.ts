@@ -1,29 +1,51 @@
 /** Joins a statement with the relation `batch`, from which it reads the records. */
 
-const COLUMNS = {
-  id: 'id::uuid',
-  '"timestamp"': "timestamptz 'epoch' + ms * interval '1 millisecond'",
-  tenant: '$1::text',
-  topic: 'topic',
-  clientid: 'clientid',
-  username: 'username',
-  qos: 'qos',
-  retain: 'retain',
-  properties: 'properties::jsonb',
-  payload: 'payload',
-  payload_json: "case when is_json then convert_from(payload, 'UTF8')::jsonb end",
+/** A table that a sink creates. Its columns are also those of `batch`. */
+export interface Table {
+  readonly name: string;
+  /** The key includes the time, because TimescaleDB and partitions by time demand that. */
+  readonly key: string;
+  /** The type of each column, and its value in terms of `ARRAYS`. */
+  readonly columns: Readonly<Record<string, readonly [type: string, value: string]>>;
+  /** Follows `ARRAYS`, to make several rows of a record. */
+  readonly join?: string;
+}
+
+export const MESSAGES_TABLE: Table = {
+  name: 'mqtt_messages',
+  key: 'id, "timestamp"',
+  columns: {
+    id: ['uuid not null', 'id::uuid'],
+    '"timestamp"': ['timestamptz not null', "timestamptz 'epoch' + ms * interval '1 millisecond'"],
+    tenant: ['text not null', '$1::text'],
+    topic: ['text not null', 'topic'],
+    clientid: ['text', 'clientid'],
+    username: ['text', 'username'],
+    qos: ['smallint not null', 'qos'],
+    retain: ['boolean not null', 'retain'],
+    properties: ['jsonb not null', 'properties::jsonb'],
+    payload: ['bytea not null', 'payload'],
+    payload_json: ['jsonb', "case when is_json then convert_from(payload, 'UTF8')::jsonb end"],
+  },
 };
 
-export type Column = keyof typeof COLUMNS;
+export function createTable(name: string, { columns, key }: Table): string {
+  const definitions = Object.entries(columns).map(([column, [type]]) => `${column} ${type}`);
+  return `create table if not exists ${name} (${definitions.join(', ')}, primary key (${key}))`;
+}
+
+export function insertInto(name: string, { columns, key }: Table): string {
+  return `insert into ${name} (${Object.keys(columns).join(', ')}) select * from batch on conflict (${key}) do nothing`;
+}
 
 /** One array for each column makes a batch of any size one statement with few parameters. */
 const ARRAYS = `unnest($2::text[], $3::int8[], $4::text[], $5::text[], $6::text[], $7::int2[], $8::bool[], $9::text[], $10::bytea[],
   $11::bool[]) as arrays (id, ms, topic, clientid, username, qos, retain, properties, payload, is_json)`;
 
 /** Defines `batch` for a statement, which may have a WITH clause of its own. The column `without` is left out. */
-export function withBatch(statement: string, without?: Column): string {
-  const columns = Object.entries(COLUMNS).filter(([name]) => name !== without);
-  const batch = `batch as (select ${columns.map(([name, value]) => `${value} as ${name}`).join(', ')} from ${ARRAYS})`;
+export function withBatch(statement: string, table = MESSAGES_TABLE, without?: string): string {
+  const columns = Object.entries(table.columns).filter(([name]) => name !== without);
+  const batch = `batch as (select ${columns.map(([name, [, value]]) => `${value} as ${name}`).join(', ')} from ${ARRAYS}${table.join ?? ''})`;
   const afterWith = endOfKeyword(statement, 0, 'with');
   if (afterWith === undefined) return `with ${batch} ${statement}`;
   const at = endOfKeyword(statement, afterWith, 'recursive') ?? afterWith;

@@ -4,28 +4,9 @@ import { PostgresConnection } from '../../base/io/postgres-connection.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
-import { type Column, withBatch } from './postgres-statement.js';
+import { METRICS_TABLE } from './postgres-metrics.js';
+import { createTable, insertInto, MESSAGES_TABLE, type Table, withBatch } from './postgres-statement.js';
 import { loginRemedy, MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
-
-/** The key includes the time, because TimescaleDB and partitions by time demand that. */
-const createTable = (table: string) => `create table if not exists ${table} (
-  id uuid not null,
-  "timestamp" timestamptz not null,
-  tenant text not null,
-  topic text not null,
-  clientid text,
-  username text,
-  qos smallint not null,
-  retain boolean not null,
-  properties jsonb not null,
-  payload bytea not null,
-  payload_json jsonb,
-  primary key (id, "timestamp")
-)`;
-
-const insertInto = (table: string) => `insert into ${table}
-  (id, "timestamp", tenant, topic, clientid, username, qos, retain, properties, payload, payload_json)
-select * from batch on conflict (id, "timestamp") do nothing`;
 
 /** The SQLSTATE classes of connections, transactions, logins, resources, locks, shutdowns and I/O never blame a row. */
 const FAILURE = /^(08|25|28|40|53|55|57|58)/;
@@ -51,6 +32,7 @@ export class PostgresTarget implements Target {
   private readonly connection: PostgresConnection;
   /** Undefined with a statement of the user's. */
   private readonly table: string | undefined;
+  private readonly layout: Table;
   private readonly statement: string;
   private readonly ownStatement: string | undefined;
   /** Whether a record may be stored without the JSON that `jsonb` refuses. It is undefined until that is first needed. */
@@ -58,8 +40,12 @@ export class PostgresTarget implements Target {
   private opening: Promise<void> | undefined;
 
   constructor(options: TargetOptions) {
-    const { statement, table } = options.settings;
-    const quoted = table.split('.').map(pg.escapeIdentifier).join('.');
+    const { statement, table, sparkplug } = options.settings;
+    const layout = (this.layout = sparkplug === 'rows' ? METRICS_TABLE : MESSAGES_TABLE);
+    const quoted = (table === MESSAGES_TABLE.name ? layout.name : table)
+      .split('.')
+      .map(pg.escapeIdentifier)
+      .join('.');
     this.name = options.name;
     this.connection = new PostgresConnection({
       ...options,
@@ -67,13 +53,15 @@ export class PostgresTarget implements Target {
       loginRemedy: loginRemedy(this.name),
     });
     this.table = statement === undefined ? quoted : undefined;
-    this.statement = withBatch(statement ?? insertInto(quoted));
+    this.statement = withBatch(statement ?? insertInto(quoted, layout), layout);
     this.ownStatement = statement;
     if (statement === undefined) this.mayOmitJson = true;
   }
 
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
-    const parameters = parametersOf(records, this.mayOmitJson ? fitsJsonb : isJson);
+    const hasJson = this.mayOmitJson ? fitsJsonb : isJson;
+    // The rows of metrics are always JSON.
+    const parameters = parametersOf(records, this.layout === METRICS_TABLE ? () => true : hasJson);
     return () => this.write(records, parameters);
   }
 
@@ -93,8 +81,11 @@ export class PostgresTarget implements Target {
   }
 
   /** Asks the server whether the user's statement needs a column of the batch. */
-  private reads(column: Column): Promise<boolean> {
-    return this.refuses(`explain ${withBatch(this.ownStatement!, column)}`, parametersOf([], isJson));
+  private reads(column: string): Promise<boolean> {
+    return this.refuses(
+      `explain ${withBatch(this.ownStatement!, this.layout, column)}`,
+      parametersOf([], isJson),
+    );
   }
 
   /** `jsonb` refuses some valid JSON, such as 1e999999 and half a surrogate pair. */
@@ -142,7 +133,7 @@ export class PostgresTarget implements Target {
     const { connection, table } = this;
     if (table === undefined) return;
     const { rows } = await connection.query('select to_regclass($1) is null as missing', [table]);
-    if (rows[0].missing) await connection.query(createTable(table));
+    if (rows[0].missing) await connection.query(createTable(table, this.layout));
   }
 
   private async insert(parameters: unknown[]): Promise<Outcome> {

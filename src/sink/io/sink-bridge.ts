@@ -5,12 +5,15 @@ import type { BridgeSettings } from '../../config/bridges.js';
 import { DeadLetters } from '../../connector/io/dead-letters.js';
 import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
 import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
+import { encodeUserProperty } from '../../contract/origin.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Shard } from '../../mqtt/shard.js';
+import { COUNTS_PROPERTY, type MessageCounter } from '../../sparkplug/message-counts.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
 import { Sink } from '../sink.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
+import { SparkplugInput } from './sparkplug-input.js';
 
 export interface SinkBridgeOptions {
   readonly name: string;
@@ -27,15 +30,24 @@ const CLOSE_POLL_MS = 10;
 const ignore = (): void => undefined;
 
 /** Returns the taps that every mqtt thread needs for a durable sink, on whichever node that runs. */
-export function tapsOfDurable(name: string, settings: BridgeSettings): Tap[] {
+export function tapsOfDurable(name: string, settings: BridgeSettings, counter: MessageCounter): Tap[] {
   const { tenant, topics } = settings;
   const awaited = topics
     .filter(({ qos }) => qos > 0 && settings.whenFull === 'wait')
     .map(({ filter }) => filter);
   const owner = { tenant, clientId: BRIDGE_ID_PREFIX + name };
+  const propertyOf: Tap['propertyOf'] = (topic, source) => {
+    const counts = counter.count(name, source, topic.name);
+    return counts === undefined ? undefined : encodeUserProperty(COUNTS_PROPERTY, counts);
+  };
   return [
     { ...owner, filters: topics.map(({ filter }) => filter) },
-    { ...owner, filters: qos0FiltersOf(settings), storesQos0: true },
+    {
+      ...owner,
+      filters: qos0FiltersOf(settings),
+      storesQos0: true,
+      propertyOf: settings.sparkplug && propertyOf,
+    },
     { ...owner, filters: awaited, waitsWhenFull: awaited.length > 0 },
   ];
 }
@@ -53,6 +65,8 @@ export class SinkBridge {
   private readonly target: TargetHandle;
   private readonly deadLetters: DeadLetters;
   private readonly session: OwnSession | undefined;
+  /** Only a sink that decodes Sparkplug has one. */
+  private readonly sparkplug: SparkplugInput | undefined;
   private readonly qos0Filters: readonly string[];
   private readonly shard: Shard;
   /** Resolves when the sink that this one replaces has passed its messages on. */
@@ -77,11 +91,27 @@ export class SinkBridge {
       name,
       settings,
       env,
-      write: (write, done) => void this.target.write(write).then(one => this.isClosed || done(one)),
+      write: (write, done) =>
+        void this.target.write(write).then(outcome => {
+          if (this.isClosed) return;
+          done(outcome);
+          this.sparkplug?.flush();
+        }),
       deadLetter: (_, reason, done, numbered) => this.deadLetters.send(numbered, reason, done),
       flushSoon: () => setImmediate(() => this.isClosed || this.sink.flush()),
       onStateChanged,
     });
+    const { sink, target } = this;
+    if (settings.sparkplug !== undefined)
+      this.sparkplug = new SparkplugInput({
+        name,
+        tenant,
+        shard,
+        env,
+        sink,
+        target,
+        session: () => this.session!,
+      });
     const receive = (publication: Publication) =>
       this.sink.push({ publication, seq: 0, acknowledge: ignore });
     const offer: Tap['offer'] = (publication, id) =>
@@ -98,6 +128,7 @@ export class SinkBridge {
 
   tick(): void {
     this.session?.tick();
+    this.sparkplug?.tick();
     // A sink that looks for a good message makes room without an acknowledgement.
     if (this.sink.isSearching) this.session?.resume();
     this.sink.flush();
@@ -109,6 +140,7 @@ export class SinkBridge {
    */
   async close(successor?: SinkBridge): Promise<void> {
     this.session?.disconnect();
+    this.sparkplug?.close();
     this.sink.forgetStored();
     this.deadLetters.forgetStored();
     successor?.sink.hold();
@@ -130,7 +162,8 @@ export class SinkBridge {
   }
 
   private openSession(clientId: string, { settings, shard, env }: SinkBridgeOptions): OwnSession {
-    const { sink } = this;
+    const { sink, sparkplug } = this;
+    const input = sparkplug ?? sink;
     return new OwnSession({
       shard,
       clock: env.clock,
@@ -142,10 +175,11 @@ export class SinkBridge {
       },
       filters: settings.topics,
       inflightMax: sink.inflightMax,
-      isFull: () => sink.isFull,
-      onMessage: delivery => this.isStoredToo(delivery) || sink.push(delivery),
+      isFull: () => input.isFull,
+      onMessage: delivery => this.isStoredToo(delivery) || input.push(delivery),
       onReady: refusals => sink.onLocalReady(refusals),
       onLost: reason => {
+        sparkplug?.forgetStored();
         this.deadLetters.forgetStored();
         sink.onLocalLost(reason);
       },

@@ -3,9 +3,10 @@ import type { Log } from '../../base/env.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import { shownUrl, type TestResult } from '../../contract/bridges.js';
 import type { Outcome, Write } from '../sink.js';
+import type { Decoded, DecodeRequest } from '../sparkplug-stage.js';
 import { MESSAGES_KEPT } from './target.js';
 
-/** A task of the sink thread. One without a batch or a test closes the target. */
+/** A task of the sink thread. One with only a handle closes the target. */
 export interface SinkTask {
   readonly handle: number;
   readonly write?: Write & {
@@ -13,16 +14,19 @@ export interface SinkTask {
     readonly settings: BridgeSettings;
   };
   readonly test?: { readonly name: string; readonly settings: BridgeSettings; readonly url: string };
+  readonly decode?: DecodeRequest & Pick<BridgeSettings, 'sparkplug'>;
 }
 
-/** The outcome of a successful test has the server's answer. */
-export type TaskOutcome = Outcome & { readonly response?: string };
+/** A successful test has the server's `response`, and a successful decoding has `decoded`. */
+export type TaskOutcome = Outcome & { readonly response?: string; readonly decoded?: Decoded };
 
 export type SinkPool = Piscina<SinkTask, TaskOutcome>;
 
 export interface TargetHandle {
   /** Takes over the batch's memory. It never rejects, and the outcomes come in order. */
   write(write: Write): Promise<Outcome>;
+  /** Takes over the batch's memory. It rejects if the thread has failed, and so has lost its births. */
+  decode(request: DecodeRequest): Promise<Decoded>;
   /** Tries the settings on a connection of its own. */
   test(url: string): Promise<TestResult>;
   close(): Promise<void>;
@@ -64,6 +68,12 @@ export class SinkThread {
           write.batch.buffer as ArrayBuffer,
         ]);
         return (last = last.then(() => outcome));
+      },
+      decode: async request => {
+        const decode = { ...request, sparkplug: settings.sparkplug };
+        const outcome = await run({ handle, decode }, [request.batch.buffer as ArrayBuffer]);
+        if (outcome.kind !== 'stored') throw new Error(outcome.reason);
+        return outcome.decoded!;
       },
       test: async url => {
         const outcome = await run({ handle, test: { name, settings, url } }, []);

@@ -2,10 +2,12 @@
 import { crc32 } from 'node:zlib';
 import { type SinkKind, sinkKindOf } from '../../config/bridge-urls.js';
 import { readSecrets } from '../../connector/io/secrets.js';
-import { decodeBatch } from '../../connector/sink-record.js';
+import { decodeBatch, type SinkRecord } from '../../connector/sink-record.js';
 import { TEST_MS_MAX } from '../../contract/bridges.js';
+import { COUNTS_PROPERTY } from '../../sparkplug/message-counts.js';
 import type { Outcome } from '../sink.js';
 import type { SinkTask, TaskOutcome } from './sink-thread.js';
+import type { SparkplugDecoder } from './sparkplug-decoder.js';
 import { failureOf, STORED, type Target, type TargetOptions } from './target.js';
 
 type Write = NonNullable<SinkTask['write']>;
@@ -24,10 +26,13 @@ interface OpenTarget {
 
 const SKIPPED: Outcome = { kind: 'failed', reason: 'the batch before has failed' };
 const connections = new Map<number, OpenTarget>();
+const decoders = new Map<number, Promise<SparkplugDecoder>>();
 
-export function runSinkTask({ handle, write, test }: SinkTask): Promise<TaskOutcome> | Outcome {
+export function runSinkTask({ handle, write, test, decode }: SinkTask): Promise<TaskOutcome> | Outcome {
   if (test !== undefined) return testTarget(test).catch(error => failureOf(error, test.name));
+  if (decode !== undefined) return decodeInTurn(handle, decode);
   if (write === undefined) {
+    decoders.delete(handle);
     close(handle);
     return STORED;
   }
@@ -44,6 +49,18 @@ export function runSinkTask({ handle, write, test }: SinkTask): Promise<TaskOutc
       return outcome;
     });
   return connection.last;
+}
+
+async function decodeInTurn(handle: number, request: NonNullable<SinkTask['decode']>): Promise<TaskOutcome> {
+  const { sparkplug, restored } = request;
+  if (restored !== undefined)
+    decoders.set(
+      handle,
+      import('./sparkplug-decoder.js').then(one => new one.SparkplugDecoder(sparkplug!, restored)),
+    );
+  const decoder = await decoders.get(handle);
+  if (decoder === undefined) return { kind: 'failed', reason: 'its thread was restarted' };
+  return { kind: 'stored', decoded: decoder.decode(request) };
 }
 
 function close(handle: number): void {
@@ -69,11 +86,20 @@ async function writeInTurn(
   write: Write,
   before: Promise<Outcome> | Outcome,
 ): Promise<Outcome> {
-  const { name, settings, batch } = write;
+  const { name, settings, batch, json } = write;
   const bytes = Buffer.from(batch.buffer, batch.byteOffset, batch.length);
-  const send = (await target).prepare(decodeBatch(bytes, name, settings.tenant, crc32));
+  const records = decodeBatch(bytes, name, settings.tenant, crc32);
+  const send = (await target).prepare(json ? records.map((one, at) => withJson(one, json[at])) : records);
   if ((await before).kind !== 'stored') return SKIPPED;
   return within(settings.timeoutMs, send());
+}
+
+function withJson(record: SinkRecord, json: string | undefined): SinkRecord {
+  if (json === undefined) return record;
+  const { userProperties: all = [], ...others } = record.properties;
+  const userProperties = all.filter(([name]) => name !== COUNTS_PROPERTY);
+  const properties = userProperties.length === 0 ? others : { ...others, userProperties };
+  return { ...record, properties, payload: Buffer.from(json) };
 }
 
 /** The libraries may wait for a frozen server without a limit, so the time-out is kept here. */

@@ -26,6 +26,7 @@ import { eventually } from '../../e2e/deadline.js';
 import { ANN, addAnn, define, loginCode, USERS } from '../../e2e/definitions.js';
 import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
 import { readWhenThere } from '../../e2e/sink-suite.js';
+import { birthOf, dataOf } from '../../sparkplug/payloads.js';
 import { Kafka, lacksKafka } from '../sinks/kafka.js';
 import { lacksPostgres, Postgres } from '../sinks/postgres.js';
 
@@ -257,6 +258,29 @@ export function featureSuite(projectOf: () => string): void {
       expect(await client.receiveTexts(1)).toEqual([name]);
       for (const [, target] of sinks) await readWhenThere(target, `${name}_stored`, 1);
       for (const at of targets.keys()) await define(broker, `DELETE /bridges/s${at}`);
+    });
+
+    it('decodes Sparkplug for a trace and for each kind of sink', async () => {
+      const topics = [{ filter: 'spBv1.0/#' }];
+      for (const [kind, target] of sinks) {
+        const settings = { ...target.settings(`${name}_plant`), topics, storeQos0: true, sparkplug: 'json' };
+        await define(broker, `PUT /bridges/plant${kind}`, { settings });
+      }
+      const trace = api.stream('/api/v1/trace?topic=spBv1.0/g/NDATA/e&packets=published&decode=sparkplug');
+      await trace.next();
+      const edge = await login();
+      edge.post('spBv1.0/g/NBIRTH/e', birthOf(0, [name]));
+      edge.post('spBv1.0/g/NDATA/e', dataOf(1, 1, -5));
+      const decoded = { metrics: [{ name, value: -5 }] };
+      expect((await trace.next()).value).toMatchObject({ sparkplug: decoded });
+      await trace.return!();
+      for (const [kind, target] of sinks) {
+        const records = await readWhenThere(target, `${name}_plant`, 2);
+        expect(JSON.parse(`${records.find(({ topic }) => topic.includes('DATA'))!.payload}`)).toMatchObject(
+          decoded,
+        );
+        await define(broker, `DELETE /bridges/plant${kind}`);
+      }
     });
 
     it('requires logins by a stored chain', async () => {

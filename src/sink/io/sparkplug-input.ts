@@ -1,0 +1,113 @@
+import type { Env } from '../../base/env.js';
+import { isQueued } from '../../clients/raw-entries.js';
+import type { Delivery, OwnSession } from '../../connector/io/own-session.js';
+import { PROBLEM_LENGTH_MAX } from '../../connector/reporter.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { Message } from '../../contract/message.js';
+import { append, countFull } from '../../mqtt/operator/stored-queues.js';
+import type { Shard } from '../../mqtt/shard.js';
+import type { Sink } from '../sink.js';
+import { SparkplugStage } from '../sparkplug-stage.js';
+import { Checkpoints } from './checkpoints.js';
+import type { TargetHandle } from './sink-thread.js';
+
+export interface SparkplugInputOptions {
+  readonly name: string;
+  readonly tenant: string;
+  readonly shard: Shard;
+  readonly env: Env;
+  readonly sink: Sink;
+  readonly target: TargetHandle;
+  session(): OwnSession;
+}
+
+/** At most this many bytes of messages are on their way into the queue. */
+const APPENDING_BYTES_MAX = 64 * 1024 * 1024;
+const WARNING_INTERVAL_MS = 60_000;
+
+/** Gives each connection of a sink's session a `SparkplugStage`, and connects that to the sink thread and the store. */
+export class SparkplugInput {
+  private readonly options: SparkplugInputOptions;
+  private readonly checkpoints: Checkpoints;
+  private stage: SparkplugStage;
+  private appendingBytes = 0;
+  private warningDueMs = 0;
+
+  constructor(options: SparkplugInputOptions) {
+    const { shard, env, tenant, name } = options;
+    this.options = options;
+    this.checkpoints = new Checkpoints(shard, env, tenant, name);
+    this.stage = this.newStage();
+  }
+
+  get isFull(): boolean {
+    return this.stage.isFull;
+  }
+
+  push(delivery: Delivery): void {
+    if (delivery.seq === 0) void this.store(delivery);
+    else this.stage.push(delivery);
+  }
+
+  tick(): void {
+    this.checkpoints.tick();
+    this.stage.tick();
+  }
+
+  /** Continues after the sink has made room. */
+  flush(): void {
+    this.stage.flush();
+  }
+
+  /** Forgets the messages, because their queue sends them again to the next connection. */
+  forgetStored(): void {
+    this.stage.end();
+    this.stage = this.newStage();
+  }
+
+  close(): void {
+    this.stage.end();
+    this.checkpoints.close();
+  }
+
+  private newStage(): SparkplugStage {
+    const { sink, target, session } = this.options;
+    return new SparkplugStage({
+      sink,
+      decode: request => target.decode(request),
+      load: isWanted => this.checkpoints.load(isWanted),
+      save: (checkpoint, isWanted) => this.checkpoints.save(checkpoint, isWanted),
+      flushSoon: () => setImmediate(() => this.flush()),
+      resume: () => session().resume(),
+      onUnknown: edgeNode => this.warn(edgeNode),
+      onFailed: reason => session().onLost(`the decoder has failed: ${reason}`),
+    });
+  }
+
+  /** Gives a place in the queue to a message from a node that lacks the sink, and so has not stored it. */
+  private async store({ publication }: Delivery): Promise<void> {
+    const { shard, tenant, name } = this.options;
+    const key = { tenant, clientId: BRIDGE_ID_PREFIX + name };
+    const bytes = publication.costBytes;
+    if (this.appendingBytes > APPENDING_BYTES_MAX) return shard.drops.count('store_unavailable');
+    this.appendingBytes += bytes;
+    const result = await append(shard, key, publication.toMessage(new Message()), []);
+    this.appendingBytes -= bytes;
+    if (result === 'full') countFull(shard, key);
+    else if (!isQueued(result)) shard.drops.count('store_unavailable');
+  }
+
+  private warn(edgeNode: string): void {
+    const { env, name } = this.options;
+    if (env.clock.monotonicMs() < this.warningDueMs) return;
+    this.warningDueMs = env.clock.monotonicMs() + WARNING_INTERVAL_MS;
+    env.log.warn(
+      {
+        bridge: name,
+        edgeNode: edgeNode.slice(0, PROBLEM_LENGTH_MAX),
+        remedy: 'Ask the edge node for a rebirth.',
+      },
+      'a bridge writes aliases without names, because it has no valid birth for them',
+    );
+  }
+}

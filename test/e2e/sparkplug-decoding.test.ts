@@ -1,0 +1,130 @@
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { traceLine } from '../../src/cli/tables/trace.js';
+import { bridgeErrors } from '../../src/config/bridges.js';
+import { bridgesOf, expectConnected } from '../long/bridge-rig.js';
+import { birthOf, dataOf } from '../sparkplug/payloads.js';
+import { ApiClient } from './api-client.js';
+import { connect } from './client/client.js';
+import { eventually } from './deadline.js';
+import { HttpServer } from './http-target.js';
+import { readWhenThere, useSinkBrokers } from './sink-suite.js';
+import { LONG } from './tiers.js';
+
+const NBIRTH = 'spBv1.0/plant/NBIRTH/press';
+const NDATA = 'spBv1.0/plant/NDATA/press';
+const SETTINGS = { sparkplug: 'json', storeQos0: true, topics: [{ filter: 'spBv1.0/#' }] };
+
+describe('decoded Sparkplug', () => {
+  const server = new HttpServer();
+  const start = useSinkBrokers();
+  beforeAll(() => server.start());
+  afterAll(() => server.remove());
+
+  const publisher = (broker, tenant: string) => (topic: string, payload: Buffer) =>
+    new ApiClient(broker).send(`POST /api/v1/publish?tenant=${tenant}`, {
+      topic,
+      payloadBase64: payload.toString('base64'),
+    });
+  const expectDrained = broker =>
+    eventually(async () => expect((await bridgesOf(broker))[0].backlog?.messages).toBe(0));
+  const namesIn = async (sink: string, count: number) =>
+    (await readWhenThere(server, sink, count)).map(
+      ({ payload }) => JSON.parse(`${payload}`).metrics?.[0].name,
+    );
+
+  /** Opens a trace, and returns a function that reads its next message. */
+  async function trace(broker, query: string) {
+    const events = new ApiClient(broker).stream(`/api/v1/trace?${query}`);
+    await events.next();
+    return async () => (await events.next()).value;
+  }
+
+  it('appears in a trace that asks for it, and in a sink that is killed, with the aliases of its own tenant', async () => {
+    const broker = await start({ json: { ...server.settings('json'), ...SETTINGS } });
+    await expectConnected(broker, 1);
+    const [plain, decoded] = await Promise.all(
+      ['', '&decode=sparkplug'].map(rest => trace(broker, `packets=published&topic=${NDATA}${rest}`)),
+    );
+    const edge = await connect(broker, { clientId: 'press' });
+    edge.post(NBIRTH, birthOf(0, ['oil\n']));
+    edge.post(NDATA, dataOf(1, 1, -5));
+    edge.post(NDATA, 'damaged');
+    edge.post('spBv1.0/STATE/scada', '{"online":true}');
+    expect(traceLine(await plain())).toMatch(/NDATA\/press QoS 0 \S+/);
+    expect(Object.keys(await plain())).not.toContain('sparkplug');
+    expect(traceLine(await decoded())).toMatch(/, seq 1\)\n {4}oil\? = -5 \(Int32\)$/);
+    expect(traceLine(await decoded())).toMatch(/"damaged"\n {4}the payload cannot be decoded/);
+    const records = await readWhenThere(server, 'json', 3);
+    expect(records.slice(1).map(({ payload, properties }) => [`${payload}`, properties])).toEqual([
+      ['{"seq":1,"metrics":[{"name":"oil\\n","alias":1,"type":"Int32","value":-5}]}', {}],
+      ['{"online":true}', {}],
+    ]);
+    await publisher(broker, 'acme')(NDATA, dataOf(2, 1, 7));
+    expect(await decoded()).toMatchObject({
+      tenant: 'acme',
+      sparkplug: { metrics: [{ alias: 1, value: 7 }] },
+    });
+    await publisher(broker, 'acme')(NBIRTH, birthOf(0, ['secret']));
+    edge.post(NDATA, dataOf(2, 1, 8));
+    expect((await decoded()).sparkplug.metrics[0].name).toBe('oil\n');
+    await expectDrained(broker);
+    expect((await new ApiClient(broker).run('dead-letters', 'list', 'json')).stdout).toContain(
+      'cannot be decoded',
+    );
+
+    await readWhenThere(server, 'json', 4);
+    await broker.kill9();
+    await broker.launch();
+    await expectConnected(broker, 1);
+    await publisher(broker, 'default')(NDATA, dataOf(3, 1, 9));
+    expect((await namesIn('json', 5)).slice(3)).toEqual(['oil\n', 'oil\n']);
+  });
+
+  it(
+    'has no name in a sink whose full queue has lost a birth, and keeps its name if only data was lost',
+    LONG,
+    async () => {
+      const broker = await start({ full: { ...server.settings('full'), ...SETTINGS, queueBytesMax: 2_000 } });
+      await expectConnected(broker, 1);
+      const edge = await connect(broker);
+      const tooLarge = 'x'.repeat(3_000);
+      edge.post(NBIRTH, birthOf(0, ['old']));
+      edge.post(NDATA, birthOf(1, [tooLarge]));
+      edge.post(NDATA, dataOf(2, 1, 0));
+      edge.post(NBIRTH, birthOf(2, ['new', tooLarge]));
+      edge.post(NDATA, dataOf(3, 1, 0));
+      expect(await namesIn('full', 3)).toEqual(['old', 'old', undefined]);
+      await eventually(async () => expect(broker.log()).toContain('Ask the edge node for a rebirth.'));
+    },
+  );
+
+  it('keeps its name in a dead letter that is sent again', LONG, async () => {
+    const broker = await start({ again: { ...server.settings('again'), ...SETTINGS, attemptsMax: 1 } });
+    await expectConnected(broker, 1);
+    const edge = await connect(broker);
+    edge.post(NBIRTH, birthOf(0, ['oil']));
+    await readWhenThere(server, 'again', 1);
+    server.statusOf = records => (records.length > 0 ? 422 : 200);
+    edge.post(NDATA, dataOf(1, 1, 0));
+    const api = new ApiClient(broker);
+    await eventually(async () =>
+      expect((await api.run('dead-letters', 'list', 'again')).stdout).toContain('422'),
+    );
+    server.statusOf = () => 200;
+    await api.run('dead-letters', 'resend', 'again');
+    await readWhenThere(server, 'again', 2);
+    edge.post(NDATA, dataOf(2, 1, 0));
+    expect(await namesIn('again', 3)).toEqual(['oil', 'oil', 'oil']);
+  });
+
+  it.each([
+    [{ storeQos0: false }, 'set storeQos0: true'],
+    [{ topics: [{ filter: 'spBv1.0/+/DDATA/#' }] }, 'needs all messages of an edge node'],
+    [{ sparkplug: 'rows' }, 'writes rows only to PostgreSQL'],
+    [{ url: 'mqtt://127.0.0.1', storeQos0: false }, 'sparkplug does not apply'],
+  ])('is refused for a sink with %j', (changed, error) =>
+    expect(bridgeErrors({ one: { url: 'http://127.0.0.1', ...SETTINGS, ...changed } })).toEqual([
+      expect.stringContaining(error),
+    ]),
+  );
+});

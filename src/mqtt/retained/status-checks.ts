@@ -107,12 +107,12 @@ export class StatusChecks {
     mayBeDiscarded: boolean,
   ): void {
     const watch = this.watches.get(session);
-    // The feed has just read its messages from the store, so they open no check.
-    const isFromFeed = !publication.retain && session.retainedFeed !== null;
-    if (isFromFeed && watch === undefined) return;
+    // The feed has just read its messages from the store, so they open no check unless that read was outdated.
+    const isConfirmed = !publication.retain && session.retainedFeed?.mayBeOutdated === false;
+    if (isConfirmed && watch === undefined) return;
     const topic = publication.topic?.name ?? publication.topicBytes.toString('utf8');
     let check = watch?.checks.get(keyOf(topic, ids));
-    if (check === undefined && !isFromFeed) check = this.open(session, topic, ids);
+    if (check === undefined && !isConfirmed) check = this.open(session, topic, ids);
     if (check === undefined) return;
     const hash = hashOfPayload(publication);
     check.hash = mayBeDiscarded && check.hasCertainMessage && hash !== check.hash ? null : hash;

@@ -17,8 +17,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         CHECKS,
-        'check === undefined && !isFromFeed',
-        'check === undefined && !isFromFeed && session.storedQueue === null',
+        'check === undefined && !isConfirmed',
+        'check === undefined && !isConfirmed && session.storedQueue === null',
       ),
     ],
   },
@@ -29,10 +29,16 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         CHECKS,
-        'check === undefined && !isFromFeed',
-        'check === undefined && !isFromFeed && session.storedQueue !== null',
+        'check === undefined && !isConfirmed',
+        'check === undefined && !isConfirmed && session.storedQueue !== null',
       ),
     ],
+  },
+  {
+    name: 'new-subscriber-keeps-online',
+    about: 'a status that a slow lookup has found is not compared with the store again',
+    scenario: 'device-statuses',
+    edits: [edit('src/mqtt/retained/retained-feed', 'this.mayBeOutdated ||=', 'this.mayBeOutdated &&=')],
   },
   {
     name: 'late-will-overwrites-online',

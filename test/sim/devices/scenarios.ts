@@ -18,6 +18,14 @@ const minorityOf = ({ random, nodes }: DeviceWorld) =>
 const cut: Fault = world => world.cut(minorityOf(world));
 const freeze: Fault = world => world.freeze(anyOf(world));
 const slowDisk: Fault = world => world.slowDisk(anyOf(world), world.random.pick([200, 500, 2000]));
+/** Slows down every disk, so that no majority stores a status in time for a new subscriber. */
+const slowDisks: Fault = world => {
+  const flushMs = world.random.pick([500, 2000]);
+  const repairs = world.nodes.map(node => world.slowDisk(node, flushMs));
+  return () => {
+    for (const repair of repairs) repair();
+  };
+};
 const tcpOnly: Fault = world => world.cut([anyOf(world)], undefined, { isCut: true, path: 'stream' });
 
 /** Stops nodes or single threads again and again, each time too briefly for the others to give them up. */
@@ -74,7 +82,7 @@ export const DEVICE_SCENARIOS = [
   {
     name: 'device-statuses',
     about: 'devices and subscribers move during short stalls and with slow disks',
-    faults: [stalls, stalls, slowDisk],
+    faults: [stalls, stalls, slowDisk, slowDisks],
   },
 ];
 
@@ -117,7 +125,8 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
     if (random.chance(0.3)) time.after(random.between(0, forMs), () => device.die());
   }
   for (const subscriber of subscribers)
-    if (random.chance(0.5)) time.after(random.between(0, forMs), () => subscriber.leave());
+    for (let moves = random.below(3); moves > 0; moves--)
+      time.after(random.between(0, forMs), () => subscriber.leave());
   const healMs = time.nowMs + forMs;
   while (healMs - time.nowMs > 1) {
     time.run(random.between(0, Math.min(5000, (healMs - time.nowMs) / 2)));

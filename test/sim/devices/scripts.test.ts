@@ -195,3 +195,21 @@ describe('a CONNECT that its client has given up', () => {
       expect(heardBy(newer)).toEqual(['news online']);
     });
 });
+
+it.each([0, 1])(
+  'a client that subscribes at QoS %i while a will is being stored ends with that will',
+  qos => {
+    const { world, time, sick, well } = begin();
+    const device = announce(connect(sick, 'device', willOn('state')), 'state');
+    const subscriber = answered(connect(well, 'subscriber'), 'connack');
+    const repairs = world.others([well]).map(node => world.slowDisk(node, 4000));
+    device.hangUp();
+    time.run(100);
+    subscriber.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '#', qos }] });
+    time.run(3000);
+    expect(heardBy(subscriber)).toEqual(['state online']);
+    for (const repair of repairs) repair();
+    time.run(20_000);
+    expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
+  },
+);

@@ -422,7 +422,9 @@ export class ProposalQueue<Call = number> {
       this.target.probe();
     if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();
     const first = this.oldestPending;
-    if (first !== undefined && first.dueMs <= nowMs) this.timeOutAll();
+    // A range that works off a backlog is not given up, because the callers would only repeat their requests.
+    const isWorking = nowMs - this.progressMs < SILENCE_MS;
+    if (first !== undefined && first.dueMs <= nowMs && !isWorking) this.timeOutAll();
     this.wakeWaiters();
   }
 

@@ -90,6 +90,8 @@ interface Outstanding {
 export class Raft {
   /** While the driver sets this flag, no committed entries are handed out for applying. */
   isHeldBack = false;
+  /** The driver may lower `RaftLimits.applyBytesMax` with this field. */
+  applyBytesMax = Number.POSITIVE_INFINITY;
   private readonly core: Core;
   private outstanding: Outstanding[] = [];
   private readyNumber = 0;
@@ -308,7 +310,8 @@ export class Raft {
     this.snapshot = undefined;
     const entries = log.handOut();
     const applicable = core.isLeader && core.isSoleVoter ? log.lastIndex : log.commitIndex;
-    const committed = log.handOutApplicable(this.isHeldBack ? 0 : applicable, core.limits.applyBytesMax);
+    const bytesMax = Math.min(this.applyBytesMax, core.limits.applyBytesMax);
+    const committed = log.handOutApplicable(this.isHeldBack ? 0 : applicable, bytesMax);
     const isWritten = hardState !== undefined || snapshot !== undefined || entries.length > 0;
     const isWaiting = isWritten || this.outstanding.length > 0;
     const output = core.takeOutput(!isWaiting);

@@ -299,8 +299,11 @@ export class Replica {
     const { commands } = state;
     const beganMs = env.clock.monotonicMs();
     let at = 0;
-    while (at < queue.length && !this.isDestroyed && this.applyOne(queue[at]!, turn)) at++;
+    let bytes = 0;
+    while (at < queue.length && !this.isDestroyed && this.applyOne(queue[at]!, turn))
+      bytes += queue[at++]!.data.length;
     const tookMs = env.clock.monotonicMs() - beganMs;
+    if (tookMs > 0) this.raft.applyBytesMax = Math.max(APPLY_BYTES_MIN, (bytes * APPLY_MS) / tookMs);
     state.applyMs += tookMs;
     applied.entries += at;
     applied.commands += state.commands - commands;
@@ -561,5 +564,11 @@ const SILENT_TICKS_MAX = 100;
 /** The context of the replica's own read, which shows that it has caught up. No caller uses it. */
 const CATCH_UP_READ = Number.MAX_SAFE_INTEGER;
 const CATCH_UP_BYTES = 1024 * 1024;
+/**
+ * A turn applies as many bytes as took this long in the previous turn, but at least the minimum. A megabyte of small
+ * commands can take seconds, in which a leader would send no heartbeat.
+ */
+const APPLY_MS = 50;
+const APPLY_BYTES_MIN = 64 * 1024;
 const NOTHING = new ByteWriter(0);
 const LEADER = new ByteWriter(16);

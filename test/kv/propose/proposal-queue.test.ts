@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
+import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { cases, SEED } from '../../seed.js';
 import { Cluster, put } from '../replicated/cluster.js';
 import { localTarget } from './local-target.js';
@@ -222,4 +223,32 @@ describe('a proposal queue', () => {
       }
     }
   });
+});
+
+it('a backlog times out only when its range stops working', () => {
+  let nowMs = 0;
+  const timedOut: number[] = [];
+  const target = {
+    route: 'leader',
+    gathers: false,
+    isCurrent: true,
+    send: () => undefined,
+    probe: () => undefined,
+  };
+  const owner = { applied: () => undefined, timedOut: (_, callId) => timedOut.push(callId) < 0 };
+  const queue = new ProposalQueue(1, target, owner, { monotonicMs: () => nowMs });
+  for (let callId = 1; callId <= 30; callId++) {
+    queue.begin(1, callId).u8(0);
+    queue.end();
+    queue.flush();
+  }
+  for (let sequence = 1; sequence <= 28; sequence++) {
+    nowMs += 500;
+    queue.tick();
+    queue.outcome(sequence, OUTCOME.FORGOTTEN, new Uint8Array(), 0, 0);
+  }
+  expect([nowMs > REFUSE_AFTER_MS, timedOut]).toEqual([true, []]);
+  nowMs += 1000;
+  queue.tick();
+  expect(timedOut).toEqual([29, 30]);
 });

@@ -163,7 +163,7 @@ export const WILL = {
   /** The will is kept, and its delay begins. */
   KEEP: 0,
   DISCARD: 1,
-  /** The server is stopping. The will fires only if the client does not reconnect within a minute. */
+  /** The server is stopping, or has kept a CONNECT waiting. The will fires only if the client does not reconnect within a minute. */
   DEFER: 2,
 } as const;
 

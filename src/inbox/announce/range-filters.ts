@@ -1,14 +1,14 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { isSameSet, type RangeSetId, readRangeSetId, writeRangeSetId } from '../../contract/range-sets.js';
-import { readFilters, type StoredSubscription, writeFilters } from '../../contract/subscription.js';
+import { readFilters } from '../../contract/subscription.js';
 import type { FrameSender } from '../../kv/coprocessor/frame-batch.js';
-import { type Boundary, onlyKey } from '../../kv/kv.js';
+import type { Boundary } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import type { RangeReads, ServedRead } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
-import { type Client, InboxKeys } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
 import type { Sessions } from '../state/sessions.js';
+import { FilterBarriers } from './filter-barriers.js';
 import { RangeAnnouncer } from './range-announcer.js';
 
 export interface RangeFiltersOptions {
@@ -19,24 +19,18 @@ export interface RangeFiltersOptions {
   readonly congested: (peer: number) => boolean;
 }
 
-/** A READ that would name more bytes of filters waits for the whole set instead. */
-const NAMED_BYTES_MAX = 256 * 1024; // @tiny 8 64
-
 /**
  * Connects range sets (routes/range-sets.ts) to the ranges of a store. As a leader, the store announces its ranges and
- * serves their barriers. As a gateway, it asks the leader of a client's range for the barrier before a SUBACK. That
- * READ can be repeated at any leader, and it holds up no proposal.
+ * serves their barriers. Gateways ask for those (filter-barriers.ts).
  */
 export class RangeFilters {
+  readonly barriers: FilterBarriers;
   private readonly options: RangeFiltersOptions;
   private readonly directory: RangeDirectory;
   private readonly reads: RangeReads;
   private readonly announcer: RangeAnnouncer;
-  private readonly keys = new InboxKeys();
   private readonly writer = new ByteWriter(256);
   private seenChanges = -1;
-  /** The number of times that each thread has died. */
-  private readonly deaths = new Map<number, number>();
 
   /** `sessions` returns the up-to-date sessions of the local replicas, and `memory` is the same object. */
   constructor(
@@ -50,6 +44,7 @@ export class RangeFilters {
     this.options = options;
     this.directory = directory;
     this.reads = reads;
+    this.barriers = new FilterBarriers(directory, reads);
     this.announcer = new RangeAnnouncer({
       send: ({ bytes, length }) => void send(matchPeer, bytes, 0, length),
       congested: () => congested(matchPeer),
@@ -64,28 +59,6 @@ export class RangeFilters {
   }
 
   // -- The gateway ---------------------------------------------------------------------------------------------
-
-  /**
-   * Calls `done` with true when all nodes send a client's range the messages for these subscriptions, which the range has
-   * stored, and with false after a time-out. It is not called if the thread `peer` dies first.
-   */
-  whenInEffect(
-    peer: number,
-    client: Client,
-    subscriptions: readonly StoredSubscription[],
-    done: (isInEffect: boolean) => void,
-  ): void {
-    const { tenant, clientId } = client;
-    const filters = subscriptions.map(({ filter }) => filter);
-    const span = onlyKey(this.keys.client(tenant, clientId));
-    if (filters.length === 0) return done(true);
-    writeFilters(this.writer.reset().text(tenant), filters);
-    const named = this.writer.length > NAMED_BYTES_MAX ? {} : { body: this.writer.copy() };
-    const deaths = this.deaths.get(peer);
-    this.reads.request({ kind: READ.ANNOUNCE, span, atLeader: true, ...named }, response => {
-      if (this.deaths.get(peer) === deaths) done(response !== undefined);
-    });
-  }
 
   /** Calls `done` with true when all nodes have all filters of the ranges in `span`, and with false after a time-out. */
   announceAll(span: Boundary, done: (isDone: boolean) => void): void {
@@ -133,11 +106,12 @@ export class RangeFilters {
 
   /** True if the store needs another turn even if no frame arrives. */
   get isPending(): boolean {
-    return this.announcer.isPending;
+    return this.announcer.isPending || this.barriers.isPending;
   }
 
   /** Sends the changes of a turn. Call it after each turn of the store. */
   turned(): void {
+    this.barriers.flush();
     if (this.seenChanges === this.directory.changes && !this.announcer.isPending) return;
     this.followLeadership();
     this.announcer.flush();
@@ -155,7 +129,7 @@ export class RangeFilters {
 
   /** Handles the death of a thread. The successor of the match thread is sent all sets in the next turn. */
   peerLost(peer: number): void {
-    this.deaths.set(peer, (this.deaths.get(peer) ?? 0) + 1);
+    this.barriers.peerLost(peer);
     if (peer !== this.options.matchPeer) return;
     this.announcer.forget();
     this.seenChanges = -1;

@@ -206,8 +206,9 @@ export class Claims {
     const mustWait = subscriptions.length > 0;
     if (peer !== NO_CALLER && !mustWait) context.reply(peer, callId, reply);
     context.attachments.add(peer, connection);
-    // The caller is gone. This ATTACH discarded any will of an existing session, so keep the new will in its place.
-    if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.KEEP : WILL.DISCARD);
+    // The client was refused after a time-out, or has lost its thread, and will try again. This ATTACH discarded any will
+    // of an existing session, so the new will waits in its place.
+    if (peer === NO_CALLER) context.detachOrphan(connection, sessionPresent ? WILL.DEFER : WILL.DISCARD);
     else if (mustWait) this.resume(peer, callId, connection, subscriptions, reply);
   }
 
@@ -220,10 +221,10 @@ export class Claims {
     reply: Uint8Array,
   ): void {
     const { context } = this;
-    context.rangeFilters.whenInEffect(peer, connection, subscriptions, isInEffect => {
+    context.rangeFilters.barriers.whenInEffect(peer, connection, subscriptions, isInEffect => {
       const isOwner = context.attachments.get(connection.attachment) !== undefined;
       context.reply(peer, callId, isOwner && isInEffect ? reply : UNAVAILABLE);
-      if (isOwner && !isInEffect) context.detachOrphan(connection, WILL.KEEP);
+      if (isOwner && !isInEffect) context.detachOrphan(connection, WILL.DEFER);
     });
   }
 

@@ -250,7 +250,7 @@ export class InboxRequests implements RangeProposerOwner {
       ({ options }) => (options & OPTION.QOS) > 0 || client.mayQueueQos0,
     );
     if (readQueueReport(command) && readQos0Change(command)) client.mayQueueQos0 = true;
-    this.parts.rangeFilters.whenInEffect(peer, client, queuing, isInEffect =>
+    this.parts.rangeFilters.barriers.whenInEffect(peer, client, queuing, isInEffect =>
       this.replyWith(peer, callId, isInEffect ? reply : Uint8Array.of(STATUS.NO_QUORUM)),
     );
   }

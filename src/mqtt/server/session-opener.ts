@@ -21,6 +21,7 @@ import { isReserved, parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import type { Connection } from '../connection/connection.js';
 import { ReadAcl } from '../delivery/read-acl.js';
+import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import { stampOf } from '../dispatch/fence.js';
 import { NONE } from '../message/receivers.js';
 import { quotaReached } from '../message/tenant.js';
@@ -383,11 +384,12 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   /**
    * Detaches again, because the client was refused or left while INBOX_ATTACH was in progress. If a session was present,
-   * attaching has discarded its earlier will, so the new will is kept in its place.
+   * attaching has discarded its earlier will, so the new will takes its place.
    */
   private undoAttach(store: number, attachment: number, wasPresent: boolean, expiry: number): void {
     if (attachment === 0) return this.releaseClaim();
     const { sessions } = this;
+    const keep = this.hasWaited ? WILL.DEFER : WILL.KEEP;
     const releaseClaim = () => this.releaseClaim();
     const call = callback(releaseClaim, releaseClaim);
     const writer = sessions.router.caller.begin(OP.INBOX_DETACH, call);
@@ -395,15 +397,26 @@ export class SessionOpener implements Claimant, WorkWaiter {
       attachment,
       expirySeconds: expiry,
       nowMs: sessions.turns.wallMs(),
-      will: wasPresent ? WILL.KEEP : WILL.DISCARD,
+      will: wasPresent ? keep : WILL.DISCARD,
       sentSeq: 0,
     });
     sessions.router.caller.send(store);
   }
 
+  /** True if the broker has kept the CONNECT waiting, so that a client which has given up is probably alive. */
+  private get hasWaited(): boolean {
+    return this.sessions.turns.wallMs() - this.handshake.connectedMs >= REPLY_TIMEOUT_MS;
+  }
+
+  /**
+   * Releases the client id of a connection that got no session. Its claim has cancelled any will that a lost node had
+   * left, so a retained will waits in that one's place. Otherwise a device that dies now would stay "online".
+   */
   private releaseClaim(): void {
+    const { will, clientId } = this.packet;
+    const hasStatus = will?.retain === true && clientId !== '';
     this.endRequests();
-    this.sessions.releaseClientId(this.ownership);
+    this.sessions.releaseClientId({ ...this.ownership, defersWill: hasStatus && this.hasWaited });
   }
 
   /** Undoes the steps taken, because the connection ended. A pending step releases the client id when its reply arrives. */
@@ -413,7 +426,9 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { session } = this;
     if (session !== null) {
       this.attachStored(session);
-      endSession(session, 'drop-will');
+      // Only a session that was present waits for its routes, so the rule of `undoAttach` applies.
+      const keep = this.hasWaited ? 'defer-will' : 'keep-will';
+      endSession(session, this.stored.length > 0 ? keep : 'drop-will');
     } else if (this.claimed) {
       sessions.closing.begin(id);
       if (this.ticket === 0) this.releaseClaim();

@@ -87,9 +87,8 @@ export class Device {
     if (!isSilent) attempt.socket.hangUp();
   }
 
-  /** Stops for good, if the device is connected. */
+  /** Stops for good, also while a CONNECT is unanswered. */
   die(): void {
-    if (!this.#attempt?.isAccepted) return;
     this.isDead = true;
     this.leave('dies');
   }

@@ -139,3 +139,31 @@ it('a stop that runs out of time has disconnected the clients that others cannot
   expect(willsWithin(NOTICED_MS)).toEqual(['retained']);
   expect(willsWithin(STOP_GRACE_MS)).toEqual(['plain', 'stored']);
 });
+
+/** Connects a device, kills its node, and lets it begin another connection that waits for that node. */
+function returnToWait(name: string) {
+  const scene = begin('waiting');
+  const { world, lost, other } = scene;
+  const first = device(lost, name);
+  first.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: 'commands', qos: 1 }] });
+  world.time.run(3000);
+  world.freeze(lost);
+  const disks = world.others([lost]).map(node => world.slowDisk(node, 1000));
+  const second = device(other, name);
+  world.time.run(900);
+  expect(second.received).toEqual([]);
+  second.hangUp();
+  for (const repair of disks) repair();
+  return scene;
+}
+
+it('a device that gives up a waiting CONNECT and returns later gets no will', () => {
+  const { other, willsWithin } = returnToWait('stored');
+  expect(willsWithin(NOTICED_MS)).toEqual([]);
+  device(other, 'stored');
+  expect(willsWithin(STOP_GRACE_MS)).toEqual([]);
+});
+
+it.each(['stored', 'clean'])('a %s device that dies while its CONNECT waits gets one will', name => {
+  expect(returnToWait(name).willsWithin(STOP_GRACE_MS + NOTICED_MS)).toEqual([name]);
+});

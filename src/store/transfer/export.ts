@@ -38,6 +38,7 @@ const WORK_MS = 5;
 /**
  * Yields the retained messages, or the sessions and delayed messages, lazily. Each body is valid until the next is read.
  * A move leaves out the origins of wills, because its target may be a store of 0.3.0, which would reject them.
+ * It also leaves out the wills that have fired, because its source goes on publishing them.
  */
 export function* recordsOf(
   state: StoredState,
@@ -55,7 +56,7 @@ export function* recordsOf(
     move?.takesReferences === false ? (entry: Uint8Array) => expanded(entry, engine) : entryEncoder(engine);
   const encoded = (entries: readonly QueuedEntry[]) =>
     entries.map(({ seq, value }) => ({ seq, value: encode(value) }));
-  for (const { session, more } of state.sessions(0)) {
+  for (const { session, more } of state.sessions(0, move === undefined)) {
     writeSessionExport(writer.reset(), {
       ...(move ? withoutWillOrigin(session) : session),
       queue: encoded(session.queue),

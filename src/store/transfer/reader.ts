@@ -189,14 +189,17 @@ export class StoredState {
 
   /**
    * Yields each session with the first part of its queue. The caller must read `more`, the rest of the queue, before
-   * the next session. Sessions that were attached get `nowMs` as their detach time.
+   * the next session. Sessions that were attached get `nowMs` as their detach time. With `takesFiredWills`, a will that
+   * is being published is exported as a due one.
    */
   *sessions(
     nowMs: number,
+    takesFiredWills = false,
   ): Generator<{ readonly session: SessionExport; readonly more: Iterable<readonly QueuedEntry[]> }> {
     const { sessions } = this.layout;
     for (const tenant of this.tenants(sessions))
-      for (const [address, value] of this.recordsOf(tenant)) yield this.sessionOf(address, value, nowMs);
+      for (const [address, value] of this.recordsOf(tenant))
+        yield this.sessionOf(address, value, nowMs, takesFiredWills);
   }
 
   *delayed(): Generator<{ readonly tenant: string; readonly delayed: Uint8Array }> {
@@ -211,11 +214,13 @@ export class StoredState {
     { tenant, clientId, isByClient }: Omit<SessionAddress, 'instance'>,
     value: Uint8Array,
     nowMs: number,
+    takesFiredWills: boolean,
   ) {
     const stored = this.layout.readSession(this.reader.over(value), this.part?.expiryLimits?.of(tenant) ?? 0);
     const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
     const address = { tenant, clientId, isByClient, instance };
     const { next, marks, ...data } = this.dataOf(address);
+    const firedWill = takesFiredWills && !isAttached ? this.firedWillOf(address, detachedAtMs) : undefined;
     const session: SessionExport = {
       tenant,
       clientId,
@@ -228,7 +233,7 @@ export class StoredState {
       // If the client was connected, any of its queued messages may have been sent already.
       detachedAtMs: isAttached ? nowMs : detachedAtMs,
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
-      will: hasWill ? this.willOf(address, stored) : undefined,
+      will: hasWill ? this.willOf(address, stored) : firedWill,
     };
     return { session, more: next === undefined ? [] : this.queueFrom(next) };
   }
@@ -248,6 +253,12 @@ export class StoredState {
       if (delivered !== undefined) partlyDelivered.set(packetId, delivered);
     }
     return partlyDelivered;
+  }
+
+  /** Returns the will of a detached session that has fired, and has not been published yet. */
+  private firedWillOf(address: SessionAddress, detachedAtMs: number): WillExport | undefined {
+    const value = this.engine.get(this.keys.ofInstance(address, KIND.FIRED_WILL));
+    return value && { delaySeconds: 0, dueMs: detachedAtMs, value: copyOf(value) };
   }
 
   private willOf(

@@ -157,6 +157,16 @@ describe('export and import', () => {
     expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
   });
 
+  it('keeps a will that has fired and is not published yet in a backup', () => {
+    const [from, world] = [new World(), new World()];
+    const will = { delaySeconds: 0, message: message('gone', 'x') };
+    detach(from.store, attach(from.store, { clientId: 'c', will }).attachment);
+    expect(from.store.ranges.inbox.memory.firedWills.size).toBe(1);
+    expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
+    const restored = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
+    expect(`${readStoredWill(readWillValue(restored.will!.value).will).message.topic}`).toBe('gone');
+  });
+
   it("imports the will of a cluster's session, which ends with the stamp of its connection", () => {
     const [from, world] = [new World(), new World()];
     const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };

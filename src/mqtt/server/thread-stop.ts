@@ -18,7 +18,8 @@ interface StoppingServer {
 
 /**
  * Disconnects the clients of a thread that stops, for as long as the node gives it time. The connections that remain
- * close with the thread and get no DISCONNECT, so those whose sessions nobody else could finish go first.
+ * close with the thread and get no DISCONNECT, so those whose sessions nobody else could finish go first. None
+ * remains if a plugin has the hook `disconnected`, because the plugin must learn of every client.
  */
 export class ThreadStop {
   private readonly server: StoppingServer;
@@ -61,11 +62,12 @@ export class ThreadStop {
     turns.endTurn();
   }
 
-  /** Dismisses no further client, and reports the sessions that have not ended. */
+  /** Ends the dismissals, and reports the sessions that have not ended. */
   end(): StopReport {
     const { server, plan, willPolicy } = this;
     const { sessions, connections } = server;
-    for (const client of this.order.splice(0).slice(0, this.dismissedCount))
+    const isObserved = sessions.hooks.observer?.disconnected !== undefined;
+    for (const client of this.order.splice(0).slice(0, isObserved ? undefined : this.dismissedCount))
       client.disconnect(this.reasonCode, REASON_TEXT, willPolicy);
     sessions.turns.endTurn();
     const counts = sessions.closing.report();

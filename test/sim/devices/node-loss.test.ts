@@ -167,3 +167,14 @@ it('a device that gives up a waiting CONNECT and returns later gets no will', ()
 it.each(['stored', 'clean'])('a %s device that dies while its CONNECT waits gets one will', name => {
   expect(returnToWait(name).willsWithin(STOP_GRACE_MS + NOTICED_MS)).toEqual([name]);
 });
+
+it('a stop that runs out of time still tells a plugin of every client', () => {
+  const { world, lost } = begin('observed');
+  const ended: string[] = [];
+  lost.shard.server.sessions.hooks.observer = { disconnected: ({ clientId }) => void ended.push(clientId) };
+  for (let at = 0; at <= STOP_SLICE; at++) connect(lost, `client ${at}`);
+  world.time.run(3000);
+  const stop = lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' });
+  expect(stop.end().connected).toBe(0);
+  expect(ended.filter(id => id.startsWith('client'))).toHaveLength(STOP_SLICE + 1);
+});

@@ -215,6 +215,7 @@ export const FEATURES = {
     'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
   ),
   queueQos0: flag(false, 'queue QoS 0 messages too for persistent sessions whose clients are away'),
+  sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };
 
 type Declared = typeof LIMITS;

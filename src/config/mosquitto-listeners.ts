@@ -48,11 +48,11 @@ interface Access {
 }
 
 const DYNAMIC_SECURITY = 'mosquitto_dynamic_security';
+const SPARKPLUG_AWARE = 'mosquitto_sparkplug_aware';
 
 /** The plugins that come with mosquitto 2.1 and decide nothing about access, each with the consequence of its absence. */
 const HARMLESS_PLUGINS: ReadonlyMap<string, string> = new Map([
   ['mosquitto_persist_sqlite', 'the sessions and retained messages of its database are not imported'],
-  ['mosquitto_sparkplug_aware', 'birth messages are not republished under $sparkplug'],
 ]);
 
 /** Adds the listeners and `auth` to `result`. With `isClosed`, no listener is enabled. */
@@ -68,6 +68,8 @@ export function translateListeners(
     if (unusable !== undefined) problems.push(`${nameOf(listener)} is left out: ${unusable}`);
     return unusable === undefined;
   });
+  if (listeners.some(({ security }) => security.plugins.some(({ library }) => library === SPARKPLUG_AWARE)))
+    settings.set('features.sparkplugAware', true);
   const dynamic = dynamicSecurityOf(listeners, files);
   if (typeof dynamic === 'object') {
     result.dynamicSecurity = dynamic;
@@ -200,7 +202,10 @@ function loginObstacles(listener: Listener, files: AccessFiles): string[] {
   const isByCertificate = logsInByCertificate(listener);
   const name = nameOf(listener);
   const found = plugins
-    .filter(({ library }) => !HARMLESS_PLUGINS.has(library) && library !== DYNAMIC_SECURITY)
+    .filter(
+      ({ library }) =>
+        !HARMLESS_PLUGINS.has(library) && library !== DYNAMIC_SECURITY && library !== SPARKPLUG_AWARE,
+    )
     .map(
       ({ source, library }) => `${source}: the plugin ${library} has no match: auth.plugin takes JavaScript`,
     );

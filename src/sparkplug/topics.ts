@@ -37,6 +37,20 @@ export function birthTopicOf({ group, edgeNode, device }: SparkplugTopic): strin
   );
 }
 
+/**
+ * Returns the filter of the births whose certificates a filter matches, or undefined if it matches no certificate. For the
+ * topic of a certificate, that is the topic of its birth.
+ */
+export function birthFilterOf(filter: string): string | undefined {
+  if (!filter.startsWith('$sparkplug/')) return undefined;
+  const levels = filter.split('/');
+  for (const [at, wanted] of `${CERTIFICATES}${NAMESPACE}`.split('/', 3).entries()) {
+    if (levels[at] === '#') return `${NAMESPACE}#`;
+    if (levels[at] !== wanted && levels[at] !== '+') return undefined;
+  }
+  return levels.length > 3 ? NAMESPACE + levels.slice(3).join('/') : undefined;
+}
+
 /** Like `parseTopic`, but also takes the topic of a certificate for that of its birth. */
 export function parseTopicOrCertificate(topic: string): SparkplugTopic | undefined {
   if (!topic.startsWith(CERTIFICATES)) return parseTopic(topic);

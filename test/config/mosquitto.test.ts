@@ -38,6 +38,15 @@ describe('a mosquitto.conf', () => {
     expect(read('').settings).toMatchObject({ 'limits.inflightOutboundMax': 20 });
   });
 
+  it('keeps QoS 0 for absent clients, and the births of Sparkplug', () => {
+    const plugin = 'plugin /usr/lib/mosquitto_sparkplug_aware.so';
+    const { settings, problems } = read(
+      `listener 1883; allow_anonymous true; queue_qos0_messages true; ${plugin}`,
+    );
+    expect(settings).toMatchObject({ 'features.queueQos0': true, 'features.sparkplugAware': true });
+    expect(problems).toEqual([]);
+  });
+
   const limitsOf = (text: string) => loadConfig({ set: [], env: {}, values: read(text).settings }).limits;
 
   it.each([

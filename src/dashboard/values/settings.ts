@@ -55,6 +55,7 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
     delayedMessages: 'Delayed messages',
     copyPerSubscription: 'A copy for each subscription',
     queueQos0: 'Queue QoS 0 for absent clients',
+    sparkplugAware: 'Retain Sparkplug births',
   },
 };
 

@@ -71,6 +71,7 @@ export class WillRights {
     const { identity, connection } = session;
     const { tenant, clientId, user } = identity;
     const isAllowed =
+      !this.isReserved(tenant, will) &&
       this.admits(tenant, { clientId, user, address: connection.socket.remoteAddress }) &&
       this.mayPublish(connection.access, identity, will);
     this.whenJudged(isAllowed, decision =>
@@ -103,7 +104,7 @@ export class WillRights {
     };
     // A stale copy of the records is used as it is, because the wills of clean sessions need no majority.
     if (this.records.gate?.decide({ passGate }, origin?.listener ?? '') === 'wait') return;
-    if (!this.admits(tenant, origin)) return proceed(false);
+    if (this.isReserved(tenant, will) || !this.admits(tenant, origin)) return proceed(false);
     if (origin === undefined) return proceed(true);
     const hooks = this.hooksOf(origin.listener);
     const identity = restoreLogin({ tenant, user: origin.user, clientId: origin.clientId }, origin.login);
@@ -115,6 +116,11 @@ export class WillRights {
   countDropped(tenant: string, clientId: string | undefined, topic: Buffer, what = 'will'): void {
     this.io.drops.count('not_authorized');
     this.hooks.monitor?.willDenied({ tenant, clientId }, topic, what);
+  }
+
+  /** A topic may have become reserved since the will was accepted. */
+  private isReserved(tenant: string, { topic }: DueWill): boolean {
+    return this.tenants.reserves(tenant, finalTopicOf(this.tenants, tenant, topic));
   }
 
   private admits(tenant: string, client: Omit<WillOrigin, 'listener' | 'login'> | undefined): boolean {

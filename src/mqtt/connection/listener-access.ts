@@ -1,5 +1,6 @@
 import type { Access } from '../../auth/auth.js';
 import { type Authenticator, type Authorizer, permitAll } from '../../plugin/plugin.js';
+import { withCertificateRights } from './certificate-rights.js';
 
 /** The hooks of a listener with the versions of their rules and users. The object is replaced when any of them changes. */
 export interface AuthVersions {
@@ -18,6 +19,8 @@ export class ListenerAccess {
   isLimited = false;
   /** True if clients with a keep-alive are probed too (connection/keep-alive.ts). */
   probesAllClients = false;
+  /** Returns whether a tenant has `features.sparkplugAware`. */
+  isSparkplugAware: (tenant: string) => boolean = () => false;
   authenticator!: Authenticator;
   authorizer!: Authorizer;
   /** True if the authorizer allows everything, so that ACL checks can be skipped. */
@@ -35,8 +38,11 @@ export class ListenerAccess {
   use(hooks: Access): void {
     const { authenticator, authorizer } = hooks;
     this.authenticator = authenticator;
-    this.authorizer = authorizer;
     this.permitsAll = authorizer === permitAll;
+    if (this.last?.hooks.authorizer !== authorizer)
+      this.authorizer = this.permitsAll
+        ? authorizer
+        : withCertificateRights(authorizer, tenant => this.isSparkplugAware(tenant));
     this.hasAsyncAcl = authorizer.decide !== undefined;
     if (this.last?.hooks !== hooks) this.last = versionsOf(hooks);
   }

@@ -47,6 +47,10 @@ export class Tenant {
     this.hash = hashBytes(keys, this.nameBytes, 0, this.nameBytes.length);
   }
 
+  get isSparkplugAware(): boolean {
+    return this.account?.policy.features.sparkplugAware === true;
+  }
+
   /** True if QoS 0 messages also go to the stores, for absent sessions (contract/qos0.ts). */
   get queuesQos0(): boolean {
     return this.account?.policy.features.queueQos0 === true;

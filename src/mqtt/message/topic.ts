@@ -1,9 +1,14 @@
+import { CERTIFICATES, isBirth, parseTopic } from '../../sparkplug/topics.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import { DOLLAR } from '../../topic/level-key.js';
 import { isLocal, isReserved, type TopicLimits } from '../../topic/topic.js';
 import { NO_RECEIVERS, type Receivers } from './receivers.js';
 import { NOBODY } from './subscription.js';
 import type { Tenant } from './tenant.js';
+
+/** The third character of `spBv1.0/`. */
+const UPPER_B = 0x42;
+const BIRTH_LEVEL_END = Buffer.from('BIRTH/');
 
 /** A publisher that waits for the lease, or for the receivers of a topic. */
 export interface Waiter {
@@ -26,7 +31,10 @@ export class Topic {
   readonly topicBytes: Buffer;
   /** True if only the broker itself may publish to the topic. */
   readonly isReserved: boolean;
-  /** True if the topic is reserved or begins with `$delayed/`. All other messages pay for one check only. */
+  /**
+   * True if the topic is reserved, begins with `$delayed/`, or is that of a Sparkplug birth or certificate. All other
+   * messages pay for one check only.
+   */
   readonly isSpecial: boolean;
   /** True if the topic's messages stay on this node. */
   readonly isLocal: boolean;
@@ -50,12 +58,23 @@ export class Topic {
     this.tenant = tenant;
     this.topicBytes = topicBytes;
     this.isReserved = topicBytes[0] === DOLLAR && isReserved(this.name);
-    this.isSpecial = topicBytes[0] === DOLLAR && (this.isReserved || this.name.startsWith(DELAYED_PREFIX));
+    this.isSpecial =
+      topicBytes[0] === DOLLAR
+        ? this.isReserved || this.name.startsWith(DELAYED_PREFIX) || this.name.startsWith(CERTIFICATES)
+        : this.isBirth;
     this.isLocal = this.isReserved && isLocal(this.name);
   }
 
   get name(): string {
     return (this.text ??= this.topicBytes.toString('utf8'));
+  }
+
+  /** True for the topic of a Sparkplug NBIRTH or DBIRTH. Other names are not decoded for this. */
+  get isBirth(): boolean {
+    const { topicBytes } = this;
+    if (topicBytes[2] !== UPPER_B || !topicBytes.includes(BIRTH_LEVEL_END)) return false;
+    const parsed = parseTopic(this.name);
+    return parsed !== undefined && isBirth(parsed);
   }
 
   /** Returns whether the range [start, end) of `bytes` is the topic's name. Names tend to differ near their end. */

@@ -165,10 +165,10 @@ export class Forecaster {
   // -- The way in ----------------------------------------------------------------------------------------------
 
   private refusal({ refusal, limits, topicLimits }: Policy): Forecast | undefined {
-    const { topic, qos, payloadBytes } = this.probe;
+    const { qos, payloadBytes } = this.probe;
     if (refusal !== undefined)
       return refused('tenant-inactive', `${refusal}, so nobody can publish`, 'See "shoalmq tenants show".');
-    if (isReserved(topic)) return undefined;
+    if (this.isOfBroker) return undefined;
     const bytes = plainPublishLength(5, this.topicBytes.length, qos, payloadBytes);
     if (bytes > limits.packetBytesMax)
       return refused(
@@ -214,9 +214,13 @@ export class Forecaster {
 
   // -- The way out ---------------------------------------------------------------------------------------------
 
+  private get isOfBroker(): boolean {
+    return this.shard.tenants.reserves(this.account.name, this.probe.topic);
+  }
+
   /** The broker publishes its own topics at QoS 0. */
   private qosOf({ qos }: Copy): number {
-    return isReserved(this.probe.topic) ? 0 : Math.min(qos, this.probe.qos);
+    return this.isOfBroker ? 0 : Math.min(qos, this.probe.qos);
   }
 
   private forecastOf(copy: Copy, rivals: number): Forecast {
@@ -240,7 +244,8 @@ export class Forecaster {
   }
 
   private awayAtQos0(copy: Copy, rivals: number): Forecast {
-    const { topic, qos, queue } = this.probe;
+    const { topic, queue } = this.probe;
+    const qos = this.isOfBroker ? 0 : this.probe.qos;
     const isOn = this.account.policy.features.queueQos0;
     // A message of a higher QoS goes to the store whatever the setting is.
     if (queue?.qos0 === undefined || isReserved(topic) || (qos === 0 && !isOn))

@@ -5,6 +5,7 @@ import { messageOf } from '../../clients/message-view.js';
 import type { Outcome, RequestOf } from '../../clients/requests.js';
 import { STATUS } from '../../contract/contract.js';
 import type { Message } from '../../contract/message.js';
+import { CERTIFICATES } from '../../sparkplug/topics.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import { FAILURE } from '../message/failure.js';
@@ -15,6 +16,8 @@ import { BrokerPublisher } from '../publish/broker-publisher.js';
 import { topicViolation } from '../publish/publish-checks.js';
 import type { Shard } from '../shard.js';
 import { delayOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
+
+const CERTIFICATES_RESERVED = `only the broker publishes below ${CERTIFICATES} while features.sparkplugAware is on`;
 
 /**
  * Publishes an operator's messages in order, within the settings and inbound rates of the tenant. Resolves when a client
@@ -31,6 +34,8 @@ export async function publish(
   for (const { topic } of request.messages) {
     const delay = delayOf(shard.tenants, request.tenant, topic);
     if (delay?.kind === 'invalid') return { kind: 'invalid', message: delay.why };
+    if (shard.tenants.reserves(request.tenant, delay?.topic ?? topic))
+      return { kind: 'invalid', message: `${CERTIFICATES_RESERVED}; publish the birth instead` };
   }
   const waiting = new Fifo<(result: PublishResult) => void>();
   const publisher = new OperatorPublisher(dispatcher, result => waiting.shift()!(result));

@@ -1,3 +1,4 @@
+import { CERTIFICATES } from '../../sparkplug/topics.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
 import type { Gate } from '../dispatch/queue-gates.js';
 import type { Drops } from '../message/drops.js';
@@ -7,6 +8,7 @@ import { Publication } from '../message/publication.js';
 import { Source } from '../message/source.js';
 import type { Topic } from '../message/topic.js';
 import type { Router } from '../routing/router.js';
+import { CertificateStep } from './certificate-step.js';
 import { Step } from './step.js';
 
 /** Takes the place of a finished message in a queue, so that its bytes are freed before the queue is shifted. */
@@ -90,6 +92,8 @@ export abstract class Publisher extends Source {
 
   /** Takes a message whose topic is set. Returns false if it is already finished, so that the object may be reused. */
   submit(publication: Publication): boolean {
+    if (publication.topic!.isSpecial && !this.passesSparkplug(publication))
+      return this.submitRefused(publication);
     if (
       this.head === this.entries.length &&
       this.router.isReady(publication.topic!) &&
@@ -107,6 +111,21 @@ export abstract class Publisher extends Source {
     this.keep(publication);
     this.advance();
     return true;
+  }
+
+  /**
+   * Puts a certificate before a birth, and refuses a message to the topic of a certificate. Clients and operators are
+   * refused earlier and with a reason, so that concerns only the broker's own publishers, such as those of dead letters.
+   */
+  private passesSparkplug(publication: Publication): boolean {
+    const topic = publication.topic!;
+    if (publication.isRemote || publication.target !== TARGET.SUBSCRIBERS || !topic.tenant.isSparkplugAware)
+      return true;
+    if (topic.isBirth) CertificateStep.submit(publication, this);
+    if (!topic.name.startsWith(CERTIFICATES)) return true;
+    this.drops.drop('not_authorized', publication, this);
+    publication.topic = null;
+    return false;
   }
 
   private dispatch(publication: Publication): void {

@@ -3,6 +3,7 @@ import type { Env } from '../../base/env.js';
 import { REASON } from '../../codec/codec.js';
 import type { Limits } from '../../config/limits.js';
 import type { StopPlan } from '../../contract/stop.js';
+import { birthFilterOf } from '../../sparkplug/topics.js';
 import type { Accept, OnRejected } from '../../transport/transport.js';
 import type { LoginRecords } from '../auth/ban-check.js';
 import type { WillPolicy } from '../connection/connection.js';
@@ -11,8 +12,9 @@ import { ConnectionTable, type Sweeper } from '../connection/connection-table.js
 import { DisconnectLog } from '../connection/disconnect-log.js';
 import { KeepAlive } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
+import type { Session } from '../session/session.js';
 import type { Sessions } from '../session/sessions.js';
-import { closeIfExpired, recheck } from '../subscriptions/recheck.js';
+import { closeIfExpired, recheck, recheckRights } from '../subscriptions/recheck.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
 import { Dismissals } from './dismissals.js';
@@ -66,11 +68,26 @@ export class Server implements Sweeper<ClientConnection> {
     this.connections = new ConnectionTable(this.io.counters, this);
     this.disconnects = new DisconnectLog(options.limits);
     this.dismissals = new Dismissals(this.io);
+    sessions.tenants.onAwarenessChanged = tenant => this.recheckCertificateReaders(tenant);
+  }
+
+  private recheckCertificateReaders(tenant: string): void {
+    const readers: Session[] = [];
+    for (const session of this.sessions.from({ tenant, clientId: '' })) {
+      if (session.tenant.name !== tenant) break;
+      const matching = session.subscriptions.where(
+        one => birthFilterOf(one.group?.filter ?? one.filter) !== undefined,
+      );
+      if (matching.length > 0) readers.push(session);
+    }
+    for (const session of readers) if (!session.ended) recheckRights(session);
+    this.turns.endTurn();
   }
 
   /** Returns the function that accepts the connections of a listener. */
   acceptorOf(access: ListenerAccess): Accept {
     this.listeners.add(access);
+    access.isSparkplugAware = tenant => this.sessions.tenants.policyOf(tenant).features.sparkplugAware;
     return socket => {
       const connection = new ClientConnection(this, socket, this.connections.nextId(), access);
       this.connections.add(connection);

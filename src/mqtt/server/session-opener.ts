@@ -17,7 +17,7 @@ import { OPTION, type StoredSubscription } from '../../contract/subscription.js'
 import { type StoredWill, writeStoredWill } from '../../contract/will.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
-import { isReserved, parseFilter } from '../../topic/topic.js';
+import { parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import type { Connection } from '../connection/connection.js';
 import { ReadAcl } from '../delivery/read-acl.js';
@@ -143,7 +143,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private refuseFor(decision: Decision, action: Action, topic: string, qos: number, retain = false): void {
     const { handshake, identity, connection } = this;
     const detail =
-      isReserved(topic) && action === 'publish'
+      this.sessions.tenants.reserves(identity.tenant, topic) && action === 'publish'
         ? undefined
         : connection.access.authorizer.explain?.(identity, topic, action, qos, retain);
     if (decision === null)
@@ -160,7 +160,10 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private mayPublishWill(topic: string): Decision | Promise<Decision> {
     const { identity, connection } = this;
     const { qos, retain } = this.packet.will!;
-    if (isReserved(topic) || !connection.access.authorizer.mayPublish(identity, topic, qos, retain))
+    if (
+      this.sessions.tenants.reserves(identity.tenant, topic) ||
+      !connection.access.authorizer.mayPublish(identity, topic, qos, retain)
+    )
       return false;
     return decide(connection, identity, 'publish', topic, qos, retain);
   }

@@ -40,7 +40,7 @@ export function receivePublish(
   count(view, io.counters);
   const isTraced =
     hooks.monitor !== null && topic !== null && hooks.monitor.publishReceived(session, view, topic);
-  if (view.qos > 0 && !admit(session, view, topic)) return;
+  if (view.qos > 0 && !admit(session, view, topic, isRefused)) return;
   if (topic === null) return refuseInvalid(session, view, topic, 'topic_limit');
   if (topic.isSpecial && refusesSpecial(session, view, topic)) return;
   if (
@@ -57,7 +57,7 @@ export function receivePublish(
 /** Refuses a PUBLISH whose topic is reserved or has an invalid delay, and returns whether it has. */
 function refusesSpecial(session: Session, view: PublishView, topic: Topic): boolean {
   const { sessions, tenant } = session;
-  if (topic.isReserved) {
+  if (isReserved(session, topic)) {
     deny(session, view, topic);
     return true;
   }
@@ -65,6 +65,13 @@ function refusesSpecial(session: Session, view: PublishView, topic: Topic): bool
   if (delay?.kind !== 'invalid') return false;
   refuseInvalid(session, view, topic, 'delay_invalid', () => delay.why);
   return true;
+}
+
+function isReserved(session: Session, topic: Topic): boolean {
+  return (
+    topic.isReserved ||
+    (topic.isSpecial && session.sessions.tenants.reserves(session.tenant.name, finalNameOf(session, topic)))
+  );
 }
 
 /** Returns the topic name for which the client needs the right to publish. */
@@ -226,20 +233,23 @@ function awaitDecision(
 }
 
 /** Checks the packet id of a QoS 1 or 2 PUBLISH. Returns false if the message must not be routed. */
-function admit(session: Session, view: PublishView, topic: Topic | null): boolean {
+function admit(session: Session, view: PublishView, topic: Topic | null, isRefused: boolean): boolean {
   const { packetId, qos } = view;
   session.inflightIn ??= new InflightIn();
   const { inflightIn } = session;
   if (qos === 2 && inflightIn.hasReceived(packetId)) {
     // Until PUBREL, a resent message is acknowledged but not published again [MQTT-4.3.3-10].
     if (inflightIn.isPending(packetId)) return false;
-    // A plugin may have retained something else in the message's place.
+    // A plugin may have retained something else in the message's place. The packet may also name another topic now.
     if (
       view.retain === 1 &&
       topic !== null &&
       finalNameOf(session, topic) === topic.name &&
       inflightIn.isRestored(packetId) &&
-      session.hooks.intercept === null
+      session.hooks.intercept === null &&
+      !isRefused &&
+      !isReserved(session, topic) &&
+      mayPublish(session, topic, qos, true)
     )
       retainAgain(session, view, topic);
     else sendAckInOrder(session, PUBREC, packetId, 0);
@@ -280,7 +290,7 @@ function logDenial(session: Session, view: PublishView, topic: Topic): void {
 /** Names the rule that denies a PUBLISH. */
 function ruleOf(session: Session, { qos, retain }: PublishView, topic: Topic): string | undefined {
   const { connection, identity } = session;
-  if (topic.isReserved) return 'the topic is reserved for the broker';
+  if (isReserved(session, topic)) return 'the topic is reserved for the broker';
   return connection.access.authorizer.explain?.(
     identity,
     finalNameOf(session, topic),

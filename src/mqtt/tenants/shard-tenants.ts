@@ -4,6 +4,7 @@ import type { Features, Limits } from '../../config/limits.js';
 import type { Hooks, Identity, Redirection } from '../../plugin/plugin.js';
 import { prefixOf, type RecordChange, readRecord } from '../../records/records.js';
 import { TENANT, type TenantRecord } from '../../records/tenants.js';
+import { CERTIFICATES } from '../../sparkplug/topics.js';
 import { AdmissionTables, admissionTablesMemory } from '../../tenants/admissions.js';
 import { changeSettings, NO_SETTINGS, type Settings } from '../../tenants/settings.js';
 import {
@@ -17,6 +18,7 @@ import {
   type UsageRow,
 } from '../../tenants/tenants.js';
 import type { HashKeys } from '../../topic/hash.js';
+import { isReserved } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
@@ -78,10 +80,13 @@ export class ShardTenants implements AccountOwner {
   private readonly io: Io;
   private readonly node: NodeSettings;
   report: TenantOptions['report'];
+  /** Is called when `features.sparkplugAware` has changed for a tenant, before any further message. */
+  onAwarenessChanged: (tenant: string) => void = () => {};
   private hooks: TenantHooks;
   private readonly errors: LimitedLog;
   private readonly records = new Map<string, TenantRecord>();
   private readonly accounts = new Map<string, TenantAccount>();
+  private readonly awareAccounts = new WeakSet<TenantAccount>();
   /** The usage elsewhere of the tenants that have no account here yet. */
   private readonly unclaimed = new Map<string, Statistics>();
   private settingsVersion: number | undefined;
@@ -148,6 +153,13 @@ export class ShardTenants implements AccountOwner {
     return this.accounts.has(name) || this.records.has(name) ? this.accountOf(name).policy : this.nodePolicy;
   }
 
+  /** Returns whether only the broker may publish to a topic of a tenant. */
+  reserves(tenant: string, topic: string): boolean {
+    return (
+      isReserved(topic) || (topic.startsWith(CERTIFICATES) && this.policyOf(tenant).features.sparkplugAware)
+    );
+  }
+
   /** Returns false if a tenant is suspended or is being deleted. */
   isActive(name: string): boolean {
     return (this.records.get(name)?.state ?? 'active') === 'active';
@@ -185,6 +197,12 @@ export class ShardTenants implements AccountOwner {
     const { policy: before } = account;
     account.setPolicy(this.policyFor(account));
     if (before !== undefined && before !== account.policy) this.version++;
+    // A reload changes the node's features in place, so the last policy does not have the last value.
+    const { sparkplugAware } = account.policy.features;
+    if (sparkplugAware === this.awareAccounts.has(account)) return;
+    if (sparkplugAware) this.awareAccounts.add(account);
+    else this.awareAccounts.delete(account);
+    if (before !== undefined) this.onAwarenessChanged(account.name);
   }
 
   private policyFor(account: TenantAccount): Policy {

@@ -7,6 +7,7 @@ import type { CommandEncoder, RangeProposer, RangeRequest } from '../../kv/propo
 import { randomU53 } from '../../kv/replicated/identity.js';
 import { InboxKeys } from '../format/keys.js';
 import { readClaim, writeAttachAs } from '../format/session-commands.js';
+import type { AttachLines } from './attach-lines.js';
 
 const ALL = wholeService(SERVICE.SESSIONS);
 /** The counters of ranges stay below this number, also after a recovery. */
@@ -26,11 +27,13 @@ const HEADROOM = 2 ** 44;
  */
 export class AttachmentNumbers {
   private readonly proposer: RangeProposer;
+  private readonly lines: AttachLines;
   private readonly isOnlyStore: boolean;
   private last: number;
   private readonly keys = new InboxKeys();
 
-  constructor(proposer: RangeProposer, random: Random, isOnlyStore: boolean) {
+  constructor(proposer: RangeProposer, lines: AttachLines, random: Random, isOnlyStore: boolean) {
+    this.lines = lines;
     this.proposer = proposer;
     this.isOnlyStore = isOnlyStore;
     this.last = FIRST + (randomU53(random) % (FIRST - HEADROOM));
@@ -45,6 +48,8 @@ export class AttachmentNumbers {
     const { tenant, clientId } = readAttach(command);
     const key = onlyKey(this.keys.client(tenant, clientId));
     const write: CommandEncoder = writer => writeAttachAs(writer, attachment, request.command);
-    proposer.scatter(request, key, write, ([output]) => proposer.finish(request, output));
+    this.lines.add(proposer.directory.find(key.start)?.range ?? 0, request, () =>
+      proposer.scatter(request, key, write, ([output]) => proposer.finish(request, output)),
+    );
   }
 }

@@ -17,6 +17,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { BODIES_VERSION, BURSTS_VERSION, DELAYED_VERSION } from '../../kv/replicated/records.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { RangeFilters } from '../announce/range-filters.js';
+import { AttachLines } from '../attach/attach-lines.js';
 import { AttachmentNumbers } from '../attach/attachment-numbers.js';
 import { Claims } from '../attach/claims.js';
 import type { Sweeper } from '../background/sweeper.js';
@@ -56,6 +57,9 @@ interface OpenParts {
  * applied, refused or too late. `Claims` handles ATTACH, and `ChunkedFanout` the messages for very many sessions.
  */
 export class InboxRequests implements RangeProposerOwner {
+  readonly attachLines = new AttachLines(({ caller, callId }) =>
+    this.reply(caller, callId, STATUS.NO_QUORUM),
+  );
   readonly fanout: ChunkedFanout;
   readonly fullRanges = new FullRanges();
   /** These are set by `open`, because the proposer needs this object as its owner. */
@@ -103,7 +107,7 @@ export class InboxRequests implements RangeProposerOwner {
     this.parts = parts;
     this.proposer = proposer;
     this.attachments = attachments;
-    this.numbers = new AttachmentNumbers(proposer, store.env.random, options.isOnlyStore);
+    this.numbers = new AttachmentNumbers(proposer, this.attachLines, store.env.random, options.isOnlyStore);
     const reply = this.replyWith.bind(this);
     this.messageReads = new MessageReads({ engine: options.engine, reads, attachments, sessions, reply });
     this.claims = new Claims({
@@ -318,6 +322,7 @@ export class InboxRequests implements RangeProposerOwner {
     this.router.forget(peer);
     this.fanout.peerLost(peer);
     this.claims.peerLost(peer);
+    this.attachLines.forget(peer);
     this.refused.take(one => one.peer === peer);
     for (const connection of this.attachments.peerLost(peer)) this.detachOrphan(connection, WILL.KEEP);
   }

@@ -349,6 +349,7 @@ export class InboxService implements ApplyListener {
     attachments.follow();
     this.dispatcher.settled(sessions, options.engine);
     this.requests.claims.turned(sessions);
+    this.requests.attachLines.turned();
     this.sweeper.publish(sessions, options.engine);
     this.groupReturns.loop.turned();
     this.dueMessages.loop.turned();

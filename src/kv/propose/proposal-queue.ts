@@ -423,7 +423,7 @@ export class ProposalQueue<Call = number> {
     if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();
     const first = this.oldestPending;
     // A range that works off a backlog is not given up, because the callers would only repeat their requests.
-    const isWorking = nowMs - this.progressMs < SILENCE_MS;
+    const isWorking = nowMs - this.progressMs < TIMINGS.refuseAfterMs / 2;
     if (first !== undefined && first.dueMs <= nowMs && !isWorking) this.timeOutAll();
     this.wakeWaiters();
   }

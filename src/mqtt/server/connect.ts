@@ -74,9 +74,9 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     return { tenant: accepted?.tenant, clientId, user: accepted?.user ?? packet?.userName ?? undefined };
   }
 
-  /** True while the handshake waits for a password check or for its turn. */
+  /** True while the handshake waits for a password check, for its turn, or for a store. */
   get isQueued(): boolean {
-    return this.waiter.cancel !== undefined || this.opener?.waitsForTurn === true;
+    return this.waiter.cancel !== undefined || this.opener?.isWaiting === true;
   }
 
   get authMethod(): string | null {

@@ -194,7 +194,7 @@ export class Server implements Sweeper<ClientConnection> {
     if (session === null) {
       const isQueued = connection.connect?.isQueued === true;
       if (connection.stopped && (isQueued || silentMs > SLOW_CONNECT_MS)) connection.watchForClose();
-      // The wait for a password check or for its turn does not count against the client.
+      // A wait that the broker imposes does not count against the client.
       if (isQueued) connection.lastReceivedMs = nowMs;
       else if (silentMs > limits.connectTimeoutMs) connection.onConnectTimeout();
     } else if (connection.needsReadAhead(session, silentMs))

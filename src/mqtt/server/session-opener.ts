@@ -69,7 +69,7 @@ export interface OpeningHandshake {
  * unless the connection has ended. The object is garbage after CONNACK.
  */
 export class SessionOpener implements Claimant, WorkWaiter {
-  waitsForTurn = false;
+  private waitsForTurn = false;
   private readonly sessions: Sessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
@@ -100,6 +100,11 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { cluster, dispatcher } = this.sessions;
     const needsStamp = cluster !== null || this.packet.will?.retain === true;
     this.stamp = needsStamp ? stampOf(identity, handshake.connectedMs, dispatcher.deduplicationIds) : null;
+  }
+
+  /** True while the client waits for its turn or for another thread, which has time-outs of its own. */
+  get isWaiting(): boolean {
+    return this.waitsForTurn || this.ticket !== 0;
   }
 
   /** Begins with the check that the client may publish its will. */

@@ -248,7 +248,7 @@ it('a backlog times out only when its range stops working', () => {
     queue.outcome(sequence, OUTCOME.FORGOTTEN, new Uint8Array(), 0, 0);
   }
   expect([nowMs > REFUSE_AFTER_MS, timedOut]).toEqual([true, []]);
-  nowMs += 1000;
+  nowMs += REFUSE_AFTER_MS / 2;
   queue.tick();
   expect(timedOut).toEqual([29, 30]);
 });

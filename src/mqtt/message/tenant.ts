@@ -10,7 +10,7 @@ import type { LocalRoute } from './local-route.js';
 /** The settings and quotas of a tenant that apply when a message is stored. */
 export interface TenantQuotas {
   readonly policy: { readonly quotas: Quotas; readonly features: Features };
-  /** The queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_CAPACITY. */
+  /** The kinds of queue that have used up `quotas.queuedBytesMax`, as flags of NO_CAPACITY. */
   readonly noCapacity: number;
   /** False once the tenant's queues hold so much that the rest of its quota is kept for QoS 1 and 2. */
   readonly hasCapacityForQos0: boolean;

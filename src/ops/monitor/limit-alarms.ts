@@ -34,7 +34,7 @@ const DELAYED_LIMITS = [
   ['delayedBytesMax', STATISTIC.DELAYED_BYTES],
 ] as const;
 
-/** Returns the tenant's cumulative limits against which this node holds something, so that not every node reports them. */
+/** Returns the tenant's cumulative limits that count data stored on this node, so that not every node reports them. */
 export function tenantLimits(
   { tenant, settings, ofNode, ofCluster }: TenantReading,
   node: Readonly<Record<(typeof DELAYED_LIMITS)[number][0], number>>,

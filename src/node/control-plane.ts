@@ -18,7 +18,7 @@ import { type KvRelay, STANDALONE_STATUS } from '../store/relay/relay.js';
 import { StoreGroups } from '../store/relay/store-groups.js';
 import type { HostId } from '../underlay/message.js';
 import { ClientIds } from './cluster/client-ids.js';
-import type { Cluster } from './cluster/cluster.js';
+import type { ClusterMembership } from './cluster/cluster.js';
 import { MembersFile } from './cluster/members-file.js';
 import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
@@ -68,7 +68,7 @@ export class ControlPlane implements Closable {
   readonly threads: Threads;
   readonly features = new Features(FEATURES);
   /** Undefined on a standalone node. */
-  cluster: Cluster | undefined;
+  cluster: ClusterMembership | undefined;
   private readonly config: Config;
   private readonly stores: readonly Config[];
   private readonly env: Env;
@@ -140,7 +140,7 @@ export class ControlPlane implements Closable {
     });
   }
 
-  private async makeCluster(time: PersistentClock, nodes: Nodes): Promise<Cluster> {
+  private async makeCluster(time: PersistentClock, nodes: Nodes): Promise<ClusterMembership> {
     const { config, env, scope, remote, options } = this;
     const { makeCluster } = await import('./cluster/cluster.js');
     const publishers = Array.from({ length: options.mqttThreads }, (_, at) => at + 1);

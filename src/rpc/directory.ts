@@ -2,7 +2,7 @@ import type { AgentMember } from '../overlay/agent.js';
 import type { HostId } from '../underlay/message.js';
 import type { Agenda, Alarm } from './agenda.js';
 import { type Announcement, decodeAnnouncement } from './announcement.js';
-import type { Link, Links, LinkWatcher } from './link.js';
+import type { LinkWatcher, RpcLink, RpcLinks } from './link.js';
 import type { RpcEndpoint } from './transport.js';
 import { BYTES, VALUES, type Wire } from './wire.js';
 
@@ -17,7 +17,7 @@ export class Server {
   readonly hlc: number;
   announcement: Announcement;
   /** Undefined within the own process. */
-  readonly link: Link | undefined;
+  readonly link: RpcLink | undefined;
   readonly endpoint: RpcEndpoint<unknown>;
   readonly wire: Wire;
   readonly isLocal: boolean;
@@ -27,7 +27,7 @@ export class Server {
   begun = 0;
   failed = 0;
 
-  constructor(member: AgentMember, announcement: Announcement, at: Link | RpcEndpoint<unknown>) {
+  constructor(member: AgentMember, announcement: Announcement, at: RpcLink | RpcEndpoint<unknown>) {
     this.host = member.host;
     this.hlc = member.hlc;
     this.announcement = announcement;
@@ -72,14 +72,14 @@ export interface DirectoryHooks {
 
 /** The live list of one service's servers, as its agent tells it. */
 export class Directory implements LinkWatcher {
-  private readonly links: Links;
+  private readonly links: RpcLinks;
   private readonly agenda: Agenda;
   private readonly hooks: DirectoryHooks;
   private readonly byMember = new Map<string, Server>();
   private readonly byId = new Map<string, Server>();
   private readonly lingering = new Set<Alarm & { due(): void }>();
 
-  constructor(links: Links, agenda: Agenda, hooks: DirectoryHooks) {
+  constructor(links: RpcLinks, agenda: Agenda, hooks: DirectoryHooks) {
     this.links = links;
     this.agenda = agenda;
     this.hooks = hooks;

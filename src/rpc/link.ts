@@ -18,7 +18,7 @@ export interface LinkWatcher {
  * fails, because the overlay reports the server as alive. A broken link reconnects with exponential back-off and gets
  * no calls until it is connected.
  */
-export class Link implements Alarm {
+export class RpcLink implements Alarm {
   readonly address: string;
   readonly channel: RpcChannel;
   readonly watchers = new Map<LinkWatcher, number>();
@@ -85,11 +85,11 @@ export class Link implements Alarm {
 }
 
 /** One link for each address in use. */
-export class Links {
+export class RpcLinks {
   private readonly transport: RpcTransport;
   private readonly agenda: Agenda;
   private readonly random: Random;
-  private readonly links = new Map<string, Link>();
+  private readonly links = new Map<string, RpcLink>();
 
   constructor(transport: RpcTransport, agenda: Agenda, random: Random) {
     this.transport = transport;
@@ -101,10 +101,10 @@ export class Links {
     return this.links.size;
   }
 
-  acquire(address: string, watcher: LinkWatcher): Link {
+  acquire(address: string, watcher: LinkWatcher): RpcLink {
     let link = this.links.get(address);
     if (link === undefined) {
-      link = new Link(address, this.transport, this.agenda, this.random);
+      link = new RpcLink(address, this.transport, this.agenda, this.random);
       this.links.set(address, link);
     }
     link.watchers.set(watcher, (link.watchers.get(watcher) ?? 0) + 1);
@@ -112,7 +112,7 @@ export class Links {
   }
 
   /** Releases one use of a link. The last release closes it. */
-  release(link: Link, watcher: LinkWatcher): void {
+  release(link: RpcLink, watcher: LinkWatcher): void {
     const uses = link.watchers.get(watcher)! - 1;
     if (uses > 0) {
       link.watchers.set(watcher, uses);

@@ -63,7 +63,7 @@ import { type Client, makeClient } from './client.js';
 import { Drain, type DrainOptions } from './drain.js';
 import type { Handlers } from './handler.js';
 import { InProcessChannel } from './in-process.js';
-import { Links } from './link.js';
+import { RpcLinks } from './link.js';
 import { Registry } from './registry.js';
 import { SERVER_LIMITS, ServedService, type ServerLimits } from './served.js';
 import { Endpoint } from './server.js';
@@ -122,7 +122,7 @@ export class Rpc {
   readonly endpoint: RpcEndpoint;
   private readonly options: RpcOptions;
   private readonly agenda: Agenda;
-  private readonly links: Links;
+  private readonly links: RpcLinks;
   private readonly views = new Map<string, ServiceView>();
   private readonly registry = new Registry();
   private readonly servers = new Set<RunningServer>();
@@ -136,7 +136,7 @@ export class Rpc {
       ...(options.later === undefined ? {} : { later: run => options.later!(run) }),
       wake: dueMs => options.wake?.(dueMs),
     });
-    this.links = new Links(options.transport, this.agenda, env.random);
+    this.links = new RpcLinks(options.transport, this.agenda, env.random);
     this.endpoint = new Endpoint(BYTES, this.registry) as RpcEndpoint;
     const values = new Endpoint(VALUES, this.registry);
     this.local = new InProcessChannel<unknown>(options.address, values, this.agenda);

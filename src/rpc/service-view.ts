@@ -4,7 +4,7 @@ import type { Agenda } from './agenda.js';
 import { type Announcement, encodeAnnouncement } from './announcement.js';
 import type { Context } from './context.js';
 import { Directory, type Server } from './directory.js';
-import type { Links } from './link.js';
+import type { RpcLinks } from './link.js';
 import { Routing } from './routing.js';
 import {
   type Directive,
@@ -21,7 +21,7 @@ const TRAFFIC_MAP = 'traffic';
 export interface ServiceViewParts {
   readonly agenda: Agenda;
   readonly env: Env;
-  readonly links: Links;
+  readonly links: RpcLinks;
   used(): void;
   localEndpoint(member: AgentMember): RpcEndpoint<unknown> | undefined;
 }

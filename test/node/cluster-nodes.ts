@@ -3,7 +3,7 @@ import { CONNECTIONS, CounterBlock, LOOP_UTILIZATION } from '../../src/base/metr
 import { loadConfig } from '../../src/config/config.js';
 import { Nodes } from '../../src/control/nodes.js';
 import { ClientIds } from '../../src/node/cluster/client-ids.js';
-import { type Cluster, makeCluster } from '../../src/node/cluster/cluster.js';
+import { type ClusterMembership, makeCluster } from '../../src/node/cluster/cluster.js';
 import { StoredData } from '../../src/node/cluster/stored-data.js';
 import { Members } from '../../src/ops/members/members.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
@@ -38,7 +38,7 @@ function envAhead(aheadMs: number): Env {
 }
 
 export interface Started {
-  readonly cluster: Cluster;
+  readonly cluster: ClusterMembership;
   readonly members: Members;
 }
 

@@ -45,10 +45,14 @@ const LEAVE_MS_MAX = 4_000;
  * Creates the cluster membership without binding any port. Throws SHOAL_CLUSTER_KEY, SHOAL_CLUSTER_ADDRESS or
  * SHOAL_TLS_CERTIFICATE.
  */
-export async function makeCluster(config: Config, env: Env, options: ClusterOptions): Promise<Cluster> {
+export async function makeCluster(
+  config: Config,
+  env: Env,
+  options: ClusterOptions,
+): Promise<ClusterMembership> {
   const keys = readClusterKeys(config);
   const address = await advertisedAddress(config, env.log);
-  return new Cluster(config, env, { ...options, keys, address });
+  return new ClusterMembership(config, env, { ...options, keys, address });
 }
 
 export interface ClusterOptions {
@@ -83,7 +87,7 @@ interface Prepared extends ClusterOptions {
  * cluster, and a signal ends the process. An eviction disconnects all clients once, so that they notice and can connect
  * to another node.
  */
-export class Cluster implements ClusterState, Closable {
+export class ClusterMembership implements ClusterState, Closable {
   readonly underlay: Underlay;
   readonly machine: Overlay;
   readonly driver: UnderlayDriver;

@@ -6,8 +6,8 @@ import { report } from './report.js';
  *
  * | files | contents |
  * | --- | --- |
- * | command-line.ts | assembles all commands, and implements the short ones |
- * | commands/ | the commands that query a running node, one file per subject |
+ * | command-line.ts | assembles all commands |
+ * | commands/ | the commands, one file per subject |
  * | tables/ | formats reports for people; `--json` prints the node's answer instead |
  * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
  * | node-requests.ts | finds the node's administration port, and asks for confirmation |

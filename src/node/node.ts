@@ -1,5 +1,5 @@
 /**
- * Component `node` assembles the other components into a running broker. This file starts, supervises and stops one.
+ * Component `node` assembles the other components into a running broker. This file starts and stops one.
  *
  * | path | purpose |
  * | --- | --- |
@@ -11,7 +11,7 @@
  * | refusal-watch.ts | tells the strict readiness probe that the node refuses all new clients |
  * | reload.ts | the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
- * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the watchdog |
+ * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the supervisor, the watchdog |
  * | stop/ | the orderly stop, its record in the data directory, and the part of it that the next start finishes |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
  * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
@@ -37,28 +37,19 @@
  *
  * A thread that dies is restarted with fresh rings, and all other threads receive `peer-replaced`. They drop or repeat
  * their pending requests to it, or close the affected connections, so that nothing is acknowledged without being
- * stored. A thread that dies more than RESTARTS_MAX times in a minute makes the node unhealthy, and is retried every
- * second. A store whose files are damaged is given up (`RunningNode.failed`).
+ * stored. The supervisor (threads/supervisor.ts) decides when a thread is restarted, and when it is given up.
  * A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
  */
 
 import { randomBytes, randomInt } from 'node:crypto';
-import { performance } from 'node:perf_hooks';
 import type { HttpListener } from '../api/io/http.js';
 import { openAuth } from '../auth/io/open-auth.js';
 import type { Env, Log } from '../base/env.js';
-import { isStorageError, type ShoalError } from '../base/errors.js';
+import type { ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
-import {
-  CONNECTIONS_MAX,
-  KV_ENTRIES,
-  MEMORY_PRESSURE,
-  STORE_FULL,
-  THREAD_RESTARTS,
-  total,
-} from '../base/metrics.js';
+import { CONNECTIONS_MAX, KV_ENTRIES, MEMORY_PRESSURE, STORE_FULL, total } from '../base/metrics.js';
 import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
@@ -104,6 +95,7 @@ import {
   type StandaloneMemory,
   standaloneMemory,
 } from './threads/standalone-memory.js';
+import { Supervisor } from './threads/supervisor.js';
 import { errorOf, type OpenPool, type Role, type TaskPool, Thread } from './threads/threads.js';
 import { Watchdog } from './threads/watchdog.js';
 
@@ -135,9 +127,6 @@ const MAIN = 0;
 /** The rings take at most this share of a memory limit. In time, even a trickle of frames touches all pages of a ring. */
 const RINGS_SHARE = 1 / 8;
 const SAMPLE_MS = 1000;
-const RESTARTS_MAX = 5;
-const RESTART_WINDOW_MS = 60_000;
-const RESTART_DELAY_MS = 1000;
 
 /**
  * Starts a node. If it cannot serve, it closes everything again and throws a ShoalError.
@@ -182,8 +171,7 @@ class Node {
   private readonly openPool: OpenPool;
   private readonly reloads: Reloads;
   private vitals!: Vitals;
-  private readonly deaths = new Map<Thread, number[]>();
-  private readonly down = new Set<string>();
+  private readonly supervisor: Supervisor;
   private readonly watchdog = new Watchdog(
     () => this.threads,
     thread => this.die(thread),
@@ -197,8 +185,6 @@ class Node {
   private stopping: Promise<void> | undefined;
   private stopFile: StopFile | undefined;
   private cause: unknown;
-  private hasFailed = false;
-  private onFailed: (error: ShoalError) => void = () => undefined;
   private readonly env: Env;
   private time!: PersistentClock;
 
@@ -269,6 +255,15 @@ class Node {
     );
     this.listeners = new NodeListeners(this.control.threads, log);
     this.reloads = this.openReloads(config, read);
+    this.supervisor = this.openSupervisor();
+  }
+
+  private openSupervisor(): Supervisor {
+    return new Supervisor(this.log, this.control.threads.block, {
+      isServing: () => this.ready && this.stopping === undefined,
+      release: dead => this.release(dead),
+      relaunch: dead => this.relaunch(dead),
+    });
   }
 
   private openReloads(loaded: Config, read: (() => Config) | undefined): Reloads {
@@ -279,7 +274,7 @@ class Node {
       threads: this.control.threads,
       features: this.control.features,
       stores: () => this.threadsOf('apply').filter(({ hasWork }) => hasWork),
-      isSteady: () => this.ready && this.stopping === undefined && this.down.size === 0,
+      isSteady: () => this.ready && this.stopping === undefined && this.supervisor.down.length === 0,
       admission: () => this.limitConnections(),
     });
   }
@@ -353,7 +348,7 @@ class Node {
       metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: this.control.cluster?.address,
-      failed: new Promise(resolve => (this.onFailed = resolve)),
+      failed: this.supervisor.failed,
       isHealthy: () => this.status().healthy,
       reload: () => this.reloads.reload(),
       stop: () => (this.stopping ??= this.stop()),
@@ -441,8 +436,7 @@ class Node {
       thread,
       this.inputs.of(thread, { admission, origin, hosts: list, previousStop }),
     );
-    const onEnd = (error: unknown) => this.onEnd(thread, error);
-    thread.ended.then(end => onEnd(end.kind === 'failed' ? errorOf(end, thread.name) : 'it ended'), onEnd);
+    this.supervisor.watch(thread);
   }
 
   /** Waits for `settled`, but throws if a thread dies first, because `settled` would then never resolve. */
@@ -453,33 +447,8 @@ class Node {
     await Promise.race([settled, ...deaths]);
   }
 
-  private onEnd(thread: Thread, error: unknown): void {
-    if (this.stopping !== undefined || !this.ready) return;
-    if (isStorageError(error) && !this.mayReopen(thread, error)) return this.giveUp(thread, error);
-    this.log.error({ thread: thread.name, err: error }, 'a thread died and is started again');
-    this.control.threads.block.values[THREAD_RESTARTS]! += 1;
-    this.down.add(thread.name);
-    this.restart(thread).catch(failure => {
-      this.log.error({ thread: thread.name, err: failure }, 'the thread does not start');
-      setTimeout(() => this.onEnd(thread, failure), RESTART_DELAY_MS).unref();
-    });
-  }
-
-  /** A failed write may have left the files intact, so a store is opened again, unless that has just failed or is futile. */
-  private mayReopen(store: Thread, { code }: ShoalError): boolean {
-    if (code === 'SHOAL_DATA_DIR_LOCKED') return false;
-    return !this.down.has(store.name) && (this.deaths.get(store)?.length ?? 0) < RESTARTS_MAX;
-  }
-
-  private giveUp(store: Thread, error: ShoalError): void {
-    this.log.error({ thread: store.name, err: error }, 'a store has failed, and is not started again');
-    this.down.add(store.name);
-    this.hasFailed = true;
-    this.onFailed(error);
-  }
-
-  /** Starts a dead thread again with fresh rings. All other threads are told before it starts. */
-  private async restart(dead: Thread): Promise<void> {
+  /** Releases all that a dead thread has held. */
+  private release(dead: Thread): void {
     const { peer, linkedAs } = dead;
     this.watchdog.threadDied(dead);
     dead.closePort();
@@ -487,10 +456,11 @@ class Node {
     if (dead.role === 'apply' && dead.hasWork && this.standalone) forgetStore(this.standalone, dead.index);
     if (linkedAs !== undefined) this.control.remote.setPort(linkedAs, 0);
     if (dead.role === 'mqtt') releaseThreadSlots(this.admission.memory, dead.index);
-    const nowMs = performance.now();
-    const recent = (this.deaths.get(dead) ?? []).filter(atMs => nowMs - atMs < RESTART_WINDOW_MS);
-    this.deaths.set(dead, [...recent, nowMs]);
-    if (recent.length > 0) await new Promise(resolve => setTimeout(resolve, RESTART_DELAY_MS));
+  }
+
+  /** Starts a dead thread again with fresh rings. All other threads are told before it starts. */
+  private async relaunch(dead: Thread): Promise<void> {
+    const { peer } = dead;
     await this.reloads.settled();
     if (dead.role === 'mqtt' && this.standalone) forgetShard(this.standalone, dead.index);
     this.memory.renew(peer);
@@ -501,8 +471,6 @@ class Node {
     await this.launch(dead);
     this.control.remote.resendList();
     if (dead.role === 'mqtt') await this.listeners.listen(dead);
-    this.down.delete(dead.name);
-    this.log.info({ thread: dead.name }, 'the thread runs again');
   }
 
   // -- watching ----------------------------------------------------------------------------------------------
@@ -547,8 +515,7 @@ class Node {
   }
 
   private status(isStrict = false): NodeStatus {
-    const reasons = [...this.down].map(name => `thread ${name} is down`);
-    const healthy = !this.hasFailed && ![...this.deaths.values()].some(times => times.length > RESTARTS_MAX);
+    const reasons = this.supervisor.down.map(name => `thread ${name} is down`);
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
     const { cluster, features } = this.control;
@@ -561,7 +528,7 @@ class Node {
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const error of [this.disk?.error(), this.noQuorumReason, ...features.reasons('fault')])
       if (error !== undefined) reasons.push(error);
-    return { healthy, ready, reasons };
+    return { healthy: this.supervisor.isHealthy, ready, reasons };
   }
 
   private get noQuorumReason(): string | undefined {

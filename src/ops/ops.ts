@@ -38,6 +38,7 @@
  */
 import type { Feature, FeatureContext } from '../control/control.js';
 import { accessFeature } from './access/feature.js';
+import { backupsFeature } from './backups/feature.js';
 import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
 import { deadLettersFeature } from './dead-letters/feature.js';
@@ -45,6 +46,7 @@ import { definitionsFeature } from './definitions/feature.js';
 import { eventsFeature } from './events/feature.js';
 import { healthFeature } from './health/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
+import { mapFeature } from './map/feature.js';
 import { membersFeature } from './members/feature.js';
 import { monitorFeature } from './monitor/feature.js';
 import { placesFeature } from './places/feature.js';
@@ -68,6 +70,8 @@ export const FEATURES = [
   maintenanceFeature,
   recordsFeature,
   storageFeature,
+  mapFeature,
+  backupsFeature,
   placesFeature,
   clientsFeature,
   accessFeature,

@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { addBan, BANS_MAX } from '../../src/ops/access/ban-commands.js';
 import { ruleRoutes } from '../../src/ops/access/routes.js';
-import { readState } from '../../src/ops/storage/state-commands.js';
+import { readState } from '../../src/ops/backups/commands.js';
 import { BAN, banId } from '../../src/records/bans.js';
 import { type RecordKind, Records } from '../../src/records/records.js';
 import { call, SILENT } from '../api/calls.js';

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { call } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
-import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/storage/map-commands.js';
+import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/map/commands.js';
 import { millisecondCount, readAll, wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';

@@ -1,8 +1,8 @@
 import { duration } from '../../base/duration.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
+import type { MapListed } from '../../ops/map/commands.js';
 import { holeWords } from '../../ops/storage/holes.js';
-import type { MapListed } from '../../ops/storage/map-commands.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../ops/storage/ranges.js';
 import type { BalancersReport, RulesReport } from '../../ops/storage/ranges-commands.js';
 import { alignedTable } from './cluster.js';

@@ -11,7 +11,7 @@ import {
 } from '../../contract/state.js';
 import { SERVICE } from '../../kv/keys.js';
 import { BODIES_VERSION } from '../../kv/replicated/records.js';
-import { PIECE_BYTES_MAX } from '../storage/state-commands.js';
+import { PIECE_BYTES_MAX } from '../backups/commands.js';
 import {
   EXPORT_START,
   type ExportPosition,

@@ -4,7 +4,7 @@ import { encodeDelete, encodeGet, encodePut, mapKey } from '../../kv/map/map-cod
 import { MapListing } from '../../kv/map/map-listing.js';
 import { RECORD_PREFIX, RecordsError } from '../../records/records.js';
 import type { RecordMap } from '../../records/replication.js';
-import { call, type MapAccess } from '../storage/map-commands.js';
+import { call, type MapAccess } from '../storage/map-access.js';
 
 const CALL_MS = 5_000;
 

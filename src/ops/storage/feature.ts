@@ -1,4 +1,4 @@
-/** The replicated storage: its stores, ranges, balancers and rules, the cluster's map, backups and recovery. */
+/** The replicated storage: its stores, ranges, balancers and rules, and the recovery of lost ranges. */
 import { feature } from '../../control/control.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from './timers.js';

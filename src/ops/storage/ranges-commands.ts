@@ -16,7 +16,7 @@ import { encodeOverrides, RULES_KEY, type RuleOverrides, rulesOf } from '../../k
 import { BOUNDARY_BYTES_MAX } from '../../kv/balance/status-codec.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { RpcResult } from '../../rpc/failure.js';
-import type { MapAccess } from './map-commands.js';
+import type { MapAccess } from './map-access.js';
 import { keyOf, namedRange, namedStore, type StoreName, storeName } from './ranges.js';
 
 /** The interface through which the commands reach the replicated storage. store/relay/relay.ts implements it. */

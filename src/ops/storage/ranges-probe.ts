@@ -5,7 +5,7 @@ import { rulesOf } from '../../kv/balance/rules-entry.js';
 import { CALL_KIND } from '../../kv/client/client.js';
 import { SERVICE } from '../../kv/keys.js';
 import { encodeDelete, encodeGet, mapKey, mapKeyError } from '../../kv/map/map-codec.js';
-import { call, type MapAccess } from './map-commands.js';
+import { call, type MapAccess } from './map-access.js';
 import { type RangeRow, rangesReport, serviceWords } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
 import { kvFindings, type Probe } from './ranges-doctor.js';

@@ -1,8 +1,6 @@
 import { z } from 'zod';
 import { ok } from '../../control/response.js';
-import type { Route } from '../../control/route.js';
 import { holesReport } from './holes.js';
-import { MAP_ROUTES } from './map-routes.js';
 import { rangesReport, rangesSchema, storeNameSchema, storesReport, storesSchema } from './ranges.js';
 import {
   balancersReport,
@@ -17,14 +15,9 @@ import {
   setRules,
 } from './ranges-commands.js';
 import { affected, affectedSchema, recreate, recreatedSchema } from './recovery-commands.js';
-import { STATE_ROUTES } from './state-routes.js';
-import { type StoreSources, storeRoute } from './store-route.js';
+import { rowsOf, type StoreSources, storeRoute } from './store-route.js';
 
-/** Returns the routes of the replicated storage. */
-export function kvRoutes(sources: StoreSources) {
-  const all = [...KV_ROUTES, ...MAP_ROUTES, ...STATE_ROUTES];
-  return all.flatMap<Route>(rows => rows(sources)) as ReturnType<(typeof all)[number]>[number][];
-}
+export const kvRoutes = (sources: StoreSources) => rowsOf(KV_ROUTES, sources);
 
 const range = z.string().describe('The id of a range.');
 const store = z.string().describe('The name or id of a store, such as apply-0@a.');

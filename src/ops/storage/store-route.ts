@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Frozen } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { refusal } from '../../control/response.js';
-import type { BodyOf, Definition, Method, Signature, TypedRoute } from '../../control/route.js';
+import type { BodyOf, Definition, Method, Route, Signature, TypedRoute } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import type { KvContext, KvSource, Timers } from './ranges-commands.js';
 
@@ -39,4 +39,12 @@ export function storeRoute<Verb extends Method, Path extends `/${string}`, Body,
     const rows = [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];
     return rows as TypedRoute<`${Verb} ${Path}`, BodyOf<BodyInput>, Frozen<Result>>[];
   };
+}
+
+/** Returns the rows of several results of `storeRoute`. */
+export function rowsOf<One extends (sources: StoreSources) => readonly unknown[]>(
+  routes: readonly One[],
+  sources: StoreSources,
+) {
+  return routes.flatMap(rows => rows(sources) as Route[]) as ReturnType<One>[number][];
 }

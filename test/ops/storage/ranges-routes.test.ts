@@ -268,18 +268,3 @@ describe('balancers and rules', () => {
     expect(kv.statuses.overrides).toMatchObject({ changes: {}, stopped: [] });
   });
 });
-
-describe('the map of a node without a cluster', () => {
-  it('is refused, with advice on joining a cluster', async () => {
-    for (const [word, body] of Object.entries({
-      get: { key: 'a' },
-      put: { key: 'a', value: '' },
-      delete: { key: 'a' },
-      list: {},
-    }))
-      expect(await refusal(`POST /kv/map/${word}`, body)).toEqual([
-        409,
-        expect.stringContaining('cluster.seeds'),
-      ]);
-  });
-});

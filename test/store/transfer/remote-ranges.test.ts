@@ -7,7 +7,7 @@ import { readSessionExport } from '../../../src/inbox/format/import-commands.js'
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { assertComplete, newestRanges } from '../../../src/node/migrate/stored-ranges.js';
-import { importState } from '../../../src/ops/storage/state-commands.js';
+import { importState } from '../../../src/ops/backups/commands.js';
 import {
   EXPORT_START,
   type ExportPosition,

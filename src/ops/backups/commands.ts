@@ -17,11 +17,11 @@ import { LIST_BYTES_MAX, prefixError } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
 import { BOUNDARY_KEY_BYTES_MAX } from '../../kv/replicated/descriptor.js';
 import type { Records } from '../../records/records.js';
-import { holeRow, holesOf } from './holes.js';
-import { call, type MapAccess } from './map-commands.js';
-import type { HoleRow } from './ranges.js';
-import { holesSchema } from './ranges.js';
-import { readExport, requestFromStores, type Stores } from './store-requests.js';
+import { holeRow, holesOf } from '../storage/holes.js';
+import { call, type MapAccess } from '../storage/map-access.js';
+import type { HoleRow } from '../storage/ranges.js';
+import { holesSchema } from '../storage/ranges.js';
+import { readExport, requestFromStores, type Stores } from '../storage/store-requests.js';
 
 /**
  * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of

@@ -3,6 +3,7 @@ import { checkedText } from '../../control/invoke.js';
 import { refusal } from '../../control/response.js';
 import { mapKeyError, prefixError } from '../../kv/map/map-codec.js';
 import { isDefinitionKey } from '../../records/definitions.js';
+import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
 import {
   foundSchema,
   get,
@@ -14,8 +15,7 @@ import {
   remove,
   TIMEOUT_MS,
   TIMEOUT_MS_MAX,
-} from './map-commands.js';
-import { storeRoute } from './store-route.js';
+} from './commands.js';
 
 const NO_MAP = refusal(
   409,
@@ -36,7 +36,9 @@ const value = z.string().describe('The value in Base64.');
 /** Even reading needs an administrator, because the map holds whatever operators have put there. */
 const MAP = { method: 'POST', role: 'administrator' } as const;
 
-export const MAP_ROUTES = [
+export const mapRoutes = (sources: StoreSources) => rowsOf(MAP_ROUTES, sources);
+
+const MAP_ROUTES = [
   storeRoute({
     ...MAP,
     path: '/kv/map/get',

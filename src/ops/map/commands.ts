@@ -2,9 +2,8 @@ import { z } from 'zod';
 import { type Data, model, time } from '../../base/data.js';
 import type { Clock } from '../../base/env.js';
 import { ok, type Response, refusal } from '../../control/response.js';
-import { CALL_KIND, type CallKind, type CallSink } from '../../kv/client/client.js';
+import { CALL_KIND } from '../../kv/client/client.js';
 import {
-  decodeMapResponse,
   encodeDelete,
   encodeGet,
   encodePut,
@@ -13,6 +12,7 @@ import {
   mapKey,
 } from '../../kv/map/map-codec.js';
 import { MapListing } from '../../kv/map/map-listing.js';
+import { type CallEnd, call, type MapAccess } from '../storage/map-access.js';
 
 /** Reads and changes the cluster's key-value map on behalf of an operator. */
 
@@ -47,12 +47,6 @@ export const TIMEOUT_MS = 5_000;
 export const TIMEOUT_MS_MAX = 10_000;
 const READ_BACK_MS = 2_000;
 const PAGES_MAX = 1_000;
-
-/** The client that sends calls to the ranges of the map. */
-export interface MapAccess {
-  /** Starts a call. Returns false if too many calls are in flight. */
-  call(request: CallKind, key: Uint8Array, body: Uint8Array, timeoutMs: number, sink: CallSink): boolean;
-}
 
 type WallClock = Pick<Clock, 'wallMs'>;
 
@@ -147,46 +141,6 @@ export async function list(
 }
 
 // -- Calls ---------------------------------------------------------------------------------------------------
-
-export type CallEnd =
-  /** `output` is undefined if an earlier attempt applied the command and its result was lost. */
-  | {
-      readonly kind: 'answer';
-      readonly answer: MapResponse | undefined;
-      readonly output: Uint8Array | undefined;
-    }
-  | { readonly kind: 'not-done' | 'unknown'; readonly why: string };
-
-/** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
-export function call(
-  access: MapAccess,
-  request: CallKind,
-  key: Uint8Array,
-  body: Uint8Array,
-  timeoutMs: number,
-): Promise<CallEnd> {
-  return new Promise(resolve => {
-    const isTaken = access.call(request, key, body, timeoutMs, {
-      done: output => {
-        // The output is copied, because the transport owns the buffer and listings keep views of it.
-        const own = output === undefined ? undefined : new Uint8Array(output);
-        resolve({ kind: 'answer', output: own, answer: own && decodeMapResponse(own) });
-      },
-      notDone: reason => resolve({ kind: 'not-done', why: NOT_DONE[reason] }),
-      unknown: () => resolve({ kind: 'unknown', why: UNKNOWN }),
-    });
-    if (!isTaken) resolve({ kind: 'not-done', why: 'this node has too many calls under way' });
-  });
-}
-
-const NOT_DONE = {
-  refused: 'the range refused the request',
-  deadline:
-    'no store that has the key answered in time; "shoalmq cluster doctor" says why (a new cluster needs about ten seconds to create its map)',
-} as const;
-
-const UNKNOWN =
-  'the request was sent, but no answer came: it may have been applied, or may still be; ask again when "kv ranges" shows a leader';
 
 const RESULT_LOST =
   'the range has processed the request, but its answer was lost, so it may have been refused: read the key to find out';

@@ -1,3 +1,4 @@
+import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
 import {
   importedSchema,
   importRequestSchema,
@@ -5,10 +6,11 @@ import {
   readRequestSchema,
   readSchema,
   readState,
-} from './state-commands.js';
-import { storeRoute } from './store-route.js';
+} from './commands.js';
 
-export const STATE_ROUTES = [
+export const backupRoutes = (sources: StoreSources) => rowsOf(STATE_ROUTES, sources);
+
+const STATE_ROUTES = [
   storeRoute({
     method: 'POST',
     path: '/kv/state/read',

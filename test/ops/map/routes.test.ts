@@ -3,13 +3,13 @@ import { encodeReplica, encodeStore, replicaKey, storeKey } from '../../../src/k
 import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import type { CallSink } from '../../../src/kv/client/client.js';
 import { CALL_KIND } from '../../../src/kv/client/client.js';
-import type { MapAccess } from '../../../src/ops/storage/map-commands.js';
+import { mapRoutes } from '../../../src/ops/map/routes.js';
+import type { MapAccess } from '../../../src/ops/storage/map-access.js';
 import { examineKv } from '../../../src/ops/storage/ranges-probe.js';
-import { kvRoutes } from '../../../src/ops/storage/routes.js';
 import { rpcFailure } from '../../../src/rpc/failure.js';
 import { call } from '../../api/calls.js';
 import { OneRange } from '../../kv/map/map-model.js';
-import { pictureOf } from './stores.js';
+import { pictureOf } from '../storage/stores.js';
 
 const CLOCK = { wallMs: () => 1_234, monotonicMs: () => 5_000 };
 
@@ -46,7 +46,7 @@ beforeEach(() => {
 });
 
 async function ask(word: string, body: object): Promise<readonly [number, Record<string, unknown>]> {
-  const routes = kvRoutes({ groups: new Map([['', { access }]]), env: { clock: CLOCK } } as never);
+  const routes = mapRoutes({ groups: new Map([['', { access }]]), env: { clock: CLOCK } } as never);
   const { status, body: answer } = await call(routes, `POST /kv/map/${word}`, { body });
   return [status, answer as Record<string, unknown>];
 }
@@ -193,5 +193,17 @@ describe('the doctor', () => {
 
   it('reports nothing on a node without a cluster', async () => {
     expect(await examineKv({ ...kv(false), access: undefined }, CLOCK)).toEqual([]);
+  });
+});
+
+describe('the map of a node without a cluster', () => {
+  it('is refused, with advice on joining a cluster', async () => {
+    const routes = mapRoutes({ groups: new Map([['', {}]]), env: { clock: CLOCK } } as never);
+    const bodies = { get: { key: 'a' }, put: { key: 'a', value: '' }, delete: { key: 'a' }, list: {} };
+    for (const [word, body] of Object.entries(bodies))
+      expect(await call(routes, `POST /kv/map/${word}`, { body })).toMatchObject({
+        status: 409,
+        body: { error: expect.stringContaining('cluster.seeds') },
+      });
   });
 });

@@ -65,11 +65,12 @@ const RANKS: Readonly<Record<string, number>> = {
   ops: 11,
   api: 12,
   node: 13,
-  cli: 14,
-  embed: 14,
-  dashboard: 14,
+  offline: 14,
+  cli: 15,
+  embed: 15,
+  dashboard: 15,
 };
-const ENTRY_RANK = 14;
+const ENTRY_RANK = 15;
 
 /** The folders and files of `src/mqtt`, lowest first. Each imports only from those before it, even types. */
 const MQTT_ORDER = [
@@ -184,6 +185,7 @@ const IMPURE_COMPONENTS: ReadonlySet<string | undefined> = new Set([
   'control',
   'ops',
   'node',
+  'offline',
   'cli',
   'embed',
   'dashboard',

@@ -14,7 +14,7 @@
  * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the supervisor, the watchdog |
  * | stop/ | the orderly stop, its record in the data directory, and the part of it that the next start finishes |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
- * | migrate/ | migration of storage versions 1 and 2, and imports from stopped nodes and from mosquitto |
+ * | migrate/ | migration of storage versions 1 and 2 |
  * | metrics/ | Prometheus, `/healthz` and `/readyz`, the vitals of each thread |
  * | process/ | logging, systemd, the limit of open files, the watches of disk and memory, the persistent clock, V8's collector |
  * | bundle.js, prepare.js | scripts that build and pack the npm package |

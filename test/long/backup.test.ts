@@ -11,7 +11,7 @@ import { loadConfig } from '../../src/config/config.js';
 import { RECORD, type StateRecord, writeRecord } from '../../src/contract/state.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { KIND_TOPIC, SERVICE } from '../../src/kv/keys.js';
-import { databasesOfStopped } from '../../src/node/migrate/data-dir.js';
+import { databasesOfStopped } from '../../src/offline/offline.js';
 import { topicKey } from '../../src/retain/topic-key.js';
 import { COPIES, expectEntries, expectStored, SHORT_EXPIRY_MS, store } from '../cluster/stored/contents.js';
 import { unpack, unpackBackup } from '../cluster/stored/data.js';

@@ -15,8 +15,8 @@ import { type ConfFile, isSessionOf, parseMosquittoConf } from '../../config/mos
 import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
 import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
-import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../node/migrate/mosquitto-db.js';
 import { createLog } from '../../node/process/log.js';
+import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../offline/mosquitto-db.js';
 import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';
 import { print } from '../node-requests.js';
 import { complain } from '../report.js';
@@ -232,7 +232,7 @@ async function importUsers(
   dataDir: string,
   { problems, notes }: Findings,
 ): Promise<void> {
-  const { importDynamicSecurity } = await import('../../node/migrate/dynsec-import.js');
+  const { importDynamicSecurity } = await import('../../offline/dynsec-import.js');
   const others = await importDynamicSecurity(
     found,
     dataDir,
@@ -251,7 +251,7 @@ async function importDatabase(
   isBridge: (clientId: string) => boolean,
   { problems, notes }: Findings,
 ): Promise<void> {
-  const { importMosquitto } = await import('../../node/migrate/mosquitto-import.js');
+  const { importMosquitto } = await import('../../offline/mosquitto-import.js');
   const counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);
   try {

@@ -69,7 +69,7 @@ function isDirectory(path: string): boolean {
 }
 
 async function importDirectories(paths: readonly string[], port: AdminPort): Promise<void> {
-  const { StoppedNodeDirs } = await import('../../node/migrate/data-dir.js');
+  const { StoppedNodeDirs } = await import('../../offline/offline.js');
   const dataDir = await StoppedNodeDirs.open(paths);
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   const progress = reportProgress(counts);

@@ -45,7 +45,7 @@ export function addStorageCommands(program: Command): void {
 }
 
 async function compact(dataDir: string): Promise<void> {
-  const { databasesOfStopped } = await import('../../node/migrate/data-dir.js');
+  const { databasesOfStopped } = await import('../../offline/offline.js');
   const { DataDir } = await import('../../kv/io/data-dir.js');
   const { compactDatabase } = await import('../../kv/io/rewrite.js');
   const paths = (await databasesOfStopped(dataDir)).flat();
@@ -62,7 +62,7 @@ async function compact(dataDir: string): Promise<void> {
 }
 
 async function salvageInto(file: string, dataDir: string): Promise<void> {
-  const { salvage } = await import('../../node/migrate/salvage.js');
+  const { salvage } = await import('../../offline/salvage.js');
   const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
   let isDamaged = false;
   let isVerified = true;

@@ -18,7 +18,7 @@ import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { latin1, recordSpan, SERVICE } from '../../../src/kv/keys.js';
 import { entriesIn, wholeService } from '../../../src/kv/kv.js';
 import { RECORD } from '../../../src/kv/replicated/records.js';
-import { StoppedNodeDirs } from '../../../src/node/migrate/data-dir.js';
+import { StoppedNodeDirs } from '../../../src/offline/offline.js';
 import { StoreCluster } from '../../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../../kv/store-harness.js';
 import { cases, randomFor } from '../../seed.js';

@@ -6,7 +6,7 @@ import { RecordReader, writeRecord } from '../../../src/contract/state.js';
 import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { assertComplete, newestRanges } from '../../../src/node/migrate/stored-ranges.js';
+import { assertComplete, newestRanges } from '../../../src/offline/stored-ranges.js';
 import { importState } from '../../../src/ops/backups/commands.js';
 import {
   EXPORT_START,

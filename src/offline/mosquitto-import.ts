@@ -1,14 +1,14 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { ByteWriter } from '../../base/bytes.js';
-import type { Log } from '../../base/env.js';
-import type { Config } from '../../config/config.js';
-import { Message, writeMessage } from '../../contract/message.js';
-import { writeTargetPart } from '../../contract/queue-entry.js';
-import { OPTION } from '../../contract/subscription.js';
-import type { QueuedEntry, SessionExport } from '../../inbox/format/import-commands.js';
-import { splitLogin } from '../../plugin/login-name.js';
-import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { matches, parseFilter } from '../../topic/topic.js';
+import { ByteWriter } from '../base/bytes.js';
+import type { Log } from '../base/env.js';
+import type { Config } from '../config/config.js';
+import { Message, writeMessage } from '../contract/message.js';
+import { writeTargetPart } from '../contract/queue-entry.js';
+import { OPTION } from '../contract/subscription.js';
+import type { QueuedEntry, SessionExport } from '../inbox/format/import-commands.js';
+import { splitLogin } from '../plugin/login-name.js';
+import { DEFAULT_TENANT } from '../plugin/plugin.js';
+import { matches, parseFilter } from '../topic/topic.js';
 import type { MosquittoDb, QueuedMessage, StoredMessage, StoredSession } from './mosquitto-db.js';
 import { OfflineStore } from './offline-store.js';
 

@@ -2,22 +2,22 @@
 
 import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';
-import { readUtf8 } from '../../base/short-text.js';
-import type { StateRecord } from '../../contract/state.js';
-import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../../inbox/format/keys.js';
-import type { Damage } from '../../kv/io/lmdb-check.js';
-import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
-import { LOG_FILE } from '../../kv/io/redo-log.js';
-import { salvageDatabase } from '../../kv/io/rewrite.js';
-import { compareKeys, KIND_TOPIC, kindAt, recordSpan, SERVICE, tenantOf } from '../../kv/keys.js';
-import { contains, wholeService } from '../../kv/kv.js';
-import { RECORD } from '../../kv/replicated/records.js';
-import { keyWords } from '../../ops/storage/ranges.js';
-import { FileJournal, RECORDS_FILE } from '../../records/io/journal.js';
-import { heldRanges } from '../../store/transfer/held-ranges.js';
-import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
+import { readUtf8 } from '../base/short-text.js';
+import type { StateRecord } from '../contract/state.js';
+import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../inbox/format/keys.js';
+import type { Damage } from '../kv/io/lmdb-check.js';
+import { LmdbEngine } from '../kv/io/lmdb-engine.js';
+import { LOG_FILE } from '../kv/io/redo-log.js';
+import { salvageDatabase } from '../kv/io/rewrite.js';
+import { compareKeys, KIND_TOPIC, kindAt, recordSpan, SERVICE, tenantOf } from '../kv/keys.js';
+import { contains, wholeService } from '../kv/kv.js';
+import { RECORD } from '../kv/replicated/records.js';
+import { keyWords } from '../ops/storage/ranges.js';
+import { FileJournal, RECORDS_FILE } from '../records/io/journal.js';
+import { heldRanges } from '../store/transfer/held-ranges.js';
+import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
 import { repairQueues } from './damaged-queues.js';
-import { databasesOfStopped, type GroupState, recordsIn } from './data-dir.js';
+import { databasesOfStopped, type GroupState, recordsIn } from './offline.js';
 
 const JOURNAL = recordSpan(RECORD.JOURNAL);
 

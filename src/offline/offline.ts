@@ -1,27 +1,48 @@
+/**
+ * Component `offline` works on the data of nodes that do not run. It serves the commands `import`, `storage salvage` and
+ * `storage compact`. This file opens the data directories of stopped nodes.
+ *
+ * | file | contents |
+ * | --- | --- |
+ * | stored-ranges.ts | the replicas in a stopped store's database, and the choice of the newest of each range |
+ * | salvage.ts | reading the intact data of a damaged directory, and reporting the losses |
+ * | damaged-queues.ts | making the queues of such a directory readable |
+ * | offline-store.ts | `OfflineStore`: changing the sessions and retained messages of a stopped standalone node |
+ * | mosquitto-db.ts | reading mosquitto's database |
+ * | mosquitto-import.ts, dynsec-import.ts | storing mosquitto's sessions and retained messages; its users and rules |
+ *
+ * Invariants
+ * - A running node imports nothing from here. The migration of old storage versions runs inside a node, so it is in
+ *   node/migrate.
+ * - No file here opens the directory of a running node.
+ * - A directory that is imported into a cluster is only read.
+ * - An import takes all ranges of the old cluster or none, so that no session is missing unnoticed.
+ */
+
 import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, readdirSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { ByteWriter } from '../../base/bytes.js';
-import { isStorageError, ShoalError } from '../../base/errors.js';
-import type { Closable } from '../../base/scope.js';
-import { RECORD, type StateRecord } from '../../contract/state.js';
-import { applyJournal } from '../../inbox/state/journal.js';
-import { notesIn } from '../../inbox/state/publisher-dedup.js';
-import { assertUnlocked, awaitHeartbeat, versionOf } from '../../kv/io/data-dir.js';
-import { DATA_FILE } from '../../kv/io/data-file.js';
-import { LmdbEngine } from '../../kv/io/lmdb-engine.js';
-import { LOG_FILE } from '../../kv/io/redo-log.js';
-import { SERVICE } from '../../kv/keys.js';
-import { FileJournal } from '../../records/io/journal.js';
-import type { Journal } from '../../records/records.js';
-import { recordsOf } from '../../store/transfer/export.js';
-import { Notes } from '../../store/transfer/notes.js';
-import { CURRENT_LAYOUT, StoredState } from '../../store/transfer/reader.js';
-import { GROUPS } from '../modules.js';
-import { extraStoresIn, storeFolder } from '../store-folders.js';
-import { CREATED_MARKER, RANGES } from '../threads/open-engine.js';
+import { ByteWriter } from '../base/bytes.js';
+import { isStorageError, ShoalError } from '../base/errors.js';
+import type { Closable } from '../base/scope.js';
+import { RECORD, type StateRecord } from '../contract/state.js';
+import { applyJournal } from '../inbox/state/journal.js';
+import { notesIn } from '../inbox/state/publisher-dedup.js';
+import { assertUnlocked, awaitHeartbeat, versionOf } from '../kv/io/data-dir.js';
+import { DATA_FILE } from '../kv/io/data-file.js';
+import { LmdbEngine } from '../kv/io/lmdb-engine.js';
+import { LOG_FILE } from '../kv/io/redo-log.js';
+import { SERVICE } from '../kv/keys.js';
+import { V2_LAYOUT, V2_STORE_DIR, V2Store } from '../node/migrate/v2-store.js';
+import { GROUPS } from '../node/modules.js';
+import { extraStoresIn, storeFolder } from '../node/store-folders.js';
+import { CREATED_MARKER, RANGES } from '../node/threads/open-engine.js';
+import { FileJournal } from '../records/io/journal.js';
+import type { Journal } from '../records/records.js';
+import { recordsOf } from '../store/transfer/export.js';
+import { Notes } from '../store/transfer/notes.js';
+import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
 import { assertComplete, newestRanges, type StoredRange } from './stored-ranges.js';
-import { V2_LAYOUT, V2_STORE_DIR, V2Store } from './v2-store.js';
 
 /** The data of one store group: for each service, its parts in key order. */
 export type GroupState = Readonly<Record<Service, readonly StoredState[]>>;

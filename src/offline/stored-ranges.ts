@@ -1,12 +1,12 @@
-import { ShoalError } from '../../base/errors.js';
-import type { KvReader } from '../../kv/engine/engine.js';
-import { compareKeys, SERVICE } from '../../kv/keys.js';
-import { overlap, wholeService } from '../../kv/kv.js';
-import type { Descriptor } from '../../kv/replicated/descriptor.js';
-import { RangeLog } from '../../kv/replicated/log.js';
-import { isConverted } from '../../kv/replicated/replay.js';
-import { keyWords, serviceWords } from '../../ops/storage/ranges.js';
-import { heldRanges, leadingRanges } from '../../store/transfer/held-ranges.js';
+import { ShoalError } from '../base/errors.js';
+import type { KvReader } from '../kv/engine/engine.js';
+import { compareKeys, SERVICE } from '../kv/keys.js';
+import { overlap, wholeService } from '../kv/kv.js';
+import type { Descriptor } from '../kv/replicated/descriptor.js';
+import { RangeLog } from '../kv/replicated/log.js';
+import { isConverted } from '../kv/replicated/replay.js';
+import { keyWords, serviceWords } from '../ops/storage/ranges.js';
+import { heldRanges, leadingRanges } from '../store/transfer/held-ranges.js';
 
 /** A replica in the database of a store that is not in use. */
 export interface StoredRange extends Descriptor {

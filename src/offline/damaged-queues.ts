@@ -1,16 +1,16 @@
 /** Makes the queues of a salvaged database readable, although any of its records may be missing. */
 
-import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import { holdsEntry, InboxKeys, nameOf } from '../../inbox/format/keys.js';
-import { lacksBody } from '../../inbox/state/bodies.js';
-import { JournalRecord, type LineVisitor } from '../../inbox/state/journal-record.js';
-import { SessionRecord } from '../../inbox/state/session-record.js';
-import { copyCounters, Tail } from '../../inbox/state/tail.js';
-import type { KvReader, KvWriter } from '../../kv/engine/engine.js';
-import type { Damage } from '../../kv/io/lmdb-check.js';
-import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../../kv/keys.js';
-import { wholeService } from '../../kv/kv.js';
-import { RECORD } from '../../kv/replicated/records.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../base/bytes.js';
+import { holdsEntry, InboxKeys, nameOf } from '../inbox/format/keys.js';
+import { lacksBody } from '../inbox/state/bodies.js';
+import { JournalRecord, type LineVisitor } from '../inbox/state/journal-record.js';
+import { SessionRecord } from '../inbox/state/session-record.js';
+import { copyCounters, Tail } from '../inbox/state/tail.js';
+import type { KvReader, KvWriter } from '../kv/engine/engine.js';
+import type { Damage } from '../kv/io/lmdb-check.js';
+import { copyOf, RECORD_RANGE_AT, readOrdered53, recordSpan, SERVICE } from '../kv/keys.js';
+import { wholeService } from '../kv/kv.js';
+import { RECORD } from '../kv/replicated/records.js';
 
 /**
  * Writes the queue journal to its keys, and deletes the entries whose bodies are lost. `failed` has the records of the

@@ -1,4 +1,4 @@
-import { ShoalError } from '../../base/errors.js';
+import { ShoalError } from '../base/errors.js';
 
 /**
  * The contents of a mosquitto.db in format 5 (mosquitto 1.6) or 6 (2.0), as mosquitto's `persist.h` describes them. The

@@ -1,13 +1,13 @@
-import type { Subject } from '../../auth/chain/stored-rules.js';
-import type { Log } from '../../base/env.js';
-import { ShoalError } from '../../base/errors.js';
-import { Scope } from '../../base/scope.js';
-import type { DynamicSecurity } from '../../config/mosquitto-dynsec.js';
-import { DataDir } from '../../kv/io/data-dir.js';
-import { DEFAULT_TENANT, type TopicRule } from '../../plugin/plugin.js';
-import { RULE_LIST, ruleListId, USER, userId } from '../../records/access.js';
-import { FileJournal } from '../../records/io/journal.js';
-import { Records, RecordsError } from '../../records/records.js';
+import type { Subject } from '../auth/chain/stored-rules.js';
+import type { Log } from '../base/env.js';
+import { ShoalError } from '../base/errors.js';
+import { Scope } from '../base/scope.js';
+import type { DynamicSecurity } from '../config/mosquitto-dynsec.js';
+import { DataDir } from '../kv/io/data-dir.js';
+import { DEFAULT_TENANT, type TopicRule } from '../plugin/plugin.js';
+import { RULE_LIST, ruleListId, USER, userId } from '../records/access.js';
+import { FileJournal } from '../records/io/journal.js';
+import { Records, RecordsError } from '../records/records.js';
 
 /**
  * Stores the users and rules of mosquitto's dynamic security plugin in the data directory of a stopped node. Returns the

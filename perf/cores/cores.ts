@@ -144,7 +144,8 @@ function detailsOf(side: Side, load: Load): string {
     return `${formatNumber(Number(perSecond.toPrecision(2)))} on ${shape.cores} cores (${role})`;
   });
   // A single thread does not show what it costs to pass work between threads.
-  const estimate = side.variant.shape.mqtt > 1 ? `\nAt most, a second: ${estimates.join(', ')}.` : '';
+  const isEstimated = side.variant.shape.mqtt > 1 && !load.isLight;
+  const estimate = isEstimated ? `\nAt most, a second: ${estimates.join(', ')}.` : '';
   return alignedTable(head, [0], rows) + estimate;
 }
 
@@ -190,7 +191,7 @@ export async function measureCores(args: readonly string[]): Promise<void> {
     .option('--warmup <s>', 'seconds before them', positive, 6)
     .addHelpText(
       'after',
-      `\nLoads:\n${LOADS.map(({ name, title }) => `  ${name.padEnd(11)}${title}`).join('\n')}`,
+      `\nLoads:\n${LOADS.map(({ name, title }) => `  ${name.padEnd(13)}${title}`).join('\n')}`,
     )
     .parse(args, { from: 'user' })
     .opts<Options>();

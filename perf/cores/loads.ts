@@ -9,6 +9,8 @@ export interface Load {
   readonly rate: string;
   /** True if the load has a fixed size and no warm-up of its own, so that it must be repeated to warm a server. */
   readonly isFinite?: boolean;
+  /** True if the clients send by the clock. Wake-ups then dominate the cost, so it does not show what a busy node can do. */
+  readonly isLight?: boolean;
   /** True if the load needs its sessions on all stores. */
   readonly isStored?: boolean;
   /** True if all messages go to one session, whose store and mqtt thread no further core can help. */
@@ -39,6 +41,13 @@ export const LOADS: readonly Load[] = [
     title: '4,001 pairs at QoS 1, one message a second each',
     args: 'pairs -P 4001 --qos 1 --rate 1',
     rate: DELIVERIES,
+    isLight: true,
+  },
+  {
+    name: 'busy',
+    title: '2,001 pairs at QoS 1, one message in flight each',
+    args: 'pairs -P 2001 --qos 1 --window 1 --window-by both',
+    rate: DELIVERIES,
   },
   {
     name: 'connect',
@@ -65,6 +74,14 @@ export const LOADS: readonly Load[] = [
     name: 'stored',
     title: '2,001 pairs with persistent subscribers, one message a second each',
     args: 'pairs -P 2001 --qos 1 --rate 1 --persistent-subscribers',
+    rate: DELIVERIES,
+    isLight: true,
+    isStored: true,
+  },
+  {
+    name: 'busy-stored',
+    title: '2,001 pairs with persistent subscribers, one message in flight each',
+    args: 'pairs -P 2001 --qos 1 --window 1 --window-by both --persistent-subscribers',
     rate: DELIVERIES,
     isStored: true,
   },

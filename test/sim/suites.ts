@@ -1,3 +1,22 @@
+/**
+ * The suites of the simulator.
+ *
+ * | suite | simulates | checks |
+ * | --- | --- | --- |
+ * | `underlay` | hosts that join, fail and return | All agree on the members and the time. No healthy host is evicted. Hosts with different data stay apart. |
+ * | `overlay` | agents, shared maps, messages and services | All hosts see the same state. A reliable message arrives once and in order, or is reported as undelivered. |
+ * | `kv` | Raft groups | Histories are linearizable, and no acknowledged write is lost. |
+ * | `ranges` | ranges that split, move and merge, and stores that return with older disks | The same holds for each client. |
+ * | `sessions` | MQTT clients on nodes that crash, pause, fill their disks, are cut off and are upgraded | The guarantees of stored messages, shared groups and wills hold. While one node is down, nobody waits longer than five seconds. |
+ * | `devices` | whole nodes with cuts, one-way cuts, single links, lost TCP, freezes, slow disks and flapping; devices that announce themselves, give up, move and die | No older connection ends a newer one or its session. After the heal everybody is served within 15 seconds, and each status ends true, in the store and for each subscriber. |
+ * | `disasters` | the loss of up to four nodes, and an operator who follows the doctor | No message reaches another client. The cluster serves every key again. A range that has kept its majority keeps its sessions. |
+ * | `interest` | nodes and ranges that announce their subscriptions | No publish misses a subscription that was confirmed before it. |
+ * | `client-ids` | client ids that are used on several nodes at once | Each id keeps one connection. The wills of a dead node are published once, and those of a live node are not. |
+ * | `overload` | several tenants with floods, slow receivers and pipelined changes, on one node whose threads fall behind, and on three nodes | No client gets a foreign or damaged message. Every packet is answered, and every missing message is counted. |
+ *
+ * In `sessions`, client ids and live messages stay within each node, and each scenario has a twin `gateway-…` in which replicas move.
+ * `devices` runs the product's membership, links and all four kinds of threads, but no node crashes there, and the overlay is a model.
+ */
 import { SUITE as CLIENT_IDS } from './client-ids/suite.js';
 import { SUITE as DEVICES } from './devices/suite.js';
 import { SUITE as DISASTERS } from './disasters/suite.js';

@@ -4,6 +4,7 @@ import { ACTIONS, type Action, drawPlan, TOPOLOGIES, type Topology } from '../mo
 import { play } from '../model/life/play.js';
 import { lacksProgram } from '../requirements.js';
 import { CASES, randomFor, SEED, sized } from '../seed.js';
+import type { SeededRandom } from '../sim/random.js';
 import { lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
 
 /** The tests play each action on one topology. The search draws this many actions for any topology. */
@@ -14,23 +15,27 @@ const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {
 };
 const DRAWN_ACTIONS = 7;
 
-describe.skipIf(lacksProgram('cc') || lacksCommit(SEVENTH_RELEASE))(
-  'a busy system',
-  { tags: ['smoke'] },
+async function live(name: string, topology: Topology, actions: (random: SeededRandom) => readonly Action[]) {
+  const random = randomFor(`life ${name}`);
+  const plan = drawPlan(random, {
+    topology,
+    actions: actions(random),
+    // The fleet of a lone node exceeds its limits of work in progress.
+    devices:
+      topology === 'cluster' ? sized(200, random.pick([200, 900])) : sized(600, random.pick([600, 2000])),
+    waitChance: sized(0, 0.05),
+  });
+  const replay = `SHOALMQ_SEED=${SEED} SHOALMQ_CASES=${CASES} npx vitest run --config test/vitest.config.ts test/long/life.test.ts -t ${name}`;
+  console.log(await play(plan, random, replay));
+}
 
-  () => {
-    it.for(TOPOLOGIES)('keeps its guarantees while it is operated: %s', async topology => {
-      const random = randomFor(`life ${topology}`);
-      const plan = drawPlan(random, {
-        topology,
-        actions: CASES > 1 ? random.sample(ACTIONS, DRAWN_ACTIONS) : BRIEF_ACTIONS[topology],
-        // The fleet of a lone node exceeds its limits of work in progress.
-        devices:
-          topology === 'cluster' ? sized(200, random.pick([200, 900])) : sized(600, random.pick([600, 2000])),
-        waitChance: sized(0, 0.05),
-      });
-      const replay = `SHOALMQ_SEED=${SEED} SHOALMQ_CASES=${CASES} npx vitest run --config test/vitest.config.ts test/long/life.test.ts -t ${topology}`;
-      console.log(await play(plan, random, replay));
-    });
-  },
-);
+describe.skipIf(lacksProgram('cc') || lacksCommit(SEVENTH_RELEASE))('a busy system', () => {
+  it.for(TOPOLOGIES)('keeps its guarantees while it is operated: %s', { tags: ['smoke'] }, topology =>
+    live(topology, topology, random =>
+      CASES > 1 ? random.sample(ACTIONS, DRAWN_ACTIONS) : BRIEF_ACTIONS[topology],
+    ),
+  );
+
+  it('keeps its guarantees in a rolling upgrade of three nodes', () =>
+    live('rolling', 'cluster', () => ['upgrade']));
+});

@@ -3,6 +3,7 @@ import { once } from 'node:events';
 import { newClient } from 'sparkplug-client';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { bridgeSettings } from '../bridge/settings.js';
+import { ApiClient } from '../e2e/api-client.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll, stopAfterAll } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
@@ -189,6 +190,34 @@ describe.skipIf(lacksPostgres())('Sparkplug metrics in PostgreSQL', () => {
       await expectReplicated(hosts);
     });
     stopAfterAll(() => hosts);
+
+    it('have the names that a trace on a third node shows for their delivery, after a large birth', async () => {
+      const [edge, host] = await Promise.all([
+        connect(hosts[0].broker),
+        connect(hosts[1].broker, { clientId: 'scada' }),
+      ]);
+      await host.subscribe('spBv1.0/g/+/e');
+      const trace = new ApiClient(hosts[2].broker).stream(
+        '/api/v1/trace?clientId=scada&topic=spBv1.0/g/NDATA/e&decode=sparkplug',
+      );
+      expect((await trace.next()).value.detail).toBe('the trace runs on a, b, c');
+      for (const name of ['old', 'new']) {
+        edge.post('spBv1.0/g/NBIRTH/e', birthOf(0, [name, 'x'.repeat(500_000)]));
+        await host.receive();
+        // A delivery of the birth's own millisecond gets no name.
+        const bornMs = Date.now();
+        await until('the clock has advanced', () => Date.now() > bornMs + 5);
+        edge.post('spBv1.0/g/NDATA/e', dataOf(1, 1, -1));
+        await host.receive();
+        expect((await trace.next()).value).toMatchObject({
+          node: 'b',
+          sparkplug: { metrics: [{ name, value: -1 }] },
+        });
+      }
+      await trace.return();
+      const rows = await rowsWhenThere("select name from plant where message_type = 'NDATA' order by id", 2);
+      expect(rows).toEqual([{ name: 'old' }, { name: 'new' }]);
+    });
 
     it.each([
       ['with batches under way', false],

@@ -15,7 +15,7 @@ const DBIRTH = 'spBv1.0/plant/DBIRTH/press/pump';
 const DDATA = 'spBv1.0/plant/DDATA/press/pump';
 
 describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
-  const broker = useBroker({ set: { 'admin.port': 0 } });
+  const broker = useBroker({ set: { 'admin.port': 0, 'features.sparkplugAware': true } });
 
   it('shows Sparkplug as metrics once it is asked to, with the names of an earlier birth', async () => {
     const browser = await chromium.launch({ executablePath: findProgram('chromium'), args: QUIET });
@@ -39,10 +39,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
       { name: 'Oil/Celsius', alias: 1, type: 'Int16', value: 0 },
       { name: MARKUP, alias: 2, type: 'UInt64', value: Long.MAX_UNSIGNED_VALUE },
     ];
-    await edge.publish(`$sparkplug/certificates/${DBIRTH}`, encode({ seq: 1, metrics }), {
-      qos: 1,
-      retain: true,
-    });
+    await edge.publish(DBIRTH, encode({ seq: 1, metrics }), { qos: 1 });
     let seq = 1;
     const timer = setInterval(() => {
       const oil = { alias: 1, timestamp: Date.now(), intValue: -(seq % 20) - 1 };
@@ -63,6 +60,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
 
     await visit('topics', { topic: `$sparkplug/certificates/${DBIRTH}` });
     await row(`${MARKUP} 18446744073709551615 UInt64`);
+    await page.locator('.tree').getByText('certificates').waitFor();
     await picture('certificate');
 
     await visit('trace', { by: 'clientId', text: 'press' });

@@ -76,11 +76,12 @@ export async function readChildren(shard: Shard, scan: ChildrenScan): Promise<Ou
   const { parent, limit } = scan;
   const prefix = parent === undefined ? '' : `${parent}/`;
   const levels: TopicLevel[] = [];
-  // No wildcard matches $SYS, so it is looked up by name.
-  if (parent === undefined && scan.from === '') {
-    const sys = await lookUp(shard, { ...scan, filter: '$SYS/#', limit: 1 });
-    if (sys?.items.length) levels.push({ topic: '$SYS', name: '$SYS', hasChildren: true });
-  }
+  // No wildcard matches the broker's own levels, so they are looked up by name.
+  if (parent === undefined && scan.from === '')
+    for (const name of ['$SYS', '$sparkplug']) {
+      const found = await lookUp(shard, { ...scan, filter: `${name}/#`, limit: 1 });
+      if (found?.items.length) levels.push({ topic: name, name, hasChildren: true });
+    }
   let bytes = 0;
   for (let from: string | undefined = scan.from; from !== undefined; ) {
     const found: Slice<MessageView> | undefined = await lookUp(shard, {
@@ -94,7 +95,7 @@ export async function readChildren(shard: Shard, scan: ChildrenScan): Promise<Ou
       const [name = '', below] = message.topic.slice(prefix.length).split('/', 2);
       const topic = prefix + name;
       if (levels.at(-1)?.topic === topic) levels.push({ ...levels.pop()!, hasChildren: true });
-      else if (levels.length === limit || bytes >= SLICE_BYTES_MAX)
+      else if (levels.length >= limit || bytes >= SLICE_BYTES_MAX)
         return { kind: 'ok', value: { items: levels, next: cursorAt(topic) } };
       else {
         levels.push({

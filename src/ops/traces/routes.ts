@@ -6,9 +6,11 @@ import type { FeatureContext } from '../../control/control.js';
 import { checkedText } from '../../control/invoke.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
+import { TENANT } from '../../records/tenants.js';
 import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
 import { clientsFeature } from '../clients/feature.js';
+import { recordsFeature } from '../records/feature.js';
 import type { SparkplugTraceOptions } from './sparkplug-trace.js';
 
 function filterError(text: string): string | undefined {
@@ -89,9 +91,14 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
   ];
 }
 
-function optionsOf({ env, use }: FeatureContext): SparkplugTraceOptions {
+/** Certificates count only while the broker keeps them. Otherwise they may be stale, and any client may write them. */
+function optionsOf({ env, config, use }: FeatureContext): SparkplugTraceOptions {
   return {
     clock: env.clock,
-    readRetained: (tenant, topic) => use(clientsFeature).clients.getRetained({ tenant, topic }),
+    async readCertificate(tenant, topic) {
+      const own = use(recordsFeature).records.get(TENANT, tenant)?.features.sparkplugAware;
+      const isAware = own ?? config.features.sparkplugAware;
+      return isAware ? use(clientsFeature).clients.getRetained({ tenant, topic }) : undefined;
+    },
   };
 }

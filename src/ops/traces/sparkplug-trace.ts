@@ -21,7 +21,7 @@ import { birthOf, viewOf } from './sparkplug-view.js';
 export interface SparkplugTraceOptions {
   readonly clock: Pick<Clock, 'monotonicMs'>;
   /** @throws ClientsError. */
-  readRetained(
+  readCertificate(
     tenant: string,
     topic: string,
   ): Promise<{ readonly payloadBase64: string; readonly publishedAtMs: number } | undefined>;
@@ -98,7 +98,7 @@ export class SparkplugTrace {
   private async birthFor(event: NodeEvent, topic: SparkplugTopic): Promise<Birth | undefined> {
     const birthTopic = birthTopicOf(topic);
     const key = keyOf(event.tenant!, birthTopic);
-    if (this.births.get(key) === undefined) await this.readCertificate(event.tenant!, birthTopic);
+    if (this.births.get(key) === undefined) await this.loadCertificate(event.tenant!, birthTopic);
     const all = this.births.get(key) ?? [];
     const { publishedAtMs } = event.whole!;
     // An edge node's own messages arrive in order with its births. For others, only the times tell.
@@ -116,9 +116,9 @@ export class SparkplugTrace {
     return birth;
   }
 
-  private async readCertificate(tenant: string, birthTopic: string): Promise<void> {
+  private async loadCertificate(tenant: string, birthTopic: string): Promise<void> {
     const { births } = this;
-    const message = await this.options.readRetained(tenant, CERTIFICATES + birthTopic).catch(error => {
+    const message = await this.options.readCertificate(tenant, CERTIFICATES + birthTopic).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
     });
     const key = keyOf(tenant, birthTopic);

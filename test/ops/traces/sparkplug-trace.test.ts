@@ -22,7 +22,7 @@ async function namesIn(...events) {
   let nowMs = 0;
   const trace = new SparkplugTrace({
     clock: { monotonicMs: () => nowMs },
-    readRetained: async () => ({ publishedAtMs: 10, payloadBase64: base64Of('certified') }),
+    readCertificate: async () => ({ publishedAtMs: 10, payloadBase64: base64Of('certified') }),
   });
   const admitted = events.filter(trace.admit);
   nowMs += 1_000;

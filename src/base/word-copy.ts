@@ -1,6 +1,8 @@
 /** The range of lengths that is copied by words. Shorter extents are copied by bytes, and longer ones by `copyAll`. */
 const WORDS_MIN = 24;
 const WORDS_MAX = 512;
+/** The size of a word. The cached source needs no new view, so its extents are copied by words from this length on. */
+const WORD_BYTES = 8;
 /** From this length on, `copyAll` calls `fill`. */
 const FILL_MIN = 2048;
 /** A longer source is not cached, because the cache would keep it alive. A ring is shorter. */
@@ -18,7 +20,7 @@ export class WordCopy {
 
   copy(source: Uint8Array, start: number, end: number, target: Buffer, words: DataView, at: number): void {
     const length = end - start;
-    if (length < WORDS_MIN) {
+    if (length < (this.source === source ? WORD_BYTES : WORDS_MIN)) {
       for (let i = 0; i < length; i++) target[at + i] = source[start + i]!;
       return;
     }
@@ -33,10 +35,18 @@ export class WordCopy {
     }
     const from = this.words;
     // The last word may overlap the one before it.
-    const last = length - 4;
-    for (let i = 0; i < last; i += 4) words.setInt32(at + i, from.getInt32(start + i, true), true);
-    words.setInt32(at + last, from.getInt32(start + last, true), true);
+    const last = length - WORD_BYTES;
+    for (let i = 0; i < last; i += WORD_BYTES) copyWord(from, start + i, words, at + i);
+    copyWord(from, start + last, words, at + last);
   }
+}
+
+/** Copies eight bytes as one double, which keeps its bits unless it is a NaN. */
+function copyWord(source: DataView, start: number, target: DataView, at: number): void {
+  const word = source.getFloat64(start, true);
+  if (!Number.isNaN(word)) return target.setFloat64(at, word, true);
+  target.setInt32(at, source.getInt32(start, true), true);
+  target.setInt32(at + 4, source.getInt32(start + 4, true), true);
 }
 
 /**

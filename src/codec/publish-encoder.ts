@@ -1,5 +1,6 @@
 import { assert } from '../base/assert.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { viewOf, WordCopy } from '../base/word-copy.js';
 import { type ProtocolVersion, PUBLISH } from './codec.js';
 import { variableIntegerBytes, writeVariableInteger } from './encoder.js';
 import { PROPERTY } from './properties.js';
@@ -137,17 +138,14 @@ function writeU16(into: Buffer, at: number, value: number): number {
   return at + 2;
 }
 
-/** Copies [start, end); below this many bytes a loop is faster than a call (perf/micro/codec.bench.ts). */
-const LOOP_BYTES_MAX = 56;
+const COPIER = new WordCopy();
+let viewed = NO_BYTES;
+let words = viewOf(viewed);
 
 function copyBytes(from: Uint8Array, start: number, end: number, into: Buffer, at: number): number {
-  const count = end - start;
-  if (count <= LOOP_BYTES_MAX) {
-    for (let i = 0; i < count; i++) into[at + i] = from[start + i]!;
-  } else {
-    into.set(from.subarray(start, end), at);
-  }
-  return at + count;
+  if (viewed !== into) words = viewOf((viewed = into));
+  COPIER.copy(from, start, end, into, words, at);
+  return at + end - start;
 }
 
 const NO_IDS: readonly number[] = [];

@@ -18,6 +18,27 @@ it('copies an extent of any length from any place to any other, and nothing besi
   );
 });
 
+it('keeps the bits of words that are unusual as doubles', () => {
+  // These are a signalling NaN, a quiet one with a payload, V8's mark for a hole, -0, a subnormal and the integer 1.
+  const patterns = [
+    '7ff0000000000001',
+    'fff8000000001234',
+    'fff7fffffff7ffff',
+    '8000000000000000',
+    '1',
+    '3ff0000000000000',
+  ];
+  const source = Buffer.alloc(8 * patterns.length + 1);
+  for (const [at, bits] of patterns.entries()) source.writeBigUInt64LE(BigInt(`0x${bits}`), 8 * at);
+  const [copier, target] = [new WordCopy(), Buffer.alloc(source.length)];
+  const words = viewOf(target);
+  // The rounds take the code through all of V8's compilers.
+  for (let round = 0; round < 50_000; round++) {
+    copier.copy(source, 0, source.length - 1, target, words, 0);
+    if (!target.equals(source)) expect.fail(`round ${round} has copied ${target.toString('hex')}`);
+  }
+});
+
 it('copies short and long extents into and out of shared memory, at any alignment', () => {
   const source = Buffer.from(Array.from({ length: 5_000 }, (_, at) => at % 251));
   const lengths = fc.oneof(fc.nat(4_900), fc.constantFrom(0, 2_047, 2_048));

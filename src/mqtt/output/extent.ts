@@ -62,7 +62,7 @@ export class Extent {
 }
 
 /** Up to this length, a loop copies bytes faster than the engine creates a view of them. */
-const LOOP_BYTES_MAX = 96;
+const LOOP_BYTES_MAX = 48;
 
 export function copyRange(source: Buffer, start: number, end: number, target: Buffer, at: number): void {
   if (end - start > LOOP_BYTES_MAX) source.copy(target, at, start, end);

@@ -130,7 +130,7 @@ class LoadedStore {
     if (op === OP.REPLY && frame.u8() === 0) this.attachments?.push(readAttached(frame).attachment);
     if (op !== OP.INBOX_BATCH) return true;
     const { batch, seqs } = this;
-    batch.entries(frame, (reader, bytes) => reader.skip(bytes));
+    batch.over(frame);
     while (batch.nextConnection()) {
       seqs.length = 0;
       while (batch.nextDelivery()) seqs.push(batch.seq);

@@ -1,4 +1,4 @@
-import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES, u32At } from '../base/bytes.js';
 import { hashText } from '../base/hash.js';
 import { OP } from './contract.js';
 import { writeWithoutGroup } from './queue-entry.js';
@@ -46,6 +46,7 @@ export class PullReader {
 
 export const RUN_BYTES = 16;
 const ENTRY_COUNT_AT = 5;
+const LENGTH_BYTES = 4;
 /** No connection has this attachment, so releases up to 0.6.0 ignore a part that begins with it. */
 const SKIP = 0;
 
@@ -99,21 +100,45 @@ export class BatchReader {
   private runs = 0;
   private left = 0;
   private reader!: ByteReader;
+  /** The offset of each entry. */
+  private starts: number[] = [];
+  private readonly entryReader = new ByteReader();
 
-  /** Reads the entries. `read` gets the reader at the start of each, and its size. */
-  entries<Entry>(reader: ByteReader, read: (reader: ByteReader, bytes: number) => Entry): Entry[] {
-    const entries: Entry[] = [];
-    for (let left = reader.u32(); left > 0; left--) entries.push(read(reader, reader.u32()));
+  /** Begins to read a frame, and skips its entries. */
+  over(reader: ByteReader): this {
+    const count = reader.u32();
+    this.starts = new Array<number>(count);
+    for (let at = 0; at < count; at++) this.starts[at] = reader.skip(reader.u32());
     this.reader = reader;
     this.runs = 0;
-    return entries;
+    return this;
+  }
+
+  get entryCount(): number {
+    return this.starts.length;
+  }
+
+  /** Returns a reader that spans the entry of the current delivery. It is valid until the next call. */
+  get entry(): ByteReader {
+    const { bytes } = this.reader;
+    const start = this.starts[this.index]!;
+    return this.entryReader.over(bytes, start, start + u32At(bytes, start - LENGTH_BYTES));
+  }
+
+  /** Returns a view of the entry of the current delivery. */
+  viewEntry(): Uint8Array {
+    const { entry } = this;
+    return entry.raw(entry.remaining);
   }
 
   /** Moves to the next connection, and returns false if there is none. */
   nextConnection(): boolean {
     const { reader } = this;
     reader.skip(this.runs * RUN_BYTES);
-    if (reader.remaining === 0) return false;
+    if (reader.remaining === 0) {
+      this.entryReader.over(NO_BYTES); // The frame may be large.
+      return false;
+    }
     this.attachment = reader.u53();
     this.recipient = reader.u32();
     this.credit = reader.u32();

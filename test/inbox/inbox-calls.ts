@@ -200,11 +200,11 @@ export function pushed(store: StoreHarness): Pushed[] {
   }
   const batch = new BatchReader();
   for (const { peer, body } of store.take(OP.INBOX_BATCH)) {
-    const entries = batch.entries(new ByteReader(body), reader => readEntry(reader, true));
+    batch.over(new ByteReader(body));
     while (batch.nextConnection())
       while (batch.nextDelivery()) {
-        const { attachment, recipient, seq, index } = batch;
-        out.push({ peer, attachment, recipient, seq, ...entries[index]! });
+        const { attachment, recipient, seq, entry } = batch;
+        out.push({ peer, attachment, recipient, seq, ...readEntry(entry, true) });
       }
   }
   return out;

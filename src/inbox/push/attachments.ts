@@ -373,7 +373,7 @@ export class Attachments {
   /** Divides a batch among the threads of its connections. */
   private passOnBatch(pull: Pull, body: ByteReader): void {
     const { batch, batches } = this;
-    const entries = batch.entries(body, (reader, bytes) => reader.raw(bytes));
+    const entries = new Array<Uint8Array | undefined>(batch.over(body).entryCount);
     while (batch.nextConnection()) {
       const receiver = this.byNumber.get(batch.attachment);
       if (receiver?.pull !== pull) continue;
@@ -383,7 +383,13 @@ export class Attachments {
       }
       receiver.credit -= batch.credit;
       for (let { credit } = batch; batch.nextDelivery(); credit = 0)
-        batches.add(receiver, batch.recipient, batch.seq, entries[batch.index]!, credit);
+        batches.add(
+          receiver,
+          batch.recipient,
+          batch.seq,
+          (entries[batch.index] ??= batch.viewEntry()),
+          credit,
+        );
       receiver.cursor = batch.seq + 1;
     }
     batches.sendAll((peer, bytes, start, end) => this.sendToThread(pull, peer, bytes, start, end));

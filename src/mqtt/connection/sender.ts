@@ -17,6 +17,8 @@ import {
   writePublish,
   writePublishHead,
 } from '../../codec/publish-encoder.js';
+import type { MessageHead } from '../../contract/message.js';
+import type { EntryHead } from '../../contract/queue-entry.js';
 import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
 import type { Publication } from '../message/publication.js';
@@ -67,6 +69,7 @@ export class Sender {
   private readonly counters: CounterBlock;
   private readonly drops: Drops;
   private readonly outgoing = new OutgoingPublish();
+  private readonly stored = new OutgoingPublish();
   /**
    * Acknowledgements have their own slab, so that one receiver's messages stay adjacent and can be written without a
    * copy.
@@ -143,10 +146,49 @@ export class Sender {
     if (qos > 0 && packetId !== encoding.packetId)
       outbox.patchId(receiver, end - encoding.packetIdAt, packetId);
     if (end - start < packetBytes) this.appendBody(publication, receiver, isV5);
-    this.count(receiver, qos, packetBytes, publication);
+    this.count(receiver, qos, packetBytes, 1, publication.payloadBytes);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, retain);
     return true;
+  }
+
+  /**
+   * Encodes a small stored message straight from the bytes of its push, which need not outlast the call. Returns false,
+   * and sends nothing, if the message needs any of the further steps of `send`.
+   */
+  sendStored(
+    bytes: Uint8Array,
+    message: MessageHead,
+    { qos, retain, ids }: EntryHead,
+    receiver: Receiver,
+    packetId: number,
+  ): boolean {
+    if (message.expirySeconds >= 0 || receiver.aliases !== null || this.monitor !== null) return false;
+    if (message.payloadEnd - message.propertiesStart >= SHARED_BYTES_MIN) return false;
+    const { stored, outbox } = this;
+    stored.version = receiver.version;
+    stored.qos = qos;
+    stored.retain = retain;
+    stored.packetId = packetId;
+    stored.subscriptionIds = ids ?? NO_IDS;
+    stored.topic = stored.properties = stored.payload = bytes;
+    stored.topicStart = message.topicStart;
+    stored.topicEnd = message.topicEnd;
+    stored.propertiesStart = message.propertiesStart;
+    stored.propertiesEnd = message.propertiesEnd;
+    stored.payloadStart = message.payloadStart;
+    stored.payloadEnd = message.payloadEnd;
+    const length = publishLength(stored);
+    const fits = length <= receiver.packetBytesMax;
+    if (fits) {
+      outbox.freeCapacity();
+      const at = outbox.reserve(length);
+      const { encoded } = outbox.memory;
+      outbox.append(receiver, encoded, at, writePublish(stored, encoded, at));
+      this.count(receiver, qos, length, 1, message.payloadEnd - message.payloadStart);
+    }
+    stored.topic = stored.properties = stored.payload = NO_BYTES;
+    return fits;
   }
 
   /** Makes the checks of `send` for a message that is sent later. It will have no alias, which would change its size. */
@@ -191,7 +233,7 @@ export class Sender {
     dup: number,
   ): boolean {
     if (this.dropIfExpired(publication, receiver)) return false;
-    this.count(receiver, qos, publication.payloadBytes, publication);
+    this.count(receiver, qos, publication.payloadBytes, 1, publication.payloadBytes);
     this.counters.values[REDELIVERIES]! += dup;
     this.monitor?.publishSent(receiver, publication, qos, packetId, dup, Number(publication.retain));
     return true;
@@ -221,12 +263,12 @@ export class Sender {
     const { passStart, passEnd } = publication;
     this.outbox.freeCapacity();
     this.outbox.append(receiver, publication.buffer, passStart, passEnd);
-    this.count(receiver, publication.qos, passEnd - passStart, publication);
+    this.count(receiver, publication.qos, passEnd - passStart, publication.count, publication.payloadBytes);
     this.monitor?.publishSent(receiver, publication, publication.qos, 0, 0, retain);
     return true;
   }
 
-  private count(receiver: Receiver, qos: number, bytes: number, { count, payloadBytes }: Publication): void {
+  private count(receiver: Receiver, qos: number, bytes: number, count: number, payloadBytes: number): void {
     receiver.countMessagesSent(qos, count, bytes);
     const { values } = this.counters;
     values[DELIVERIES + qos]! += count;

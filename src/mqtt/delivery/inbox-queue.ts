@@ -1,11 +1,13 @@
+import type { ByteReader } from '../../base/bytes.js';
 import { Fifo } from '../../base/fifo.js';
 import { PUBACK, PUBREL } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { type AttachReply, writeDetach } from '../../contract/inbox.js';
 import { writeSeq, writeSeqList, writeSeqs } from '../../contract/inbox-messages.js';
 import { recipientOf, writePull } from '../../contract/inbox-push.js';
+import { MessageHead } from '../../contract/message.js';
 import { QOS0_MODE } from '../../contract/qos0.js';
-import type { EntryHead } from '../../contract/queue-entry.js';
+import { EntryHead } from '../../contract/queue-entry.js';
 import { OPTION } from '../../contract/subscription.js';
 import { matches } from '../../topic/topic.js';
 import type { LocalGroup } from '../message/local-group.js';
@@ -37,6 +39,7 @@ const IDS = 65_535;
 /** All idle queues share these two lists, which stay empty. */
 const NO_SEQS: number[] = [];
 const NO_DELIVERIES: StoredDelivery[] = [];
+const MESSAGE = new MessageHead();
 
 /**
  * The queue of a persistent session, which is its inbox in the store. A packet id is derived from the
@@ -143,8 +146,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     return true;
   }
 
+  /** The store gives the queue the same messages. Only a handover needs to see them. */
   offerBurst(): boolean {
-    return false;
+    return this.handover === null;
   }
 
   /** The oldest message that has been pushed and not sent. */
@@ -244,6 +248,30 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     const { caller } = this.session.router;
     writePull(caller.begin(OP.INBOX_PULL, null), this.attachment, 0, 0);
     caller.send(this.store);
+  }
+
+  /**
+   * Sends the pushed entry at which `reader` stands, without a copy or an object. Returns false if the entry has to wait
+   * or to be checked, and the caller must then `add` it.
+   */
+  sendPushed(seq: number, reader: ByteReader): boolean {
+    const id = idOf(seq);
+    if (seq <= this.sentSeq || !this.canSendNow(1) || this.mustCheck(seq)) return false;
+    const head = new EntryHead(reader);
+    if (head.qos === 0 || head.isReference || this.stateOf(id) !== AWAITING.NOTHING) return false;
+    MESSAGE.read(reader);
+    if (!this.session.writeStored(reader.bytes, MESSAGE, head, id)) return false;
+    this.takeSeq(seq, head.qos === 1 ? AWAITING.PUBACK : AWAITING.PUBREC);
+    this.pushedSeq = this.sentSeq = seq;
+    if (this.pendingNamed > 0) this.pendingNamed--;
+    return true;
+  }
+
+  /** Returns true if a message may be held back, returned or dropped although the window and the socket have room. */
+  private mustCheck(seq: number): boolean {
+    const { outputOrder, readAcl, retainedFeed } = this.session;
+    if (this.isPaused || readAcl?.allowsAny(seq) === false) return true;
+    return (this.left ?? this.copyBalance ?? outputOrder ?? retainedFeed) !== null;
   }
 
   /** Adds a pushed message. `onPushed` follows after the last one of a push. */

@@ -44,27 +44,37 @@ export class InboxQueues {
     return this.byStore[store]?.get(attachment);
   }
 
-  /** Handles INBOX_BATCH. Each connection sends all that it can before the next one, so that its packets are adjacent. */
+  /**
+   * Handles INBOX_BATCH. Each connection sends all that it can before the next one, so that its packets are adjacent. An
+   * entry becomes an object only if its first receiver cannot send it at once, or if further receivers share it.
+   */
   onBatch(store: number, body: ByteReader): void {
     const { batch, cache } = this;
-    const entries = batch.entries(body, this.readEntry);
+    batch.over(body);
+    // An element is undefined before the entry's first delivery, and null after one that has needed no object.
+    const entries = new Array<PushedEntry | null | undefined>(batch.entryCount);
     while (batch.nextConnection()) {
       const queue = this.receiverOf(store, batch.attachment, batch.recipient);
       if (queue === undefined) continue;
       if (batch.skippedSeq > 0) queue.skipTo(batch.skippedSeq);
-      while (batch.nextDelivery()) queue.add(batch.seq, entries[batch.index]!);
+      while (batch.nextDelivery()) {
+        const { seq, index } = batch;
+        if (entries[index] === undefined && queue.sendPushed(seq, batch.entry)) entries[index] = null;
+        else queue.add(seq, (entries[index] ??= this.readEntry(batch.entry)));
+      }
       queue.onPushed(batch.credit);
     }
-    for (const { message } of entries) cache.settle(message);
+    for (const entry of entries) if (entry) cache.settle(entry.message);
     cache.trim();
   }
 
-  private readonly readEntry = (reader: ByteReader, bytes: number): PushedEntry => {
+  private readEntry(reader: ByteReader): PushedEntry {
     const { cache } = this;
+    const credit = creditFor(reader.remaining);
     const head = new EntryHead(reader);
     const message = cache.hold(head.isReference ? cache.readReference(reader) : cache.readWhole(reader));
-    return { head, message, credit: creditFor(bytes) };
-  };
+    return { head, message, credit };
+  }
 
   /** Handles INBOX_MESSAGES. A store of release 0.4.0 cannot be asked for these messages again, so they are never evicted. */
   onMessages(store: number, recipient: number, body: ByteReader): void {

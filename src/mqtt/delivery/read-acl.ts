@@ -77,13 +77,18 @@ export class ReadAcl implements ReadRights {
     this.session.hooks.monitor?.readDenied(this.session, subscription, topic);
   }
 
+  /** Returns true if the queued message with this sequence number may be sent whatever its topic is. */
+  allowsAny(seq: number): boolean {
+    return this.restricted === null && seq >= this.firstOwnSeq && !this.session.mayHaveOrphans;
+  }
+
   /**
    * Returns whether a queued message may be sent. Returns undefined while the authorizer is being asked, and resumes
    * the session's queues when it has answered.
    */
   allowsQueued(copy: QueuedCopy): boolean | undefined {
     const { session } = this;
-    if (this.restricted === null && copy.seq >= this.firstOwnSeq && !session.mayHaveOrphans) return true;
+    if (this.allowsAny(copy.seq)) return true;
     const topic = copy.publication.topicBytes.toString('utf8');
     const matching = subscriptionsTo(session, topic);
     const causes = causesOf(copy, matching);

@@ -1,4 +1,6 @@
 import { PUBACK, PUBREC, PUBREL, REASON } from '../../codec/codec.js';
+import type { MessageHead } from '../../contract/message.js';
+import type { EntryHead } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
 import type { Io } from '../connection/connection-output.js';
@@ -52,6 +54,7 @@ export interface QueueOwner extends Subscriber {
     retain: number,
     ids: readonly number[] | null,
   ): boolean;
+  writeStored(bytes: Uint8Array, message: MessageHead, entry: EntryHead, packetId: number): boolean;
   resumeOrdered(): void;
   onStoreLost(reason: StoreLoss): void;
 }

@@ -44,6 +44,10 @@ export class DirectSession extends Session {
     return true;
   }
 
+  override writeStored(): boolean {
+    return false;
+  }
+
   override writeBurst(): boolean {
     return false;
   }

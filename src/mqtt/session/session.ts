@@ -3,6 +3,8 @@ import { REASON } from '../../codec/codec.js';
 import { STATUS } from '../../contract/contract.js';
 import type { ConnectionStamp, StatusStamp } from '../../contract/fence.js';
 import type { AttachReply } from '../../contract/inbox.js';
+import type { MessageHead } from '../../contract/message.js';
+import type { EntryHead } from '../../contract/queue-entry.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { PublishAcl } from '../auth/publish-acl.js';
 import type { Connection } from '../connection/connection.js';
@@ -418,6 +420,13 @@ export class Session extends Publisher implements OrderedSession {
     if (isSent && (publication.retain || retain === 1))
       this.onRetainedSent(publication, ids, qos === 2 && dup === 1);
     return isSent;
+  }
+
+  /** Like `write`, for a message that is still in the frame of its push. Returns false if it needs a `Publication`. */
+  writeStored(bytes: Uint8Array, message: MessageHead, entry: EntryHead, packetId: number): boolean {
+    const { connection } = this;
+    if (connection.overflow !== null || message.retain || entry.retain === 1) return false;
+    return connection.io.sender.sendStored(bytes, message, entry, connection, packetId);
   }
 
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {

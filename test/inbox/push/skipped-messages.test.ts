@@ -20,7 +20,7 @@ it('a gateway without replicas passes it on after the deliveries, and later mess
     cluster.pass(500);
     const [batch, found] = [new BatchReader(), [] as string[]];
     for (const { body } of gateway.take(OP.INBOX_BATCH)) {
-      batch.entries(new ByteReader(body), (reader, bytes) => reader.raw(bytes));
+      batch.over(new ByteReader(body));
       while (batch.nextConnection()) {
         expect(batch.attachment).toBe(attachment);
         while (batch.nextDelivery()) found.push(`pushed ${batch.seq}`);

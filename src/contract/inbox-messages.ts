@@ -1,9 +1,9 @@
-import { ByteReader, ByteWriter, u32At } from '../base/bytes.js';
+import { ByteReader, type ByteWriter, u32At } from '../base/bytes.js';
 import { readUtf8 } from '../base/short-text.js';
 import { BRIDGE_ID_PREFIX } from './bridges.js';
 import type { Status } from './contract.js';
-import { INSERT_RESULT, type InsertResult } from './inbox.js';
-import { type Message, MessageHead, writeMessage } from './message.js';
+import { INSERT_RESULT, type InsertResult, WAITS } from './inbox.js';
+import { type Message, MessageHead, writeMessage, writeMessageHead } from './message.js';
 import { type Target, writeTargetPart } from './queue-entry.js';
 import { type InsertSpans, NO_SPANS, readInsertSpans } from './spans.js';
 
@@ -30,8 +30,19 @@ export function writeInsert(
   message: Message,
   noCapacity = 0,
 ): void {
-  writer.text(tenant).u53(source).u16(packetId).text(publisher);
-  writeMessage(writer.u8(isForAll ? 1 : 0), message, noCapacity);
+  writeMessage(writeInsertHead(writer, tenant, source, packetId, publisher, isForAll), message, noCapacity);
+}
+
+/** Writes the fields that precede the Message of an INBOX_INSERT. */
+export function writeInsertHead(
+  writer: ByteWriter,
+  tenant: string,
+  source: number,
+  packetId: number,
+  publisher: string,
+  isForAll: boolean,
+): ByteWriter {
+  return writer.text(tenant).u53(source).u16(packetId).text(publisher).u8(Number(isForAll));
 }
 
 const FOR_ONE = 2;
@@ -70,24 +81,22 @@ export function copyInsert(
  */
 export const BURST_QOS = 3;
 
-/** Packs the payloads of a burst into one Message. One instance is reused for burst after burst. */
-export class BurstWriter {
-  private readonly payloads = new ByteWriter(1024);
-
-  begin(count: number): void {
-    this.payloads.reset().u8(count);
-  }
-
-  add(bytes: Uint8Array, start: number, end: number): void {
-    this.payloads.blob(bytes, start, end);
-  }
-
-  /** Turns the first message into the burst. Its payload is valid until the next `begin`. */
-  finish(first: Message): Message {
-    first.qos = BURST_QOS;
-    first.payload = this.payloads.view();
-    return first;
-  }
+/**
+ * Writes a burst up to its payloads, which the caller appends as blobs. `first` is its first message, and `payloadBytes`
+ * is the size of all payloads.
+ */
+export function writeBurstHead(
+  writer: ByteWriter,
+  first: Message,
+  count: number,
+  payloadBytes: number,
+  noCapacity: number,
+): void {
+  const flagsAt = writer.length;
+  writeMessageHead(writer, first, noCapacity)
+    .u32(1 + count * LENGTH_BYTES + payloadBytes)
+    .u8(count);
+  writer.bytes[flagsAt]! |= BURST_QOS;
 }
 
 /** The most messages in a burst. Together with the size of a chunk, this bounds the work of one command. */
@@ -160,7 +169,7 @@ export class InsertReader {
   messageEnd = 0;
   /** The number of messages, which is above 1 for a burst. */
   count = 1;
-  /** Spans the Message that is to be queued: the only one, or the one to which `nextPart` has moved. */
+  /** Spans the only Message, or the payload blob to which `nextPart` has moved. */
   readonly part = new ByteReader();
   targets: readonly InsertTarget[] = NONE;
   /** The deduplication id (contract/will.ts), or 0 if the message has none. */
@@ -197,14 +206,25 @@ export class InsertReader {
     return this;
   }
 
-  /** Moves `part` to the first or next message of a burst. Its bytes are valid until the next call on any reader. */
+  /** Moves `part` to the payload of a burst's first or next message. */
   nextPart(): void {
-    const { bytes, messageAt, payloadAt } = this;
+    const { bytes, payloadAt } = this;
     this.payloadAt += LENGTH_BYTES + u32At(bytes, payloadAt);
-    PART.reset().u8((bytes[messageAt]! & ~BURST_QOS) | 1);
-    PART.raw(bytes, messageAt + 1, this.message.payloadStart - LENGTH_BYTES);
-    PART.raw(bytes, payloadAt, this.payloadAt);
-    this.part.over(PART.bytes, 0, PART.length);
+    this.part.over(bytes, payloadAt, this.payloadAt);
+  }
+
+  /** The size of the Message that is to be queued. */
+  get partBytes(): number {
+    const { count, part, message, messageAt } = this;
+    return part.remaining + (count === 1 ? 0 : message.payloadStart - LENGTH_BYTES - messageAt);
+  }
+
+  /** Writes the bytes of that Message which precede `part`. All messages of a burst have the same. */
+  writePartHead(writer: ByteWriter): ByteWriter {
+    if (this.count === 1) return writer;
+    const { bytes, messageAt } = this;
+    writer.u8((bytes[messageAt]! & ~BURST_QOS) | 1);
+    return writer.raw(bytes, messageAt + 1, this.message.payloadStart - LENGTH_BYTES);
   }
 
   get bytes(): Uint8Array {
@@ -222,6 +242,17 @@ export class InsertReader {
   /** True if {@link writeInsertForOne} has written the request, so that `publisher` names the receiver. */
   get isForOne(): boolean {
     return this.bytes[this.messageAt - 1] === FOR_ONE;
+  }
+
+  /** True if the message is only for ordinary subscribers, and needs no check of its publisher or of an earlier attempt. */
+  get isPlain(): boolean {
+    return this.isForAll && this.source === 0 && this.deduplicationId === 0 && this.targets.length === 0;
+  }
+
+  /** Copies a plain request without its spans. `readRest` must have been called. */
+  copyPlain(writer: ByteWriter): void {
+    writer.raw(this.bytes, this.tenantAt, this.messageEnd);
+    if (this.waits) writer.u8(WAITS);
   }
 
   get topic(): string {
@@ -266,7 +297,6 @@ export class InsertReader {
 
 const EMPTY_COUNTS_BYTES = 8;
 const LENGTH_BYTES = 4;
-const PART = new ByteWriter(256);
 
 /** A reply names at most this many sessions that dropped a message. */
 const NAMED_MAX = 16;

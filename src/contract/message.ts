@@ -47,6 +47,11 @@ export const NO_CAPACITY = {
 export const NO_CAPACITY_AT_ALL = NO_CAPACITY.CONNECTED | NO_CAPACITY.OTHERS | NO_CAPACITY.LETTERS;
 
 export function writeMessage(writer: ByteWriter, message: Message, noCapacity = 0): void {
+  writeMessageHead(writer, message, noCapacity).blob(message.payload);
+}
+
+/** Writes a Message up to its payload, which the caller appends as a blob. */
+export function writeMessageHead(writer: ByteWriter, message: Message, noCapacity = 0): ByteWriter {
   const expires = message.expirySeconds >= 0;
   const { origin, properties } = message;
   const flags = message.qos | (message.retain ? FLAG_RETAIN : 0) | (expires ? FLAG_EXPIRY : 0) | noCapacity;
@@ -54,13 +59,11 @@ export function writeMessage(writer: ByteWriter, message: Message, noCapacity = 
   writer.u53(message.publishedAtMs);
   if (expires) writer.u32(message.expirySeconds);
   writer.u16(message.topic.length).raw(message.topic);
-  if (origin === null) writer.blob(properties);
-  else
-    writer
-      .u32(origin.length + properties.length)
-      .raw(origin)
-      .raw(properties);
-  writer.blob(message.payload);
+  if (origin === null) return writer.blob(properties);
+  return writer
+    .u32(origin.length + properties.length)
+    .raw(origin)
+    .raw(properties);
 }
 
 /** Reads a message into `into`. Its arrays are views of the reader's bytes, so copy them in order to keep them. */

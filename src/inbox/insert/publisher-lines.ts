@@ -72,6 +72,14 @@ export class PublisherLine {
     return this.waiting.length > 0;
   }
 
+  /**
+   * Returns true if a command must wait in this line. A rerouted one was queued while the line had no waiting commands,
+   * so it follows only those that were rerouted with it.
+   */
+  holdsBack({ isRerouted }: RangeRequest): boolean {
+    return this.hasWaiting && (!isRerouted || this.waiting.at(0)!.request.isRerouted);
+  }
+
   /** Appends a command. Call `advance` when it is ready. */
   add(command: LineCommand): void {
     const { waiting } = this;

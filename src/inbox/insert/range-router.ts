@@ -1,4 +1,4 @@
-import { ByteReader } from '../../base/bytes.js';
+import { ByteReader, NO_BYTES } from '../../base/bytes.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { DELAYED_ADDRESS, readDelayedDeletion } from '../../contract/delayed.js';
 import { readAttachment } from '../../contract/inbox.js';
@@ -9,7 +9,7 @@ import { copyOf, SERVICE } from '../../kv/keys.js';
 import { type Boundary, contains, onlyKey, wholeService } from '../../kv/kv.js';
 import type { DueJob, DueWork } from '../../kv/propose/due-work.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
-import type { Outputs, RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
+import { type Outputs, type RangeProposer, RangeRequest } from '../../kv/propose/range-proposer.js';
 import type { RangeReads } from '../../kv/propose/range-reads.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import { type CommandKind, INBOX_COMMAND } from '../format/commands.js';
@@ -54,7 +54,7 @@ interface RouterContext {
 
 /**
  * Routes inbox commands when the service has several ranges. Most commands concern one client, or a tenant within one
- * range, and are forwarded unchanged.
+ * range, and are forwarded unchanged. So is a plain message whose receivers lie in one range.
  *
  * A message for a tenant that spans several ranges goes to those that overlap its spans (delivery.ts). Some of its steps
  * wait for an answer, so the publisher's later messages, subscriptions and DETACH pass through a line that keeps their
@@ -192,6 +192,23 @@ export class RangeRouter {
     return { tenant, clientId, instance, lastAttachment, nowMs: this.context.nowMs() };
   }
 
+  /**
+   * Queues a message at once if one range has all its receivers, and no step or earlier command must precede it. The
+   * command omits the spans, so after a split it goes to all ranges of the tenant. Returns false if it must be routed.
+   */
+  forwardPlain(peer: number, callId: number, insert: InsertReader): boolean {
+    const { proposer, lines } = this;
+    const { subscribers } = insert.spans;
+    if (subscribers.length !== 1 || !insert.isPlain) return false;
+    const span = subscribers[0]!;
+    if (proposer.countIn(span) !== 1 || proposer.isFullFor(span)) return false;
+    if (!lines.isEmpty && lines.find(nameOf(insert.tenant, insert.publisher))?.hasWaiting) return false;
+    proposer.forward(new RangeRequest(peer, callId, NO_BYTES), span.start, command =>
+      insert.copyPlain(command.u8(INBOX_COMMAND.INSERT)),
+    );
+    return true;
+  }
+
   private insert(request: RangeRequest, chunk: Chunk, bodyAt: number): void {
     const { proposer, lines } = this;
     const body = this.insertion.over(this.reader.over(request.command, bodyAt));
@@ -203,11 +220,16 @@ export class RangeRouter {
     if (source !== 0 && (session === undefined || this.closed.has(session)))
       return this.end(request, STATUS.GONE);
     const name = nameOf(tenant, session?.clientId ?? body.publisher);
-    if (isInOneRange && !lines.find(name)?.hasWaiting) return proposer.forward(request, tenantSpan.start);
+    const known = lines.find(name);
+    const isHeld = known?.holdsBack(request) === true;
+    if (isInOneRange && !isHeld) return proposer.forward(request, tenantSpan.start);
     const insert = { request, bodyAt, chunk, tenant, tenantSpan, stamp: session && this.stampOf(session) };
     const { spans, deduplicationId } = body.readRest();
     // The wills that sweepers publish name no publisher, and need no order among themselves.
-    const line = lines.open(deduplicationId !== 0 && body.publisher === '' ? `${deduplicationId}` : name);
+    const isUnordered = deduplicationId !== 0 && body.publisher === '';
+    // A rerouted message that precedes the waiting ones is plain, and passes through another line at once.
+    const isAhead = known?.hasWaiting && !isHeld;
+    const line = lines.open(isUnordered || isAhead ? `${deduplicationId}` : name);
     new Delivery(this.deliveryContext, line, insert, body, spans).start(body, spans, lines.isFull);
   }
 

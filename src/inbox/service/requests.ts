@@ -158,7 +158,8 @@ export class InboxRequests implements RangeProposerOwner {
     if (proposer.isFull || fanout.isFull) return this.refuse(peer, callId, INBOX_COMMAND.INSERT, body, true);
     if (insert.isForOne) return this.proposeForOne(peer, callId, insert);
     if (fanout.take(peer, callId, body, insert)) return;
-    this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
+    if (!this.router.forwardPlain(peer, callId, insert))
+      this.propose(peer, callId, INBOX_COMMAND.INSERT, body);
     if (count > 1) this.parts.store.pacer.add(0, count - 1);
   }
 

@@ -33,7 +33,7 @@ export class EntryBuilder {
 
   /** Starts on the request's current message, which goes to that many sessions. */
   begin(receivers: number): void {
-    const bytes = this.request.part.remaining;
+    const bytes = this.request.partBytes;
     this.isBody =
       bytes >= BODY_BYTES_MIN &&
       bytes * (receivers - 1) >= SAVED_BYTES_MIN &&
@@ -65,13 +65,19 @@ export class EntryBuilder {
     const { request, journal } = this;
     const head = writeTargetPart(this.head.reset(), qos, retain, ids, isShared, group);
     const { bytes, position, end } = request.part;
-    if (!this.isBody) return journal.newEntry(head.view(), bytes, position, end);
-    const message = bytes.subarray(position, end);
-    const isFirst = this.reference === undefined;
-    this.reference ??= referenceTo(request.tenant, message);
+    if (!this.isBody) return journal.newEntry(request.writePartHead(head).view(), bytes, position, end);
+    const body = this.reference === undefined ? this.wholeMessage() : undefined;
+    this.reference ??= referenceTo(request.tenant, body!);
     const entry = journal.newEntry(writeReference(head, this.reference).view());
-    if (isFirst) journal.bodies.add(entry, message, writer);
+    if (body !== undefined) journal.bodies.add(entry, body, writer);
     return entry;
+  }
+
+  private wholeMessage(): Uint8Array {
+    const { request } = this;
+    const { bytes, position, end } = request.part;
+    if (request.count === 1) return bytes.subarray(position, end);
+    return request.writePartHead(new ByteWriter(request.partBytes)).raw(bytes, position, end).view();
   }
 }
 

@@ -50,6 +50,8 @@ export class JournalRecord {
   /** The values lie in slabs of their own, because a slice of Node's shared pool would retain unrelated buffers. */
   private slab = NO_BYTES;
   private slabWords = viewOf(NO_BYTES);
+  /** The memory of `slab`. A view is made faster from that than by `subarray`. */
+  private slabMemory = NO_BYTES.buffer;
   private slabUsed = 0;
   /** The value that ends at `slabUsed`. */
   private newest: Uint8Array | undefined;
@@ -122,6 +124,7 @@ export class JournalRecord {
     if (this.slabUsed + length > this.slab.length) {
       this.slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
       this.slabWords = viewOf(this.slab);
+      this.slabMemory = this.slab.buffer;
       this.slabUsed = 0;
     }
     const { slab, slabWords, slabUsed: at, copier } = this;
@@ -129,7 +132,7 @@ export class JournalRecord {
     copier.copy(bytes, start, end, slab, slabWords, at + target.length);
     this.slabUsed += length;
     this.copiedBytes += length;
-    return (this.newest = slab.subarray(at, at + length));
+    return (this.newest = new Uint8Array(this.slabMemory, at, length));
   }
 
   /** Passes the lines of a stored record to `visitor`, and returns its size as `bytes` counts it. */

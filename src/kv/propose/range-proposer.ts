@@ -28,6 +28,8 @@ export class RangeRequest {
   readonly callId: number;
   readonly command: Uint8Array;
   readonly canWait: boolean;
+  /** True if the command was queued before, for a range that has since split or merged. */
+  isRerouted = false;
   /** The owner's answer to the time-out: true if the command must still be applied. Undefined before a time-out. */
   mustApply: boolean | undefined;
   /** A callback that runs once, when the request finishes or times out. */
@@ -229,7 +231,7 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
       queue.dueMs = Math.min(...remainders.map(({ dueMs }) => dueMs));
     }
     for (const { caller, callId, command } of remainders.flatMap(({ unapplied }) => unapplied))
-      if (typeof callId === 'number') this.owner.route(new RangeRequest(caller, callId, command));
+      if (typeof callId === 'number') this.reroute(new RangeRequest(caller, callId, command));
       else this.enqueueParts(dequeuePart(callId, caller), callId.scope);
     for (const { queue } of created) {
       queue.cut();
@@ -238,6 +240,11 @@ export class RangeProposer<C extends Coprocessor = Coprocessor> {
     const nowMs = this.store.env.clock.monotonicMs();
     for (const { run, dueMs } of remainders.flatMap(({ waiters }) => waiters))
       this.whenDone(run, dueMs - nowMs);
+  }
+
+  private reroute(request: RangeRequest): void {
+    request.isRerouted = true;
+    this.owner.route(request);
   }
 
   // -- Commands ------------------------------------------------------------------------------------------------

@@ -1,14 +1,15 @@
+import type { ByteWriter } from '../../base/bytes.js';
 import { OP } from '../../contract/contract.js';
 import { INSERT_RESULT, type InsertResult, WAITS } from '../../contract/inbox.js';
 import {
   BURST_MESSAGES_MAX,
-  BurstWriter,
   type InsertTarget,
   insertTarget,
-  writeInsert,
+  writeBurstHead,
+  writeInsertHead,
   writeTargets,
 } from '../../contract/inbox-messages.js';
-import { Message } from '../../contract/message.js';
+import { Message, writeMessageHead } from '../../contract/message.js';
 import { type EncodedSpans, hasInsertSpans, WHOLE_TENANT, writeInsertSpans } from '../../contract/spans.js';
 import { BurstParts } from '../message/burst.js';
 import type { Drops } from '../message/drops.js';
@@ -42,7 +43,6 @@ export class Inserts implements InsertSender {
   private readonly takesBursts: (boolean | undefined)[] = [];
   private readonly message = new Message();
   private readonly parts = new BurstParts();
-  private readonly burst = new BurstWriter();
 
   constructor(
     { caller, stores }: Pick<Router, 'caller' | 'stores'>,
@@ -162,8 +162,8 @@ export class Inserts implements InsertSender {
     }
     const writer = this.caller.begin(OP.INBOX_INSERT, call);
     const packetId = mark === 0 ? 0 : publication.packetId;
-    const message = this.messageOf(publication);
-    writeInsert(writer, tenant.name, attachment, packetId, sourceName, spans !== null, message, noCapacity);
+    writeInsertHead(writer, tenant.name, attachment, packetId, sourceName, spans !== null);
+    this.writeMessage(writer, publication, noCapacity);
     const hasSpans = hasInsertSpans(spans ?? WHOLE_TENANT, targets);
     if (!waits || hasSpans || targets.length > 0)
       writeTargets(writer, targets, publication.deduplicationId, hasSpans);
@@ -173,14 +173,16 @@ export class Inserts implements InsertSender {
     this.sentCount++;
   }
 
-  private messageOf(publication: Publication): Message {
-    const { parts, burst } = this;
-    const message = publication.toMessage(this.message);
-    if (publication.count === 1) return message;
-    burst.begin(publication.count);
+  /** Copies the payloads straight from the received packets into the frame. */
+  private writeMessage(writer: ByteWriter, publication: Publication, noCapacity: number): void {
+    const { parts } = this;
+    const { buffer, payloadStart, payloadEnd, count } = publication;
+    const head = publication.toMessageHead(this.message);
+    if (count === 1)
+      return void writeMessageHead(writer, head, noCapacity).blob(buffer, payloadStart, payloadEnd);
+    writeBurstHead(writer, head, count, publication.payloadBytes, noCapacity);
     for (let part = parts.first(publication); part !== null; part = parts.next())
-      burst.add(part.buffer, part.payloadStart, part.payloadEnd);
-    return burst.finish(message);
+      writer.blob(buffer, part.payloadStart, part.payloadEnd);
   }
 }
 

@@ -199,6 +199,12 @@ export class MessageContent {
 
   /** Fills `into` for writing to a frame. Its buffers are views that are valid until this object is refilled. */
   toMessage(into: Message): Message {
+    into.payload = this.buffer.subarray(this.payloadStart, this.payloadEnd);
+    return this.toMessageHead(into);
+  }
+
+  /** Like `toMessage`, but leaves out the payload. */
+  toMessageHead(into: Message): Message {
     into.qos = this.qos;
     into.retain = this.retain;
     into.publishedAtMs = this.publishedAtMs;
@@ -208,7 +214,6 @@ export class MessageContent {
     const { propertiesStart, propertiesEnd } = this;
     into.properties =
       propertiesStart === propertiesEnd ? NO_BYTES : this.properties.subarray(propertiesStart, propertiesEnd);
-    into.payload = this.buffer.subarray(this.payloadStart, this.payloadEnd);
     return into;
   }
 }

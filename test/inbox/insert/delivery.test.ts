@@ -196,6 +196,31 @@ describe('a message for a split tenant', () => {
     expect(queues(store)).toEqual(['ab', 'ab']);
   });
 
+  it('goes straight to the one range of its receivers, and reaches them once across a merge', () => {
+    const store = begin();
+    const applied = watch(store);
+    send(store, 'a', { spans: [UPPER] });
+    expect(applied).toEqual([[], [INSERT]]);
+    stall(store, 1);
+    ask(store, 'b', { spans: [UPPER] });
+    merge(store);
+    expect(queues(store, ['zoe'])).toEqual(['ab']);
+  });
+
+  it('stays ahead of later messages that wait in its line when its range splits', () => {
+    const store = begin();
+    stall(store, 1);
+    ask(store, 'a', { spans: [UPPER] });
+    store.settle();
+    const resumeLower = stall(store, 0);
+    ask(store, 'w', { will: WILL_ID_MIN + 1, member: 'ann' }); // It waits for its BEGIN_WILL in the lower range.
+    ask(store, 'b', { spans: [UPPER] });
+    split(store, 'x');
+    resumeLower();
+    store.pass(200);
+    expect(queues(store, ['zoe'])).toEqual(['ab']);
+  });
+
   it('fails the later messages of its connection when it times out', () => {
     const store = begin();
     const { source } = bob(store);

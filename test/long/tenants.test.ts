@@ -332,6 +332,15 @@ const CASES: Record<string, [value: unknown, check: Check, limits?: object]> = {
       expect([(await client.receive()).properties?.subscriptionIdentifier].flat().sort()).toEqual([1, 2]);
     },
   ],
+  'features.sparkplugAware': [
+    true,
+    async tenant => {
+      await (await tenant.connect(B)).publish('spBv1.0/g/NBIRTH/e', 'birth', { qos: 1 });
+      const host = await tenant.connect(C);
+      await host.subscribe('$sparkplug/#');
+      await host.receive({ topic: '$sparkplug/certificates/spBv1.0/g/NBIRTH/e', payload: 'birth' });
+    },
+  ],
   'features.queueQos0': [
     true,
     async tenant => {

@@ -142,6 +142,17 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(output).toMatch(/^crew +default +jobs\/# +\S+ +running +0 +1 .*^photo-17$/ms);
   });
 
+  it('sparkplug: the data of an edge node gets its names, and its birth is retained', async () => {
+    const [start, trace, certificates] = blocks('docs/sparkplug.md');
+    writeFileSync(join(directory, 'edge.mjs'), blocks('docs/sparkplug.md', 'js')[0]!);
+    const output = await paste(`ln -s ${resolve('node_modules')} .
+      (${start}) >broker.log 2>&1 &
+      up
+      node edge.mjs &
+      ${certificates}${trace}`);
+    expect(output).toMatch(/^\$sparkplug\/certificates\/spBv1.0\/plant\/NBIRTH\/oven$.*Temperature = 180/ms);
+  });
+
   it('logins: a stored user publishes under stored rules', async () => {
     expect(await paste(blocks('docs/logins.md')[0]!)).toMatch(
       /^acme +user bob +allow +all +home\/# .*^on$/ms,

@@ -122,8 +122,15 @@ export class ClusterNode {
   }
 }
 
+export interface RunningCluster extends Running {
+  readonly nodes: readonly ClusterNode[];
+}
+
 /** Starts a cluster, and waits until each node sees all others. */
-export async function startCluster(count: number, { root, transport = 'tcp' }: Variant): Promise<Running> {
+export async function startCluster(
+  count: number,
+  { root, transport = 'tcp' }: Variant,
+): Promise<RunningCluster> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-cluster-'));
   const ports = transport === 'tcp' ? undefined : await Promise.all(Array.from({ length: count }, freePort));
   const listenerOf = (at: number) => (ports ? listenerSettings(transport, ports[at]!, directory) : []);
@@ -143,6 +150,7 @@ export async function startCluster(count: number, { root, transport = 'tcp' }: V
   }
   const tcpPorts = nodes.map(({ port }) => port);
   return {
+    nodes,
     pids: nodes.map(({ pid }) => pid),
     tcpPorts,
     ports: ports ?? tcpPorts,

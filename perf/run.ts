@@ -33,6 +33,7 @@
  *   queues.ts       `npm run perf -- queues`: CPU time and written bytes of one store for a queued message
  *   tenants.ts      `npm run perf -- tenants`: a tenant far over its rate, and very many tenants
  *   scale.ts        `npm run perf -- scale`: the busiest store's share of one tenant on 3, 6 and 9 nodes
+ *   replicas.ts     `npm run perf -- replicas`: CPU time and written bytes of a stored message in saturated clusters
  *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
  *   sinks.ts        `npm run perf -- sinks`: bridges to HTTP, PostgreSQL and Kafka beside an MQTT.js subscriber
  *
@@ -68,6 +69,7 @@ import { measureOffline } from './offline.js';
 import { positive, rowsNamed, someOf } from './options.js';
 import { formatTime } from './progress.js';
 import { measureQueues } from './queues.js';
+import { measureReplicas } from './replicas.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
 import { measureRpc } from './rpc.js';
 import { measureScale } from './scale.js';
@@ -252,6 +254,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   stored: measureStored,
   queues: measureQueues,
   scale: measureScale,
+  replicas: measureReplicas,
   clients: measureClients,
   sinks: measureSinks,
   tenants: measureTenants,

@@ -31,7 +31,7 @@ import { notesIn } from '../inbox/state/publisher-dedup.js';
 import { assertUnlocked, awaitHeartbeat, versionOf } from '../kv/io/data-dir.js';
 import { DATA_FILE } from '../kv/io/data-file.js';
 import { LmdbEngine } from '../kv/io/lmdb-engine.js';
-import { LOG_FILE } from '../kv/io/redo-log.js';
+import { logFilesIn } from '../kv/io/redo-log.js';
 import { SERVICE } from '../kv/keys.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from '../node/migrate/v2-store.js';
 import { GROUPS } from '../node/modules.js';
@@ -231,7 +231,7 @@ function unusable(message: string, remedy: string): ShoalError {
 /** Returns a hash of all bytes of the databases. It is never 0. */
 async function fingerprintOf(paths: readonly string[]): Promise<number> {
   const hash = createHash('sha256');
-  const files = paths.flatMap(path => [join(path, DATA_FILE), join(path, LOG_FILE)]).filter(existsSync);
+  const files = paths.flatMap(path => [join(path, DATA_FILE), ...logFilesIn(path)]).filter(existsSync);
   for (const file of files) for await (const piece of createReadStream(file)) hash.update(piece);
   return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;
 }

@@ -1,13 +1,12 @@
 /** Reads the intact data from the damaged data directory of a stopped node, and reports the losses. */
 
-import { existsSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { readUtf8 } from '../base/short-text.js';
 import type { StateRecord } from '../contract/state.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../inbox/format/keys.js';
 import type { Damage } from '../kv/io/lmdb-check.js';
 import { LmdbEngine } from '../kv/io/lmdb-engine.js';
-import { LOG_FILE } from '../kv/io/redo-log.js';
+import { logFilesIn } from '../kv/io/redo-log.js';
 import { salvageDatabase } from '../kv/io/rewrite.js';
 import { compareKeys, KIND_TOPIC, kindAt, recordSpan, SERVICE, tenantOf } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
@@ -65,9 +64,9 @@ export async function salvage(
           if (damage.key !== undefined && contains(JOURNAL, damage.key)) failed.push(damage);
           damaged(damage);
         });
-        if (existsSync(join(path, LOG_FILE)))
+        if (logFilesIn(path).length > 0)
           report.unverified(
-            `${name}: the node has crashed, and damage to the end of ${LOG_FILE} looks like an interrupted write`,
+            `${name}: the node has crashed, and damage to the end of its redo log looks like an interrupted write`,
           );
         engines.push(new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true }));
         engines.at(-1)!.writeUnflushed(writer => repairQueues(writer, failed, damaged));

@@ -35,6 +35,7 @@ import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
+import { SEGMENTS_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { RetainLimits } from '../retain/commands.js';
@@ -436,7 +437,8 @@ export class StoreRanges {
 
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    this.options.engine.second?.();
+    const versions = Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? 0);
+    this.options.engine.second?.(versions.some(version => version >= SEGMENTS_VERSION));
     this.convert();
     this.journal.second();
     this.inbox.second();

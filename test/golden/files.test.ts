@@ -12,7 +12,15 @@ import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cl
 import { RECORD, writeRecord } from '../../src/contract/state.js';
 import { type LeftWill, type NodeStop, readLeftWills, writeLeftWill } from '../../src/contract/stop.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
-import { encodeRecord, readLog } from '../../src/kv/engine/redo-record.js';
+import {
+  decodePointer,
+  decodeValue,
+  encodePointer,
+  encodeRecord,
+  encodeValue,
+  type Pointer,
+  readLog,
+} from '../../src/kv/engine/redo-record.js';
 import { WriteBuffer } from '../../src/kv/engine/write-buffer.js';
 import { DataDir } from '../../src/kv/io/data-dir.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, type Format } from '../../src/kv/io/format.js';
@@ -80,6 +88,32 @@ golden.format<{ id: Uint8Array; commit: number; number: number; flushed: number;
     read: bytes => readLog(bytes, LOG_ID, 5).records[0],
   },
   { id: LOG_ID, commit: 5, number: 3, flushed: 4, changes: utf8('changes') },
+);
+
+golden.format<Format>('format of a database whose redo log has segments', formats, {
+  version: FORMAT_WITH_JOURNAL,
+  logId: LOG_ID,
+  start: { segment: 7, position: 8192 },
+});
+
+const POINTER: Pointer = { segment: 7, position: 4100, length: 5, commit: 6 };
+golden.format<Pointer>(
+  'pointer into a segment of the redo log',
+  { write: pointer => encodePointer(LOG_ID, pointer), read: bytes => decodePointer(LOG_ID, bytes) },
+  POINTER,
+);
+
+golden.format<Uint8Array>(
+  'value in a segment of the redo log',
+  {
+    write: value => {
+      const writer = new ByteWriter();
+      encodeValue(writer, { id: LOG_ID, commit: POINTER.commit, number: 3, flushed: 2 }, value);
+      return writer.view();
+    },
+    read: bytes => decodeValue(bytes, LOG_ID, POINTER),
+  },
+  utf8('value'),
 );
 
 golden.lines('changes in the redo log', () => {

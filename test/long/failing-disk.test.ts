@@ -5,23 +5,33 @@ import { constants, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { lacksProc, lacksProgram } from '../requirements.js';
+import { withSmallSegments } from './power/small-segments.js';
 
-/** Creates a database and opens it twice, with one failure. Then it opens it on a sound disk. It prints each outcome. */
+const ENGINE = 'src/kv/io/lmdb-engine';
+
+/**
+ * Creates a database and opens it twice, with one failure. Then it opens it on a sound disk. It prints each outcome. A busy
+ * database also gets so many values of a journal that its log fills one segment and begins another.
+ */
 const SCRIPT = `
-  const [module, root, errno] = process.argv.slice(1);
+  const [module, root, errno, load] = process.argv.slice(1);
   const { LmdbEngine } = await import(module);
   const { rmSync } = await import('node:fs');
+  const JOURNAL = [...'123456789'].map(digit => 'L\\x01j' + digit);
+  const sizeOf = key => (JOURNAL.includes(key) ? 50000 : 'bd'.includes(key) ? 100000 : 0);
   for (let number = 1; number === 1 || process.env.HAS_FAILED; number++) {
     const [path, acknowledged] = [root + '/db', []];
     let code = 'none';
     delete process.env.HAS_FAILED;
     process.env.FAILING_DISK = [number, errno, root].join(' ');
-    for (const keys of ['ab', 'cd']) {
+    for (const keys of [load === 'busy' ? JOURNAL : 'ab', 'cd']) {
       let engine;
       try {
         engine = new LmdbEngine({ path, durability: 'flush' });
-        for (const [at, key] of [...keys].entries())
-          engine.write(to => to.put(Buffer.from(key), Buffer.alloc(at * 100000)), () => acknowledged.push(key));
+        for (const key of keys) {
+          engine.write(to => to.put(Buffer.from(key), Buffer.alloc(sizeOf(key))), () => acknowledged.push(key));
+          engine.second(true);
+        }
         await engine.close();
       } catch (error) {
         code = error.code ?? String(error);
@@ -30,7 +40,7 @@ const SCRIPT = `
     }
     delete process.env.FAILING_DISK;
     const engine = new LmdbEngine({ path, durability: 'flush' });
-    const lost = acknowledged.filter(key => engine.get(Buffer.from(key)) === undefined);
+    const lost = acknowledged.filter(key => engine.get(Buffer.from(key))?.length !== sizeOf(key));
     await engine.close();
     rmSync(path, { recursive: true });
     console.log(JSON.stringify({ number, code, lost }));
@@ -53,21 +63,32 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))('an operation that fails once
   afterAll(() => rmSync(root, { recursive: true }));
 
   it.each([
-    ['EIO', ['SHOAL_STORAGE_IO']],
-    ['ENOSPC', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
-  ] as const)('with %s is never called damage, and loses nothing', (name, codes) => {
-    const words = [resolve('dist/src/kv/io/lmdb-engine.js'), root, `${constants.errno[name]}`];
-    const output = execFileSync(process.execPath, ['--input-type=module', '-e', SCRIPT, ...words], {
-      env: { ...process.env, LD_PRELOAD: join(root, 'failing.so') },
-      encoding: 'utf8',
-      stdio: 'pipe',
-    });
-    const outcomes = output
-      .trim()
-      .split('\n')
-      .map((line): Outcome => JSON.parse(line));
-    const allowed: readonly string[] = ['none', ...codes];
-    expect(outcomes.filter(({ code, lost }) => lost.length > 0 || !allowed.includes(code))).toEqual([]);
-    expect(outcomes.filter(({ code }) => code !== 'none').length).toBeGreaterThan(30);
-  });
+    ['EIO', 'quiet', ['SHOAL_STORAGE_IO']],
+    ['ENOSPC', 'quiet', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
+    ['EIO', 'busy', ['SHOAL_STORAGE_IO']],
+    ['ENOSPC', 'busy', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
+  ] as const)(
+    'with %s in a %s database is never called damage, and loses nothing',
+    async (name, load, codes) => {
+      const run = (module: string) =>
+        execFileSync(
+          process.execPath,
+          ['--input-type=module', '-e', SCRIPT, module, root, `${constants.errno[name]}`, load],
+          {
+            env: { ...process.env, LD_PRELOAD: join(root, 'failing.so') },
+            encoding: 'utf8',
+            stdio: 'pipe',
+          },
+        );
+      const output =
+        load === 'busy' ? await withSmallSegments(ENGINE, [], run) : run(resolve(`dist/${ENGINE}.js`));
+      const outcomes = output
+        .trim()
+        .split('\n')
+        .map((line): Outcome => JSON.parse(line));
+      const allowed: readonly string[] = ['none', ...codes];
+      expect(outcomes.filter(({ code, lost }) => lost.length > 0 || !allowed.includes(code))).toEqual([]);
+      expect(outcomes.filter(({ code }) => code !== 'none').length).toBeGreaterThan(30);
+    },
+  );
 });

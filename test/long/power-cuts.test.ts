@@ -4,10 +4,12 @@
  *
  * `SHOALMQ_CASES=10` plays a thousand power cuts.
  */
+import { existsSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { Broker } from '../e2e/broker.js';
 import { connect, cutAllClients, type TestClient } from '../e2e/client/client.js';
+import { until } from '../e2e/deadline.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
@@ -45,8 +47,18 @@ async function publishFrom(client: TestClient, first: number, count: number): Pr
   }
 }
 
-/** Records a node that is killed at the end of each run, and stops in order after the last one. */
-async function record(durability: string): Promise<DiskEvent[]> {
+/** Publishes to the queue until the journal has filled one segment of the log, and has begun the next. */
+async function publishBusily(client: TestClient, folder: string): Promise<void> {
+  let number = 0;
+  await until('the log has two segments', async () => {
+    for (let left = 10; left > 0; left--)
+      await client.publish('queued', `${number++}`.padEnd(60_000), { qos: 1 });
+    return existsSync(join(folder, 'redo.2'));
+  });
+}
+
+/** Records a node that is killed at the end of each run, and stops in order after the last one. A busy node has one run. */
+async function record(durability: string, isBusy = false): Promise<DiskEvent[]> {
   const random = randomFor(`kills with ${durability}`);
   const recording = new Recording();
   const { env, root } = recording;
@@ -61,15 +73,18 @@ async function record(durability: string): Promise<DiskEvent[]> {
     env,
   });
   try {
-    for (let run = 1; run <= RUNS; run++) {
-      env.RECORDER_EVENTS = `${run === RUNS ? -1 : 200 + random.below(200)}`;
+    const runs = isBusy ? 1 : RUNS;
+    for (let run = 1; run <= runs; run++) {
+      env.RECORDER_EVENTS = `${run === runs ? -1 : 200 + random.below(200)}`;
       await (run === 1 ? broker.start() : broker.launch());
       const away = await connect(broker, { version: 4, clientId: 'away', clean: false });
       await away.subscribe('queued', { qos: 1 });
       await away.disconnect();
       const first = recording.events().filter(({ kind }) => kind === 'puback').length;
-      await publishFrom(await connect(broker, { version: 4 }), first, run === RUNS ? 30 : 400);
-      if (run < RUNS) await broker.exited;
+      const publisher = await connect(broker, { version: 4 });
+      if (isBusy) await publishBusily(publisher, join(root, RANGES));
+      else await publishFrom(publisher, first, run === runs ? 30 : 400);
+      if (run < runs) await broker.exited;
     }
   } finally {
     cutAllClients();
@@ -159,6 +174,10 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       await expect(expectNoLoss(rest, 100)).rejects.toThrow(
         /acknowledged and lost|ranges\/(redo\.log|data\.mdb): /,
       );
+    });
+
+    it('the database of a busy node opens with the journal that its segments hold', async () => {
+      await expectNoLoss(await record('flush', true), cases(30));
     });
 
     it('with durability async, the database opens and lacks only its newest messages', async () => {

@@ -2,7 +2,9 @@
  * A cluster of an earlier release is upgraded node by node while clients keep working, and some nodes are downgraded on the
  * way. SHOALMQ_ROUNDS, SHOALMQ_BETWEEN_MS and SHOALMQ_CLIENTS make the test longer and larger.
  */
+import { basename, join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { logFilesIn } from '../../src/kv/io/redo-log.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
@@ -17,7 +19,7 @@ import {
   PRODUCTION_TIMING,
   startAll,
 } from '../e2e/cluster-host.js';
-import { eventually } from '../e2e/deadline.js';
+import { eventually, until } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
 import { randomFor } from '../seed.js';
 import { Broadcasts } from './broadcasts.js';
@@ -145,6 +147,47 @@ describe.each([SIXTH_RELEASE, SEVENTH_RELEASE])('a lone node of release %s', rel
         }
       },
     );
+
+  it.skipIf(lacksCommit(release))(
+    'goes back after a kill under a load that gives a new node segments',
+    async () => {
+      const session = { version: 4, clientId: 'reader', clean: false } as const;
+      const [upgraded, fresh] = [0, 1].map(
+        () => new Broker({ set: { 'threads.apply': 1, 'admin.port': 0 } }),
+      );
+      brokers.push(upgraded, fresh);
+      const [current, previous] = [upgraded.cli, commandOf(release)];
+      upgraded.cli = previous;
+      await Promise.all([upgraded.start(), fresh.start()]);
+      for (const broker of [upgraded, fresh]) {
+        const reader = await connect(broker, session);
+        await reader.subscribe('news', { qos: 1 });
+        await reader.disconnect();
+      }
+      await upgraded.stop();
+      upgraded.cli = current;
+      await upgraded.launch();
+      const publishers = await Promise.all([upgraded, fresh].map(broker => connect(broker, { version: 5 })));
+      const logOf = ({ dataDir }: Broker) =>
+        logFilesIn(join(dataDir, 'data/ranges')).map(file => basename(file));
+      const sent: string[] = [];
+      await until('the new node has two segments', async () => {
+        for (let left = 10; left > 0; left--) {
+          sent.push(`${sent.length}`.padEnd(60_000));
+          await Promise.all(publishers.map(one => one.publish('news', sent.at(-1)!, { qos: 1 })));
+        }
+        return logOf(fresh).includes('redo.2');
+      });
+      expect(logOf(upgraded)).toEqual(['redo.log']);
+      upgraded.cli = previous;
+      for (const broker of [upgraded, fresh]) {
+        await broker.kill9();
+        await broker.launch();
+        const received = await (await connect(broker, session)).receiveTexts(sent.length);
+        expect(received.map(Number)).toEqual(sent.map(Number));
+      }
+    },
+  );
 });
 
 /** Checks that client ids move between all pairs of nodes. Several ids make every node a registrar. */

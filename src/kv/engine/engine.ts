@@ -54,15 +54,21 @@ export interface FileSizes {
 }
 
 export interface SnapshotEngine extends Engine {
-  /** Takes a snapshot of all writes so far. A snapshot must be neither taken nor read inside a transaction. */
+  /**
+   * Takes a snapshot of all writes so far. A snapshot must be neither taken nor read inside a transaction. Its Raft log
+   * and its journal must be read at once, because their space is reused.
+   */
   snapshot(): EngineSnapshot;
   /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
   /** The total time of the waits for the disk that can also happen outside `write`. */
   readonly waitedMs?: number;
   fileSizes?(): FileSizes;
-  /** Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO. */
-  second?(): void;
+  /**
+   * Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO.
+   * `allowsSegments` permits files that releases before SEGMENTS_VERSION cannot read after a crash.
+   */
+  second?(allowsSegments: boolean): void;
 }
 
 export const KEY_BYTES_MAX = 256 * 1024;

@@ -4,12 +4,17 @@
  *   8 bytes id, u32 crc32c of the rest, u53 commit, u32 number, u32 flushed, u32 length, changes (write-buffer.ts)
  *
  * The id is random and never leaves the data directory, so a reader finds records by searching for it, and no stored
- * payload can pass for one. The file is overwritten from its start after each commit of the database.
+ * payload can pass for one. The file is overwritten from its start after each commit of the database, unless it is a
+ * segment (io/log-segments.ts).
+ *
+ * A segment also has records that hold a piece of a value in place of changes. Their body is `u32 0, bytes`, which no
+ * changes can be, because no key is empty. The changes that refer to a value follow its pieces, so a replay, which ends at
+ * the first gap, never has a pointer without its value.
  *
  * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
  * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
  */
-import { ByteReader, type ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, bufferOf, u32At } from '../../base/bytes.js';
 import { crc32c } from './crc32c.js';
 
 export const LOG_ID_BYTES = 8;
@@ -20,6 +25,11 @@ export const RECORD_HEAD_BYTES = 32;
  */
 const ERASED_BYTES = 512 * 1024;
 const CHECKED_AT = LOG_ID_BYTES + 4;
+/** The pieces of a value are short, so that a torn write of a large value leaves many ids. */
+const PIECE_BYTES = 16 * 1024;
+const PIECE_HEAD_BYTES = RECORD_HEAD_BYTES + 4;
+/** A pointer is `8 bytes id, u32 segment, u32 position, u32 length, u53 commit`. */
+export const POINTER_BYTES = LOG_ID_BYTES + 20;
 
 export interface RecordHead {
   readonly id: Uint8Array;
@@ -36,11 +46,71 @@ export interface RedoRecord extends RecordHead {
   readonly end: number;
 }
 
+/** Says where a value lies in the segments of a log. The database holds it in place of the value. */
+export interface Pointer {
+  readonly segment: number;
+  /** The position of the first piece in the file. */
+  readonly position: number;
+  /** The length of the value, without the heads of its pieces. */
+  readonly length: number;
+  /** The commit that the pieces follow, which tells them from those of another use of the file. */
+  readonly commit: number;
+}
+
 /** Returns a view of the encoded record. */
 export function encodeRecord(writer: ByteWriter, head: RecordHead, changes: Uint8Array): Uint8Array {
-  writer.reset().raw(head.id).u32(0).u53(head.commit).u32(head.number).u32(head.flushed).blob(changes);
-  writer.bytes.writeUInt32LE(crc32c(writer.bytes, CHECKED_AT, writer.length), LOG_ID_BYTES);
+  writeHead(writer.reset(), head, head.number).blob(changes);
+  writeChecksum(writer, 0);
   return writer.view();
+}
+
+/** Writes the records of a value in place of the writer's content, and returns their number. */
+export function encodeValue(writer: ByteWriter, head: RecordHead, value: Uint8Array): number {
+  let count = 0;
+  writer.reset();
+  for (let start = 0; start < value.length; start += PIECE_BYTES) {
+    const [at, end] = [writer.length, Math.min(start + PIECE_BYTES, value.length)];
+    writeHead(writer, head, head.number + count++).u32(4 + end - start);
+    writer.u32(0).raw(value, start, end);
+    writeChecksum(writer, at);
+  }
+  return count;
+}
+
+function writeHead(writer: ByteWriter, head: RecordHead, number: number): ByteWriter {
+  return writer.raw(head.id).u32(0).u53(head.commit).u32(number).u32(head.flushed);
+}
+
+function writeChecksum({ bytes, length }: ByteWriter, recordAt: number): void {
+  bytes.writeUInt32LE(crc32c(bytes, recordAt + CHECKED_AT, length), recordAt + LOG_ID_BYTES);
+}
+
+/** Returns the size of the records that hold a value of this length. */
+export function encodedBytesOf(length: number): number {
+  return length + Math.ceil(length / PIECE_BYTES) * PIECE_HEAD_BYTES;
+}
+
+/** Joins the pieces that `pointer` names, given their records. Returns undefined if one of them is damaged. */
+export function decodeValue(records: Buffer, id: Uint8Array, pointer: Pointer): Buffer | undefined {
+  const pieces = [...intactRecords(records, id)].filter(one => one.commit === pointer.commit && isPiece(one));
+  const value = Buffer.concat(pieces.map(({ changes }) => changes.subarray(4)));
+  return value.length === pointer.length ? value : undefined;
+}
+
+function isPiece({ changes }: RedoRecord): boolean {
+  return changes.length > 4 && u32At(changes, 0) === 0;
+}
+
+export function encodePointer(id: Uint8Array, { segment, position, length, commit }: Pointer): Uint8Array {
+  return new ByteWriter(POINTER_BYTES).raw(id).u32(segment).u32(position).u32(length).u53(commit).view();
+}
+
+/** Returns undefined if `stored` is an ordinary value. */
+export function decodePointer(id: Uint8Array, stored: Uint8Array): Pointer | undefined {
+  if (stored.length !== POINTER_BYTES || !bufferOf(id).equals(stored.subarray(0, LOG_ID_BYTES)))
+    return undefined;
+  const reader = new ByteReader(stored, LOG_ID_BYTES);
+  return { segment: reader.u32(), position: reader.u32(), length: reader.u32(), commit: reader.u53() };
 }
 
 /** Yields the records that match their checksums, of any commit. */
@@ -56,29 +126,32 @@ function* intactRecords(file: Buffer, id: Uint8Array): Generator<RedoRecord> {
 }
 
 export interface LogContents {
-  /** The records to replay, in order. They have gaps only if the log is damaged. */
+  /** The records with changes to replay, in order. They have gaps only if the log is damaged. */
   readonly records: readonly RedoRecord[];
+  /** The position behind all that a replay needs. */
+  readonly end: number;
   /** Says what is wrong, if the log may lack a record that was flushed. */
   readonly damage: string | undefined;
 }
 
 /**
- * Finds the records that follow `commit`. A power cut keeps any of the unflushed records, so the log ends at the first
- * gap. A gap is damage only if a later record says that it had been flushed.
+ * Finds the records that follow `commit`, which begin at the position `start`. A power cut keeps any of the unflushed
+ * records, so the log ends at the first gap. A gap is damage only if a later record says that it had been flushed.
  */
-export function readLog(file: Buffer, id: Uint8Array, commit: number): LogContents {
+export function readLog(file: Buffer, id: Uint8Array, commit: number, start = 0): LogContents {
   const all = [...intactRecords(file, id)];
   const current = all.filter(record => record.commit === commit);
   const flushed = current.at(-1)?.flushed ?? 0;
   const missing = flushed - current.filter(({ number }) => number < flushed).length;
-  const records = current.filter(({ number }, at) => number <= at + missing);
+  const kept = current.filter(({ number }, at) => number <= at + missing);
+  const [records, end] = [kept.filter(record => !isPiece(record)), kept.at(-1)?.end ?? start];
   if (!file.subarray(-LOG_ID_BYTES).equals(id))
-    return { records, damage: 'it is missing, cut short, or belongs to another database' };
+    return { records, end, damage: 'it is missing, cut short, or belongs to another database' };
   if (all.some(record => record.commit > commit))
-    return { records, damage: 'it is newer than the data file' };
-  if (missing > 0) return { records, damage: `it lacks ${missing} of ${flushed} flushed records` };
-  const isErased = isErasedAt(file, id, records.at(-1)?.end ?? 0);
-  return { records, damage: isErased ? 'the part behind its last intact record is erased' : undefined };
+    return { records, end, damage: 'it is newer than the data file' };
+  if (missing > 0) return { records, end, damage: `it lacks ${missing} of ${flushed} flushed records` };
+  const isErased = isErasedAt(file, id, end);
+  return { records, end, damage: isErased ? 'the part behind its last intact record is erased' : undefined };
 }
 
 function isErasedAt(file: Buffer, id: Uint8Array, position: number): boolean {

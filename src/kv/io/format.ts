@@ -3,7 +3,10 @@ import { ShoalError } from '../../base/errors.js';
 import { LOG_ID_BYTES } from '../engine/redo-record.js';
 import { copyOf } from '../keys.js';
 
-/** The format record is `u32 magic, u32 version`, or `u32 magic, u32 4, u32 version, id` while a redo log is required. */
+/**
+ * The format record is `u32 magic, u32 version`, or `u32 magic, u32 4, u32 version, id` while a redo log is required, or
+ * `u32 magic, u32 5, u32 version, id, u32 segment, u32 position` while that log has segments.
+ */
 export const KEY_FORMAT = Uint8Array.of(0, 0x66);
 const MAGIC = 0x4c414f48;
 
@@ -12,16 +15,22 @@ export const FORMAT = 2;
 /** A database has these versions only while it has a queue journal or a redo log, which older releases would overlook. */
 export const FORMAT_WITH_JOURNAL = 3;
 const FORMAT_WITH_LOG = 4;
+const FORMAT_WITH_SEGMENTS = 5;
 
 export interface Format {
   /** The version that the database has without its log. */
   readonly version: number;
   readonly logId?: Uint8Array | undefined;
+  /** The place at which the records after this commit begin, if the log has segments (log-segments.ts). */
+  readonly start?: { readonly segment: number; readonly position: number } | undefined;
 }
 
-export function encodeFormat({ version, logId }: Format): Uint8Array {
+export function encodeFormat({ version, logId, start }: Format): Uint8Array {
   const record = new ByteWriter(32).u32(MAGIC);
-  return (logId ? record.u32(FORMAT_WITH_LOG).u32(version).raw(logId) : record.u32(version)).view();
+  if (logId === undefined) return record.u32(version).view();
+  record.u32(start ? FORMAT_WITH_SEGMENTS : FORMAT_WITH_LOG);
+  record.u32(version).raw(logId);
+  return (start ? record.u32(start.segment).u32(start.position) : record).view();
 }
 
 /** Throws SHOAL_STORAGE_CORRUPT or SHOAL_STORAGE_VERSION, with `path` in the message. */
@@ -31,10 +40,13 @@ export function decodeFormat(record: Uint8Array | undefined, path: string): Form
   if (reader.u32() !== MAGIC)
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: another program wrote it`);
   const version = reader.u32();
-  if (version > FORMAT_WITH_LOG)
+  if (version > FORMAT_WITH_SEGMENTS)
     throw new ShoalError(
       'SHOAL_STORAGE_VERSION',
-      `${path} has format ${version}, but this release supports only up to ${FORMAT_WITH_LOG}`,
+      `${path} has format ${version}, but this release supports only up to ${FORMAT_WITH_SEGMENTS}`,
     );
-  return version < FORMAT_WITH_LOG ? { version } : { version: reader.u32(), logId: reader.raw(LOG_ID_BYTES) };
+  if (version < FORMAT_WITH_LOG) return { version };
+  const format = { version: reader.u32(), logId: reader.raw(LOG_ID_BYTES) };
+  if (version === FORMAT_WITH_LOG) return format;
+  return { ...format, start: { segment: reader.u32(), position: reader.u32() } };
 }

@@ -2,6 +2,7 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { assert } from '../../base/assert.js';
+import { NO_BYTES } from '../../base/bytes.js';
 import { isStorageFull, ShoalError } from '../../base/errors.js';
 import {
   type EngineSnapshot,
@@ -12,9 +13,11 @@ import {
   type KvWriter,
   type SnapshotEngine,
 } from '../engine/engine.js';
+import { encodedBytesOf, POINTER_BYTES, readLog } from '../engine/redo-record.js';
 import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
+import { contains, overlap } from '../kv.js';
 import { DataFile } from './data-file.js';
-import { freeBytesOf, isPresent } from './disk.js';
+import { freeBytesOf, readIfPresent } from './disk.js';
 import {
   decodeFormat,
   encodeFormat,
@@ -23,8 +26,9 @@ import {
   type Format,
   KEY_FORMAT,
 } from './format.js';
+import { LogSegments, SHORT_LIVED } from './log-segments.js';
 import { LongKeys } from './long-keys.js';
-import { LOG_FILE, RedoLog, readLogIn } from './redo-log.js';
+import { logFileOf, logFilesIn, RedoLog } from './redo-log.js';
 
 export interface LmdbOptions {
   /** The folder of the database, which is created if it is missing. */
@@ -52,6 +56,17 @@ const DISK_BYTES_MIN = 64 * 1024 * 1024;
 const LOG_RETRY_SECONDS = 60;
 /** A commit dirties about this many pages besides those of its keys: the upper levels and the free list. */
 const COMMIT_PAGES = 32;
+/** Short-lived values between these sizes may stay in the segments of the log. */
+const VALUE_BYTES_MIN = 4096; // @tiny 64 1024
+const VALUE_BYTES_MAX = 1024 * 1024;
+/** The log gets segments once a second has brought so many bytes of such values. */
+const BUSY_BYTES = 512 * 1024; // @tiny 1 4096
+/** So many segments outlast the journal's records between two checkpoints, and as many bytes of Raft entries. */
+const SEGMENTS_MAX = 12; // @tiny 2 3
+/** The next segment takes over when less than this share of a segment is left beside the room for a commit. */
+const SEGMENT_FREE_SHARE = 1 / 8;
+/** A log has segments only on a disk with this much free space, so that their values fit into the data file. */
+const SEGMENTS_DISK_BYTES_MIN = 256 * 1024 * 1024;
 
 /**
  * The engine on disk: an LMDB data file with a redo log in front of it.
@@ -59,6 +74,10 @@ const COMMIT_PAGES = 32;
  * A commit of LMDB flushes twice and writes about seven pages, however little it holds. A write therefore goes into a
  * buffer in memory, and is appended to the log as one record, with one flush. The buffer is committed when it or the log
  * is full, with a large write, and after some minutes. The log then begins anew.
+ *
+ * Most of what a busy store writes is deleted within seconds. Its log therefore becomes a set of segments, in which large
+ * short-lived values stay while the buffer and the data file hold pointers to them (log-segments.ts). The segments last
+ * until the log ends.
  *
  * Invariants
  * - Between writes, the buffer holds exactly the records that follow the last commit. Opening replays them into it.
@@ -79,7 +98,11 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private readonly buffer: WriteBuffer;
   private readonly longKeys = new LongKeys(this);
   private readonly pageBytes: number;
+  /** The file that takes the records. While there are segments, it is the newest of them. */
   private log: RedoLog | undefined;
+  private segments: LogSegments | undefined;
+  /** The size of this second's values that could stay in segments. */
+  private shortLivedBytes = 0;
   /** The size of the buffer without the changes of the running write. */
   private loggedBytes = 0;
   /** The number of changes that the running write may still add to the buffer. */
@@ -99,11 +122,11 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   constructor(options: LmdbOptions) {
     const { path, mustExist, isReadOnly } = options;
     this.options = options;
-    this.file = new DataFile(path, mustExist || isReadOnly || isPresent(join(path, LOG_FILE)), isReadOnly);
+    this.file = new DataFile(path, mustExist || isReadOnly || logFilesIn(path).length > 0, isReadOnly);
     this.buffer = new WriteBuffer(this.file, BUFFER_BYTES_MAX);
     try {
       this.pageBytes = this.file.sizes().pageBytes;
-      if (this.file.lastCommit === 0) this.commitFormat({ version: FORMAT });
+      if (this.file.lastCommit === 0) this.commitFormat(undefined, 0, FORMAT);
       else this.recover();
     } catch (error) {
       this.hasFailed = true;
@@ -114,25 +137,32 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   private recover(): void {
     const { path, isReadOnly } = this.options;
-    const { version, logId } = this.format;
+    const { version, logId, start } = this.format;
     this.file.checkLastCommit();
-    const end = logId === undefined ? 0 : this.replay(logId);
+    const end = logId === undefined ? 0 : this.replay(logId, start);
+    if (start !== undefined) this.segments = new LogSegments(path, logId!);
     if (isReadOnly) return;
-    if (logId === undefined) rmSync(join(path, LOG_FILE), { force: true });
-    else this.log = RedoLog.reopen(path, logId, end);
+    if (logId === undefined) this.deleteLog();
+    else this.log = RedoLog.reopen(path, logId, start?.segment ?? 0, end);
+    if (this.segments !== undefined) {
+      this.segments.add(this.log!);
+      this.segments.findKeys(this.buffer);
+      // If a flush has failed, the kernel has these values in memory only, and reports the next flush as a success.
+      this.attempt(() => this.commitValuesOf(this.log!));
+    }
     this.endLog();
-    if (version < FORMAT) this.commitFormat({ version: FORMAT });
+    if (version < FORMAT) this.commitFormat(undefined, 0, FORMAT);
   }
 
   /** Fills the buffer from the log, and returns the position behind the last record. */
-  private replay(logId: Uint8Array): number {
-    const { path } = this.options;
-    const { records, damage } = readLogIn(path, logId, this.file.lastCommit);
-    if (damage !== undefined)
-      throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${join(path, LOG_FILE)}: ${damage}`);
+  private replay(logId: Uint8Array, start: Format['start']): number {
+    const path = join(this.options.path, logFileOf(start?.segment));
+    const content = readIfPresent(path) ?? NO_BYTES;
+    const { records, end, damage } = readLog(content, logId, this.file.lastCommit, start?.position);
+    if (damage !== undefined) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${damage}`);
     for (const { changes } of records) this.buffer.replay(changes);
     this.loggedBytes = this.buffer.bytes;
-    return records.at(-1)?.end ?? 0;
+    return end;
   }
 
   private get format(): Format {
@@ -141,7 +171,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   setHasJournal(hasJournal: boolean): void {
     const version = hasJournal ? FORMAT_WITH_JOURNAL : FORMAT;
-    this.physicalPut(KEY_FORMAT, encodeFormat({ version, logId: this.log?.id }));
+    this.physicalPut(KEY_FORMAT, encodeFormat({ ...this.format, version }));
   }
 
   // -- Engine ------------------------------------------------------------------------------------------------
@@ -158,7 +188,17 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   put(key: Uint8Array, value: Uint8Array): void {
     assert(key.length > 0 && key.length <= KEY_BYTES_MAX, 'a key has 1 to KEY_BYTES_MAX bytes');
     assert(key[0]! >= KEY_FIRST_BYTE_MIN, 'a key begins with a service');
-    this.physicalPut(key.length <= LongKeys.CHUNK_BYTES ? key : this.longKeys.make(key), value);
+    if (key.length > LongKeys.CHUNK_BYTES) this.physicalPut(this.longKeys.make(key), value);
+    else this.physicalPut(key, this.appendIfShortLived(key, value) ?? value);
+  }
+
+  /** Appends a large short-lived value to the newest segment if it can, and returns its pointer. */
+  private appendIfShortLived(key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
+    if (value.length < VALUE_BYTES_MIN || value.length > VALUE_BYTES_MAX || !contains(SHORT_LIVED, key))
+      return undefined;
+    this.shortLivedBytes += value.length;
+    const hasRoom = this.hasRoom(key.length + POINTER_BYTES, encodedBytesOf(value.length));
+    return hasRoom ? this.segments?.append(this.log!, key, value) : undefined;
   }
 
   remove(key: Uint8Array): void {
@@ -183,6 +223,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.writing = true;
     try {
       if (this.log === undefined && this.logPauseSeconds === 0 && !isReadOnly) this.startLog();
+      if (this.isSegmentFull) this.nextSegment();
       work(this);
       if (!isReadOnly) this.store(flushes);
     } catch (error) {
@@ -200,24 +241,25 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private store(flushes: boolean): void {
     const { buffer, log, loggedBytes } = this;
     if (this.file.isWriting) return this.commit();
-    try {
-      if (buffer.bytes > loggedBytes && !log!.append(buffer.since(loggedBytes))) return this.commit();
-      if (flushes) log?.flush();
-    } catch (error) {
-      this.hasFailed = !isStorageFull(error);
-      throw error;
-    }
+    if (buffer.bytes > loggedBytes && !log!.append(buffer.since(loggedBytes))) return this.commit();
+    if (flushes) log?.flush();
     this.loggedBytes = buffer.bytes;
   }
 
-  second(): void {
-    const { log } = this;
+  second(allowsSegments = false): void {
+    const { log, segments } = this;
+    const isBusy = this.shortLivedBytes >= BUSY_BYTES;
+    this.shortLivedBytes = 0;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
     if (log === undefined || this.isBroken) return;
     if (log.flushed < log.number) this.attempt(() => this.timed(() => log.flush()));
     const isDue = this.loggedBytes > 0 && ++this.uncommittedSeconds >= COMMIT_SECONDS;
-    const isShort = !log.takesRecords || freeBytesOf(this.options.path) < DISK_BYTES_MIN;
-    if (isShort || log.isLost || (isDue && !this.attempt(() => this.commit()))) this.endLog();
+    const freeBytes = freeBytesOf(this.options.path);
+    const isShort = !log.takesRecords || freeBytes < (segments ? SEGMENTS_DISK_BYTES_MIN : DISK_BYTES_MIN);
+    const isLost = (segments?.logs ?? [log]).some(one => one.isLost);
+    if (isShort || isLost || (isDue && !this.attempt(() => this.commit()))) this.endLog();
+    else if (allowsSegments && isBusy && !segments && freeBytes >= 2 * SEGMENTS_DISK_BYTES_MIN)
+      this.nextSegment();
   }
 
   /** Returns the disk's free space plus the size of the file's reusable pages. */
@@ -235,16 +277,28 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const committed = this.file.snapshot();
     const records = new WriteBuffer(committed, this.buffer.bytes);
     this.buffer.applyTo(records);
+    const { segments } = this;
+    const { lastCommit } = this.file;
+    const resolve = (key: Uint8Array, stored: Uint8Array) => {
+      if (segments === undefined || !contains(SHORT_LIVED, key)) return stored;
+      assert(
+        lastCommit === this.file.lastCommit,
+        'a snapshot shows short-lived keys only until the next write',
+      );
+      return segments.resolve(stored);
+    };
     const keys = new LongKeys({
       physicalGet: key => records.get(key),
-      physicalScan: (start, end, visit, reverse) => records.scan(start, end, visit, reverse),
+      physicalScan: (start, end, visit, reverse) =>
+        records.scan(start, end, (key, stored) => visit(key, resolve(key, stored)), reverse),
       physicalPut: () => assert(false, 'a snapshot is read-only'),
       physicalRemove: () => assert(false, 'a snapshot is read-only'),
     });
     return {
       get: key => {
         const physical = key.length <= LongKeys.CHUNK_BYTES ? key : keys.find(key);
-        return physical === undefined ? undefined : records.get(physical);
+        const stored = physical && records.get(physical);
+        return stored && resolve(key, stored);
       },
       scan: (start, end, visit, reverse = false) => keys.scan(start, end, visit, reverse),
       close: () => committed.close(),
@@ -257,8 +311,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     try {
       if (!this.isBroken) this.endLog();
     } finally {
-      this.log?.close();
-      this.log = undefined;
+      this.closeLog();
       this.closing = this.file.close();
     }
     return this.closing;
@@ -267,7 +320,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   // -- Commits and the log -------------------------------------------------------------------------------------
 
   private get isBroken(): boolean {
-    return this.hasFailed || this.file.isBroken;
+    const isLogBroken = this.segments?.isBroken ?? this.log?.isBroken === true;
+    return this.hasFailed || this.file.isBroken || isLogBroken;
   }
 
   /** Returns the data file in a transaction that includes the buffer. The buffer stays, because the commit may fail. */
@@ -279,12 +333,33 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return file;
   }
 
+  /** Commits the buffer. The next records begin at the start of the log, or behind the values of its segment. */
   private commit(): void {
+    const { log } = this;
+    if (this.segments === undefined) return this.commitAndRestart(log, 0);
+    this.timed(() => log!.flush());
+    this.commitFormat(log, log!.position);
+  }
+
+  /** Commits the buffer with a format record that says where the next records begin, or that there is no log. */
+  private commitFormat(log?: RedoLog, position = 0, version = this.format.version): void {
+    const start = log?.segment ? { segment: log.segment, position } : undefined;
+    this.transaction().put(KEY_FORMAT, encodeFormat({ version, logId: log?.id, start }));
+    this.commitAndRestart(log, position);
+  }
+
+  private commitAndRestart(log: RedoLog | undefined, position: number): void {
     const file = this.transaction();
     this.timed(() => file.commit());
     this.buffer.truncate(0);
     this.loggedBytes = this.uncommittedSeconds = 0;
-    this.log?.restart(this.file.lastCommit);
+    log?.restart(file.lastCommit, position);
+  }
+
+  /** Commits the buffer and the values that are left in a segment, which is then unused. */
+  private commitValuesOf(segment: RedoLog): void {
+    this.segments!.copyValues(segment, this.transaction());
+    this.commit();
   }
 
   private timed(wait: () => void): void {
@@ -293,34 +368,78 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.waitedMs += performance.now() - startedMs;
   }
 
-  private commitFormat(format: Format): void {
-    this.transaction().put(KEY_FORMAT, encodeFormat(format));
-    this.commit();
-  }
-
   private startLog(): void {
     const { path } = this.options;
     this.logPauseSeconds = LOG_RETRY_SECONDS;
     if (freeBytesOf(path) < DISK_BYTES_MIN + 2 * LOG_BYTES) return;
     const log = RedoLog.create(path, LOG_BYTES);
     this.log = log;
-    if (log === undefined) return;
-    if (!this.attempt(() => this.commitFormat({ version: this.format.version, logId: log.id })))
-      this.deleteLog();
+    if (log !== undefined && !this.attempt(() => this.commitFormat(log))) this.deleteLog();
   }
 
-  /** Commits the buffer and deletes the log. If even the log's own space is not enough for that, both stay. */
+  private get isSegmentFull(): boolean {
+    const { log } = this;
+    if (this.segments === undefined || log?.takesRecords !== true) return false;
+    return log.freeBytes < SEGMENT_FREE_SHARE * LOG_BYTES + COMMIT_PAGES * this.pageBytes;
+  }
+
+  /** Continues in the oldest segment if it is unused or there are enough, and otherwise in a new one. */
+  private nextSegment(): void {
+    const { path } = this.options;
+    const log = this.log!;
+    const segments = this.segments ?? new LogSegments(path, log.id);
+    const { logs } = segments;
+    const isReused =
+      logs.length >= SEGMENTS_MAX || (logs.length > 1 && segments.keysIn(logs[0]!, this.buffer).length === 0);
+    const next = isReused ? logs[0] : RedoLog.create(path, LOG_BYTES, log.id, logs.length + 1);
+    const commit = (next: RedoLog) => {
+      this.timed(() => log.flush());
+      segments.copyValues(next, this.transaction());
+      this.commitFormat(next);
+    };
+    let isCommitted = false;
+    try {
+      isCommitted = next !== undefined && this.attempt(() => commit(next));
+    } finally {
+      if (!isCommitted && !isReused) next?.close();
+    }
+    if (!isCommitted) return this.endLog();
+    segments.add(next!);
+    this.segments = segments;
+    this.log = next;
+    if (log.segment === 0) log.delete();
+  }
+
+  /**
+   * Commits the buffer and the values of the segments, and deletes the log. The emptiest segments go first, and make room
+   * for the values of the others. If even the log's own space is not enough, the rest stays and takes no more records.
+   */
   private endLog(): void {
-    const { log } = this;
+    const { log, segments } = this;
     if (log === undefined) return;
-    const commit = () => this.commitFormat({ version: this.format.version });
-    if (this.attempt(commit) || (this.attempt(() => log.shrink()) && this.attempt(commit))) this.deleteLog();
+    const commits = (commit: () => void) =>
+      this.attempt(commit) || (this.attempt(() => log.shrink()) && this.attempt(commit));
+    for (const older of segments?.emptiestFirst(this.buffer) ?? []) {
+      if (older === log) continue;
+      if (!commits(() => this.commitValuesOf(older))) return;
+      segments!.delete(older);
+    }
+    const commitLast = () => {
+      segments?.copyValues(log, this.transaction());
+      this.commitFormat();
+    };
+    if (commits(commitLast)) this.deleteLog();
   }
 
+  private closeLog(): void {
+    (this.segments ?? this.log)?.close();
+    this.log = this.segments = undefined;
+  }
+
+  /** Also deletes the files that a crash has left unused. */
   private deleteLog(): void {
-    const { log } = this;
-    this.log = undefined;
-    log!.delete();
+    this.closeLog();
+    for (const file of logFilesIn(this.options.path)) rmSync(file, { force: true });
   }
 
   /** Returns false if `step` runs out of space. Any other error is thrown, and ends the use of the engine. */
@@ -329,6 +448,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
       step();
       return true;
     } catch (error) {
+      this.file.abort();
       if (isStorageFull(error)) return false;
       this.hasFailed = true;
       throw error;
@@ -338,13 +458,19 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   // -- Records as LMDB holds them, for this class and LongKeys -------------------------------------------------
 
   physicalGet(key: Uint8Array): Uint8Array | undefined {
-    return this.file.isWriting ? this.file.get(key) : this.buffer.get(key);
+    const stored = this.file.isWriting ? this.file.get(key) : this.buffer.get(key);
+    return stored && (this.segments?.resolve(stored) ?? stored);
   }
 
   physicalScan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse: boolean): void {
+    const { segments } = this;
+    const visitStored: EntryVisitor =
+      segments && overlap({ start, end }, SHORT_LIVED)
+        ? (key, stored) => visit(key, segments.resolve(stored))
+        : visit;
     this.scanning++;
     try {
-      (this.file.isWriting ? this.file : this.buffer).scan(start, end, visit, reverse);
+      (this.file.isWriting ? this.file : this.buffer).scan(start, end, visitStored, reverse);
     } finally {
       this.scanning--;
     }
@@ -360,18 +486,25 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   /** Returns the buffer if it and the log have room for a change. Otherwise the rest of the write goes to LMDB. */
   private writerFor(changeBytes: number): KvWriter {
+    const fits = this.hasRoom(changeBytes);
+    this.changesLeft--;
+    return fits ? this.buffer : this.transaction();
+  }
+
+  /** `valueBytes` is the size of the records that the change needs before its own. */
+  private hasRoom(changeBytes: number, valueBytes = 0): boolean {
     assert(this.writing && this.scanning === 0, 'writes happen in a transaction and not in a scan');
     const { buffer, log } = this;
-    if (log === undefined || this.file.isWriting) return this.transaction();
+    if (log === undefined || this.file.isWriting) return false;
     const bufferBytes = buffer.bytes + CHANGE_HEAD_BYTES + changeBytes;
     const recordBytes = bufferBytes - this.loggedBytes;
     const commitBytes = bufferBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
-    const fits =
-      this.changesLeft-- > 0 &&
+    return (
+      this.changesLeft > 0 &&
       recordBytes <= RECORD_BYTES_MAX &&
       bufferBytes <= BUFFER_BYTES_MAX &&
-      recordBytes + commitBytes <= log.freeBytes &&
-      buffer.skippedBytes <= SKIPPED_BYTES_MAX;
-    return fits ? buffer : this.transaction();
+      valueBytes + recordBytes + commitBytes <= log.freeBytes &&
+      buffer.skippedBytes <= SKIPPED_BYTES_MAX
+    );
   }
 }

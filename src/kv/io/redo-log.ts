@@ -5,36 +5,52 @@ import {
   fstatSync,
   ftruncateSync,
   openSync,
+  readdirSync,
+  readSync,
   rmSync,
   statSync,
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import {
+  decodeValue,
+  encodedBytesOf,
   encodeRecord,
+  encodeValue,
   LOG_ID_BYTES,
-  type LogContents,
+  type Pointer,
   RECORD_HEAD_BYTES,
   type RecordHead,
-  readLog,
 } from '../engine/redo-record.js';
-import { diskError, isOutOfSpace, readIfPresent } from './disk.js';
+import { diskError, isOutOfSpace, isPresent } from './disk.js';
 
-export const LOG_FILE = 'redo.log';
 /** A disk may tear a block of this size while it writes any part of it. */
 const BLOCK_BYTES = 4096;
+/** Holds the records that are being written. All files of a thread share it. */
+const RECORDS = new ByteWriter(BLOCK_BYTES);
+const ZEROS = Buffer.alloc(BLOCK_BYTES);
 
-/** Reads the log of the database in `folder`. */
-export function readLogIn(folder: string, id: Uint8Array, commit: number): LogContents {
-  return readLog(readIfPresent(join(folder, LOG_FILE)) ?? NO_BYTES, id, commit);
+/** Names a file of the log. The number 0 stands for a log without segments. */
+export function logFileOf(segment = 0): string {
+  return segment === 0 ? 'redo.log' : `redo.${segment}`;
+}
+
+/** Returns the paths of the log's files in the folder of a database. An orderly stop leaves none. */
+export function logFilesIn(folder: string): string[] {
+  try {
+    const names = isPresent(folder) ? readdirSync(folder).sort() : [];
+    return names.filter(name => /^redo\.(log|\d+)$/.test(name)).map(name => join(folder, name));
+  } catch (cause) {
+    throw diskError(`cannot list ${folder}`, cause);
+  }
 }
 
 /**
- * Writes the file of a redo log (engine/redo-record.ts). The whole file is written in advance, so a flush changes no
+ * Writes one file of a redo log (engine/redo-record.ts). The whole file is written in advance, so a flush changes no
  * metadata. The first record after a flush begins a new block, so a torn write never harms a flushed record.
  *
  * A failed flush or write throws SHOAL_STORAGE_IO, and the owner must not use the log again: the kernel may have
@@ -42,19 +58,23 @@ export function readLogIn(folder: string, id: Uint8Array, commit: number): LogCo
  */
 export class RedoLog implements RecordHead {
   readonly id: Uint8Array;
+  readonly segment: number;
   commit = 0;
   number = 0;
   flushed = 0;
+  /** The position of the next record. */
+  position = 0;
+  /** True once a write or a flush has failed, or a value could not be read. */
+  isBroken = false;
   private readonly path: string;
   private readonly fd: number;
-  private position = 0;
   /** Records may reach up to this position. It is 0 if the log takes no more. */
   private limit = 0;
-  private readonly record = new ByteWriter(BLOCK_BYTES);
 
-  private constructor(folder: string, id: Uint8Array, flags: 'wx' | 'r+') {
+  private constructor(folder: string, id: Uint8Array, segment: number, flags: 'wx+' | 'r+' | 'r') {
     this.id = id;
-    this.path = join(folder, LOG_FILE);
+    this.segment = segment;
+    this.path = join(folder, logFileOf(segment));
     try {
       this.fd = openSync(this.path, flags, PRIVATE_FILE);
     } catch (cause) {
@@ -63,10 +83,15 @@ export class RedoLog implements RecordHead {
   }
 
   /** Creates an empty log durably. Returns undefined if the system refuses, for example for lack of space or descriptors. */
-  static create(folder: string, bytes: number): RedoLog | undefined {
+  static create(
+    folder: string,
+    bytes: number,
+    id: Uint8Array = randomBytes(LOG_ID_BYTES),
+    segment = 0,
+  ): RedoLog | undefined {
     let log: RedoLog | undefined;
     try {
-      log = new RedoLog(folder, randomBytes(LOG_ID_BYTES), 'wx');
+      log = new RedoLog(folder, id, segment, 'wx+');
       log.limit = nextBlock(bytes) - BLOCK_BYTES;
       // Larger writes make Linux cache the file in large pages, each of which a small append dirties as a whole.
       const unused = Buffer.concat([log.id], BLOCK_BYTES);
@@ -84,10 +109,17 @@ export class RedoLog implements RecordHead {
    * Opens the log that a crash has left, whose last record ends at `end`. It takes no records, because unflushed ones
    * may lie behind that position, and would seem to follow the new ones.
    */
-  static reopen(folder: string, id: Uint8Array, end: number): RedoLog {
-    const log = new RedoLog(folder, id, 'r+');
+  static reopen(folder: string, id: Uint8Array, segment: number, end: number): RedoLog {
+    const log = new RedoLog(folder, id, segment, 'r+');
     log.position = end;
+    // The values that a killed process has left may be in the page cache only, so the next `flush` must not be skipped.
+    log.number = 1;
     return log;
+  }
+
+  /** Opens a segment only to read its values. */
+  static openToRead(folder: string, id: Uint8Array, segment: number): RedoLog {
+    return new RedoLog(folder, id, segment, 'r');
   }
 
   get takesRecords(): boolean {
@@ -105,24 +137,54 @@ export class RedoLog implements RecordHead {
     return this.limit - this.position - RECORD_HEAD_BYTES;
   }
 
-  /** Begins anew after a flushed commit of the database. */
-  restart(commit: number): void {
+  /** Begins anew at `position` after a flushed commit of the database. */
+  restart(commit: number, position: number): void {
     this.commit = commit;
-    this.position = this.number = this.flushed = 0;
+    this.position = position;
+    this.number = this.flushed = 0;
   }
 
   /** Returns false if there is no space, which happens on file systems that never overwrite in place. */
   append(changes: Uint8Array): boolean {
+    encodeRecord(RECORDS, this, changes);
+    return this.appendRecords(1);
+  }
+
+  /** Appends a value without a flush. Returns undefined if there is no space. */
+  appendValue(value: Uint8Array): Pointer | undefined {
+    const { segment, position, commit } = this;
+    const count = encodeValue(RECORDS, this, value);
+    return this.appendRecords(count) ? { segment, position, length: value.length, commit } : undefined;
+  }
+
+  private appendRecords(count: number): boolean {
+    const end = this.position + RECORDS.length;
+    // A segment may have left the page cache, and the kernel would read a block of which only a part is written.
+    if (this.segment > 0) RECORDS.raw(ZEROS, 0, nextBlock(end) - end);
     try {
-      this.write(encodeRecord(this.record, this, changes), this.position);
+      this.write(RECORDS.view(), this.position);
     } catch (cause) {
       if (!isOutOfSpace(cause)) throw this.failure(cause);
       this.limit = 0;
       return false;
     }
-    this.position += this.record.length;
-    this.number++;
+    this.position = end;
+    this.number += count;
     return true;
+  }
+
+  /** Returns a copy of a value. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
+  readValue(pointer: Pointer): Uint8Array {
+    try {
+      const records = Buffer.allocUnsafe(encodedBytesOf(pointer.length));
+      const count = readSync(this.fd, records, 0, records.length, pointer.position);
+      const value = decodeValue(records.subarray(0, count), this.id, pointer);
+      if (value !== undefined) return value;
+      throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${this.path}: a value fails its checksum`);
+    } catch (cause) {
+      this.isBroken = true;
+      throw diskError(`cannot read ${this.path}`, cause);
+    }
   }
 
   flush(): void {
@@ -166,6 +228,7 @@ export class RedoLog implements RecordHead {
   }
 
   private failure(cause: unknown): ShoalError {
+    this.isBroken = true;
     if (cause instanceof ShoalError) return cause;
     return new ShoalError('SHOAL_STORAGE_IO', `${this.path}: a write failed: ${String(cause)}`, {
       cause,

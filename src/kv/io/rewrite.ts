@@ -1,18 +1,20 @@
 /** Writes the records of a database that is not in use into a new data file, to compact or to salvage it. */
 
-import { chmodSync, chownSync, existsSync, renameSync, rmSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { chmodSync, chownSync, renameSync, rmSync, statSync } from 'node:fs';
+import { basename, join } from 'node:path';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory } from '../../base/io/durable-file.js';
-import { LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
+import { decodePointer, LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
+import { copyOf } from '../keys.js';
 import { DATA_FILE, DataFile } from './data-file.js';
 import { readIntactBlocks } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { checkLmdbFile, type Damage, type FileVisitor } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';
-import { LOG_FILE } from './redo-log.js';
+import { LogSegments, SHORT_LIVED } from './log-segments.js';
+import { logFileOf, logFilesIn } from './redo-log.js';
 
 /** A transaction is committed at this size, because its pages are in memory. */
 const TRANSACTION_BYTES = 8 * 1024 * 1024;
@@ -26,7 +28,7 @@ export async function compactDatabase(path: string): Promise<{ beforeBytes: numb
   const [file, compacted] = [join(path, DATA_FILE), join(work, DATA_FILE)];
   rmSync(work, { recursive: true, force: true });
   await new LmdbEngine({ path, durability: 'flush', mustExist: true }).close();
-  if (existsSync(join(path, LOG_FILE)))
+  if (logFilesIn(path).length > 0)
     throw new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${path}`);
   const { size, mode, uid, gid } = statSync(file);
   try {
@@ -51,20 +53,75 @@ export function salvageDatabase(
   return create(target, copy => {
     const commit = copyRecords(path, copy, damaged);
     if (commit === 0) damaged({ what: 'its data file is missing or empty' });
-    const log = readIntactBlocks(join(path, LOG_FILE), what => damaged({ what: `${LOG_FILE}: ${what}` }));
-    const format = copy.get(KEY_FORMAT);
-    // If the format record is lost, the log's own id is believed.
-    const logId = format === undefined ? log?.subarray(-LOG_ID_BYTES) : decodeFormat(format, path).logId;
-    if (logId !== undefined) {
-      const { records, damage } = readLog(log ?? NO_BYTES, logId, commit);
-      if (damage !== undefined)
-        damaged({ what: `writes of its last minutes are lost with ${LOG_FILE}: ${damage}` });
-      const buffer = new WriteBuffer(copy, 0);
-      for (const { changes } of records) buffer.replay(changes);
-      buffer.applyTo(copy);
-    }
+    const logId = replayLog(path, commit, copy, damaged);
+    if (logId !== undefined) copyValues(path, logId, copy, damaged);
     copy.put(KEY_FORMAT, encodeFormat({ version: FORMAT_WITH_JOURNAL }));
   });
+}
+
+/** Applies the intact records of the log that follow `commit`, and returns the log's id if there is one. */
+function replayLog(
+  path: string,
+  commit: number,
+  copy: DataFile,
+  damaged: (damage: Damage) => void,
+): Uint8Array | undefined {
+  const record = copy.get(KEY_FORMAT);
+  const format = record && decodeFormat(record, path);
+  if (format !== undefined && format.logId === undefined) return undefined;
+  // If the format record is lost, the log's own id is believed. Only one of its files has records that follow the commit.
+  const files = format ? [join(path, logFileOf(format.start?.segment))] : logFilesIn(path);
+  let logId = format?.logId;
+  for (const file of files) {
+    const name = basename(file);
+    const log = readIntactBlocks(file, what => damaged({ what: `${name}: ${what}` })) ?? NO_BYTES;
+    logId ??= copyOf(log.subarray(-LOG_ID_BYTES));
+    const { records, damage } = readLog(log, logId, commit, format?.start?.position);
+    if (damage !== undefined)
+      damaged({ what: `writes of its last minutes are lost with ${name}: ${damage}` });
+    const buffer = new WriteBuffer(copy, 0);
+    for (const { changes } of records) buffer.replay(changes);
+    buffer.applyTo(copy);
+  }
+  return logId;
+}
+
+/** Replaces the pointers into the segments of the log with their values, and removes those whose values are damaged. */
+function copyValues(
+  path: string,
+  logId: Uint8Array,
+  copy: DataFile,
+  damaged: (damage: Damage) => void,
+): void {
+  const keys: Uint8Array[] = [];
+  copy.scan(SHORT_LIVED.start, SHORT_LIVED.end, (key, stored) => {
+    if (decodePointer(logId, stored) !== undefined) keys.push(copyOf(key));
+    return true;
+  });
+  const segments = new LogSegments(path, logId);
+  const put = putInSteps(copy);
+  try {
+    for (const key of keys) {
+      let value: Uint8Array | undefined;
+      try {
+        value = segments.resolve(copy.get(key)!);
+      } catch (error) {
+        if (!isDamage(error)) throw error;
+        damaged({ what: 'a value in a segment of its redo log is missing or damaged', key });
+      }
+      if (value === undefined) copy.remove(key);
+      else put(key, value);
+    }
+  } finally {
+    segments.close();
+  }
+}
+
+function isDamage(error: unknown): boolean {
+  return (
+    error instanceof ShoalError &&
+    (error.code === 'SHOAL_STORAGE_CORRUPT' || error.code === 'SHOAL_STORAGE_IO')
+  );
 }
 
 async function create(path: string, fill: (file: DataFile) => void): Promise<void> {
@@ -80,8 +137,13 @@ async function create(path: string, fill: (file: DataFile) => void): Promise<voi
 
 /** Returns the commit whose records were copied. */
 function copyRecords(path: string, copy: DataFile, damaged?: FileVisitor['damaged']): number {
+  return checkLmdbFile(join(path, DATA_FILE), { record: putInSteps(copy), damaged });
+}
+
+/** Returns a function that writes a record, and commits whenever the transaction has become large. */
+function putInSteps(copy: DataFile): (key: Uint8Array, value: Uint8Array) => void {
   let bytes = 0;
-  const record = (key: Uint8Array, value: Uint8Array) => {
+  return (key, value) => {
     copy.put(key, value);
     bytes += key.length + value.length;
     if (bytes < TRANSACTION_BYTES) return;
@@ -89,5 +151,4 @@ function copyRecords(path: string, copy: DataFile, damaged?: FileVisitor['damage
     copy.begin();
     bytes = 0;
   };
-  return checkLmdbFile(join(path, DATA_FILE), { record, damaged });
 }

@@ -68,10 +68,10 @@ export class MeteredEngine implements SnapshotEngine {
     }
   }
 
-  second(): void {
+  second(allowsSegments: boolean): void {
     const { engine, counters } = this;
     const { waitedMs = 0 } = engine;
-    engine.second?.();
+    engine.second?.(allowsSegments);
     this.observeWaitSince(waitedMs);
     const sizes = engine.fileSizes?.();
     counters.values[STORE_FILE_BYTES] = sizes?.fileBytes ?? 0;

@@ -11,7 +11,7 @@ import type { DiskEvent } from './recording.js';
 const SECTOR_BYTES = 512;
 const BLOCK_BYTES = 4096;
 /** These files are overwritten in place. All others only grow. */
-export const DATABASE_FILE = /(^|\/)(data\.mdb|lock\.mdb|redo\.log)$/;
+export const DATABASE_FILE = /(^|\/)(data\.mdb|lock\.mdb|redo\.(log|\d+))$/;
 
 /** Returns a copy of `content` with the changes. */
 function changed(content: Buffer, changes: readonly DiskEvent[]): Buffer {

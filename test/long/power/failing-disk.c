@@ -1,7 +1,7 @@
 /*
  * A library for LD_PRELOAD that fails one operation on the files below a folder. FAILING_DISK is "NUMBER ERRNO FOLDER", and
- * the count begins anew whenever it changes. The library sets HAS_FAILED. Only the first write to a redo log counts, and
- * a failed write to a data file leaves half of its bytes.
+ * the count begins anew whenever it changes. The library sets HAS_FAILED. Of the writes that fill a new file of a redo log,
+ * only the first counts. A failed write to a data file leaves half of its bytes.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -23,7 +23,7 @@ static int fails(int fd, off_t at) {
   if (current == NULL || sscanf(current, "%d %d %n", &number, &error, &folder) < 2) return 0;
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
   if (readlink(link, path, sizeof path - 1) < 0 || strstr(path, current + folder) != path) return 0;
-  if (at > 0 && strstr(path, "redo.log") != NULL) return 0;
+  if (at > 0 && strstr(path, "/redo.") != NULL && at >= lseek(fd, 0, SEEK_END)) return 0;
   if (strcmp(order, current) != 0) count = 0;
   snprintf(order, sizeof order, "%s", current);
   if (++count != number) return 0;

@@ -1,0 +1,122 @@
+import { join } from 'node:path';
+import { ShoalError } from '../../base/errors.js';
+import type { KvReader, KvWriter } from '../engine/engine.js';
+import { decodePointer, encodePointer } from '../engine/redo-record.js';
+import { copyOf, recordSpan } from '../keys.js';
+import type { Boundary } from '../kv.js';
+import { RECORD } from '../replicated/records.js';
+import { isPresent } from './disk.js';
+import { logFileOf, RedoLog } from './redo-log.js';
+
+/** The keys of the queue journal and of the Raft logs, which are adjacent. Their values are appended and soon deleted. */
+export const SHORT_LIVED: Boundary = {
+  start: recordSpan(RECORD.JOURNAL).start,
+  end: recordSpan(RECORD.LOG).end,
+};
+
+interface Segment {
+  readonly log: RedoLog;
+  /** Includes each key that points into the file. Most of them have been deleted or replaced since. */
+  readonly keys: Uint8Array[];
+}
+
+/**
+ * The files of a busy store's redo log, which take records in turn. A large short-lived value is written once, to the
+ * newest segment, and its key holds only a pointer (engine/redo-record.ts). The value is usually deleted before its segment
+ * is needed again, so it never reaches the data file.
+ *
+ * Invariants, which the engine keeps (lmdb-engine.ts)
+ * - A segment is flushed before a commit, because the commit may hold pointers into it.
+ * - A segment is overwritten or deleted only after a commit in which no key points into it.
+ * - The format record names a segment for as long as any key holds a pointer.
+ *
+ * The readers and writers that the methods take show pointers as they are stored.
+ */
+export class LogSegments {
+  private readonly id: Uint8Array;
+  private readonly folder: string;
+  /** The segments by their numbers, the oldest first. */
+  private readonly segments = new Map<number, Segment>();
+
+  constructor(folder: string, id: Uint8Array) {
+    this.folder = folder;
+    this.id = id;
+  }
+
+  /** The open files, the oldest first. */
+  get logs(): RedoLog[] {
+    return Array.from(this.segments.values(), ({ log }) => log);
+  }
+
+  get isBroken(): boolean {
+    for (const { log } of this.segments.values()) if (log.isBroken) return true;
+    return false;
+  }
+
+  /** Makes a file the newest segment. No key may point into it yet, unless `findKeys` follows. */
+  add(log: RedoLog): void {
+    this.segments.delete(log.segment);
+    this.segments.set(log.segment, { log, keys: [] });
+  }
+
+  /** Finds the pointers that a crash has left, and opens their files. Throws SHOAL_STORAGE_CORRUPT if one is missing. */
+  findKeys(reader: KvReader): void {
+    reader.scan(SHORT_LIVED.start, SHORT_LIVED.end, (key, stored) => {
+      const pointer = decodePointer(this.id, stored);
+      if (pointer !== undefined) this.open(pointer.segment).keys.push(copyOf(key));
+      return true;
+    });
+  }
+
+  private open(segment: number): Segment {
+    if (!this.segments.has(segment)) {
+      const path = join(this.folder, logFileOf(segment));
+      if (!isPresent(path)) throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: it is missing`);
+      this.add(RedoLog.openToRead(this.folder, this.id, segment));
+    }
+    return this.segments.get(segment)!;
+  }
+
+  /** Appends a value to a segment, and returns the pointer to store, or undefined if there is no space. */
+  append(log: RedoLog, key: Uint8Array, value: Uint8Array): Uint8Array | undefined {
+    const pointer = log.appendValue(value);
+    if (pointer === undefined) return undefined;
+    this.open(log.segment).keys.push(copyOf(key));
+    return encodePointer(this.id, pointer);
+  }
+
+  /** Returns the value that a pointer names, and any other value unchanged. */
+  resolve(stored: Uint8Array): Uint8Array {
+    const pointer = decodePointer(this.id, stored);
+    return pointer === undefined ? stored : this.open(pointer.segment).log.readValue(pointer);
+  }
+
+  /** Returns the keys that still point into a segment. */
+  keysIn({ segment }: RedoLog, reader: KvReader): Uint8Array[] {
+    return (this.segments.get(segment)?.keys ?? []).filter(key => {
+      const stored = reader.get(key);
+      return stored !== undefined && decodePointer(this.id, stored)?.segment === segment;
+    });
+  }
+
+  /** Returns the open files in the order of the number of keys that point into them. */
+  emptiestFirst(reader: KvReader): RedoLog[] {
+    const counts = new Map(this.logs.map(log => [log, this.keysIn(log, reader).length]));
+    return this.logs.sort((one, other) => counts.get(one)! - counts.get(other)!);
+  }
+
+  /** Replaces each pointer into a segment with its value. */
+  copyValues(log: RedoLog, writer: KvWriter): void {
+    for (const key of this.keysIn(log, writer)) writer.put(key, this.resolve(writer.get(key)!));
+  }
+
+  delete(log: RedoLog): void {
+    this.segments.delete(log.segment);
+    log.delete();
+  }
+
+  close(): void {
+    for (const log of this.logs) log.close();
+    this.segments.clear();
+  }
+}

@@ -1,0 +1,153 @@
+/**
+ * Cuts the power of an engine whose log has segments, while it creates, fills, reuses and deletes them. After each cut, the
+ * database must be exactly as some write has left it.
+ */
+import { spawnSync } from 'node:child_process';
+import { basename, join } from 'node:path';
+import { afterAll, describe, expect, it } from 'vitest';
+import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
+import { logFilesIn } from '../../src/kv/io/redo-log.js';
+import { latin1 } from '../../src/kv/keys.js';
+import { entriesIn } from '../../src/kv/kv.js';
+import { SMOKE } from '../e2e/tiers.js';
+import { HUNG_MS } from '../hung.js';
+import { lacksProc, lacksProgram } from '../requirements.js';
+import { cases, randomFor } from '../seed.js';
+import type { Edit } from '../sim/mutation.js';
+import { COUNT_KEY, changesOf } from './power/busy-writes.js';
+import { CachedDisk } from './power/cached-disk.js';
+import { type DiskEvent, Recording } from './power/recording.js';
+import { engineEdit, withSmallSegments } from './power/small-segments.js';
+
+const RUNS = 3;
+const ALL = { start: Buffer.of(0x10), end: Buffer.of(0xff) };
+
+const FAULTS = {
+  'a commit does not flush its segment': engineEdit('this.timed(() => log!.flush());', ''),
+  'a full segment is not flushed': engineEdit(
+    'this.timed(() => log.flush()); segments.copy',
+    'segments.copy',
+  ),
+  'a segment is reused with its values': engineEdit('segments.copyValues(next, this.transaction());', ''),
+  'a segment is deleted with its values': engineEdit(
+    '() => this.commitValuesOf(older)',
+    '() => this.commit()',
+  ),
+};
+
+const recordings: Recording[] = [];
+const changes: ReturnType<typeof changesOf>[] = [];
+
+/** Records a process that is killed in each run, and stops in order after the last one. */
+async function record(durability: string, ...faults: Edit[]): Promise<DiskEvent[]> {
+  const random = randomFor(`kills of a busy store with ${durability}`);
+  const recording = new Recording();
+  recordings.push(recording);
+  await withSmallSegments('test/long/power/busy-store', faults, script => {
+    for (let run = 1; run <= RUNS; run++) {
+      const isKilled = run < RUNS && faults.length === 0;
+      const env = { ...recording.env, RECORDER_EVENTS: `${isKilled ? 900 + random.below(300) : -1}` };
+      const acknowledged = run === 1 ? 0 : recording.events().filter(({ kind }) => kind === 'puback').length;
+      const words = [script, join(recording.root, 'db'), durability, `${acknowledged}`];
+      const { signal, stderr } = spawnSync(process.execPath, [...words, isKilled ? '1000' : '120'], { env });
+      if (faults.length === 0) expect([signal, `${stderr}`]).toEqual([isKilled ? 'SIGKILL' : null, '']);
+    }
+  });
+  return recording.events();
+}
+
+const nameOf = ({ kind, file }: DiskEvent) => `${kind} ${basename(file).replace(/\d+$/, 'N')}`.trim();
+
+/** Groups the positions after the first PUBACK by their events and the next ones, so that each step of a write gets cuts. */
+function momentsOf(events: readonly DiskEvent[]): Map<string, number[]> {
+  const moments = new Map<string, number[]>();
+  let phase = '';
+  for (const [at, event] of events.slice(0, -1).entries()) {
+    if (event.kind === 'puback') phase = 'serving';
+    if (phase === '') continue;
+    if (event.kind === 'start') phase = 'replaying';
+    const name = `${phase}: ${nameOf(event)}, ${nameOf(events[at + 1]!)}`;
+    if (!moments.has(name)) moments.set(name, []);
+    moments.get(name)!.push(at);
+  }
+  return moments;
+}
+
+function stateAfter(writes: number): Map<string, Buffer> {
+  const state = new Map<string, Buffer>();
+  for (let number = 1; number <= writes; number++)
+    for (const [key, value] of (changes[number] ??= changesOf(number)))
+      if (value === undefined) state.delete(latin1(key));
+      else state.set(latin1(key), value);
+  return state;
+}
+
+/** Recovers a database, checks all its entries, and returns the number of writes that it has kept. */
+async function writesIn(path: string): Promise<number> {
+  const engine = new LmdbEngine({ path, durability: 'flush', mustExist: true });
+  try {
+    const writes = Number(latin1(engine.get(COUNT_KEY) ?? Buffer.from('0')));
+    const [entries, state] = [entriesIn(engine, ALL), stateAfter(writes)];
+    const wrong = entries.filter(([key, value]) => !state.get(latin1(key))?.equals(value));
+    expect([entries.length, wrong.length], 'entries, and wrong ones').toEqual([state.size, 0]);
+    expect(logFilesIn(path)).toEqual([]);
+    return writes;
+  } finally {
+    await engine.close();
+  }
+}
+
+/** Returns the number of acknowledged writes that `count` power cuts lose together. Each moment gets a cut in turn. */
+async function lossOf(events: readonly DiskEvent[], count: number): Promise<number> {
+  const random = randomFor('power cuts of a busy store');
+  const moments = [...momentsOf(events).values()];
+  const cuts = Array.from({ length: Math.max(count, moments.length) }, (_, at) =>
+    random.pick(moments[at % moments.length]!),
+  );
+  const [disk, path] = [new CachedDisk(), recordings[0]!.afterCut];
+  let [acknowledged, next, lost] = [0, 0, 0];
+  for (const cut of cuts.sort((one, other) => one - other)) {
+    for (; next <= cut; next++) {
+      disk.apply(events[next]!);
+      if (events[next]!.kind === 'puback') acknowledged++;
+    }
+    disk.writeAfterCut(path, random);
+    lost += Math.max(0, acknowledged - (await writesIn(join(path, 'db'))));
+  }
+  return lost;
+}
+
+describe.skipIf(lacksProc() || lacksProgram('cc'))(
+  'a log with segments after a power cut',
+  { timeout: HUNG_MS + cases(30_000) },
+  () => {
+    afterAll(() => {
+      for (const recording of recordings) recording.close();
+    });
+
+    it('has all that was acknowledged, at each step of a write, a commit and a replay', SMOKE, async () => {
+      const events = await record('flush');
+      expect([...momentsOf(events).keys()]).toEqual(
+        expect.arrayContaining([
+          'serving: create redo.N, write redo.N',
+          'serving: synced write data.mdb, unlink redo.log',
+          'serving: write redo.N, flush redo.N',
+          'serving: flush redo.N, write data.mdb',
+          'serving: synced write data.mdb, write redo.N',
+          'serving: unlink redo.N, write data.mdb',
+          'replaying: flush redo.N, write data.mdb',
+          'replaying: synced write data.mdb, unlink redo.N',
+        ]),
+      );
+      expect(await lossOf(events, cases(100))).toBe(0);
+    });
+
+    it('lacks only its newest writes with durability async', async () => {
+      expect(await lossOf(await record('async'), cases(100))).toBeGreaterThan(0);
+    });
+
+    it.each(Object.entries(FAULTS))('is found damaged if %s', async (_, fault) => {
+      await expect(lossOf(await record('flush', fault), 600)).rejects.toThrow(/wrong ones|db\/redo\.\d+: /);
+    });
+  },
+);

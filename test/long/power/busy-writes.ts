@@ -1,0 +1,25 @@
+/** The numbered writes of a busy store. A write depends only on its number, so the last number gives the whole state. */
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { recordKey } from '../../../src/kv/keys.js';
+import { RECORD } from '../../../src/kv/replicated/records.js';
+import { SeededRandom } from '../../sim/random.js';
+
+/** Holds the number of writes so far. */
+export const COUNT_KEY = Buffer.from('count');
+
+const keyOf = (kind: number, number: number) => recordKey(new ByteWriter(16), kind, number).copy();
+
+/** Returns the changes of a write. A removal has no value. */
+export function changesOf(number: number): [key: Buffer, value?: Buffer][] {
+  const random = new SeededRandom(number);
+  const value = (bytes: number) => Buffer.alloc(bytes, `<${number} ${random.u32()}>`);
+  const changes: [Buffer, Buffer?][] = [
+    [keyOf(RECORD.JOURNAL, number), value(random.pick([100, 5000, 20_000, 40_000]))],
+    [keyOf(RECORD.JOURNAL, Math.max(0, number - 8))],
+  ];
+  // Some of these values are replaced soon, and some outlast all segments.
+  if (random.chance(0.3)) changes.push([keyOf(RECORD.LOG, random.below(30)), value(6000)]);
+  // This value is too large for the log, so LMDB commits before or after the others.
+  if (random.chance(0.1)) changes.splice(random.below(3), 0, [Buffer.from('large'), value(70_000)]);
+  return [...changes, [COUNT_KEY, Buffer.from(`${number}`)]];
+}

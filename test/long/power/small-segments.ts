@@ -1,0 +1,31 @@
+/** Builds scripts in which the segments of a redo log are small and few, so that a short run fills and reuses them. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { ROOT } from '../../project-files.js';
+import { bundle } from '../../sim/bundle.js';
+import type { Edit } from '../../sim/mutation.js';
+
+export const engineEdit = (from: string, to: string): Edit => ({ file: 'src/kv/io/lmdb-engine', from, to });
+
+const SMALL = [
+  engineEdit('LOG_BYTES = 8 * 1024 * 1024', 'LOG_BYTES = 512 * 1024'),
+  engineEdit('SEGMENTS_MAX = 12', 'SEGMENTS_MAX = 3'),
+  engineEdit('BUSY_BYTES = 512 * 1024', 'BUSY_BYTES = 1'),
+];
+
+/** Bundles the file `entry`, and calls `use` with the path of the script. */
+export async function withSmallSegments<T>(
+  entry: string,
+  faults: readonly Edit[],
+  use: (script: string) => T,
+): Promise<T> {
+  // The script imports packages, so it must lie within the project.
+  const folder = mkdtempSync(join(ROOT, 'dist/small-segments-'));
+  try {
+    const script = join(folder, 'script.js');
+    writeFileSync(script, await bundle(entry, [...SMALL, ...faults], 'esm'));
+    return use(script);
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+}

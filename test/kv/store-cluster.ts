@@ -186,5 +186,5 @@ export class StoreCluster {
 
 function serveUnconverted({ ranges }: StoreHarness, service: number): void {
   Object.assign(ranges.serviceOf(service).proposer.directory, { noteVersion: () => RANGE_VERSION_MIN });
-  ranges.inbox.rangeFilters.whenInEffect = (_peer, _client, _subscriptions, done) => done(true);
+  ranges.inbox.rangeFilters.barriers.whenInEffect = (_peer, _client, _subscriptions, done) => done(true);
 }

@@ -110,7 +110,11 @@ export class Qos0Paths {
   /** Begins with a connection whose session has the mode QUEUED. */
   resume(): void {
     this.isMoving = true;
-    if (this.queue.resumedSeq > 0 && queuesQos0(this.session)) return this.catchUp(this.queue.resumedSeq);
+    if (this.queue.resumedSeq > 0 && queuesQos0(this.session)) {
+      // This makes the gateway hold each SUBACK until all publishers send the new filters' messages to the inbox.
+      this.change(QOS0_MODE.QUEUED, () => {});
+      return this.catchUp(this.queue.resumedSeq);
+    }
     this.balance = new CopyBalance();
     this.hold(this.session.turns.monotonicMs());
   }

@@ -67,7 +67,10 @@ export class SeenMessages {
     const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
     const own = hashOfPayload(publication);
-    if (publication.publishedAtMs < seen.atMs || own !== seen.copies.at(-1)!.hash) return true;
+    const last = seen.copies.at(-1)!;
+    if (publication.publishedAtMs < seen.atMs) return true;
+    // Within one millisecond the time gives no order, but a lookup has seen all that preceded its subscription.
+    if (own !== last.hash) return start === undefined || !precedes(last, start);
     if (start === undefined) return false;
     const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
     const id = start.subscription.ids?.[0];
@@ -76,6 +79,11 @@ export class SeenMessages {
         hash === own && (id === undefined || ids?.includes(id)) && (count > liveCount || seq >= firstSeq),
     );
   }
+}
+
+/** Returns whether a copy is known to be older than a subscription. */
+function precedes({ count, seq }: LiveCopy, { liveCount, firstSeq }: Start): boolean {
+  return seq === 0 ? count <= liveCount : Number.isFinite(firstSeq) && seq < firstSeq!;
 }
 
 /** Identifies a message by what its live form and its retained form have in common. */

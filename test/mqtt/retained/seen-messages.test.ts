@@ -1,0 +1,20 @@
+import { expect, it } from 'vitest';
+import { SeenMessages } from '../../../src/mqtt/retained/seen-messages.js';
+import { Will } from '../../../src/mqtt/session/will.js';
+
+const messageOf = (payload: string) =>
+  new Will({ topic: 't', payload: Buffer.from(payload), forwardedProperties: Buffer.alloc(0) }).toPublication(
+    5,
+  );
+
+it.each([
+  ['live before', 0, { liveCount: 1 }, false],
+  ['live after', 0, { liveCount: 0 }, true],
+  ['queued before', 7, { firstSeq: 8 }, false],
+  ['queued after', 7, { firstSeq: 7 }, true],
+  ['queued at an unknown time beside', 7, { firstSeq: Number.POSITIVE_INFINITY }, true],
+])('a message of the same millisecond that was %s the subscription', (_, seq, start, isSkipped) => {
+  const seen = new SeenMessages();
+  seen.note(messageOf('received'), null, seq);
+  expect(seen.supersedes(messageOf('found'), start)).toBe(isSkipped);
+});

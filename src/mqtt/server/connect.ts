@@ -239,7 +239,6 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     session.opened = true;
     sessions.count(session, 1);
     const { storedQueue } = session;
-    if (storedQueue !== null) sessions.inboxQueues.add(storedQueue);
     io.clientLog.lifecycle(connection, 'a client is connected');
     hooks.observer?.connected?.(session.identity);
     hooks.monitor?.events?.connected(session);

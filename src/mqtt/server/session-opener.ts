@@ -348,6 +348,8 @@ export class SessionOpener implements Claimant, WorkWaiter {
     if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) session.queue.storeLimits();
     this.endRequests();
     this.session = session;
+    // The store may report the loss of the session while the CONNACK still waits for rights and routes.
+    if (session.storedQueue !== null) sessions.inboxQueues.add(session.storedQueue);
     if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & OPTION.QOS }));
     whenDecided(sessions.turns, decideFilters(connection, identity, requests, 'existing'), decided => {
@@ -434,9 +436,8 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { session } = this;
     if (session !== null) {
       this.attachStored(session);
-      // Only a session that was present waits for its routes, so the rule of `undoAttach` applies.
-      const keep = this.hasWaited ? 'defer-will' : 'keep-will';
-      endSession(session, this.stored.length > 0 ? keep : 'drop-will');
+      // Only a session that was present waits for its routes. Its new will takes the place of the earlier one.
+      endSession(session, this.stored.length > 0 ? 'defer-will' : 'drop-will');
     } else if (this.claimed) {
       sessions.closing.begin(id);
       if (this.ticket === 0) this.releaseClaim();

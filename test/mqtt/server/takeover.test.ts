@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { afterEach, describe, expect, it } from 'vitest';
+import { STORE_LOSS } from '../../../src/mqtt/peers/store-loss.js';
 import { type AuthDecision, acceptAll } from '../../../src/plugin/plugin.js';
 import { cases } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
@@ -152,6 +153,30 @@ describe.each(DECIDERS)(
         });
       }
     }
+
+    it('is refused if it loses its store while its routes are added', () => {
+      open({ shards: 2 });
+      const first = broker.connect(SAME);
+      first.subscribe('$share/g/t', { qos: 1 });
+      first.cut();
+      broker.hold(broker.matchPeer);
+      const returning = broker.socket(0);
+      returning.sendConnect(SAME);
+      broker.pump();
+      // The store has the confirmation of its filters, and the shard then waits for that of its routes.
+      const [{ links, sessions }] = broker.shards;
+      broker.hold(links.shards[0]);
+      broker.release(broker.matchPeer);
+      broker.pump();
+      broker.hold(broker.matchPeer);
+      broker.release(links.shards[0]);
+      broker.pump();
+      returning.expectNothing();
+      sessions.inboxQueues.disconnectWhere(() => true, STORE_LOSS.DETACHED);
+      broker.release(broker.matchPeer);
+      broker.pump();
+      returning.take('connack', { reasonCode: 0x89 });
+    });
 
     it.each([
       ['its inbox is being attached', broker => broker.storePeer],

@@ -1,5 +1,5 @@
-/** Programs that have found faults. Most are races, so `expectCases` runs each of them several times. */
-import type { Program } from './program.js';
+/** Programs that have found faults, or that generated ones rarely resemble. Most are races, so `expectCases` runs each of them several times. */
+import { type Program, TOPICS } from './program.js';
 
 export const CASES: Readonly<Record<string, Program>> = {
   'a persistent QoS 0 subscriber hears other nodes': [
@@ -129,5 +129,20 @@ export const CASES: Readonly<Record<string, Program>> = {
       { client: 'b', do: 'subscribe', filter: 'a/x', qos: 2, afterMs: 2 },
       { client: 'c', do: 'subscribe', filter: 'a/x', qos: 2, afterMs: 2 },
     ],
+  ],
+  'a publisher keeps its order across topics, as Sparkplug needs': [
+    [
+      { client: 'a', do: 'connect', session: 'persistent' },
+      { client: 'a', do: 'subscribe', filter: '+/#', qos: 1 },
+      { client: 'c', do: 'subscribe', filter: '+/#', qos: 1 },
+      // One topic has further receivers, so that its messages take other routes.
+      { client: 'd', do: 'connect', session: 'persistent' },
+      { client: 'd', do: 'subscribe', filter: 'a/x', qos: 1 },
+    ],
+    ...([0, 1] as const).map(qos =>
+      [...TOPICS, ...TOPICS].map(
+        topic => ({ client: 'b', do: 'publish', topic, qos, count: 4, pace: 'burst' }) as const,
+      ),
+    ),
   ],
 };

@@ -122,6 +122,17 @@ describe('the checker', () => {
     expect(reversed.broken).toEqual([]);
   });
 
+  it('demands that order across the topics of a publisher, but not across its QoS', () => {
+    const reversed = (qos: 0 | 1) =>
+      subscribed({ filter: '+' })
+        .publish('1')
+        .publish('2', { topic: 'u', qos })
+        .receive('2', { topic: 'u', qos })
+        .receive('1');
+    expect(reversed(1).broken).toEqual(['order']);
+    expect(reversed(0).broken).toEqual([]);
+  });
+
   it('demands one member of a shared group', () => {
     const shared = () => subscribed({ group: 'g' }).subscribe({ group: 'g' }, 'c').publish('m');
     expect(shared().receive('m').broken).toEqual([]);

@@ -405,7 +405,10 @@ class Checker {
 
   // Order
 
-  /** Checks that the messages of one publisher, topic and QoS first arrive in the order in which they were sent. */
+  /**
+   * Checks that the messages of one publisher and QoS first arrive in the order in which they were sent. A copy with RETAIN
+   * may come from a lookup, and is compared only with the messages of its topic.
+   */
   private *checkOrder(timeline: Timeline, judged: readonly Sent[]): Iterable<Violation> {
     const last = new Map<string, Sent>();
     const seen = new Set<string>();
@@ -416,14 +419,17 @@ class Checker {
       if (copy.client !== timeline.client || message === undefined) continue;
       // Copies through a group may be handed on, and a retained copy may follow newer messages that were not retained.
       if (timeline.states.some((_, state) => sharedOf(timeline, state, message).length > 0)) continue;
-      const stream = [message.client, message.topic, message.qos, copy.qos, timeline.epochOf(copy)].join();
       if (seen.has(`${copy.payload} ${copy.qos}`)) continue;
       seen.add(`${copy.payload} ${copy.qos}`);
-      const newer = last.get(stream);
-      if (newer === undefined || newer.sentAt < message.sentAt) last.set(stream, message);
-      else if (precedes(message, newer) && (!copy.retain || (newer.retain && !isInterrupted))) {
-        const text = `${copy.client} received ${describeSent(message)} after ${describeSent(newer)}`;
-        yield { rule: 'order', text };
+      for (const topic of copy.retain ? [message.topic] : [message.topic, '#']) {
+        const stream = [message.client, topic, message.qos, copy.qos, timeline.epochOf(copy)].join();
+        const newer = last.get(stream);
+        if (newer === undefined || newer.sentAt < message.sentAt) last.set(stream, message);
+        else if (precedes(message, newer) && (!copy.retain || (newer.retain && !isInterrupted))) {
+          const text = `${copy.client} received ${describeSent(message)} after ${describeSent(newer)}`;
+          yield { rule: 'order', text };
+          break;
+        }
       }
     }
   }
@@ -437,7 +443,7 @@ function mayYield(will: Sent, status: Sent): boolean {
 
 /** Returns whether the server must handle `one` before `other`, which holds across the connections of a client. */
 function precedes(one: Sent, other: Sent): boolean {
-  const isSameStream = one.client === other.client && one.topic === other.topic && one.qos === other.qos;
+  const isSameStream = one.client === other.client && one.qos === other.qos;
   return isSameStream && one.sentAt < other.sentAt && !one.isResumed && !other.isResumed;
 }
 

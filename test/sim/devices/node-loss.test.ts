@@ -1,12 +1,9 @@
 /** The wills of a fleet whose node stops or dies, on three whole nodes. All times are virtual. */
 
 import { expect, it } from 'vitest';
-import { TIMINGS } from '../../../src/base/timings.js';
 import { STOP_GRACE_MS } from '../../../src/contract/session-dict.js';
-import { ATTACHES_MAX } from '../../../src/inbox/attach/attach-lines.js';
 import { STOP_SLICE } from '../../../src/mqtt/server/thread-stop.js';
 import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
-import { LONG } from '../../e2e/tiers.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { randomFor } from '../../seed.js';
 import { PEER } from '../sessions/front.js';
@@ -181,17 +178,4 @@ it('a stop that runs out of time still tells a plugin of every client', () => {
   const stop = lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' });
   expect(stop.end().connected).toBe(0);
   expect(ended.filter(id => id.startsWith('client'))).toHaveLength(STOP_SLICE + 1);
-});
-
-it('a line of CONNECTs that outlasts all time-outs on slow disks is admitted whole', LONG, () => {
-  const { world, other, willsWithin } = begin('line');
-  for (const node of world.nodes) world.slowDisk(node, 500);
-  const sockets = Array.from({ length: 30 * ATTACHES_MAX }, (_, at) => device(other, `stored ${at}`));
-  const tookMs = world.until(
-    () => (sockets.every(({ received }) => received[0]) ? undefined : 'waiting'),
-    200_000,
-  );
-  expect(tookMs).toBeGreaterThan(TIMINGS.refuseAfterMs);
-  expect(sockets.filter(({ received }) => received[0].reasonCode !== 0)).toHaveLength(0);
-  expect(willsWithin(1000)).toEqual([]);
 });

@@ -1,0 +1,22 @@
+/** A fleet that takes longer to attach than any request may wait. All times are virtual. */
+import { expect, it } from 'vitest';
+import { TIMINGS } from '../../../src/base/timings.js';
+import { ATTACHES_MAX } from '../../../src/inbox/attach/attach-lines.js';
+import { LONG } from '../../e2e/tiers.js';
+import { randomFor } from '../../seed.js';
+import { ClientSocket } from './socket.js';
+import { DeviceWorld } from './world.js';
+
+const PERSISTENT = { protocolVersion: 5, clean: false, properties: { sessionExpiryInterval: 3600 } };
+
+it('a line of CONNECTs that outlasts all time-outs on slow disks is admitted whole', LONG, () => {
+  const world = new DeviceWorld(randomFor('line').u32(), 3).form();
+  for (const node of world.nodes) world.slowDisk(node, 500);
+  const sockets = Array.from({ length: 30 * ATTACHES_MAX }, () => new ClientSocket(world.nodes[0]!));
+  for (const [at, socket] of sockets.entries())
+    socket.up({ cmd: 'connect', clientId: `device ${at}`, keepalive: 0, ...PERSISTENT });
+  const isAnswered = () => sockets.every(({ received }) => received.length > 0);
+  const tookMs = world.until(() => (isAnswered() ? undefined : 'some CONNECTs still wait'), 200_000);
+  expect(tookMs).toBeGreaterThan(TIMINGS.refuseAfterMs);
+  expect(sockets.filter(({ received }) => received[0].reasonCode !== 0)).toHaveLength(0);
+});

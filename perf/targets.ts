@@ -207,16 +207,20 @@ export function targetVersion(
   return execFileSync(process.execPath, [entry, 'version'], { encoding: 'utf8' }).trim().split('\n')[0];
 }
 
+/** These ports lie below those that the kernel gives to connections, one of which could take a port before its server starts. */
+const PORTS = { first: 6100, count: 1800 } as const;
+let nextPort = Math.floor(Math.random() * PORTS.count);
+
 export async function freePort(): Promise<number> {
-  const server = createServer();
-  await new Promise<void>((resolve, reject) => {
-    server.once('error', reject);
-    server.listen(0, '127.0.0.1', resolve);
-  });
-  const address = server.address();
-  await new Promise(resolve => server.close(resolve));
-  if (address === null || typeof address === 'string') throw new Error('no free port');
-  return address.port;
+  for (let left = PORTS.count; left > 0; left--) {
+    const port = PORTS.first + (nextPort++ % PORTS.count);
+    const server = createServer();
+    const isFree = await new Promise<boolean>(resolve =>
+      server.once('error', () => resolve(false)).listen(port, '127.0.0.1', () => resolve(true)),
+    );
+    if (isFree) return new Promise(resolve => server.close(() => resolve(port)));
+  }
+  throw new Error('no free port');
 }
 
 export function accepts(port: number): Promise<boolean> {

@@ -83,6 +83,18 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/fence', '!isWill && publication.qos > 0', '!isWill')],
   },
   {
+    about: 'the retained will of a clean MQTT 5 session was not queued after ten seconds without a majority',
+    file: 'test/sim/devices/scripts.test',
+    test: 'right after it is retained',
+    edits: [edit('src/mqtt/dispatch/ack-call', 'retain && kind.isWill', 'false')],
+  },
+  {
+    about: 'a second stall made an old connection seem alive beside its successor',
+    file: 'test/sim/devices/scripts.test',
+    test: 'has waited out an earlier stall',
+    edits: [edit('src/mqtt/dispatch/fence', 'stalls.length > STALLS_MAX', 'stalls.length > 1')],
+  },
+  {
     about: 'a CONNECT whose socket was closed ended a newer session',
     file: 'test/sim/devices/scripts.test',
     test: 'in the socket of a frozen node',

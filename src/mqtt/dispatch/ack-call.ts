@@ -45,6 +45,15 @@ export abstract class AckCall implements Call {
   }
 
   /**
+   * True if the call is retried after NO_QUORUM, because nobody else would send the message again. Its publisher cannot be
+   * told of a refusal, or it is a clean session's last status.
+   */
+  protected get awaitsMajority(): boolean {
+    const { kind, retain } = this.publication;
+    return !this.publisher.supportsReasonCodes || (retain && kind.isWill && !kind.isRepeatedBySource);
+  }
+
+  /**
    * Returns whether a reply must close the publisher's connection. After NO_QUORUM, a persistent session's QoS 2
    * message may have been stored anyway, which only a resend with the same packet id can resolve. Closing also
    * preserves the order when later messages are deferred.
@@ -58,8 +67,7 @@ export abstract class AckCall implements Call {
 
   onReply(status: Status, body: ByteReader): void {
     if (this.endsConnection(status)) return this.fail(lossOf(status));
-    // A publisher that cannot be told of a refusal waits while the call is retried.
-    if (status === STATUS.NO_QUORUM && !this.publisher.supportsReasonCodes) return this.repeat();
+    if (status === STATUS.NO_QUORUM && this.awaitsMajority) return this.repeat();
     if (status !== STATUS.OK)
       this.refuse(this.publication.kind.isRepeatedBySource ? statusForRepeat(status, body) : status);
     this.publisher.settle(this.publication);

@@ -17,10 +17,18 @@ import type { Retains } from './retains.js';
 const STALL_MS = 500;
 /** The connections that the kernel has accepted during a stall are read within this many ticks. */
 const BACKLOG_TICKS = 5;
+/** A thread remembers this many stalls, because a will may be published long after its client's last packet was read. */
+const STALLS_MAX = 64;
 /** The memory of the statuses that wait for a majority. Further ones are counted as dropped. */
 const REPEATED_BYTES_MAX = 64 * 1024 * 1024;
 /** The approximate memory of the ended session that such a status keeps alive. */
 const SESSION_BYTES = 2048;
+
+/** The monotonic times of the last tick before a stall, and of the tick by which the waiting input had been read. */
+interface Stall {
+  readonly fromMs: number;
+  untilMs: number;
+}
 
 export interface FenceOptions {
   readonly router: Pick<Router, 'caller' | 'links'>;
@@ -40,8 +48,8 @@ export class Fence {
   private tickedMs = Number.POSITIVE_INFINITY;
   private stalledMs = 0;
   private backlogTicks = 0;
-  /** The monotonic time by which the input of the last stall had been read. */
-  private backlogEndMs = Number.NEGATIVE_INFINITY;
+  /** The recent stalls, the oldest first. A stall that begins while input still waits extends the previous one. */
+  private readonly stalls: Stall[] = [];
   private repeatedBytes = 0;
   /** The latest status of each publisher, while this thread may have to repeat it. */
   private readonly unstored = new Map<Source, Publication>();
@@ -51,13 +59,16 @@ export class Fence {
   }
 
   tick(nowMs: number): void {
-    if (this.backlogTicks > 0 && --this.backlogTicks === 0) this.backlogEndMs = nowMs;
+    if (this.backlogTicks > 0 && --this.backlogTicks === 0) this.stalls.at(-1)!.untilMs = nowMs;
     this.noteStall(nowMs);
     this.tickedMs = nowMs;
   }
 
   private noteStall(nowMs: number): void {
     if (nowMs - this.tickedMs <= STALL_MS) return;
+    const { stalls } = this;
+    if (this.backlogTicks === 0) stalls.push({ fromMs: this.tickedMs, untilMs: Number.POSITIVE_INFINITY });
+    if (stalls.length > STALLS_MAX) stalls.shift();
     this.stalledMs = this.tickedMs;
     this.backlogTicks = BACKLOG_TICKS;
   }
@@ -77,8 +88,8 @@ export class Fence {
     const nowMs = monotonicMs();
     this.noteStall(nowMs);
     const offsetMs = wallMs() - nowMs;
-    const mayHaveWaited = this.backlogTicks > 0 || readMs <= this.backlogEndMs + offsetMs;
-    return mayHaveWaited ? Math.min(readMs, this.stalledMs + offsetMs) : readMs;
+    const stall = this.stalls.find(({ untilMs }) => readMs <= untilMs + offsetMs);
+    return stall === undefined ? readMs : Math.min(readMs, stall.fromMs + offsetMs);
   }
 
   // -- Wills ---------------------------------------------------------------------------------------------------

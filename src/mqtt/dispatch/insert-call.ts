@@ -78,9 +78,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
 
   /** True if the message would be sent again after NO_QUORUM, behind newer ones and perhaps to be stored twice. */
   get waits(): boolean {
-    return (
-      !this.publisher.supportsReasonCodes && this.mark === 0 && !this.publication.kind.isRepeatedBySource
-    );
+    return this.awaitsMajority && this.mark === 0 && !this.publication.kind.isRepeatedBySource;
   }
 
   /** Returns the publisher's client id, which the store needs for No Local. */
@@ -134,7 +132,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
   override onReply(status: Status, body: ByteReader): void {
     if (status !== STATUS.OK) this.sender.onRefused(this);
     if (this.endsConnection(status)) return this.fail(lossOf(status));
-    if (status !== STATUS.NO_QUORUM || this.publisher.supportsReasonCodes) this.releasePendingShared();
+    if (status !== STATUS.NO_QUORUM || !this.awaitsMajority) this.releasePendingShared();
     if (status === STATUS.OK) this.onInserted(body);
     super.onReply(status, body);
   }

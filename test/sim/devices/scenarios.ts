@@ -89,7 +89,7 @@ export const DEVICE_SCENARIOS = [
 const DEVICES = 12;
 const FAULTS_MS = 30_000;
 const SERVED_MS = 15_000;
-/** A node that sends its subscribers away puts off their stored wills, also those of devices that have died unnoticed. */
+/** A will is put off if its node has sent the client away or kept its CONNECT waiting. Traffic settles only after that will. */
 const TRUE_MS = STOP_GRACE_MS + SERVED_MS;
 /** Late effects get this long to make a true state false again. */
 const WATCHED_MS = 10_000;
@@ -140,8 +140,7 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
   time.run(WATCHED_MS);
   const living = devices.filter(({ isDead }) => !isDead);
   world.until(() => untrue(world, living), RECONNECT_MS);
-  world.until(() => untrue(world, devices), TRUE_MS);
-  world.until(() => untrue(world, devices) ?? misled(subscribers, devices), SERVED_MS);
+  world.until(() => untrue(world, devices) ?? misled(subscribers, devices), TRUE_MS);
   return [
     { what: 'connections', text: String(devices.reduce((sum, { connections }) => sum + connections, 0)) },
     { what: 'served after', text: `${(servedMs / 1000).toFixed(1)} s` },

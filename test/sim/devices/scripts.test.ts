@@ -128,6 +128,39 @@ describe('the will of an old connection', () => {
     world.until(() => (world.retained('a').join() === 'online' ? undefined : 'it stays offline'), 20_000);
   });
 
+  it('reaches persistent subscribers if the majority is lost right after it is retained', () => {
+    const { world, time, sick, third } = begin();
+    const watcher = watch(third, 'watcher', PERSISTENT);
+    const device = announce(connect(sick, 'a', willOn('a')), 'a');
+    time.run(2000);
+    const { retains } = sick.shard.dispatcher;
+    const sentBefore = retains.sentCount;
+    device.hangUp();
+    for (let steps = 100_000; steps > 0 && retains.sentCount === sentBefore; steps--) time.run(0.01);
+    sick.threads[PEER.MQTT]!.block(4000);
+    time.run(200);
+    const repair = world.cut([sick], undefined, { isCut: true, path: 'stream' });
+    time.run(17_000);
+    expect(heardBy(watcher)).toEqual(['a online']);
+    repair();
+    time.run(20_000);
+    expect(heardBy(watcher)).toEqual(['a online', 'a offline']);
+  });
+
+  it('yields to another client id if its last packet has waited out an earlier stall', () => {
+    const { world, time, sick, well } = begin();
+    const old = announce(connect(sick, 'old', willOn('a')), 'a');
+    sick.threads[PEER.MQTT]!.block(20_000);
+    old.up({ cmd: 'pingreq' });
+    time.run(1000);
+    announce(connect(well, 'new', willOn('a')), 'a');
+    time.run(21_000);
+    sick.threads[PEER.MQTT]!.block(1000);
+    old.hangUp();
+    time.run(8000);
+    expect(world.retained('a')).toEqual(['online']);
+  });
+
   it('is stored after a long cut only if its client has not returned', LONG, () => {
     const { world, time, sick, well, third } = begin();
     const watcher = watch(third, 'watcher', PERSISTENT);

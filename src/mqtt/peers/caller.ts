@@ -31,7 +31,11 @@ export interface Call {
   onLost(reason: StoreLoss): void;
 }
 
-interface Waiting {
+/**
+ * A request that awaits its reply. It must not be an object literal: after one slow moment, V8 would allocate all of them in
+ * the old generation, where each dead one keeps its message from being collected young.
+ */
+class Waiting {
   readonly id: number;
   readonly peer: number;
   readonly op: Op;
@@ -40,6 +44,15 @@ interface Waiting {
   readonly ticket: number;
   /** The number of a request that carries a message to a store, and otherwise 0. */
   readonly message: number;
+
+  constructor(id: number, peer: number, op: Op, call: Call, ticket: number, message: number) {
+    this.id = id;
+    this.peer = peer;
+    this.op = op;
+    this.call = call;
+    this.ticket = ticket;
+    this.message = message;
+  }
 }
 
 /** One use of `Caller.whenStored`, which still waits for `count` of the messages up to the number `last`. */
@@ -116,14 +129,7 @@ export class Caller {
     const isLimited = isMessage || op === OP.INBOX_SUBSCRIBE || op === OP.INBOX_UNSUBSCRIBE;
     const ticket = isLimited && call.isUnlimited !== true ? (this.storeRequests?.begin() ?? 0) : 0;
     if (isMessage) this.openMessages++;
-    this.waiting.add({
-      id: this.lastId,
-      peer,
-      op,
-      call,
-      ticket,
-      message: isMessage ? ++this.sentMessages : 0,
-    });
+    this.waiting.add(new Waiting(this.lastId, peer, op, call, ticket, isMessage ? ++this.sentMessages : 0));
   }
 
   /** Like `send`, but the frame becomes readable before this turn's frames to other threads. */

@@ -1,7 +1,7 @@
 /**
  * The format of a redo log: records from the start of the file on, and the log's id in its last bytes. A record is
  *
- *   8 bytes id, u32 crc32c of the rest, u53 commit, u32 number, u32 flushed, u32 length, changes (write-buffer.ts)
+ *   8 bytes id, u32 checksum of the rest, u53 commit, u32 number, u32 flushed, u32 length, changes (write-buffer.ts)
  *
  * The id is random and never leaves the data directory, so a reader finds records by searching for it, and no stored
  * payload can pass for one. The file is overwritten from its start after each commit of the database, unless it is a
@@ -14,6 +14,7 @@
  * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
  * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
  */
+import { crc32 } from 'node:zlib';
 import { ByteReader, ByteWriter, bufferOf, u32At } from '../../base/bytes.js';
 import { crc32c } from './crc32c.js';
 
@@ -82,7 +83,14 @@ function writeHead(writer: ByteWriter, head: RecordHead, number: number): ByteWr
 }
 
 function writeChecksum({ bytes, length }: ByteWriter, recordAt: number): void {
-  bytes.writeUInt32LE(crc32c(bytes, recordAt + CHECKED_AT, length), recordAt + LOG_ID_BYTES);
+  bytes.writeUInt32LE(checksumOf(bytes, recordAt, length), recordAt + LOG_ID_BYTES);
+}
+
+/** Changes have a CRC-32C. The pieces of values are most of a busy log, and have the CRC-32 that Node.js computes natively. */
+function checksumOf(bytes: Buffer, recordAt: number, end: number): number {
+  return isPiece(bytes, recordAt + RECORD_HEAD_BYTES, end)
+    ? crc32(bytes.subarray(recordAt + CHECKED_AT, end))
+    : crc32c(bytes, recordAt + CHECKED_AT, end);
 }
 
 /** Returns the size of the records that hold a value of this length. */
@@ -92,13 +100,16 @@ export function encodedBytesOf(length: number): number {
 
 /** Joins the pieces that `pointer` names, given their records. Returns undefined if one of them is damaged. */
 export function decodeValue(records: Buffer, id: Uint8Array, pointer: Pointer): Buffer | undefined {
-  const pieces = [...intactRecords(records, id)].filter(one => one.commit === pointer.commit && isPiece(one));
+  const pieces = [...intactRecords(records, id)].filter(
+    one => one.commit === pointer.commit && isPiece(one.changes),
+  );
   const value = Buffer.concat(pieces.map(({ changes }) => changes.subarray(4)));
   return value.length === pointer.length ? value : undefined;
 }
 
-function isPiece({ changes }: RedoRecord): boolean {
-  return changes.length > 4 && u32At(changes, 0) === 0;
+/** Returns true if the body of a record holds a piece of a value. */
+function isPiece(body: Uint8Array, start = 0, end = body.length): boolean {
+  return end - start > 4 && u32At(body, start) === 0;
 }
 
 export function encodePointer(id: Uint8Array, { segment, position, length, commit }: Pointer): Uint8Array {
@@ -119,7 +130,7 @@ function* intactRecords(file: Buffer, id: Uint8Array): Generator<RedoRecord> {
     const reader = new ByteReader(file, at + LOG_ID_BYTES);
     const [checksum, commit, number, flushed] = [reader.u32(), reader.u53(), reader.u32(), reader.u32()];
     const end = at + RECORD_HEAD_BYTES + reader.u32();
-    const isIntact = end <= file.length && crc32c(file, at + CHECKED_AT, end) === checksum;
+    const isIntact = end <= file.length && checksumOf(file, at, end) === checksum;
     if (isIntact) yield { id, commit, number, flushed, changes: file.subarray(reader.position, end), end };
     at = file.indexOf(id, isIntact ? end : at + 1);
   }
@@ -144,7 +155,7 @@ export function readLog(file: Buffer, id: Uint8Array, commit: number, start = 0)
   const flushed = current.at(-1)?.flushed ?? 0;
   const missing = flushed - current.filter(({ number }) => number < flushed).length;
   const kept = current.filter(({ number }, at) => number <= at + missing);
-  const [records, end] = [kept.filter(record => !isPiece(record)), kept.at(-1)?.end ?? start];
+  const [records, end] = [kept.filter(record => !isPiece(record.changes)), kept.at(-1)?.end ?? start];
   if (!file.subarray(-LOG_ID_BYTES).equals(id))
     return { records, end, damage: 'it is missing, cut short, or belongs to another database' };
   if (all.some(record => record.commit > commit))

@@ -401,6 +401,7 @@ export class StoreRanges {
     writeBarrier.polled();
     this.reads.flush();
     this.wire.deliver();
+    if (!raft.isCommitting) this.inbox.pushPulled();
     this.dueWork.turn();
     raft.pacer.turn();
     for (const proposer of proposers) proposer.flush();

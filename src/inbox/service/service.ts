@@ -338,6 +338,14 @@ export class InboxService implements ApplyListener {
     this.dispatcher.reset();
   }
 
+  /** Pushes the stored messages that connections have pulled, so that they are sent while the store commits its turn. */
+  pushPulled(): void {
+    if (!this.dispatcher.behind) return;
+    this.pullServer.follow();
+    this.attachments.follow();
+    this.dispatcher.settled(this.localSessions, this.options.engine);
+  }
+
   /** Sends the replies, pushes and wills that a turn has produced. Call it after each turn of the store. */
   turned(): void {
     const { localSessions: sessions, options, out, attachments, pullServer } = this;

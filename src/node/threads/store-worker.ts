@@ -268,7 +268,7 @@ class StoreWorker {
       flush: () => {
         network?.flush();
         this.siblings?.flush();
-        mesh.publish(MAIN);
+        for (let peer = 0; peer < mesh.shardCount; peer++) mesh.publish(peer);
       },
       isGone: store => this.host.statuses.isGone(store),
       grace: input.config.node,

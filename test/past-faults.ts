@@ -89,6 +89,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/ack-call', 'retain && kind.isWill', 'false')],
   },
   {
+    about: 'a client that subscribed between two attempts at a stored will kept the old status',
+    file: 'test/mqtt/session/will-once.test',
+    test: 'between two attempts',
+    edits: [edit('src/mqtt/dispatch/deliver', 'number > served', 'false')],
+  },
+  {
     about: 'a second stall made an old connection seem alive beside its successor',
     file: 'test/sim/devices/scripts.test',
     test: 'has waited out an earlier stall',

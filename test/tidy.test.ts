@@ -107,6 +107,7 @@ const PURE_PACKAGES: Readonly<Record<string, string>> = {
   protobufjs: 'src/sparkplug/schema.ts',
   zod: 'src/',
   'node:crypto': 'src/base/digest.ts',
+  'node:zlib': 'src/kv/engine/redo-record.ts',
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */

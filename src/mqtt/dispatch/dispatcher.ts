@@ -13,7 +13,7 @@ import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
 import { AckCall } from './ack-call.js';
-import { deliver, deliverBurst } from './deliver.js';
+import { deliver, deliverBurst, deliverRepeat } from './deliver.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
 import type { Fence } from './fence.js';
@@ -144,7 +144,8 @@ export class Dispatcher {
     const { subscriptions, deniedReaders, deniedLiveReaders } = this.router.subscribers.of(topic);
     const { count, qos } = publication;
     publication.receivers += subscriptions.length + deniedReaders;
-    if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
+    const served = this.deduplicationIds.noteDelivery(publication.deduplicationId);
+    if (served !== undefined) return deliverRepeat(publication, subscriptions, served, source);
     if (deniedReaders > 0)
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
     if (count === 1) deliver(publication, subscriptions, source);

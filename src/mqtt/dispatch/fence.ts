@@ -19,6 +19,8 @@ const STALL_MS = 500;
 const BACKLOG_TICKS = 5;
 /** A thread remembers this many stalls, because a will may be published long after its client's last packet was read. */
 const STALLS_MAX = 64;
+/** A status that is refused within this time is repeated at the next tick, and otherwise at once. */
+const REPEAT_MS_MIN = 100;
 /** The memory of the statuses that wait for a majority. Further ones are counted as dropped. */
 const REPEATED_BYTES_MAX = 64 * 1024 * 1024;
 /** The approximate memory of the ended session that such a status keeps alive. */
@@ -116,18 +118,25 @@ export class Fence {
    * majority answers or the publisher has a later status.
    */
   retainStatus(publication: Publication, publisher: Source): void {
-    const { drops, retains, atNextTick, isDraining } = this.options;
+    const { drops, retains, atNextTick, isDraining, monotonicMs } = this.options;
     const { isWill } = publication.kind;
     this.unstored.delete(publisher);
     if (!isWill && publication.qos > 0) return retains.set(publication, publisher);
     const status = isWill ? publication : copyOf(publication);
     let heldBytes = 0;
+    let sentMs = 0;
+    const send = (): void => {
+      sentMs = monotonicMs();
+      if (isLatest()) retains.send(status, call);
+      else onReply(STATUS.UNAVAILABLE);
+    };
     const onReply = (result: Status): void => {
       this.repeatedBytes -= heldBytes;
       if (result === STATUS.NO_QUORUM && !isDraining() && this.repeatedBytes < REPEATED_BYTES_MAX) {
         heldBytes = status.costBytes + SESSION_BYTES;
         this.repeatedBytes += heldBytes;
-        return atNextTick(() => (isLatest() ? retains.send(status, call) : onReply(STATUS.UNAVAILABLE)));
+        // A new subscriber's lookup waits only for the writes that a store has, so a time-out must leave no gap.
+        return monotonicMs() - sentMs >= REPEAT_MS_MIN ? send() : atNextTick(send);
       }
       if (isLatest()) this.unstored.delete(publisher);
       if (result !== STATUS.OK) countRefusal(drops, result, publisher);
@@ -139,7 +148,7 @@ export class Fence {
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));
     this.unstored.set(publisher, status);
     status.waits++;
-    retains.send(status, call);
+    send();
   }
 }
 

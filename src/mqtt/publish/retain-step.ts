@@ -15,8 +15,8 @@ export function submitByKind(publisher: Publisher, publication: Publication): vo
 }
 
 /**
- * Retains stored wills and due messages before they are delivered. Repeated deliveries are dropped, so a client that
- * subscribes between two attempts can receive such a message only as a retained one.
+ * Retains stored wills and due messages before they are delivered. A client that subscribes after the delivery
+ * then finds the message, even if the thread that has published it dies.
  *
  * A lookup can find the message before it is delivered, so the next flush waits for its dispatch (mqtt/publish/flusher.ts).
  */

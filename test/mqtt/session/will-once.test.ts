@@ -86,6 +86,28 @@ describe('the will of a persistent session', () => {
       expect(client.receive()).toEqual(['offline']);
   });
 
+  it('reaches a client that has read the old status between two attempts, and nobody twice', () => {
+    const broker = open();
+    const device = broker.connect(kept('device', { will: WILL }));
+    device.publish('state', 'online', { qos: 1, retain: true });
+    const early = subscriber(broker, 'state');
+    broker.advance(1000);
+    expect(early.receive()).toEqual(['online']);
+    const regain = loseMajority(broker);
+    device.cut();
+    broker.advance(12_000);
+    expect(early.receive()).toEqual(['offline']);
+    // Only the retained messages get their majority back, so the will is not repeated yet.
+    for (const range of broker.store.retain.proposer.ranges) delete range.proposeInOrder;
+    broker.advance(5000);
+    const late = subscriber(broker, 'state');
+    broker.advance(5000);
+    expect(late.receive()).toEqual(['online']);
+    regain();
+    broker.advance(15_000);
+    expect([early.receive(), late.receive()]).toEqual([[], ['offline']]);
+  });
+
   it('does not keep its client out when the disk is full', () => {
     const broker = open();
     const live = subscriber(broker, 'state');

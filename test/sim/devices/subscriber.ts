@@ -11,6 +11,9 @@ interface Received {
   readonly socket: ClientSocket;
 }
 
+/** Returns the number of the connection that a will names, or NaN for any other payload. */
+const willNumberOf = (payload = '') => Number(/^offline (\d+)$/.exec(payload)?.[1]);
+
 /** Follows the statuses of all devices, and judges what it has last received. A resumed session does not subscribe again. */
 export class Subscriber {
   readonly #id: string;
@@ -51,7 +54,10 @@ export class Subscriber {
     // A status that no queue keeps may be missed in a gap, but nothing outdated may follow it.
     const isQueued = this.#isPersistent && Math.min(this.#qos, isDead ? willQos : onlineQos) > 0;
     const wasAway = this.#isResumed && last?.socket !== this.#socket;
-    const isLost = this.#world.hasLostLink && !all.some(({ payload }) => payload === retained);
+    // A cut lets a will come twice, so the subscriber may have missed its second attempt behind a later connection's will.
+    const isLaterWill = willNumberOf(last?.payload) > willNumberOf(retained);
+    const isLost =
+      this.#world.hasLostLink && (isLaterWill || !all.some(({ payload }) => payload === retained));
     if (!isQueued && (wasAway || isLost)) return undefined;
     return `subscribers end with the retained status: ${this.#id} has "${last?.payload}" for ${topic}, which is "${retained}"`;
   }

@@ -95,6 +95,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/deliver', 'number > served', 'false')],
   },
   {
+    about: 'the repeat of a stored will replaced a later status, and subscribers dropped it as a duplicate',
+    file: 'test/sim/devices/scripts.test',
+    test: 'does not replace a later will',
+    edits: [edit('src/mqtt/dispatch/fence', '!this.unstored.has(deduplicationId)', 'false')],
+  },
+  {
     about: 'a second stall made an old connection seem alive beside its successor',
     file: 'test/sim/devices/scripts.test',
     test: 'has waited out an earlier stall',

@@ -53,8 +53,8 @@ export class Fence {
   /** The recent stalls, the oldest first. A stall that begins while input still waits extends the previous one. */
   private readonly stalls: Stall[] = [];
   private repeatedBytes = 0;
-  /** The latest status of each publisher, while this thread may have to repeat it. */
-  private readonly unstored = new Map<Source, Publication>();
+  /** The latest status of each publisher, and stored wills by their ids, while this thread may have to repeat them. */
+  private readonly unstored = new Map<Source | number, Publication>();
 
   constructor(options: FenceOptions) {
     this.options = options;
@@ -118,11 +118,32 @@ export class Fence {
    * majority answers or the publisher has a later status.
    */
   retainStatus(publication: Publication, publisher: Source): void {
-    const { drops, retains, atNextTick, isDraining, monotonicMs } = this.options;
+    const { drops, retains } = this.options;
     const { isWill } = publication.kind;
     this.unstored.delete(publisher);
     if (!isWill && publication.qos > 0) return retains.set(publication, publisher);
     const status = isWill ? publication : copyOf(publication);
+    status.waits++;
+    this.retainWithRetries(status, publisher, result => {
+      if (result !== STATUS.OK) countRefusal(drops, result, publisher);
+      if (result === STATUS.GONE) status.refuse(FAILURE.SUPERSEDED);
+      if (isWill) publisher.settle(status);
+      else if (result === STATUS.GONE) publisher.onSuperseded();
+    });
+  }
+
+  /**
+   * Keeps trying to retain a stored will that is delivered without a majority. Its store repeats it too, but as a new
+   * message, which would replace the statuses that subscribers have received in the meantime.
+   */
+  retainDelivered(will: Publication): void {
+    const { deduplicationId } = will;
+    if (!this.unstored.has(deduplicationId)) this.retainWithRetries(will, deduplicationId, () => undefined);
+  }
+
+  private retainWithRetries(status: Publication, key: Source | number, done: (result: Status) => void): void {
+    const { retains, atNextTick, isDraining, monotonicMs } = this.options;
+    const isLatest = () => this.unstored.get(key) === status;
     let heldBytes = 0;
     let sentMs = 0;
     const send = (): void => {
@@ -138,16 +159,11 @@ export class Fence {
         // A new subscriber's lookup waits only for the writes that a store has, so a time-out must leave no gap.
         return monotonicMs() - sentMs >= REPEAT_MS_MIN ? send() : atNextTick(send);
       }
-      if (isLatest()) this.unstored.delete(publisher);
-      if (result !== STATUS.OK) countRefusal(drops, result, publisher);
-      if (result === STATUS.GONE) status.refuse(FAILURE.SUPERSEDED);
-      if (isWill) publisher.settle(status);
-      else if (result === STATUS.GONE) publisher.onSuperseded();
+      if (isLatest()) this.unstored.delete(key);
+      done(result);
     };
-    const isLatest = () => this.unstored.get(publisher) === status;
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));
-    this.unstored.set(publisher, status);
-    status.waits++;
+    this.unstored.set(key, status);
     send();
   }
 }

@@ -57,9 +57,11 @@ export class RetainStep extends Step {
   }
 
   private store(publication: Publication, done: () => void): void {
-    const { drops, retains } = this.publisher.dispatcher;
+    const { drops, retains, cluster } = this.publisher.dispatcher;
     const onReply = (status: Status, body: ByteReader) => {
       if (status !== STATUS.OK) countRefusal(drops, status, this.publisher);
+      if (status === STATUS.NO_QUORUM && publication.stamp !== null)
+        cluster?.fence.retainDelivered(publication);
       // A superseded will has no topic, so it is finished without being dispatched.
       if (status === STATUS.GONE) publication.topic = null;
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)

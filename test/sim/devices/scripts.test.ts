@@ -161,6 +161,21 @@ describe('the will of an old connection', () => {
     expect(world.retained('a')).toEqual(['online']);
   });
 
+  it('does not replace a later will when its store repeats it after a lost majority', () => {
+    const { world, time, sick, well } = begin();
+    const old = announce(connect(sick, 'old', { ...PERSISTENT, ...willOn('a') }), 'a');
+    const later = announce(connect(well, 'new', { will: { ...willOn('a').will, payload: 'gone' } }), 'a');
+    time.run(500);
+    const repair = world.cut([sick], undefined, { isCut: true, path: 'stream' });
+    old.hangUp();
+    time.run(22_000);
+    later.hangUp();
+    time.run(2000);
+    repair();
+    time.run(20_000);
+    expect(world.retained('a')).toEqual(['gone']);
+  });
+
   it('is stored after a long cut only if its client has not returned', LONG, () => {
     const { world, time, sick, well, third } = begin();
     const watcher = watch(third, 'watcher', PERSISTENT);

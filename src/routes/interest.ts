@@ -551,7 +551,7 @@ export const INTEREST_TICK_MS = 250;
 /** A thread that has not run for this long counts as stalled. */
 const STALL_MS = 750;
 /** A host counts as silent after this many ticks without a frame, which is 1.5 s plus part of a tick. */
-const SILENT_TICKS = 7;
+export const SILENT_TICKS = 7;
 const OVERDUE_TICKS = 20;
 const OPEN_TICKS = 40;
 /** A starting thread waits this many ticks for a host that other nodes know and this node does not. */

@@ -16,6 +16,7 @@ class Attempt {
   isAccepted = false;
   isSubscribed = false;
   isAnnounced = false;
+  hasEcho = false;
   /** The one request that waits for its answer, and the time at which the last one was sent. */
   onAnswer: ((packet: AnyPacket) => void) | undefined;
   askedMs = 0;
@@ -186,9 +187,11 @@ export class Device {
 
   #echo(attempt: Attempt): void {
     const payload = this.#world.time.nowMs.toFixed(0);
+    const mayBeUnknown = !attempt.hasEcho && attempt.socket.at.missesAnnouncements;
     this.#ask(attempt, { cmd: 'publish', topic: `echo/${this.id}`, payload, qos: 1 }, ({ reasonCode }) => {
-      // A subscription that was made during a cut may not be known yet, which only MQTT 5 reports.
-      if (reasonCode === REASON.success && this.#version === 5) this.#acknowledged.add(payload);
+      // A subscription that was made during a cut may not be known yet. Only MQTT 5 reports refusals.
+      if (reasonCode === REASON.success && this.#version === 5 && !mayBeUnknown)
+        this.#acknowledged.add(payload);
     });
   }
 
@@ -200,6 +203,7 @@ export class Device {
     if (cmd === 'disconnect' || cmd === 'closed')
       return this.leave(`is disconnected: ${packet.properties?.reasonString ?? 'no reason'}`);
     if (cmd === 'publish') {
+      attempt.hasEcho = true;
       this.#echoes.add(`${packet.payload}`);
       this.echoedMs = Math.max(this.echoedMs, Number(`${packet.payload}`));
       return attempt.socket.up({ cmd: 'puback', messageId });

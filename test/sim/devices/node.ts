@@ -6,7 +6,7 @@ import { FRAME_VERSION, type HostList, MODULE, SOLE_THREAD } from '../../../src/
 import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
 import { Shard } from '../../../src/mqtt/shard.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
-import { INTEREST_TICK_MS } from '../../../src/routes/interest.js';
+import { INTEREST_TICK_MS, SILENT_TICKS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
 import { RoutesService } from '../../../src/routes/service.js';
 import type { SendBatch } from '../../../src/session-dict/links.js';
@@ -162,6 +162,11 @@ export class WholeNode {
       this.#numbers.set(other, ++this.#newest);
       this.#tellThreads();
     });
+  }
+
+  /** True while the announcements of a member do not arrive. TCP's back-off makes that outlast a cut. */
+  get missesAnnouncements(): boolean {
+    return [...this.#routes.interest!.streams.values()].some(({ quietTicks }) => quietTicks >= SILENT_TICKS);
   }
 
   get hostList(): HostList {

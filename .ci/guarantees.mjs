@@ -4,11 +4,12 @@
  *
  *     node .ci/guarantees.mjs PAGE FOLDER_WITH_REPORTS_OF_VITEST
  */
-import { readdirSync, readFileSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { readFileSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { testFilesIn } from './reports.mjs';
 
 const [page, folder] = process.argv.slice(2);
-const files = readdirSync(folder).flatMap(name => JSON.parse(readFileSync(join(folder, name))).testResults);
+const files = testFilesIn(folder);
 const [, table] = /^\| guarantee \|.*\n.*\n((?:\|.*\n)+)/m.exec(readFileSync(page, 'utf8'));
 const rows = table.trimEnd().split('\n');
 

@@ -101,6 +101,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/fence', '!this.unstored.has(deduplicationId)', 'false')],
   },
   {
+    about: 'a node that was cut off dropped a will that its backup had never received',
+    file: 'test/session-dict/wills.test',
+    test: 'has never confirmed it',
+    edits: [edit('src/session-dict/own-wills', 'backup !== will.unconfirmed', 'true')],
+  },
+  {
     about: 'a second stall made an old connection seem alive beside its successor',
     file: 'test/sim/devices/scripts.test',
     test: 'has waited out an earlier stall',

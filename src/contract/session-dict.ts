@@ -64,6 +64,8 @@ export const KICK = {
   TAKEN_OVER: 0,
   /** The other nodes declared this node dead, and one of them has published the connection's will. */
   HELD_FOR_DEAD: 1,
+  /** The same, but that node may never have received the will, so the connection must publish it too. */
+  HELD_FOR_DEAD_KEEP_WILL: 2,
 } as const;
 
 export function writeOwnership(

@@ -122,8 +122,8 @@ export class FrameDispatcher {
     closing.whenGone(id, done);
     closing.hurry(id);
     if (connection === undefined) return;
-    if (reason === KICK.HELD_FOR_DEAD) return connection.declaredDead();
-    connection.yieldClientId();
+    if (reason === KICK.TAKEN_OVER) connection.yieldClientId();
+    else connection.declaredDead(reason === KICK.HELD_FOR_DEAD ? 'drop-will' : 'keep-will');
   }
 
   /**

@@ -210,6 +210,12 @@ export class HostLinks {
     else if (link !== undefined) this.enqueue(link, message);
   }
 
+  /** Replaces the link of an epoch that its receiver has voided, if it is still open. */
+  endEpoch(epoch: number): void {
+    const link = [...this.links.values()].find(one => one.epoch === epoch);
+    if (link !== undefined) this.restart(link);
+  }
+
   isSilent(link: OutboundLink, nowMs: number): boolean {
     return link.inFlight !== null && nowMs - link.firstSentMs >= SILENCE_MS;
   }

@@ -13,6 +13,10 @@ class Will {
   backup: OutboundLink | null = null;
   /** The epochs of the links to earlier backups, any of which may have declared this host dead. */
   previousEpochs: readonly number[] = NONE;
+  /** The last link that has closed without confirming the will. */
+  unconfirmed: OutboundLink | null = null;
+  /** True if one of the earlier backups has confirmed the will. */
+  wasCopied = false;
 
   constructor(message: string, sinceMs: number) {
     this.message = message;
@@ -28,7 +32,7 @@ export class OwnWills {
   private readonly wills = new Map<string, Will>();
   private readonly registrars: Registrars;
   private readonly quota: WillQuota;
-  private readonly onPublishedElsewhere: (key: string) => void;
+  private readonly onPublishedElsewhere: (key: string, isCertain: boolean) => void;
   /** The keys of the wills that were added since the last tick. */
   private added: string[] = [];
   /** The keys of the wills whose backup must be checked, starting at index `next`. */
@@ -36,8 +40,12 @@ export class OwnWills {
   private next = 0;
   private readonly publishedEpochs = new Set<number>();
 
-  /** `onPublishedElsewhere` is called for a connected client whose will a backup has already published. */
-  constructor(registrars: Registrars, quota: WillQuota, onPublishedElsewhere: (key: string) => void) {
+  /** `onPublishedElsewhere` is called for a connected client whose will a backup has, or may have, published. */
+  constructor(
+    registrars: Registrars,
+    quota: WillQuota,
+    onPublishedElsewhere: OwnWills['onPublishedElsewhere'],
+  ) {
     this.registrars = registrars;
     this.quota = quota;
     this.onPublishedElsewhere = onPublishedElsewhere;
@@ -87,6 +95,12 @@ export class OwnWills {
     if (will?.backup === link) will.backup = null;
   }
 
+  /** Records that `link` has closed without a confirmation of the will. */
+  onUnconfirmed(link: OutboundLink, key: string): void {
+    const will = this.wills.get(key);
+    if (will?.backup === link) will.unconfirmed = link;
+  }
+
   /** Schedules a check of all wills, because some may have lost their backup. */
   recheckAll(): void {
     this.added = [];
@@ -96,6 +110,8 @@ export class OwnWills {
 
   /** Records that a backup has published the wills that it received in this epoch. */
   onEpochPublished(epoch: number): void {
+    // Closing the link reports the wills that are still on their way.
+    this.registrars.links.endEpoch(epoch);
     this.publishedEpochs.add(epoch);
     this.recheckAll();
   }
@@ -124,10 +140,11 @@ export class OwnWills {
     const will = this.wills.get(key);
     if (will === undefined) return;
     const { backup, previousEpochs } = will;
+    if (backup?.isClosed && backup !== will.unconfirmed) will.wasCopied = true;
     const epochs =
       backup === null ? previousEpochs : [backup.epoch, ...previousEpochs.slice(0, PREVIOUS_EPOCHS_MAX - 1)];
     if (this.publishedEpochs.size > 0 && epochs.some(epoch => this.publishedEpochs.has(epoch))) {
-      this.onPublishedElsewhere(key);
+      this.onPublishedElsewhere(key, will.wasCopied);
       return;
     }
     if (backup?.isClosed === false) return;

@@ -33,6 +33,8 @@ export interface OwnerEvents {
   onControlMessage(host: number, message: DictMessage): void;
   /** Reports that a link closed before the WILL message for this client id was sent. */
   onWillUnsent(link: OutboundLink, key: string): void;
+  /** Reports that a link closed while that message was on its way. */
+  onWillUnconfirmed(link: OutboundLink, key: string): void;
   /** Reports that some ids have a new registrar, or that a registrar has lost its registrations. */
   onMoved(): void;
 }
@@ -100,6 +102,8 @@ export class Registrars {
         for (const message of [...unconfirmed, ...unsent])
           if (isDeferred(message)) this.keepWill(message, false);
         for (const { kind, key } of unsent) if (kind === MESSAGE.WILL) events.onWillUnsent(link, key);
+        for (const { kind, key } of unconfirmed)
+          if (kind === MESSAGE.WILL) events.onWillUnconfirmed(link, key);
         this.local.resendCloses(host);
         events.onMoved();
       },

@@ -164,6 +164,7 @@ export class SessionDict {
       isHere: key => this.entries.has(key),
       onControlMessage: (host, message) => this.onControlMessage(host, message),
       onWillUnsent: (link, key) => this.wills?.onUnsent(link, key),
+      onWillUnconfirmed: (link, key) => this.wills?.onUnconfirmed(link, key),
       onMoved: () => {
         this.isMoving = true;
         this.cursor = undefined;
@@ -171,7 +172,9 @@ export class SessionDict {
       },
     });
     const quota = new WillQuota(willBytesMax, clock, log);
-    this.wills = new OwnWills(this.registrars, quota, key => this.onPublishedElsewhere(key));
+    this.wills = new OwnWills(this.registrars, quota, (key, isCertain) =>
+      this.onPublishedElsewhere(key, isCertain),
+    );
     this.pendingWills = new PendingWills(publishers, this.send);
     this.willChecks = new WillChecks({
       self: cluster.self,
@@ -549,12 +552,12 @@ export class SessionDict {
   }
 
   /** Disconnects a client whose will was published because the other nodes declared this node dead. */
-  private onPublishedElsewhere(key: string): void {
+  private onPublishedElsewhere(key: string, isCertain: boolean): void {
     const owner = this.entries.get(key)!;
     this.notify(key, owner, MESSAGE.RELEASE);
     this.entries.delete(key);
     this.wills!.remove(key);
-    this.displace(key, owner, KICK.HELD_FOR_DEAD);
+    this.displace(key, owner, isCertain ? KICK.HELD_FOR_DEAD : KICK.HELD_FOR_DEAD_KEEP_WILL);
   }
 
   // -- time --------------------------------------------------------------------------------------------------

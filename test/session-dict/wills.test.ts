@@ -200,6 +200,21 @@ describe('the will of a client of this node', () => {
     node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 1 }]);
     expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD }]);
   });
+
+  it.each([true, false])(
+    'stays with its client if the backup has never confirmed it; both saw the cut: %s',
+    isMutual => {
+      const node = new Node(OTHER);
+      node.claim('new', 1, 'off');
+      node.silent.add(OTHER);
+      node.run(100);
+      if (isMutual) node.loses(OTHER, []);
+      node.silent.clear();
+      if (isMutual) node.sees(OTHER);
+      node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 1 }]);
+      expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD_KEEP_WILL }]);
+    },
+  );
 });
 
 describe('copies of the wills of other nodes', () => {

@@ -383,11 +383,11 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   // -- closing -----------------------------------------------------------------------------------------------
 
   /**
-   * Disconnects the client so that it reconnects, because other nodes declared this node dead and have published its
-   * will.
+   * Disconnects the client so that it reconnects, because other nodes declared this node dead and may have published
+   * its will.
    */
-  declaredDead(): void {
-    this.disconnect(REASON.serverBusy, 'this node was cut off from the others', 'drop-will');
+  declaredDead(willPolicy: WillPolicy): void {
+    this.disconnect(REASON.serverBusy, 'this node was cut off from the others', willPolicy);
   }
 
   /** Disconnects the client at an operator's request, and refers it to `otherServer` if that is given. */

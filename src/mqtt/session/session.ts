@@ -221,7 +221,7 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   override onSuperseded(): void {
-    this.connection.declaredDead();
+    this.connection.declaredDead('drop-will');
   }
 
   override beginSteps(): void {

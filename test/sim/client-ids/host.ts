@@ -219,7 +219,7 @@ export class IdsHost implements Receiver {
     connection.kicks.push(done);
     if (connection.phase !== 'open') return;
     this.events.onThrownOut(connection);
-    this.leave(connection, reader.u8() === KICK.TAKEN_OVER);
+    this.leave(connection, reader.u8() !== KICK.HELD_FOR_DEAD);
   }
 
   private publish(will: string, done: () => void): void {

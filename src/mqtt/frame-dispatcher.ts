@@ -17,7 +17,7 @@ import { respondHasMember } from './publish/group-probes.js';
 import { publishReturned } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
 import type { Server } from './server/server.js';
-import type { Sessions } from './session/sessions.js';
+import type { ShardSessions } from './session/sessions.js';
 import type { StandaloneIds } from './session/standalone-ids.js';
 
 /** Decodes the frames that a shard receives from other threads and nodes, and calls the handler of each op. */
@@ -25,7 +25,7 @@ export class FrameDispatcher {
   /** Null until the node has a queue of jobs. */
   onQueueFrame: ((peer: number, reader: ByteReader) => void) | null = null;
   private readonly server: Server;
-  private readonly sessions: Sessions;
+  private readonly sessions: ShardSessions;
   private readonly broker: BrokerPublisher;
   private readonly standaloneIds: StandaloneIds | undefined;
   private readonly caller: Caller;

@@ -29,7 +29,7 @@
  * | for each client | job | shares with the thread's other clients |
  * | --- | --- | --- |
  * | `ClientConnection` | hands each packet to its handler; its base class `Connection` reads and writes the bytes | `Server`: listeners, bans and time-outs; `Io`: clocks, outbox and backpressure |
- * | `Session` | keeps the client's messages in order, and has its subscriptions and its will | `Sessions`: the index, client ids and the dispatcher |
+ * | `Session` | keeps the client's messages in order, and has its subscriptions and its will | `ShardSessions`: the index, client ids and the dispatcher |
  * | `SessionQueue` | sends QoS 1 and 2, and handles their acknowledgements; it is a `MemoryQueue` or an `InboxQueue` | the budget for queues; the cache of stored messages |
  *
  * `connection.policy.limits` has the limits that a tenant may set, and `io.limits` has those of the node. `policy.rules` says

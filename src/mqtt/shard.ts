@@ -36,7 +36,7 @@ import { Flusher } from './publish/flusher.js';
 import { Router } from './routing/router.js';
 import { Server } from './server/server.js';
 import { ClusterIds } from './session/client-ids.js';
-import { Sessions } from './session/sessions.js';
+import { ShardSessions } from './session/sessions.js';
 import { StandaloneIds } from './session/standalone-ids.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 import { Turns } from './thread/turns.js';
@@ -61,7 +61,7 @@ export class Shard {
   readonly io: Io;
   readonly hooks: ThreadHooks;
   readonly tenants: ShardTenants;
-  readonly sessions: Sessions;
+  readonly sessions: ShardSessions;
   readonly server: Server;
   readonly frames: FrameDispatcher;
   /** Accepts a client inside the process, under the hooks of `ShardOptions`. */
@@ -120,7 +120,7 @@ export class Shard {
     this.tenants = tenants;
     this.standaloneIds = options.presence && this.openStandaloneIds(options.presence, keys);
     const clientIds = this.standaloneIds ?? new ClusterIds(this.caller, links.main);
-    this.sessions = new Sessions({
+    this.sessions = new ShardSessions({
       io,
       hooks,
       dispatcher,

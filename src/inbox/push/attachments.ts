@@ -12,7 +12,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import { BODIES_VERSION } from '../../kv/replicated/records.js';
 import { type Client, InboxKeys } from '../format/keys.js';
 import type { InboxCoprocessor } from '../inbox.js';
-import type { Dispatcher, Grant } from './dispatcher.js';
+import type { Grant, PushDispatcher } from './dispatcher.js';
 import {
   BODY_AT,
   HEARTBEAT_MS,
@@ -80,7 +80,7 @@ export interface AttachmentsContext {
   readonly store: RaftStore;
   readonly directory: RangeDirectory;
   readonly wire: GatewayWire;
-  readonly dispatcher: Dispatcher;
+  readonly dispatcher: PushDispatcher;
   readonly pullServer: PullServer;
   readonly send: FrameSender;
   congested(peer: number): boolean;

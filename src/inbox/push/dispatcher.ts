@@ -60,7 +60,7 @@ const PUMP_BYTES_MAX = 256 * 1024; // @tiny 256 4096
 /** Once a turn has produced this much, connections get their messages from storage in later turns. */
 const TURN_BYTES_MAX = 1024 * 1024; // @tiny 256 8192
 
-export interface DispatcherOptions {
+export interface PushDispatcherOptions {
   readonly send: FrameSender;
   /** Returns true while frames for the peer are waiting because its ring or its window is full. */
   readonly congested: (peer: number) => boolean;
@@ -78,8 +78,8 @@ export interface DispatcherOptions {
  * The dispatcher holds no durable state. A client that reconnects to another node is served there, from its first
  * unacknowledged message.
  */
-export class Dispatcher {
-  private readonly options: DispatcherOptions;
+export class PushDispatcher {
+  private readonly options: PushDispatcherOptions;
   private readonly owners = new Map<number, Owner>();
   private pumping: Owner[] = [];
   private touched: Owner[] = [];
@@ -89,7 +89,7 @@ export class Dispatcher {
   private readonly expiredSeqs: number[] = [];
   nowMs = 0;
 
-  constructor(options: DispatcherOptions) {
+  constructor(options: PushDispatcherOptions) {
     this.options = options;
   }
 

@@ -9,7 +9,7 @@ import type { RaftStore } from '../../kv/replicated/raft-store.js';
 import type { Replica } from '../../kv/replicated/replica.js';
 import type { InboxCoprocessor } from '../inbox.js';
 import type { Sessions } from '../state/sessions.js';
-import type { Dispatcher, Grant, Owner } from './dispatcher.js';
+import type { Grant, Owner, PushDispatcher } from './dispatcher.js';
 
 /** The credit with which a gateway takes an attachment out of a pull. */
 export const RELEASE = 0xffff_ffff;
@@ -76,7 +76,7 @@ export interface PullServerContext {
   readonly directory: RangeDirectory;
   readonly wire: GatewayWire;
   readonly readBarrier: ReadBarrier;
-  readonly dispatcher: Dispatcher;
+  readonly dispatcher: PushDispatcher;
   sessions(): Sessions;
   /** Reports an attachment that has no session, or whose session lacks messages that were pushed. */
   lost(attachment: number): void;

@@ -46,7 +46,7 @@ import { serveMember } from '../insert/group-members.js';
 import { serveNote } from '../insert/note-sweep.js';
 import { measureDelayed, measureSessions } from '../operator/gauges.js';
 import { Attachments } from '../push/attachments.js';
-import { Dispatcher } from '../push/dispatcher.js';
+import { PushDispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
 import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
@@ -114,7 +114,7 @@ export interface OpenStore {
  * As the *gateway* of its mqtt threads, it has `InboxRequests` turn their requests into commands, and `Attachments` get
  * the connections their messages.
  *
- * As the holder of replicas, it serves all gateways: `Dispatcher` and `PullServer` push queued messages, and `Sweeper`
+ * As the holder of replicas, it serves all gateways: `PushDispatcher` and `PullServer` push queued messages, and `Sweeper`
  * does the background work of the ranges that it leads.
  */
 export class InboxService implements ApplyListener {
@@ -133,7 +133,7 @@ export class InboxService implements ApplyListener {
   readonly memory: Sessions;
   readonly heldWills: HeldWills;
   private readonly options: InboxServiceOptions;
-  private readonly dispatcher: Dispatcher;
+  private readonly dispatcher: PushDispatcher;
   readonly keySpaceReports: KeySpaceReports;
   private readonly servedReports: ServedReports | undefined;
   readonly requests: InboxRequests;
@@ -157,7 +157,7 @@ export class InboxService implements ApplyListener {
     this.heldWills = new HeldWills(options.grace ?? DEFAULT_GRACE);
     this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
     this.memory = new Sessions(options.journal, options.hashKeys, () => this.reset(), options.stored);
-    this.dispatcher = new Dispatcher({
+    this.dispatcher = new PushDispatcher({
       send: (peer, bytes, start, end) =>
         peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
       congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),

@@ -26,7 +26,7 @@ import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import { respondInOrder } from '../retained/output-order.js';
 import { decidePublish, receivePublish, receivePubrel } from '../session/publish-in.js';
 import type { Session } from '../session/session.js';
-import type { Sessions } from '../session/sessions.js';
+import type { ShardSessions } from '../session/sessions.js';
 import { Subscribing } from '../subscriptions/subscribe.js';
 import { subscribeAtOnce } from '../subscriptions/subscribe-at-once.js';
 import { Unsubscribing } from '../subscriptions/unsubscribe.js';
@@ -83,7 +83,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.server = server;
   }
 
-  get sessions(): Sessions {
+  get sessions(): ShardSessions {
     return this.server.sessions;
   }
 

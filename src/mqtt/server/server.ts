@@ -13,7 +13,7 @@ import { DisconnectLog } from '../connection/disconnect-log.js';
 import { KeepAlive } from '../connection/keep-alive.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
 import type { Session } from '../session/session.js';
-import type { Sessions } from '../session/sessions.js';
+import type { ShardSessions } from '../session/sessions.js';
 import { closeIfExpired, recheck, recheckRights } from '../subscriptions/recheck.js';
 import type { Turns } from '../thread/turns.js';
 import { ClientConnection } from './client-connection.js';
@@ -44,7 +44,7 @@ export class Server implements Sweeper<ClientConnection> {
   stop: ThreadStop | null = null;
   readonly serverReference: string | undefined;
   readonly takeConnect: () => boolean;
-  readonly sessions: Sessions;
+  readonly sessions: ShardSessions;
   readonly records: LoginRecords;
   readonly connections: ConnectionTable<ClientConnection>;
   readonly disconnects: DisconnectLog;
@@ -57,7 +57,7 @@ export class Server implements Sweeper<ClientConnection> {
   private checksBans = false;
   private tenantsVersion = 0;
 
-  constructor(options: ServerOptions, sessions: Sessions, records: LoginRecords) {
+  constructor(options: ServerOptions, sessions: ShardSessions, records: LoginRecords) {
     this.serverReference = options.serverReference;
     this.takeConnect = options.takeConnect;
     this.random = options.env.random;

@@ -35,7 +35,7 @@ import { DirectSession } from '../session/direct-session.js';
 import { interceptWill, Stopped } from '../session/intercept.js';
 import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
-import type { Sessions } from '../session/sessions.js';
+import type { ShardSessions } from '../session/sessions.js';
 import { Will } from '../session/will.js';
 import { attach, drop } from '../subscriptions/attach.js';
 import { restrict } from '../subscriptions/recheck.js';
@@ -70,7 +70,7 @@ export interface OpeningHandshake {
  */
 export class SessionOpener implements Claimant, WorkWaiter {
   private waitsForTurn = false;
-  private readonly sessions: Sessions;
+  private readonly sessions: ShardSessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
   private packet: ConnectPacket;
@@ -91,7 +91,12 @@ export class SessionOpener implements Claimant, WorkWaiter {
   /** The new session, from its creation until CONNACK. */
   private session: Session | null = null;
 
-  constructor(sessions: Sessions, handshake: OpeningHandshake, packet: ConnectPacket, identity: Identity) {
+  constructor(
+    sessions: ShardSessions,
+    handshake: OpeningHandshake,
+    packet: ConnectPacket,
+    identity: Identity,
+  ) {
     this.sessions = sessions;
     this.handshake = handshake;
     this.connection = handshake.connection;

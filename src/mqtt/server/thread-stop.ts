@@ -2,7 +2,7 @@ import { ByteWriter } from '../../base/bytes.js';
 import type { StopPlan, StopReport } from '../../contract/stop.js';
 import type { Connection, WillPolicy } from '../connection/connection.js';
 import type { Session } from '../session/session.js';
-import type { Sessions } from '../session/sessions.js';
+import type { ShardSessions } from '../session/sessions.js';
 import { isCoveredIfOpen, writeCleanWill } from './session-end.js';
 
 /** A stop dismisses this many connections between two polls, so that the thread keeps responding. */
@@ -12,7 +12,7 @@ const REASON_TEXT = 'the server shuts down';
 type Client = Connection & { readonly session: Session | null };
 
 interface StoppingServer {
-  readonly sessions: Sessions;
+  readonly sessions: ShardSessions;
   readonly connections: { readonly size: number; all(): Iterable<Client> };
 }
 

@@ -9,7 +9,7 @@ import { checkTopicName } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { finalTopicOf } from '../tenants/delayed-publish.js';
-import type { Sessions } from './sessions.js';
+import type { ShardSessions } from './sessions.js';
 
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
 export class Stopped {
@@ -25,7 +25,7 @@ export class Stopped {
 
 /** Returns `view` if the message is unchanged, and otherwise a packet in memory of its own. */
 export function interceptPublish(
-  sessions: Sessions,
+  sessions: ShardSessions,
   connection: Connection,
   identity: Identity,
   view: PublishView,
@@ -65,7 +65,7 @@ export function interceptPublish(
 }
 
 export function interceptWill(
-  sessions: Sessions,
+  sessions: ShardSessions,
   connection: Connection,
   identity: Identity,
   will: WillMessage,
@@ -85,7 +85,7 @@ export function interceptWill(
 }
 
 function changeOf(
-  sessions: Sessions,
+  sessions: ShardSessions,
   connection: Connection,
   identity: Identity,
   message: InterceptedMessage,
@@ -112,7 +112,7 @@ function changeOf(
   return { topic, payload };
 }
 
-function invalid(sessions: Sessions, connection: Connection, error: string): Stopped {
+function invalid(sessions: ShardSessions, connection: Connection, error: string): Stopped {
   const detail = `the hook has changed the message so that ${error}`;
   sessions.hooks.intercept!.report(new Error(detail));
   return new Stopped(connection, 'plugin_failed', detail);

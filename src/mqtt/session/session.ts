@@ -35,7 +35,7 @@ import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
 import { acknowledgePublish, countOverQuota } from './publish-ack.js';
 import { PublishedTopics } from './published-topics.js';
-import type { Sessions } from './sessions.js';
+import type { ShardSessions } from './sessions.js';
 import type { Will } from './will.js';
 
 /** The session in the store to which a connection is attached. */
@@ -50,7 +50,7 @@ export interface InboxAttachment {
  * object lasts as long as the connection. The durable state of a persistent session is in its inbox.
  */
 export class Session extends Publisher implements OrderedSession {
-  readonly sessions: Sessions;
+  readonly sessions: ShardSessions;
   readonly tenant: Tenant;
   readonly connection: Connection;
   identity: Identity;
@@ -98,7 +98,7 @@ export class Session extends Publisher implements OrderedSession {
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
 
   constructor(
-    sessions: Sessions,
+    sessions: ShardSessions,
     connection: Connection,
     tenant: Tenant,
     identity: Identity,

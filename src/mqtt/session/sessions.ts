@@ -29,7 +29,7 @@ import { SessionIndex } from './session-index.js';
 const TEXT_LENGTH_BYTES = 4;
 
 type Parts = Pick<
-  Sessions,
+  ShardSessions,
   'io' | 'hooks' | 'dispatcher' | 'cluster' | 'flusher' | 'tenants' | 'willRights' | 'clientIds' | 'stored'
 > & {
   readonly keys: HashKeys;
@@ -37,7 +37,7 @@ type Parts = Pick<
 };
 
 /** The connected sessions of one thread, and the parts that they share. */
-export class Sessions extends SessionIndex<Session> {
+export class ShardSessions extends SessionIndex<Session> {
   readonly io: Io;
   readonly hooks: ThreadHooks;
   readonly dispatcher: Dispatcher;

@@ -29,10 +29,10 @@ import { readSubscriptionValue, subscriptionValue } from './format/values.js';
 import { BodyPins } from './state/body-pins.js';
 import { SessionImporter } from './state/import.js';
 import { Insertion } from './state/insertion.js';
-import { type LifecycleListener, SessionLifecycle } from './state/lifecycle.js';
+import { SessionLifecycle } from './state/lifecycle.js';
 import { PublisherDedup } from './state/publisher-dedup.js';
 import { optionsIn } from './state/qos0-queues.js';
-import { Queue, type QueueListener } from './state/queue.js';
+import { Queue } from './state/queue.js';
 import { hintsOf } from './state/range-hints.js';
 import { RangeMeta } from './state/range-meta.js';
 import { rekey } from './state/rekey.js';
@@ -99,17 +99,15 @@ export class InboxCoprocessor implements Coprocessor {
   readonly importProgress: ImportProgress;
   readonly pins: BodyPins;
   private readonly importer: SessionImporter;
-  private readonly applyListener: ApplyListener;
   private lastHints = NO_HINTS;
 
-  constructor(rangeId: number, sessions: Sessions, applyListener: ApplyListener) {
-    this.applyListener = applyListener;
+  constructor(rangeId: number, sessions: Sessions) {
     this.sessions = sessions;
     this.meta = new RangeMeta(rangeId);
     this.placements = this.meta.placements;
     this.publishers = new PublisherDedup(sessions, this.meta);
-    this.lifecycle = new SessionLifecycle(sessions, this.meta, this.publishers, applyListener);
-    this.queue = new Queue(sessions, this.meta, this.publishers, applyListener);
+    this.lifecycle = new SessionLifecycle(sessions, this.meta, this.publishers);
+    this.queue = new Queue(sessions, this.meta, this.publishers);
     this.insertion = new Insertion(sessions, this.meta, this.publishers, this.queue);
     this.importProgress = new ImportProgress(SERVICE.SESSIONS, rangeId);
     this.pins = new BodyPins(rangeId, sessions.journal.bodies);
@@ -291,7 +289,7 @@ export class InboxCoprocessor implements Coprocessor {
     this.pins.reset(reader);
     this.sessions.tallies.recount(this.tally, boundary);
     if (isReshaped) return;
-    this.applyListener.reset();
+    this.sessions.listener?.reset();
     this.sessions.loader.need(boundary);
   }
 
@@ -317,7 +315,8 @@ export class InboxCoprocessor implements Coprocessor {
 
   hints(): RangeHints {
     const { tally, lastHints } = this;
-    const hints = hintsOf(this.meta.boundary, tally, this.sessions.sample, this.applyListener.storedShare());
+    const { sample, listener } = this.sessions;
+    const hints = hintsOf(this.meta.boundary, tally, sample, listener?.storedShare() ?? 1);
     const isSame = hints.bytes === lastHints.bytes && hints.sessions === lastHints.sessions;
     // Callers poll until they get the same object twice, so an unfinished count returns a new one.
     if (!tally.isExact || !isSame || compareKeys(lastHints.splitKey, hints.splitKey) !== 0)
@@ -351,12 +350,4 @@ export class InboxCoprocessor implements Coprocessor {
     this.publishers.absorb(absorbed, writer);
     this.pins.absorb(absorbed, writer);
   }
-}
-
-/** Receives the events that occur on a node while its replicas apply inbox commands. */
-export interface ApplyListener extends LifecycleListener, QueueListener {
-  /** Reports that a range was reloaded from storage. Derived state must be dropped. */
-  reset(): void;
-  /** Returns the part of the store's queued bytes that takes space, from 0 to 1. */
-  storedShare(): number;
 }

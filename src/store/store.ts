@@ -12,6 +12,7 @@ import { SessionReader, type SessionReaderOptions } from '../inbox/operator/sess
 import { InboxService, type InboxServiceOptions } from '../inbox/service/service.js';
 import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
+import { Sessions } from '../inbox/state/sessions.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
 import { convertAlone } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
@@ -23,7 +24,7 @@ import { MapCoprocessor } from '../kv/map/map.js';
 import { DueWork } from '../kv/propose/due-work.js';
 import { GatewayWire } from '../kv/propose/gateway-wire.js';
 import { RangeProposer } from '../kv/propose/range-proposer.js';
-import { RangeReads } from '../kv/propose/range-reads.js';
+import type { RangeReads } from '../kv/propose/range-reads.js';
 import { ReadBarrier } from '../kv/propose/read-barrier.js';
 import {
   type PendingWrites,
@@ -63,7 +64,8 @@ import { Survey } from './transfer/survey.js';
  * | io/disk-guard.ts | refusing new messages while the disk is nearly full |
  *
  * A turn has four steps.
- * 1. The messages of other gateways, and the answers of remote replicas, are handled (kv/propose/gateway-wire.ts).
+ * 1. The messages of other gateways, and the responses of remote replicas, are handled (kv/propose/gateway-wire.ts).
+ *    Connections get the stored messages that they have pulled.
  * 2. The requests that arrived since the last turn become one log entry per range (`RangeProposer`). Under a
  *    steady load of single requests they first wait a moment for more (kv/replicated/commit-pacer.ts).
  * 3. All replicas append and apply their entries in one transaction of the storage engine.
@@ -151,7 +153,7 @@ export class StoreRanges {
   requests = 0;
   readonly expiryLimits = new ExpiryLimits();
   private readonly options: StoreRangesOptions;
-  private readonly proposers: readonly RangeProposer[];
+  private readonly proposers: readonly RangeProposer[] = [];
   /** The proposers of the services whose ranges this store replicates. */
   private readonly replicated: readonly RangeProposer[];
   private readonly readBarrier: ReadBarrier;
@@ -162,7 +164,7 @@ export class StoreRanges {
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
-    const { engine, env, limits, sendFrame, tuning, matchPeer } = options;
+    const { engine, env, sendFrame, tuning, matchPeer } = options;
     this.options = options;
     this.journal = new QueueJournal(tuning?.journalLimits);
     this.attempts = new Attempts(env.clock, 'lease');
@@ -172,20 +174,7 @@ export class StoreRanges {
     this.dueWork = new DueWork(env.clock, () => this.isBehind);
     const seed = env.random.u32();
     this.conversionSession = randomU53(env.random) || 1;
-    // The inbox must exist before the store opens and loads its ranges.
-    this.inbox = new InboxService({
-      ...options,
-      journal: this.journal,
-      dueWork: this.dueWork,
-      isOnlyStore: options.isLone && options.hasSiblings !== true,
-      seed,
-      log: env.log,
-      limits: limits.inbox,
-      expiryLimits: this.expiryLimits,
-      store: () => this.raft.id,
-      chunkSessions: tuning?.chunkSessions,
-      monotonicMs: () => env.clock.monotonicMs(),
-    });
+    const memory = new Sessions(this.journal, options.hashKeys, options.stored);
     this.retain = this.openRetain(options);
     this.raft = new RaftStore({
       engine,
@@ -194,20 +183,17 @@ export class StoreRanges {
       send: sendFrame,
       sink: this.sink,
       journal: this.journal,
-      cache: this.inbox.memory.loader,
+      cache: memory.loader,
       shared: this.journal.bodies,
       reportsOutputsOf: ({ service }) => service === SERVICE.SESSIONS,
       ...tuning,
-      coprocessors: (service, range) => this.coprocessorOf(service, range),
+      coprocessors: (service, range) => this.coprocessorOf(service, range, memory),
     });
     this.wire = new GatewayWire(this.raft);
-    const sessions = new RangeProposer<InboxCoprocessor>(
-      this.raft,
-      SERVICE.SESSIONS,
-      this.inbox.requests,
-      this.inbox.limits.prelude,
-      { wire: this.wire, view: () => options.clusterView?.() },
-    );
+    this.readBarrier = new ReadBarrier(this.raft, () => this.readReplicas, env.clock);
+    this.inbox = this.openInbox(options, memory, seed);
+    this.reads = this.inbox.reads;
+    const sessions = this.inbox.proposer;
     const retained = new RangeProposer<RetainCoprocessor>(this.raft, SERVICE.RETAINED, this.retain);
     this.proposers = [sessions, retained];
     const { services = TENANT_SERVICES } = options;
@@ -218,13 +204,27 @@ export class StoreRanges {
       ...(services.has(SERVICE.SESSIONS) ? [sessions] : []),
       ...(services.has(SERVICE.RETAINED) ? [retained] : []),
     ];
-    this.readBarrier = new ReadBarrier(this.raft, () => this.readReplicas, env.clock);
-    this.reads = new RangeReads(this.raft, sessions.directory, this.wire, this.readBarrier);
-    const { raft, readBarrier, reads, wire } = this;
-    this.inbox.open({ store: raft, proposer: sessions, readBarrier, reads, wire });
     this.retain.proposer = retained;
     this.survey = new Survey(this);
     if (options.isLone && !options.isExtra) this.bootstrapAll();
+  }
+
+  private openInbox(options: StoreRangesOptions, memory: Sessions, seed: number): InboxService {
+    const { raft, readBarrier, wire } = this;
+    const inboxOptions = {
+      ...options,
+      journal: this.journal,
+      dueWork: this.dueWork,
+      isOnlyStore: options.isLone && options.hasSiblings !== true,
+      seed,
+      log: options.env.log,
+      limits: options.limits.inbox,
+      expiryLimits: this.expiryLimits,
+      store: () => raft.id,
+      chunkSessions: options.tuning?.chunkSessions,
+      monotonicMs: () => options.env.clock.monotonicMs(),
+    };
+    return new InboxService(inboxOptions, { store: raft, memory, readBarrier, wire });
   }
 
   private openRetain(options: StoreRangesOptions): RetainService {
@@ -247,8 +247,8 @@ export class StoreRanges {
     return directory.ranges.length > 0 ? directory.replicas : undefined;
   }
 
-  private coprocessorOf(service: number, range: number): Coprocessor {
-    if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, this.inbox.memory, this.inbox);
+  private coprocessorOf(service: number, range: number, memory: Sessions): Coprocessor {
+    if (service === SERVICE.SESSIONS) return new InboxCoprocessor(range, memory);
     if (service === SERVICE.RETAINED)
       return new RetainCoprocessor(
         range,
@@ -288,9 +288,7 @@ export class StoreRanges {
       else this.attempts.readRefused(range, context, reason);
     },
     changed: () => {
-      // The proposers do not exist yet while the store is opening.
-      for (const proposer of (this.proposers as readonly RangeProposer[] | undefined) ?? [])
-        proposer.changed();
+      for (const proposer of this.proposers) proposer.changed();
       this.attempts.changed();
     },
   };

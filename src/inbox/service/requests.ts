@@ -38,8 +38,8 @@ import type { InboxServiceOptions } from './service.js';
 /** The peer number of a command that the store proposed itself, or whose caller is gone. */
 const SELF = -1;
 
-/** The parts of the service that requests use. They exist only once the store is open. */
-interface OpenParts {
+/** The parts of the service that requests use. */
+interface ServiceParts {
   readonly store: RaftStore;
   readonly proposer: RangeProposer<InboxCoprocessor>;
   readonly reads: RangeReads;
@@ -62,14 +62,13 @@ export class InboxRequests implements RangeProposerOwner {
   );
   readonly fanout: ChunkedFanout;
   readonly fullRanges = new FullRanges();
-  /** These are set by `open`, because the proposer needs this object as its owner. */
-  claims!: Claims;
-  router!: RangeRouter;
-  private messageReads!: MessageReads;
-  private numbers!: AttachmentNumbers;
-  private proposer!: RangeProposer<InboxCoprocessor>;
-  private attachments!: Attachments;
-  private parts!: OpenParts;
+  readonly claims: Claims;
+  readonly router: RangeRouter;
+  private readonly messageReads: MessageReads;
+  private readonly numbers: AttachmentNumbers;
+  private readonly proposer: RangeProposer<InboxCoprocessor>;
+  private readonly attachments: Attachments;
+  private readonly parts: ServiceParts;
   private readonly options: InboxServiceOptions;
   private readonly out: FrameBatch;
   private readonly pull = new PullReader();
@@ -82,7 +81,7 @@ export class InboxRequests implements RangeProposerOwner {
   );
 
   /** `out` collects the replies of a turn. */
-  constructor(options: InboxServiceOptions, out: FrameBatch) {
+  constructor(options: InboxServiceOptions, out: FrameBatch, parts: ServiceParts) {
     this.options = options;
     this.out = out;
     this.fanout = new ChunkedFanout({
@@ -99,10 +98,6 @@ export class InboxRequests implements RangeProposerOwner {
       refuseLater: (peer, callId) => this.refuseLater(peer, callId),
       reply: (peer, callId, body) => this.replyToInsert(peer, callId, body),
     });
-  }
-
-  open(parts: OpenParts): void {
-    const { options } = this;
     const { store, proposer, reads, attachments, rangeFilters, sweeper, memory, sessions } = parts;
     this.parts = parts;
     this.proposer = proposer;

@@ -15,14 +15,14 @@ import { FrameBatch } from '../../kv/coprocessor/frame-batch.js';
 import { stepsInAll } from '../../kv/coprocessor/import-progress.js';
 import type { Placements } from '../../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
+import { SERVICE } from '../../kv/keys.js';
 import { type Boundary, onlyKey } from '../../kv/kv.js';
 import type { DueWork } from '../../kv/propose/due-work.js';
 import type { GatewayWire } from '../../kv/propose/gateway-wire.js';
-import type { RangeProposer } from '../../kv/propose/range-proposer.js';
-import type { RangeReads } from '../../kv/propose/range-reads.js';
+import { RangeProposer, type RangeProposerOwner } from '../../kv/propose/range-proposer.js';
+import { RangeReads } from '../../kv/propose/range-reads.js';
 import type { ReadBarrier } from '../../kv/propose/read-barrier.js';
 import type { RaftStore } from '../../kv/replicated/raft-store.js';
-import type { HashKeys } from '../../topic/hash.js';
 import { KeySpaceReports } from '../announce/key-space-reports.js';
 import { RangeFilters, type RangeFiltersOptions } from '../announce/range-filters.js';
 import { ServedReports } from '../announce/served-reports.js';
@@ -40,7 +40,7 @@ import type { Client } from '../format/keys.js';
 import { READ } from '../format/read-kinds.js';
 import { placeCommand } from '../format/session-commands.js';
 import type { DelayedTotals } from '../format/values.js';
-import type { ApplyListener, InboxCoprocessor } from '../inbox.js';
+import type { InboxCoprocessor } from '../inbox.js';
 import { serveBounds } from '../insert/chunked-fanout.js';
 import { serveMember } from '../insert/group-members.js';
 import { serveNote } from '../insert/note-sweep.js';
@@ -48,11 +48,11 @@ import { measureDelayed, measureSessions } from '../operator/gauges.js';
 import { Attachments } from '../push/attachments.js';
 import { PushDispatcher } from '../push/dispatcher.js';
 import { PullServer } from '../push/pull-server.js';
+import type { ApplyListener, SessionEnd } from '../state/apply-listener.js';
 import type { ExpiryLimits } from '../state/expiry-limits.js';
 import type { QueueJournal } from '../state/journal.js';
-import type { SessionEnd } from '../state/lifecycle.js';
 import type { SessionRecord } from '../state/session-record.js';
-import { Sessions } from '../state/sessions.js';
+import type { Sessions } from '../state/sessions.js';
 import { InboxRequests } from './requests.js';
 
 export interface InboxServiceOptions
@@ -65,10 +65,9 @@ export interface InboxServiceOptions
   readonly engine: SnapshotEngine;
   readonly journal: QueueJournal;
   readonly dueWork: DueWork;
-  /** Returns the id of the local store, which is known once the store is open. */
+  /** Returns the id of the local store. */
   readonly store: () => number;
   readonly limits: QueueSettings;
-  readonly hashKeys: HashKeys;
   readonly log: Log;
   readonly expiryLimits: ExpiryLimits;
   /** Called on one replica when a session ends. */
@@ -99,12 +98,12 @@ export interface InboxServiceOptions
 
 const EXPIRY_LINES_PER_SECOND_MAX = 20;
 
-/** The parts of the store that exist only once it is open. */
+/** The parts of the open store on which the service is built. */
 export interface OpenStore {
   readonly store: RaftStore;
-  readonly proposer: RangeProposer<InboxCoprocessor>;
+  /** The state that the store's replicas share. */
+  readonly memory: Sessions;
   readonly readBarrier: ReadBarrier;
-  readonly reads: RangeReads;
   readonly wire: GatewayWire;
 }
 
@@ -118,18 +117,18 @@ export interface OpenStore {
  * does the background work of the ranges that it leads.
  */
 export class InboxService implements ApplyListener {
-  /** These parts are made by `open`, because opening the store already needs this service. */
-  proposer!: RangeProposer<InboxCoprocessor>;
-  attachments!: Attachments;
-  rangeFilters!: RangeFilters;
-  capacityGrants!: CapacityGrants;
-  private backlogs!: Backlogs;
-  private pullServer!: PullServer;
-  private restart!: Restart;
-  private sweeper!: Sweeper;
-  private groupReturns!: GroupReturns;
-  private dueMessages!: DueMessages;
-  private readBarrier!: ReadBarrier;
+  readonly reads: RangeReads;
+  readonly proposer: RangeProposer<InboxCoprocessor>;
+  readonly attachments: Attachments;
+  readonly rangeFilters: RangeFilters;
+  readonly capacityGrants: CapacityGrants;
+  private readonly backlogs: Backlogs;
+  private readonly pullServer: PullServer;
+  private readonly restart: Restart;
+  private readonly sweeper: Sweeper;
+  private readonly groupReturns: GroupReturns;
+  private readonly dueMessages: DueMessages;
+  private readonly readBarrier: ReadBarrier;
   readonly memory: Sessions;
   readonly heldWills: HeldWills;
   private readonly options: InboxServiceOptions;
@@ -151,13 +150,50 @@ export class InboxService implements ApplyListener {
   private isCaughtUp = false;
   private isCatchingUp = false;
 
-  constructor(options: InboxServiceOptions) {
-    const { send, congested } = options;
+  constructor(options: InboxServiceOptions, { store, memory, readBarrier, wire }: OpenStore) {
+    const { send } = options;
+    const sessions = () => this.localSessions;
     this.options = options;
-    this.heldWills = new HeldWills(options.grace ?? DEFAULT_GRACE);
-    this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out);
-    this.memory = new Sessions(options.journal, options.hashKeys, () => this.reset(), options.stored);
-    this.dispatcher = new PushDispatcher({
+    this.memory = memory;
+    this.readBarrier = readBarrier;
+    this.keySpaceReports = new KeySpaceReports(send);
+    this.servedReports = options.choosingPeers && new ServedReports(options.choosingPeers, send);
+    const warn = (fields: object, message: string) => options.log.warn(fields, message);
+    this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
+    const limits = (this.limits = new ProposalLimits(options.limits));
+    const remote = { wire, view: () => options.clusterView?.() };
+    const owner = forwardTo(() => this.requests);
+    this.proposer = new RangeProposer(store, SERVICE.SESSIONS, owner, limits.prelude, remote);
+    const { proposer } = this;
+    const { directory } = proposer;
+    const reads = (this.reads = new RangeReads(store, directory, wire, readBarrier));
+
+    const dispatcher = (this.dispatcher = this.openDispatcher(options));
+    const lost = (attachment: number) => this.sessionLost(attachment);
+    const pullServer = new PullServer({ store, directory, wire, readBarrier, dispatcher, sessions, lost });
+    this.pullServer = pullServer;
+    this.attachments = new Attachments({ ...options, store, directory, wire, dispatcher, pullServer });
+    this.rangeFilters = new RangeFilters(options, directory, reads, memory, sessions);
+    this.restart = new Restart({ ...options, proposer, reads, sessions });
+
+    const heldWills = (this.heldWills = new HeldWills(options.grace ?? DEFAULT_GRACE));
+    const threads = (this.threads = new ThreadCalls(options.mqttPeers, options.seed, this.out));
+    const sweeper = (this.sweeper = new Sweeper({ ...options, proposer, threads, sessions, heldWills }));
+    const publishesFor = (client: Client) => sweeper.publishesFor(client);
+    this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
+    this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
+    const replicaOf = (client: Client) => sweeper.replicaOf(client);
+    const grants = (this.capacityGrants = new CapacityGrants({ ...options, proposer, memory, limits }));
+    this.backlogs = new Backlogs({ ...options, reads, limits, grants, sessions, replicaOf });
+
+    const { attachments, backlogs, rangeFilters } = this;
+    const parts = { store, proposer, reads, attachments, sweeper, backlogs, rangeFilters, memory, sessions };
+    this.requests = new InboxRequests(options, this.out, parts);
+    this.listen();
+  }
+
+  private openDispatcher({ send, congested }: InboxServiceOptions): PushDispatcher {
+    return new PushDispatcher({
       send: (peer, bytes, start, end) =>
         peer < 0 ? this.pullServer.send(peer, bytes, start, end) : send(peer, bytes, start, end),
       congested: peer => (peer < 0 ? this.pullServer.congested(peer) : congested(peer)),
@@ -168,12 +204,16 @@ export class InboxService implements ApplyListener {
         this.proposer.submitIn(onlyKey(this.memory.keys.client(tenant, clientId)), command.view(), true);
       },
     });
-    this.keySpaceReports = new KeySpaceReports(send);
-    this.servedReports = options.choosingPeers && new ServedReports(options.choosingPeers, send);
-    const warn = (fields: object, message: string) => options.log.warn(fields, message);
-    this.expiryLog = new LimitedLog(warn, EXPIRY_LINES_PER_SECOND_MAX, options.monotonicMs);
-    this.requests = new InboxRequests(options, this.out);
-    this.limits = new ProposalLimits(options.limits);
+  }
+
+  /** Registers for the events of the local replicas, and for the reads of other gateways. */
+  private listen(): void {
+    const { memory, reads } = this;
+    memory.listener = this;
+    memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
+    reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
+    reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
+    reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
   }
 
   /** Describes a session's queue with the bounds that this gateway's next proposal would give it. */
@@ -186,45 +226,6 @@ export class InboxService implements ApplyListener {
       isUnavailable:
         isDiskFull || this.requests.fullRanges.isFullAt(key) || !range || directory.leaderOf(range) === 0,
     };
-  }
-
-  open({ store, proposer, readBarrier, reads, wire }: OpenStore): void {
-    const { options, dispatcher } = this;
-    const { directory } = proposer;
-    const sessions = () => this.localSessions;
-    this.proposer = proposer;
-    this.readBarrier = readBarrier;
-    const lost = (attachment: number) => this.sessionLost(attachment);
-    const pullServer = new PullServer({ store, directory, wire, readBarrier, dispatcher, sessions, lost });
-    const attachments = new Attachments({ ...options, store, directory, wire, dispatcher, pullServer });
-    this.pullServer = pullServer;
-    this.attachments = attachments;
-    this.rangeFilters = new RangeFilters(options, directory, reads, this.memory, sessions);
-    this.restart = new Restart({ ...options, proposer, reads, sessions });
-    const { threads, heldWills } = this;
-    this.sweeper = new Sweeper({ ...options, proposer, threads, sessions, heldWills });
-    const publishesFor = (client: Client) => this.sweeper.publishesFor(client);
-    this.groupReturns = new GroupReturns({ ...options, proposer, threads, sessions, publishesFor });
-    this.dueMessages = new DueMessages({ ...options, proposer, threads, sessions, publishesFor });
-    this.memory.groupMessages.onReturned = client => this.groupReturns.visit(client);
-    const replicaOf = (client: Client) => this.sweeper.replicaOf(client);
-    const grants = new CapacityGrants({ ...options, proposer, memory: this.memory, limits: this.limits });
-    this.capacityGrants = grants;
-    this.backlogs = new Backlogs({ ...options, reads, limits: this.limits, grants, sessions, replicaOf });
-    this.requests.open({
-      store,
-      proposer,
-      reads,
-      attachments,
-      sweeper: this.sweeper,
-      backlogs: this.backlogs,
-      rangeFilters: this.rangeFilters,
-      memory: this.memory,
-      sessions,
-    });
-    reads.serve(READ.MEMBER, read => serveMember(read, this.localSessions));
-    reads.serve(READ.BOUNDS, read => serveBounds(read, this.localSessions));
-    reads.serve(READ.NOTE, read => serveNote(read, this.localSessions, this.options.engine));
   }
 
   /** True once the store can serve its threads. A store that has all ranges waits until they have caught up. */
@@ -285,9 +286,9 @@ export class InboxService implements ApplyListener {
 
   // -- Events of the local replicas ----------------------------------------------------------------------------
 
-  readonly queued = (session: SessionRecord, seq: number, entry: Uint8Array): void => {
+  queued(session: SessionRecord, seq: number, entry: Uint8Array): void {
     this.dispatcher.queued(session, seq, entry);
-  };
+  }
 
   filling(session: SessionRecord): void {
     this.backlogs.note(session);
@@ -318,9 +319,9 @@ export class InboxService implements ApplyListener {
   }
 
   /** Every replica sees the drop, so only the leader counts it. */
-  readonly dropped = (client: Client, reason: Drop, messages: number): void => {
+  dropped(client: Client, reason: Drop, messages: number): void {
     if (this.sweeper.sweeps(this.sweeper.replicaOf(client))) this.drops[reason]! += messages;
-  };
+  }
 
   /** Also logs the messages that expire with a session. Every replica sees the end, so only the leader reports it. */
   sessionEnded(session: SessionRecord, reason: SessionEnd): void {
@@ -458,4 +459,16 @@ export class InboxService implements ApplyListener {
     this.requests.peerLost(peer);
     this.servedReports?.repeat();
   }
+}
+
+/** Returns an owner that passes all calls on, because the real one needs the proposer in order to be built. */
+function forwardTo(requests: () => InboxRequests): RangeProposerOwner {
+  return {
+    route: request => requests().route(request),
+    applied: (caller, callId, command, output) => requests().applied(caller, callId, command, output),
+    timedOut: (caller, callId, command) => requests().timedOut(caller, callId, command),
+    get mustRoute() {
+      return requests().mustRoute;
+    },
+  };
 }

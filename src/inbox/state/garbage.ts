@@ -10,7 +10,6 @@ import type { DueEntries } from '../format/session-commands.js';
 import type { EndedMember } from '../format/values.js';
 import { garbageValue, readGarbageValue } from '../format/values.js';
 import { returnableTo } from './group-messages.js';
-import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
@@ -33,12 +32,10 @@ export function collectedMaxOf(count: number): number {
 export class Garbage {
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
-  private readonly onDropped: DropSink;
 
-  constructor(sessions: Sessions, meta: RangeMeta, onDropped: DropSink) {
+  constructor(sessions: Sessions, meta: RangeMeta) {
     this.sessions = sessions;
     this.meta = meta;
-    this.onDropped = onDropped;
   }
 
   /** Takes the first step for a session that has been removed. If it `hasMoved`, another store has its messages. */
@@ -46,7 +43,7 @@ export class Garbage {
     const { queueMessages, hasGroupMessages } = session;
     const messages = hasMoved ? 0 : queueMessages;
     const mayReturn = hasGroupMessages && messages > 0;
-    if (!mayReturn && messages > 0) this.onDropped(session, DROP.SESSION_GONE, messages);
+    if (!mayReturn && messages > 0) this.sessions.listener?.dropped(session, DROP.SESSION_GONE, messages);
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     const value = garbageValue(mayReturn ? session : undefined);
     this.sessions.undeleted.set(key, queueMessages);
@@ -94,7 +91,7 @@ export class Garbage {
       else sessions.groupMessages.add(client, { number: meta.nextNumber(), entry }, writer);
     }
     sessions.undeleted.subtract(garbage, found.length);
-    if (lost > 0) this.onDropped(client, DROP.SESSION_GONE, lost);
+    if (lost > 0) this.sessions.listener?.dropped(client, DROP.SESSION_GONE, lost);
     return isLast;
   }
 }

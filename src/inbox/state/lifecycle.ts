@@ -37,7 +37,6 @@ import {
 import { deadlineValue, deduplicationIdOfWill, readDeadlineValue, willValue } from '../format/values.js';
 import { Garbage } from './garbage.js';
 import type { PublisherDedup } from './publisher-dedup.js';
-import type { DropSink } from './queue.js';
 import type { RangeMeta } from './range-meta.js';
 import { NEVER_EXPIRES, type SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
@@ -47,36 +46,18 @@ const CLEARED_MAX = 16;
 /** An ATTACH looks for expired messages in a queue of at most this length. */
 const SCANNED_MAX = 256; // @tiny 1 8
 
-/** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
-export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
-
-/** Receives the events of sessions that no reply reports. */
-export interface LifecycleListener {
-  /** Reports that a connection has lost its session through a command that the connection did not send. */
-  sessionLost(attachment: number): void;
-  /** Reports that a session ends. Its queue has not been deleted yet. */
-  sessionEnded(session: SessionRecord, reason: SessionEnd): void;
-  /** Reports the deadline of a will whose connection has ended through no fault of its client. */
-  graceBegan(willDueMs: number): void;
-  /** Reports that the client of a session has connected again. The deadline is 0 unless its will was scheduled. */
-  clientReturned(willDueMs: number, connectedMs: number): void;
-  readonly dropped: DropSink;
-}
-
 /** Applies the commands that attach, detach and end sessions, and manages their wills. */
 export class SessionLifecycle {
   readonly garbage: Garbage;
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
-  private readonly listener: LifecycleListener;
 
-  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, listener: LifecycleListener) {
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup) {
     this.publishers = publishers;
     this.meta = meta;
     this.sessions = sessions;
-    this.listener = listener;
-    this.garbage = new Garbage(sessions, meta, listener.dropped);
+    this.garbage = new Garbage(sessions, meta);
   }
 
   // -- Connections ---------------------------------------------------------------------------------------------
@@ -96,10 +77,10 @@ export class SessionLifecycle {
     if (session !== undefined && isSuperseded(session, seen, nowMs))
       return writeSuperseded(output, this.meta.newest, session.connectedMs);
     if (session?.isAttached) this.lose(session, nowMs, writer);
-    if (session !== undefined) this.listener.clientReturned(session.willDueMs, nowMs);
+    if (session !== undefined) this.sessions.listener?.clientReturned(session.willDueMs, nowMs);
     const isExpired = session?.isExpired(nowMs, request.expirySeconds);
     if (session !== undefined && (cleanStart || isExpired)) {
-      this.listener.sessionEnded(session, isExpired ? 'expired' : 'discarded');
+      this.sessions.listener?.sessionEnded(session, isExpired ? 'expired' : 'discarded');
       this.end(session, writer);
       session = undefined;
     }
@@ -121,7 +102,7 @@ export class SessionLifecycle {
 
   /** Takes a session from a connection that has not detached. */
   private lose(session: SessionRecord, nowMs: number, writer: KvWriter): void {
-    this.listener.sessionLost(session.attachment);
+    this.sessions.listener?.sessionLost(session.attachment);
     this.publishers.fence(session, nowMs, writer);
   }
 
@@ -277,7 +258,7 @@ export class SessionLifecycle {
       if (session === undefined || !session.isWillDeferred || session.isAttached) continue;
       this.unscheduleWill(session, writer);
       this.scheduleWill(session, nowMs + STOP_GRACE_MS, writer);
-      this.listener.graceBegan(session.willDueMs);
+      this.sessions.listener?.graceBegan(session.willDueMs);
     }
   }
 
@@ -291,14 +272,14 @@ export class SessionLifecycle {
     const { expirySeconds } = session;
     const delayMs = Math.min(session.willDelaySeconds, expirySeconds) * 1000;
     if (expirySeconds === 0 && graceMs === 0) {
-      this.listener.sessionEnded(session, 'disconnected');
+      this.sessions.listener?.sessionEnded(session, 'disconnected');
       return this.end(session, writer);
     }
     this.schedule(session, writer);
     if (!session.hasWill) return;
     if (delayMs + graceMs === 0) this.fireWill(session, writer);
     else this.scheduleWill(session, nowMs + Math.max(delayMs, graceMs), writer);
-    if (graceMs > 0) this.listener.graceBegan(session.willDueMs);
+    if (graceMs > 0) this.sessions.listener?.graceBegan(session.willDueMs);
   }
 
   /** Schedules the expiry of a detached session. */
@@ -429,7 +410,7 @@ export class SessionLifecycle {
       const { detachedAtMs } = session;
       this.prolong(session, { detachedAtMs, expirySeconds: session.expiryUnder(limitSeconds) }, writer);
       if (!session.isExpired(nowMs, limitSeconds)) continue;
-      this.listener.sessionEnded(session, 'expired');
+      this.sessions.listener?.sessionEnded(session, 'expired');
       this.end(session, writer);
     }
   }

@@ -31,12 +31,10 @@ interface Entries {
 export class Qos0Queues {
   private readonly sessions: Sessions;
   private readonly entries: Entries;
-  private readonly dropped: (session: SessionRecord, reason: typeof DROP.QUEUE_FULL, count: number) => void;
 
-  constructor(sessions: Sessions, entries: Entries, dropped: Qos0Queues['dropped']) {
+  constructor(sessions: Sessions, entries: Entries) {
     this.sessions = sessions;
     this.entries = entries;
-    this.dropped = dropped;
   }
 
   // -- Entries -------------------------------------------------------------------------------------------------
@@ -85,7 +83,7 @@ export class Qos0Queues {
       fits = session.queueBytes + bytes <= bytesMax;
     }
     session.dropped += count;
-    this.dropped(session, DROP.QUEUE_FULL, count - Number(fits));
+    this.sessions.listener?.dropped(session, DROP.QUEUE_FULL, count - Number(fits));
     if (fits) this.entries.store(session, entry, bytes, writer);
     return fits;
   }

@@ -1,5 +1,5 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.js';
-import { DROP, type Drop } from '../../base/metrics.js';
+import { DROP } from '../../base/metrics.js';
 import { admissionOf } from '../../base/queue-limits.js';
 import type { QueuePolicy } from '../../base/queue-policy.js';
 import { STATUS } from '../../contract/contract.js';
@@ -31,19 +31,6 @@ import type { Sessions } from './sessions.js';
 /** A queue whose publishers wait takes this much beyond its limit of bytes, for the messages that are under way. */
 const OVERFLOW_BYTES_MAX = 64 * 1024 * 1024;
 
-/** Receives each message that is queued for an attached session. Sessions with the same options share the entry. */
-export type QueuedSink = (session: SessionRecord, seq: number, entry: Uint8Array) => void;
-
-/** Is told of accepted messages that a client does not get, and that no reply reports. */
-export type DropSink = (client: Client, reason: Drop, messages: number) => void;
-
-export interface QueueListener {
-  readonly queued: QueuedSink;
-  readonly dropped: DropSink;
-  /** Is told of each message for a queue that has reached half of its limits. */
-  filling(session: SessionRecord): void;
-}
-
 /** Maintains the message queues of sessions and their QoS 2 state. */
 export class Queue {
   readonly growth: Growth;
@@ -53,17 +40,13 @@ export class Queue {
   private readonly sessions: Sessions;
   private readonly meta: RangeMeta;
   private readonly publishers: PublisherDedup;
-  private readonly listener: QueueListener;
 
-  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup, listener: QueueListener) {
+  constructor(sessions: Sessions, meta: RangeMeta, publishers: PublisherDedup) {
     this.meta = meta;
     this.publishers = publishers;
     this.sessions = sessions;
-    this.listener = listener;
     this.growth = new Growth(sessions, meta);
-    this.qos0 = new Qos0Queues(sessions, this, (session, reason, count) =>
-      listener.dropped(session, reason, count),
-    );
+    this.qos0 = new Qos0Queues(sessions, this);
   }
 
   /** Call it before a message is appended to the queues of its receivers. */
@@ -117,7 +100,7 @@ export class Queue {
     this.beginMessage(undefined);
     const result = this.enqueue(session, journal.newEntry(value), writer);
     if (result !== INSERT_RESULT.QUEUED && result !== INSERT_RESULT.OVERFLOWED)
-      this.listener.dropped(session, DROP.QUEUE_FULL, 1);
+      this.sessions.listener?.dropped(session, DROP.QUEUE_FULL, 1);
   }
 
   /** Appends an entry from `QueueJournal.newEntry` to a session's queue, and returns one of INSERT_RESULT. */
@@ -130,7 +113,7 @@ export class Queue {
       session.queueMessages * 2 >= limits.queueMessagesMax ||
       session.queueBytes * 2 >= limits.queueBytesMax
     )
-      this.listener.filling(session);
+      this.sessions.listener?.filling(session);
     if (admissionOf(limits, session.queueMessages, session.queueBytes, bytes) !== 'fits')
       return this.enqueueBeyond(limits, session, entry, writer);
     if (session.grownFromBytes !== NOT_GROWN) this.sessions.markGrowth(session, NOT_GROWN);
@@ -174,7 +157,7 @@ export class Queue {
       const admission = admissionOf(limits, session.queueMessages, session.queueBytes, bytes);
       if (admission === 'fits') break;
       // The result stands for one drop, but a large message may displace several.
-      if (count > 0) this.listener.dropped(session, DROP.QUEUE_FULL, 1);
+      if (count > 0) this.sessions.listener?.dropped(session, DROP.QUEUE_FULL, 1);
       session.dropped++;
       if (admission === 'refused' || !this.dropOldest(session, writer)) return INSERT_RESULT.DROPPED_NEWEST;
     }
@@ -211,7 +194,7 @@ export class Queue {
     if (!isInJournal) this.writeKey(session, seq, entry, writer);
     this.sessions.countQueued(session, 1, bytes);
     this.sessions.journal.bodies.count(entry, 1);
-    if (session.isAttached) this.listener.queued(session, seq, entry);
+    if (session.isAttached) this.sessions.listener?.queued(session, seq, entry);
   }
 
   /** Stores an imported entry in a session's queue under the given sequence number. */

@@ -17,6 +17,7 @@ import {
   type SessionAddress,
 } from '../format/keys.js';
 import { readSubscriptionValue } from '../format/values.js';
+import type { ApplyListener } from './apply-listener.js';
 import { ClientSample } from './client-sample.js';
 import { recordsByClient } from './client-walk.js';
 import { DelayedMessages } from './delayed-messages.js';
@@ -60,6 +61,8 @@ export class Sessions {
   readonly backlogged = new Set<SessionRecord>();
   /** The clients whose wills are deferred after an orderly stop, by {@link nameOf}. */
   readonly deferredWills = new Map<string, Client>();
+  /** The store's service. It is undefined while the store opens, which loads ranges but applies no command. */
+  listener: ApplyListener | undefined;
   /** Is told of each subscription that has entered the index (`by` is 1) or has left it (-1). */
   onSubscription: ((client: Client, filter: string, by: number) => void) | undefined;
   /** A shared scratch buffer for encoding values. Each use overwrites the previous one. */
@@ -74,12 +77,12 @@ export class Sessions {
   /** The number of sessions that were loaded since the cache was last trimmed. */
   private loaded = 0;
 
-  /** `onCleared` is called after `clear`. `stored` is given only to the stores of a node without a cluster. */
-  constructor(journal: QueueJournal, hashKeys: HashKeys, onCleared: () => void, stored?: ClientCounters) {
+  /** `stored` is given only to the stores of a node without a cluster. */
+  constructor(journal: QueueJournal, hashKeys: HashKeys, stored?: ClientCounters) {
     this.journal = journal;
     this.tallies = new Tallies(journal);
     this.hashKeys = hashKeys;
-    this.loader = new SessionLoader(this, onCleared);
+    this.loader = new SessionLoader(this, () => this.listener?.reset());
     this.stored = stored;
     stored?.clear();
   }

@@ -1,5 +1,5 @@
 import type { MainThread } from '../../control/worker.js';
-import type { SessionEnd } from '../../inbox/state/lifecycle.js';
+import type { SessionEnd } from '../../inbox/state/apply-listener.js';
 import type { SessionRecord } from '../../inbox/state/session-record.js';
 import { LOSS } from './thread.js';
 

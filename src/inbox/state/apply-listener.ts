@@ -1,0 +1,28 @@
+import type { Drop } from '../../base/metrics.js';
+import type { Client } from '../format/keys.js';
+import type { SessionRecord } from './session-record.js';
+
+/** A session is `discarded` by a clean start or an operator, and `disconnected` if its expiry interval was 0. */
+export type SessionEnd = 'expired' | 'discarded' | 'disconnected';
+
+/** Receives the events that occur in a store while its replicas apply inbox commands, and that no reply reports. */
+export interface ApplyListener {
+  /** Reports a message that is queued for an attached session. Sessions with the same options share the entry. */
+  queued(session: SessionRecord, seq: number, entry: Uint8Array): void;
+  /** Reports accepted messages that a client does not get. */
+  dropped(client: Client, reason: Drop, messages: number): void;
+  /** Reports each message for a queue that has reached half of its limits. */
+  filling(session: SessionRecord): void;
+  /** Reports that a connection has lost its session through a command that the connection did not send. */
+  sessionLost(attachment: number): void;
+  /** Reports that a session ends. Its queue has not been deleted yet. */
+  sessionEnded(session: SessionRecord, reason: SessionEnd): void;
+  /** Reports the deadline of a will whose connection has ended through no fault of its client. */
+  graceBegan(willDueMs: number): void;
+  /** Reports that the client of a session has connected again. The deadline is 0 unless its will was scheduled. */
+  clientReturned(willDueMs: number, connectedMs: number): void;
+  /** Reports that a range was reloaded from storage. Derived state must be dropped. */
+  reset(): void;
+  /** Returns the part of the store's queued bytes that takes space, from 0 to 1. */
+  storedShare(): number;
+}

@@ -26,6 +26,8 @@ export class Subscriber {
   readonly #unreleased = new Set<number>();
   #socket: ClientSocket | undefined;
   #isResumed = false;
+  /** True if the subscription was confirmed during a cut, so that some node has learned of it only later. */
+  #isFromCut = false;
 
   constructor(world: DeviceWorld, qos: number, isPersistent: boolean) {
     this.#id = `${isPersistent ? 'persistent' : 'clean'}-subscriber-${qos}`;
@@ -57,7 +59,8 @@ export class Subscriber {
     // A cut lets a will come twice, so the subscriber may have missed its second attempt behind a later connection's will.
     const isLaterWill = willNumberOf(last?.payload) > willNumberOf(retained);
     const isLost =
-      this.#world.hasLostLink && (isLaterWill || !all.some(({ payload }) => payload === retained));
+      (this.#world.hasLostLink || this.#isFromCut) &&
+      (isLaterWill || !all.some(({ payload }) => payload === retained));
     if (!isQueued && (wasAway || isLost)) return undefined;
     return `subscribers end with the retained status: ${this.#id} has "${last?.payload}" for ${topic}, which is "${retained}"`;
   }
@@ -81,6 +84,8 @@ export class Subscriber {
 
   #receive(socket: ClientSocket, packet: AnyPacket): void {
     const { cmd, messageId, reasonCode, sessionPresent } = packet;
+    if (cmd === 'connack' || cmd === 'suback')
+      this.#isFromCut = this.#world.nodes.some(node => node.missesAnnouncements);
     if (cmd === 'closed') this.leave();
     else if (cmd === 'publish') this.#onPublish(socket, packet);
     else if (cmd === 'pubrel') {

@@ -44,7 +44,8 @@ const BALANCERS_HELP = `
   $ shoalmq kv balancers
   $ shoalmq kv balancers stop merge                      # on all nodes, until you start it again
   $ shoalmq kv balancers start merge
-  $ shoalmq kv balancers stop upgrade                    # keeps the formats of a cluster, but not those of a lone node`;
+  $ shoalmq kv balancers stop upgrade                    # keeps the formats of a cluster, but not those of a lone node
+  $ shoalmq kv balancers stop upgrade --group gold       # each group of stores has balancers of its own`;
 
 type Report = Extract<RouteName, `GET /kv/${string}`>;
 type Order = `POST /kv/${'transfer' | 'split' | 'merge' | 'move'}`;

@@ -123,11 +123,13 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
 
   async upgrade(context) {
     const { site, host, willGoBack } = context;
-    if (site.isCluster) await host.ask('POST', '/kv/balancers', { name: 'upgrade', running: !willGoBack });
+    const groupPaths = site.isCluster ? ['', ...(site.hasGroup ? [`/groups/${GROUP}`] : [])] : [];
+    for (const path of groupPaths)
+      await host.ask('POST', `${path}/kv/balancers`, { name: 'upgrade', running: !willGoBack });
     await installOnAll(context, 'today');
-    if (site.isCluster && !willGoBack)
+    for (const path of willGoBack ? [] : groupPaths)
       await eventually(async () => {
-        const { ranges } = await host.ask<RangesReport>('GET', '/kv/ranges');
+        const { ranges } = await host.ask<RangesReport>('GET', `${path}/kv/ranges`);
         expect(ranges.map(({ level }) => level)).toEqual(ranges.map(() => RANGE_VERSION));
       });
     return CRASHED;

@@ -40,6 +40,10 @@ export class Site {
     this.isCluster = plan.topology === 'cluster';
   }
 
+  get hasGroup(): boolean {
+    return this.plan.steps.some(({ action }) => action === 'move');
+  }
+
   async start(): Promise<void> {
     const { nodes, steps, stopTimeoutMs } = this.plan;
     this.writeLimits({});
@@ -50,7 +54,7 @@ export class Site {
         'threads.apply': stores,
         'shutdown.timeoutMs': stopTimeoutMs,
       };
-      if (steps.some(({ action }) => action === 'move')) {
+      if (this.hasGroup) {
         set['storage.groups'] = GROUP;
         // The group takes one of the stores.
         set['threads.apply'] = stores + 1;

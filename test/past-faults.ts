@@ -80,7 +80,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a QoS 0 status without a majority left its device offline',
     file: 'test/sim/devices/scripts.test',
     test: 'a QoS 0 status that had no majority',
-    edits: [edit('src/mqtt/dispatch/fence', '!isWill && publication.qos > 0', '!isWill')],
+    edits: [edit('src/mqtt/dispatch/status-writes', '!isFenced && publication.qos > 0', '!isFenced')],
   },
   {
     about: 'the retained will of a clean MQTT 5 session was not queued after ten seconds without a majority',
@@ -92,19 +92,25 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a client that subscribed between two attempts at a stored will kept the old status',
     file: 'test/mqtt/session/will-once.test',
     test: 'between two attempts',
-    edits: [edit('src/mqtt/dispatch/deliver', 'number > served', 'false')],
+    edits: [edit('src/mqtt/dispatch/status-writes', 'stamp !== null', 'false')],
   },
   {
     about: 'the repeat of a stored will replaced a later status, and subscribers dropped it as a duplicate',
     file: 'test/sim/devices/scripts.test',
     test: 'does not replace a later will',
-    edits: [edit('src/mqtt/dispatch/fence', '!this.unstored.has(deduplicationId)', 'false')],
+    edits: [edit('src/mqtt/dispatch/status-writes', '!this.unstored.has(deduplicationId)', 'false')],
   },
   {
     about: 'a node that was cut off dropped a will that its backup had never received',
     file: 'test/session-dict/wills.test',
     test: 'has never confirmed it',
     edits: [edit('src/session-dict/own-wills', 'backup !== will.unconfirmed', 'true')],
+  },
+  {
+    about: 'the move of a tenant dropped the retained wills of its clean sessions',
+    file: 'test/mqtt/routing/serving-stores.test',
+    test: 'at QoS 1 follows its tenant',
+    edits: [edit('src/mqtt/dispatch/ack-call', 'repeats = this.isLastStatus ||', 'repeats =')],
   },
   {
     about: 'a second stall made an old connection seem alive beside its successor',

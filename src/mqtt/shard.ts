@@ -76,7 +76,6 @@ export class Shard {
   constructor(options: ShardOptions) {
     const { env, limits, features, counters, links, remote, keys, schedule } = options;
     const turns = new Turns({ ...options, clock: env.clock, onBegin: ms => this.onBegin(ms) });
-    const wallMs = () => turns.wallMs();
     const monotonicMs = () => turns.monotonicMs();
     const outbox = new Outbox(schedule);
     const workLimits = new WorkLimits(links.shards.length, schedule);
@@ -97,8 +96,7 @@ export class Shard {
     });
     const drops = new Drops(counters, new LossLog(env.log));
     const dropLog = new DropLog(env.log, tenant => this.tenants.accountOf(tenant), monotonicMs);
-    const deduplicationIds = new DeduplicationIds(env.random);
-    const dispatcher = new Dispatcher({ router, drops, dropLog, deduplicationIds, wallMs });
+    const dispatcher = this.openDispatcher(router, drops, dropLog, new DeduplicationIds(env.random));
     this.router = router;
     this.drops = drops;
     this.dispatcher = dispatcher;
@@ -138,14 +136,26 @@ export class Shard {
     this.frames = new FrameDispatcher(this.server, this.broker, this.standaloneIds);
   }
 
+  private openDispatcher(router: Router, drops: Drops, dropLog: DropLog, ids: DeduplicationIds): Dispatcher {
+    const { turns } = this;
+    return new Dispatcher({
+      router,
+      drops,
+      dropLog,
+      deduplicationIds: ids,
+      wallMs: () => turns.wallMs(),
+      monotonicMs: () => turns.monotonicMs(),
+      atNextTick: run => turns.atNextTick(run),
+      isDraining: () => this.server.draining,
+    });
+  }
+
   private openCluster(remote: Remote, outbox: Outbox): Cluster {
     const { turns } = this;
     return new Cluster(this.dispatcher, {
       remote,
       memory: outbox.received,
       monotonicMs: () => turns.monotonicMs(),
-      atNextTick: run => turns.atNextTick(run),
-      isDraining: () => this.server.draining,
       mayOverflow: peer => this.io.overflows.admitsToLink(peer),
       isCongested: () => this.wire.congested,
     });

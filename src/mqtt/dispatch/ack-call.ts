@@ -32,7 +32,7 @@ export abstract class AckCall implements Call {
   protected readonly drops: Drops;
   protected readonly publication: Publication;
   protected readonly publisher: Source;
-  private hasChangedBackend = false;
+  private hasChangedStore = false;
 
   constructor(drops: Drops, publication: Publication, publisher: Source) {
     this.drops = drops;
@@ -44,13 +44,15 @@ export abstract class AckCall implements Call {
     return this.publication.topic!.tenant;
   }
 
-  /**
-   * True if the call is retried after NO_QUORUM, because nobody else would send the message again. Its publisher cannot be
-   * told of a refusal, or it is a clean session's last status.
-   */
-  protected get awaitsMajority(): boolean {
+  /** True for a retained will that no store keeps, so that its loss would leave the device "online". */
+  private get isLastStatus(): boolean {
     const { kind, retain } = this.publication;
-    return !this.publisher.supportsReasonCodes || (retain && kind.isWill && !kind.isRepeatedBySource);
+    return retain && kind.isWill && !kind.isRepeatedBySource;
+  }
+
+  /** True if the call is retried after NO_QUORUM, because nobody could be told to send the message again. */
+  protected get awaitsMajority(): boolean {
+    return !this.publisher.supportsReasonCodes || this.isLastStatus;
   }
 
   /**
@@ -91,8 +93,9 @@ export abstract class AckCall implements Call {
     const { qos, kind } = this.publication;
     // QoS 1 may arrive twice, so a client without a stored session need not notice that another node has failed.
     const mayRepeat = qos === 1 && !kind.isRepeatedBySource && this.publisher.attachment === 0;
-    if (reason !== STORE_LOSS.BACKEND || !mayRepeat || this.hasChangedBackend) return this.fail(reason);
-    this.hasChangedBackend = true;
+    const repeats = this.isLastStatus || (mayRepeat && reason === STORE_LOSS.BACKEND);
+    if (!repeats || this.hasChangedStore) return this.fail(reason);
+    this.hasChangedStore = true;
     this.repeat();
   }
 

@@ -20,21 +20,6 @@ export function deliver(
   }
 }
 
-/**
- * Handles a further attempt at a message, which the subscriptions up to the number `served` have had. The later ones get
- * it only if it has RETAIN: the earlier attempt may not have been stored, so they may have read the value that it replaces.
- */
-export function deliverRepeat(
-  publication: Publication,
-  localSubscribers: readonly Subscription[],
-  served: number,
-  publisher: Source | null,
-): void {
-  if (!publication.retain) return;
-  const unserved = localSubscribers.filter(({ number }) => number > served);
-  deliver(publication, unserved, publisher);
-}
-
 function isSame(subscriber: object, publisher: Source | null): boolean {
   return subscriber === publisher;
 }

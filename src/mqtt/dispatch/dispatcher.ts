@@ -13,25 +13,24 @@ import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
 import { AckCall } from './ack-call.js';
-import { deliver, deliverBurst, deliverRepeat } from './deliver.js';
+import { deliver, deliverBurst } from './deliver.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
-import type { Fence } from './fence.js';
 import { Forwarder } from './forwarder.js';
 import { Inserts } from './inserts.js';
 import { Qos0Inserts } from './qos0-inserts.js';
 import { QueueGates } from './queue-gates.js';
 import { Retains } from './retains.js';
 import { SharedRouter } from './shared-router.js';
+import { StatusWrites, type StatusWritesOptions } from './status-writes.js';
 import { Taps } from './taps.js';
 
-/** The parts of a cluster through which a message leaves this thread. */
+/** The part of a cluster through which a message leaves this thread. */
 export interface ClusterOutput {
   readonly egress: Egress;
-  readonly fence: Fence;
 }
 
-export interface DispatcherOptions {
+export interface DispatcherOptions extends StatusWritesOptions {
   readonly router: Router;
   readonly drops: Drops;
   readonly dropLog: DropLog;
@@ -51,13 +50,14 @@ export class Dispatcher {
   readonly inserts: Inserts;
   readonly qos0Inserts: Qos0Inserts;
   readonly retains: Retains;
+  readonly statusWrites: StatusWrites;
   readonly shared: SharedRouter;
   /** Null on a standalone node. */
   cluster: ClusterOutput | null = null;
   private readonly forwarder: Forwarder;
   private readonly parts = new BurstParts();
 
-  constructor({ router, drops, dropLog, deduplicationIds, wallMs }: DispatcherOptions) {
+  constructor({ router, drops, dropLog, deduplicationIds, wallMs, ...thread }: DispatcherOptions) {
     this.router = router;
     this.drops = drops;
     this.dropLog = dropLog;
@@ -67,6 +67,7 @@ export class Dispatcher {
     this.inserts = new Inserts(router, drops, dropLog, this.gates);
     this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
     this.retains = new Retains(router, drops, wallMs);
+    this.statusWrites = new StatusWrites(this.retains, thread);
     this.shared = new SharedRouter(
       router,
       drops,
@@ -144,8 +145,7 @@ export class Dispatcher {
     const { subscriptions, deniedReaders, deniedLiveReaders } = this.router.subscribers.of(topic);
     const { count, qos } = publication;
     publication.receivers += subscriptions.length + deniedReaders;
-    const served = this.deduplicationIds.noteDelivery(publication.deduplicationId);
-    if (served !== undefined) return deliverRepeat(publication, subscriptions, served, source);
+    if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
     if (deniedReaders > 0)
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
     if (count === 1) deliver(publication, subscriptions, source);
@@ -185,8 +185,8 @@ export class Dispatcher {
 
   private retain(publication: Publication, source: Source): void {
     if (!publication.kind.isWill) publication.stamp = source.stampFor(publication);
-    if (publication.stamp === null || this.cluster === null) this.retains.set(publication, source);
-    else this.cluster.fence.retainStatus(publication, source);
+    if (publication.stamp === null) this.retains.set(publication, source);
+    else this.statusWrites.retain(publication, source, this.cluster !== null && publication.kind.isWill);
   }
 
   /** Applies a new assignment of tenants to store threads. Pending calls to a tenant's previous store end in `onLost`. */

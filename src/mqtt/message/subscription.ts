@@ -5,10 +5,6 @@ import type { Subscriber } from './subscriber.js';
 
 /** One filter of a connected session or, if `parts` is set, several of its filters that match the same topic. */
 export class Subscription {
-  /** The number of the thread's newest subscription. */
-  static lastNumber = 0;
-  /** Orders subscriptions by their age. A merged one has the number of its oldest part. */
-  readonly number: number;
   readonly subscriber: Subscriber;
   /** The filter as the client sent it, including any `$share/group/` prefix. */
   readonly filter: string;
@@ -29,9 +25,7 @@ export class Subscription {
     ids: readonly number[] | null,
     group: LocalGroup | null,
     parts: readonly Subscription[] | null,
-    number = ++Subscription.lastNumber,
   ) {
-    this.number = number;
     this.subscriber = subscriber;
     this.filter = filter;
     this.qos = options & OPTION.QOS;
@@ -45,8 +39,7 @@ export class Subscription {
 
   copy(): Subscription {
     const options = this.options | (this.hasOwnCopy ? OPTION.OWN_COPY : 0);
-    const { subscriber, filter, ids, group, parts, number } = this;
-    return new Subscription(subscriber, filter, options, ids, group, parts, number);
+    return new Subscription(this.subscriber, this.filter, options, this.ids, this.group, this.parts);
   }
 
   /** Returns the options byte in the format of SUBSCRIBE, without Retain Handling. */
@@ -63,25 +56,15 @@ export function merge(parts: readonly Subscription[]): Subscription {
   let qos = 0;
   let noLocal = 4;
   let retainAsPublished = 0;
-  let { number } = parts[0]!;
   const ids: number[] = [];
   for (const part of parts) {
-    if (part.number < number) number = part.number;
     if (part.qos > qos) qos = part.qos;
     if (!part.noLocal) noLocal = 0;
     if (part.retainAsPublished) retainAsPublished = 8;
     if (part.ids !== null) ids.push(...part.ids);
   }
   const options = qos | noLocal | retainAsPublished;
-  return new Subscription(
-    parts[0]!.subscriber,
-    '',
-    options,
-    ids.length > 0 ? ids : null,
-    null,
-    parts,
-    number,
-  );
+  return new Subscription(parts[0]!.subscriber, '', options, ids.length > 0 ? ids : null, null, parts);
 }
 
 /** Returns the part of a merged subscription that delivers the subscriber's own messages. */

@@ -1,12 +1,13 @@
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { ClusterOutput, Dispatcher } from '../dispatch/dispatcher.js';
 import { Egress } from '../dispatch/egress.js';
-import { Fence, type FenceOptions } from '../dispatch/fence.js';
+import { Fence } from '../dispatch/fence.js';
 import type { Remote } from '../peers/remote.js';
 import { Ingress } from './ingress.js';
 
 /** The thread as the parts of a cluster see it. */
-export interface ClusterOptions extends Pick<FenceOptions, 'monotonicMs' | 'atNextTick' | 'isDraining'> {
+export interface ClusterOptions {
+  readonly monotonicMs: () => number;
   readonly remote: Remote;
   readonly memory: ReceiveMemory;
   /** Returns whether a ring to another thread of this node is full. */
@@ -26,16 +27,16 @@ export class Cluster implements ClusterOutput {
   /** Connects the dispatcher to the other nodes, and makes the router's cache depend on its lease. */
   constructor(
     dispatcher: Dispatcher,
-    { remote, memory, isCongested, mayOverflow, ...thread }: ClusterOptions,
+    { remote, memory, isCongested, mayOverflow, monotonicMs }: ClusterOptions,
   ) {
-    const { router, drops, retains, wallMs } = dispatcher;
+    const { router, drops, wallMs } = dispatcher;
     this.dispatcher = dispatcher;
     this.remote = remote;
-    this.egress = new Egress(remote, router, drops, wallMs, thread.monotonicMs, mayOverflow);
+    this.egress = new Egress(remote, router, drops, wallMs, monotonicMs, mayOverflow);
     this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
-    this.fence = new Fence({ router, drops, retains, wallMs, ...thread });
+    this.fence = new Fence({ router, drops, wallMs, monotonicMs });
     dispatcher.cluster = this;
-    router.cacheLease.watch(thread.monotonicMs);
+    router.cacheLease.watch(monotonicMs);
   }
 
   tick(nowMs: number): void {

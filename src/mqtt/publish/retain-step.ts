@@ -15,8 +15,8 @@ export function submitByKind(publisher: Publisher, publication: Publication): vo
 }
 
 /**
- * Retains stored wills and due messages before they are delivered. A client that subscribes after the delivery
- * then finds the message, even if the thread that has published it dies.
+ * Retains stored wills and due messages before they are delivered. Repeated deliveries are dropped, so a client that
+ * subscribes between two attempts can receive such a message only as a retained one.
  *
  * A lookup can find the message before it is delivered, so the next flush waits for its dispatch (mqtt/publish/flusher.ts).
  */
@@ -57,11 +57,10 @@ export class RetainStep extends Step {
   }
 
   private store(publication: Publication, done: () => void): void {
-    const { drops, retains, cluster } = this.publisher.dispatcher;
+    const { drops, retains, statusWrites } = this.publisher.dispatcher;
     const onReply = (status: Status, body: ByteReader) => {
       if (status !== STATUS.OK) countRefusal(drops, status, this.publisher);
-      if (status === STATUS.NO_QUORUM && publication.stamp !== null)
-        cluster?.fence.retainDelivered(publication);
+      if (status === STATUS.NO_QUORUM) statusWrites.retainDelivered(publication);
       // A superseded will has no topic, so it is finished without being dispatched.
       if (status === STATUS.GONE) publication.topic = null;
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)
@@ -71,6 +70,7 @@ export class RetainStep extends Step {
       done();
     };
     const onLost = () => {
+      statusWrites.retainDelivered(publication);
       publication.refuse(FAILURE.NO_QUORUM);
       done();
     };

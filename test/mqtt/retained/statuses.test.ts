@@ -197,10 +197,20 @@ describe('the retained status', () => {
     const subscriber = open();
     const device = announce();
     broker.advance(100);
+    broker.hasDiskSpace = false;
+    device.cut();
+    broker.hasDiskSpace = true;
+    expect([settled(subscriber), retained()]).toEqual([['online', 'offline'], ['online']]);
+  });
+
+  it.each([0, 1])('takes a will at QoS %i that is published while the store restarts', qos => {
+    const subscriber = open();
+    const device = announce({ will: { ...WILL, qos } });
+    broker.advance(100);
     broker.kill(broker.storePeer);
     device.cut();
     broker.replace(broker.storePeer);
-    expect([settled(subscriber), retained()]).toEqual([['online', 'offline'], ['online']]);
+    expect([settled(subscriber), retained()]).toEqual([['online', 'offline'], ['offline']]);
   });
 
   it('is not repeated to its publisher, if that has No Local', () => {

@@ -78,7 +78,7 @@ function open() {
     return broker.connect({ ...KEEP, clientId: 'away' }).receive();
   };
   const ops = () => held.map(frame => frame[0]);
-  return { broker, shard, report, passOn, refuse, publish, connect, queued, ops };
+  return { broker, shard, held, report, passOn, refuse, publish, connect, queued, ops };
 }
 
 it('a message goes to the store that serves all its receivers, and otherwise to the gateway', () => {
@@ -167,4 +167,19 @@ it.each([
   shard.onTenantsMoved(new Map([[moved, SIBLING + 1]]));
   broker.pump();
   expect([zoe.closed, publisher.closed]).toEqual([isClosed, isClosed]);
+});
+
+it.each([0, 1, 2])('a retained will at QoS %i follows its tenant to another store', qos => {
+  const { broker, shard, held, refuse } = open();
+  const device = broker.connect({ will: { topic: 't', payload: 'offline', qos, retain: true } });
+  device.publish('t', 'online', { retain: true });
+  shard.onTenantsMoved(new Map([['default', SIBLING]]));
+  device.cut();
+  shard.onTenantsMoved(new Map());
+  for (; held.length > 0; held.shift()) refuse();
+  broker.advance(1000);
+  const reader = broker.connect();
+  reader.subscribe('t');
+  expect(reader.receive()).toEqual(['offline']);
+  expect(broker.connect({ ...KEEP, clientId: 'away' }).receive()).toEqual(qos === 0 ? [] : ['offline']);
 });

@@ -86,7 +86,7 @@ describe('the will of a persistent session', () => {
       expect(client.receive()).toEqual(['offline']);
   });
 
-  it('reaches a client that has read the old status between two attempts, and nobody twice', () => {
+  it('reaches a client that subscribes between two attempts, and nobody twice', () => {
     const broker = open();
     const device = broker.connect(kept('device', { will: WILL }));
     device.publish('state', 'online', { qos: 1, retain: true });
@@ -102,7 +102,6 @@ describe('the will of a persistent session', () => {
     broker.advance(5000);
     const late = subscriber(broker, 'state');
     broker.advance(5000);
-    expect(late.receive()).toEqual(['online']);
     regain();
     broker.advance(15_000);
     expect([early.receive(), late.receive()]).toEqual([[], ['offline']]);

@@ -10,7 +10,7 @@ import { type Placement, readPlacement, writePlacement } from './placement.js';
  *
  * | kind | body |
  * | --- | --- |
- * | RETAINED | tenant, Message |
+ * | RETAINED | tenant, Message, [in a move: the setter of a status (retain/fence.ts)] |
  * | SESSION | see `writeSessionExport` |
  * | QUEUE | see `writeQueueExport`; it continues the queue of the preceding session |
  * | DELAYED | tenant, DelayedMessage (contract/delayed.ts); it belongs to the stream of sessions |
@@ -86,7 +86,7 @@ function endOf(bytes: Uint8Array, at: number): number {
  *
  * READ returns the next piece of an export. With a tenant, it exports only that tenant during the LEAVING phase of its
  * move.
- *   request: u53 reader (0 starts a new export), [text tenant, u32 move, [u8 takesReferences]]
+ *   request: u53 reader (0 starts a new export), [text tenant, u32 move, [u8 takesReferences, [u8 takesStamps]]]
  *   answer:  u8 STATE, u53 reader, u8 PAGE, [blob next key], piece
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
@@ -135,6 +135,8 @@ export interface ReadRequest {
 export interface Leaving extends Pick<Placement, 'tenant' | 'move'> {
   /** True if the target's ranges have version 9. Otherwise each entry holds its Message, and sessions lack their limits. */
   readonly takesReferences: boolean;
+  /** True if they have version 12. Otherwise wills lack their origins and statuses their setters, which an older store may reject. */
+  readonly takesStamps?: boolean | undefined;
 }
 
 export interface ImportRequest {
@@ -166,6 +168,7 @@ export function encodeStateRequest(request: StateRequest): Uint8Array {
           .text(request.leaving.tenant)
           .u32(request.leaving.move)
           .u8(Number(request.leaving.takesReferences));
+      if (request.leaving?.takesStamps) writer.u8(1);
       return writer.view();
     case STATE_REQUEST.IMPORT:
       return writer.u53(request.source).u53(request.at).raw(request.piece).view();
@@ -204,6 +207,7 @@ function readLeaving(reader: ByteReader): Leaving {
     tenant: reader.text(),
     move: reader.u32(),
     takesReferences: reader.remaining > 0 && reader.u8() === 1,
+    takesStamps: reader.remaining > 0 ? reader.u8() === 1 : undefined,
   };
 }
 

@@ -1,8 +1,11 @@
 /** Encodes the commands of a range of retained messages. A writer starts with the kind, and a reader behind it. */
-import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { Message, readMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import { writePlacement } from '../contract/placement.js';
+import { writeRetain } from '../contract/retain.js';
 import { writeStep } from '../kv/coprocessor/import-progress.js';
+import { readSetter } from './fence.js';
 
 export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
 
@@ -26,15 +29,20 @@ export function readSetLimits(reader: ByteReader): { messagesMax: number; bytesM
 /**
  * ADD imports a message, ignoring the limits, unless a newer one exists: step header (kv/coprocessor/import-progress.ts),
  * then tenant and Message, which `RetainReader` reads [u8 STATUS]. A range that does not hold the topic gets only the header.
+ * If the stored `value` is a status, a fence follows, whose `sentMs` is the time of the last decision.
  */
 export function writeAdd(
   writer: ByteWriter,
   source: number,
   step: number,
   tenant: string,
-  message: Uint8Array,
+  value: Uint8Array,
 ): void {
-  writeStep(writer.u8(RETAIN_COMMAND.ADD), source, step).text(tenant).raw(message);
+  writeStep(writer.u8(RETAIN_COMMAND.ADD), source, step);
+  const reader = new ByteReader(value);
+  const message = readMessage(reader, new Message());
+  const setter = readSetter(reader, message.publishedAtMs);
+  writeRetain(writer, tenant, message, 0, undefined, setter && { ...setter, sentMs: setter.decidedMs });
 }
 
 export interface Due {

@@ -42,9 +42,14 @@ export function writeSetter(value: ByteWriter, { stamp, setBy, decidedMs }: Sett
 /** Returns undefined if a stored value is no status. */
 export function setterOf(value: Uint8Array): Setter | undefined {
   HEAD.read(READER.over(value));
-  const stamp = readConnectionStamp(READER);
+  return readSetter(READER, HEAD.publishedAtMs);
+}
+
+/** Reads the rest of a stored value after its Message. */
+export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | undefined {
+  const stamp = readConnectionStamp(reader);
   if (stamp === null) return undefined;
-  return { stamp, setBy: READER.u8(), decidedMs: READER.remaining > 0 ? READER.u53() : HEAD.publishedAtMs };
+  return { stamp, setBy: reader.u8(), decidedMs: reader.remaining > 0 ? reader.u53() : publishedAtMs };
 }
 
 /** Returns the size of the Message in a stored value. */

@@ -193,7 +193,7 @@ export class RetainCoprocessor implements Coprocessor {
       writeSetter(this.value, {
         stamp: fence.stamp,
         setBy: fence.setBy,
-        decidedMs: this.decidedMsOf(previous, fence),
+        decidedMs: limits === undefined ? fence.sentMs : this.decidedMsOf(previous, fence),
       });
     const newBytes = key.length + this.value.length;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;

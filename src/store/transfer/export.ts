@@ -37,17 +37,16 @@ const WORK_MS = 5;
 
 /**
  * Yields the retained messages, or the sessions and delayed messages, lazily. Each body is valid until the next is read.
- * A move leaves out the origins of wills, because its target may be a store of 0.3.0, which would reject them.
- * It also leaves out the wills that have fired, because its source goes on publishing them.
+ * A move leaves out the wills that have fired, because its source goes on publishing them.
  */
 export function* recordsOf(
   state: StoredState,
   service: number,
-  move?: Pick<Leaving, 'takesReferences'>,
+  move?: Pick<Leaving, 'takesReferences' | 'takesStamps'>,
 ): Generator<StateRecord> {
   const writer = new ByteWriter(4096);
   if (service === SERVICE.RETAINED) {
-    for (const { tenant, message } of state.retained())
+    for (const { tenant, message } of state.retained(move?.takesStamps))
       yield { kind: RECORD.RETAINED, body: writer.reset().text(tenant).raw(message).view() };
     return;
   }
@@ -58,7 +57,7 @@ export function* recordsOf(
     entries.map(({ seq, value }) => ({ seq, value: encode(value) }));
   for (const { session, more } of state.sessions(0, move === undefined)) {
     writeSessionExport(writer.reset(), {
-      ...(move ? withoutWillOrigin(session) : session),
+      ...(move && !move.takesStamps ? withoutWillOrigin(session) : session),
       queue: encoded(session.queue),
       queueLimits: move?.takesReferences === false ? undefined : session.queueLimits,
     });

@@ -175,7 +175,8 @@ export class StoredState {
     }
   }
 
-  *retained(): Generator<{ readonly tenant: string; readonly message: Uint8Array }> {
+  /** With `takesSetters`, each status is followed by the connection that has set it (retain/fence.ts). */
+  *retained(takesSetters = false): Generator<{ readonly tenant: string; readonly message: Uint8Array }> {
     const message = new Message();
     const { retained } = this.layout;
     for (const tenant of this.tenants(retained))
@@ -183,7 +184,7 @@ export class StoredState {
         const { topic } = readMessage(this.reader.over(value), message);
         // Skip `$SYS/` messages, because each node publishes its own again.
         if (Buffer.compare(topic.subarray(0, SYS.length), SYS) !== 0)
-          yield { tenant, message: value.subarray(0, this.reader.position) };
+          yield { tenant, message: takesSetters ? value : value.subarray(0, this.reader.position) };
       }
   }
 

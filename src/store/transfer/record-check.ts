@@ -23,6 +23,7 @@ import {
 } from '../../inbox/format/import-commands.js';
 import { readWillValue } from '../../inbox/format/values.js';
 import { referenceTo } from '../../inbox/state/bodies.js';
+import { readSetter } from '../../retain/fence.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 
 export type QueuePart = Pick<SessionExport, 'tenant' | 'clientId' | 'queue'>;
@@ -86,6 +87,7 @@ function checkWill(value: Uint8Array): void {
 function readRetained(input: ByteReader): Message {
   const message = checkTopic(readMessage(input, new Message()));
   assert(message.payload.length > 0, 'the payload is empty');
+  readSetter(input, message.publishedAtMs);
   return message;
 }
 

@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import { ownLimits } from '../../../src/base/queue-limits.js';
-import { OP } from '../../../src/contract/contract.js';
+import { OP, STATUS } from '../../../src/contract/contract.js';
 import { queueFlagsOf, writeQueueLimits } from '../../../src/contract/inbox.js';
+import { SET_BY, writeRetain } from '../../../src/contract/retain.js';
 import {
   encodeStateRequest,
   type ImportStatus,
@@ -21,6 +22,7 @@ import { readSessionExport } from '../../../src/inbox/format/import-commands.js'
 import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { setterOf } from '../../../src/retain/fence.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
@@ -141,7 +143,7 @@ describe('export and import', () => {
     expect(names).toEqual(['online']);
   });
 
-  it("keeps a will's origin in a backup, and leaves it out of a move, whose target may be older", () => {
+  it("keeps a will's origin in a backup, and leaves it out of a move to an older store", () => {
     const [from, plain, world] = [new World(), new World(), new World()];
     const will = { delaySeconds: 60, message: message('gone', 'x') };
     const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
@@ -155,6 +157,40 @@ describe('export and import', () => {
       takesReferences: true,
     });
     expect(willOf(moved)).toEqual(willOf(plain.records(SERVICE.SESSIONS)));
+  });
+
+  it('moves a status and a will with the stamps of their connections', () => {
+    const [from, target] = [new World(), new World()];
+    const stamp = { connectedMs: 5000, client: 2, nonce: 3 };
+    const setStatus = ({ store }: World, payload: string, connectedMs: number, sentMs: number) => {
+      const fence = { stamp: { ...stamp, connectedMs }, setBy: SET_BY.CLIENT, sentMs };
+      const sent = message('state', payload, { publishedAtMs: sentMs });
+      return store
+        .call(1, OP.RETAIN_SET, writer => writeRetain(writer, 'acme', sent, 0, undefined, fence))
+        .u8();
+    };
+    const stateOf = ({ store }: World) => new StoredState(store.engine, CURRENT_LAYOUT);
+    const setterIn = (world: World) => setterOf([...stateOf(world).retained(true)][0]!.message);
+    const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
+    attach(from.store, {
+      clientId: 'c',
+      will: { delaySeconds: 60, message: message('state', 'x'), origin, stamp },
+    });
+    setStatus(from, 'online', 5000, 6000);
+    setStatus(from, 'stale', 1000, 7000);
+
+    const move = { takesReferences: true, takesStamps: true };
+    for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS])
+      target.give(service, [...recordsOf(stateOf(from), service, move)]);
+    expect(setterIn(target)).toEqual({ stamp, setBy: SET_BY.CLIENT, decidedMs: 7000 });
+    expect(setStatus(target, 'stale', 1000, 8000)).toBe(STATUS.GONE);
+    const { will } = readSessionExport(new ByteReader(target.records(SERVICE.SESSIONS)[0]!.body));
+    expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });
+
+    // An older release would reject a backup with a setter.
+    const restored = new World();
+    restored.give(SERVICE.RETAINED, from.records(SERVICE.RETAINED));
+    expect(setterIn(restored)).toBeUndefined();
   });
 
   it('keeps a will that has fired and is not published yet in a backup', () => {

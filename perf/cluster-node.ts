@@ -4,9 +4,8 @@ import { get } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { freePort } from './kv-cluster.js';
 import { CHOSEN_SHAPE, spreadLoadSessions } from './shape.js';
-import { listenerSettings, ROOT, type Running, type Variant } from './targets.js';
+import { freePort, listenerSettings, ROOT, type Running, type Variant } from './targets.js';
 
 const START_MS = 60_000;
 /** A node that started alone has found the others after this wait. */

@@ -5,7 +5,6 @@
  */
 import { type ChildProcess, fork } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -13,6 +12,7 @@ import type { KvMemberSettings } from './kv-member.js';
 import type { PeerCommands, PeerSeen, PutsWanted } from './kv-peer.js';
 import { at, Plain, singles, VALUE_BYTES } from './kv-store.js';
 import { median } from './statistics.js';
+import { freePort } from './targets.js';
 
 const PEER = path.join(import.meta.dirname, 'kv-peer.js');
 const FORMED_MS = 60_000;
@@ -30,14 +30,6 @@ const SETTLE_MS = 5_000;
 const SNAPSHOT_MS_MAX = 300_000;
 const PART_BYTES = 256 * 1024;
 const DISK_MS = 30_000;
-
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await new Promise(done => server.once('listening', done));
-  const { port } = server.address() as { port: number };
-  await new Promise(done => server.close(done));
-  return port;
-}
 
 /** A process of kv-peer.ts. */
 export class Peer {

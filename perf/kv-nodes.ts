@@ -11,11 +11,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import type { RangesReport } from '../src/ops/storage/ranges.js';
-import { type ClusterFigures, freePort, Peer } from './kv-cluster.js';
+import { type ClusterFigures, Peer } from './kv-cluster.js';
 import { CLUSTER_KEY, ENVIRONMENT } from './kv-member.js';
 import { at, VALUE_BYTES } from './kv-store.js';
 import { median } from './statistics.js';
-import { ROOT } from './targets.js';
+import { freePort, ROOT } from './targets.js';
 
 const CLI = path.join(ROOT, 'dist', 'cli.js');
 const NODES = 3;

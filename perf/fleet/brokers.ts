@@ -5,9 +5,8 @@ import path from 'node:path';
 import type { Certificate } from '../certificate.js';
 import { ClusterNode } from '../cluster-node.js';
 import { configureFlashMq, type FlashMqListener } from '../flashmq.js';
-import { freePort } from '../kv-cluster.js';
 import { CHOSEN_SHAPE } from '../shape.js';
-import { FLOOR, type Launch, ROOT, startServer, targetVersion } from '../targets.js';
+import { FLOOR, freePort, type Launch, ROOT, startServer, targetVersion } from '../targets.js';
 import { TRANSPORTS, type Transport } from './scenes.js';
 
 export interface Broker {

@@ -254,7 +254,7 @@ export class HostLinks {
       const { queued } = link;
       const mayWait = link.hasOnlyReleases && link.respondedSequence >= link.probeSequence;
       if (mayWait && this.nowMs < link.releasesWaitUntilMs) return;
-      const count = countFitting(queued);
+      const count = countFitting(queued, link.sequence === 0);
       if (count === queued.length) link.hasOnlyReleases = true;
       link.inFlight = count === queued.length ? queued : queued.slice(0, count);
       link.queued = count === queued.length ? [] : queued.slice(count);
@@ -353,11 +353,15 @@ export class HostLinks {
   }
 }
 
-/** Returns how many of the queued messages fit into one batch. */
-function countFitting(messages: readonly DictMessage[]): number {
+/**
+ * Returns how many of the queued messages fit into one batch. The receiver cannot measure the delay of a link's first batch,
+ * so that one carries no claim or registration: its connection would look younger than it is.
+ */
+function countFitting(messages: readonly DictMessage[], isFirst: boolean): number {
   const countMax = Math.min(messages.length, BATCH_MESSAGES_MAX);
   let bytes = 0;
   for (let count = 0; count < countMax; count++) {
+    if (isFirst && messages[count]!.kind <= MESSAGE.REGISTER) return count;
     bytes += messages[count]!.will?.length ?? 0;
     if (bytes > BATCH_BYTES_MAX && count > 0) return count;
   }

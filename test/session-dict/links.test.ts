@@ -21,6 +21,7 @@ describe('the batches to another host', () => {
       answers.shift()?.(encodeResponse({ status: RESPONSE.OK, messages: [] }, nowMs));
       return batches;
     };
+    expect(sentAt(0)).toEqual([[]]);
     expect(sentAt(0, CLAIM)).toEqual([[CLAIM]]);
     expect(sentAt(1, RELEASE)).toEqual([]);
     expect(sentAt(2, CLAIM)).toEqual([[RELEASE, CLAIM]]);
@@ -28,5 +29,20 @@ describe('the batches to another host', () => {
     expect(sentAt(4, RELEASE)).toEqual([]);
     expect(sentAt(100)).toEqual([[RELEASE]]);
     expect(sentAt(101, RELEASE)).toEqual([[RELEASE]]);
+  });
+
+  it('tell the true age of a connection although the first one is delayed', () => {
+    const [calls, beginnings] = [[], []];
+    const events = { onLinkOpened: () => {}, onOwnerMessage: (_, { value }) => beginnings.push(value) };
+    const owner = new HostLinks(1, (_, batch, done) => calls.push({ batch, done }), events);
+    const registrar = new HostLinks(2, () => {}, events);
+    owner.hosts([{ id: 2 }]);
+    registrar.hosts([{ id: 1 }]);
+    owner.enqueue(owner.linkTo(2), { kind: MESSAGE.REGISTER, key: 't\0c', claim: 1, value: 100 });
+    for (const sentMs of [200, 900]) {
+      owner.flush(sentMs);
+      for (const { batch, done } of calls.splice(0)) done(registrar.receive(batch, 900));
+    }
+    expect(beginnings).toEqual([100]);
   });
 });

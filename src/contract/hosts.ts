@@ -128,3 +128,10 @@ export function callerPeer(number: number, shard: number): number {
 export function isRemote(peer: number): boolean {
   return peer >= HOST_PEER;
 }
+
+/** Identifies the link that a thread has opened to the process of another node. */
+export interface LinkIdentity extends Pick<RemoteHost, 'id' | 'name'> {
+  readonly peer: number;
+  /** The incarnation changes whenever the link's unacknowledged frames are discarded. */
+  readonly incarnation: number;
+}

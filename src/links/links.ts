@@ -71,6 +71,7 @@ import {
   FRAME_VERSION,
   HOST_PEER,
   type HostList,
+  type LinkIdentity,
   portOf,
   type RemoteHost,
 } from '../contract/hosts.js';
@@ -304,6 +305,15 @@ export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
   mqttPeers(): number[] {
     const serving = this.list.hosts.filter(host => host.mqttPorts.length > 0);
     return serving.map(host => HOST_PEER + host.number).filter(peer => this.isUp(peer));
+  }
+
+  /** Returns the links to the listed hosts that have a thread of this role. */
+  identities(): LinkIdentity[] {
+    const links: LinkIdentity[] = [];
+    for (const { remote, own } of this.byNumber.values())
+      if (remote !== null && portOf(remote, this.shard) !== 0)
+        links.push({ id: remote.id, name: remote.name, peer: own.peer, incarnation: own.incarnation });
+    return links;
   }
 
   /** Returns whether the link to this peer is connected. */

@@ -33,6 +33,7 @@ import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Cluster } from './publish/cluster.js';
 import { Flusher } from './publish/flusher.js';
+import { StatusReplays } from './retained/status-replays.js';
 import { Router } from './routing/router.js';
 import { Server } from './server/server.js';
 import { ClusterIds } from './session/client-ids.js';
@@ -70,6 +71,7 @@ export class Shard {
   /** Undefined in a cluster. */
   private readonly standaloneIds: StandaloneIds | undefined;
   private readonly slowMembers: SlowMembers;
+  private readonly statusReplays: StatusReplays | null;
   /** Null unless a control group limits the node's memory. */
   private socketGuard: SocketGuard | null = null;
 
@@ -103,6 +105,7 @@ export class Shard {
     const cluster = remote === undefined ? null : this.openCluster(remote, outbox);
     const flusher = new Flusher(dispatcher, cluster, monotonicMs);
     this.cluster = cluster;
+    this.statusReplays = cluster && new StatusReplays(cluster, dispatcher, turns);
     this.broker = new BrokerPublisher(dispatcher);
     this.slowMembers = new SlowMembers(router);
 
@@ -245,6 +248,7 @@ export class Shard {
       this.slowMembers.search();
     }
     this.cluster?.tick(nowMs);
+    this.statusReplays?.tick();
     this.sessions.flusher.tick();
     this.io.pressure.tick();
     this.io.workLimits.tick(nowMs);

@@ -33,6 +33,7 @@ export class Way implements Remote {
     return true;
   }
   mqttPeers = () => this.peers;
+  identities = () => [];
   isLate = () => false;
   has = () => !this.isGone;
   congested = () => this.isFull;

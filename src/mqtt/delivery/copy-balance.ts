@@ -1,18 +1,11 @@
-import { hashBytes, hashKeys } from '../../topic/hash.js';
+import { hashBytes } from '../../topic/hash.js';
+import { hashOfPayload, MESSAGE_KEYS } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 
 /** A copy that cannot be noted any more may be delivered twice. */
 const MESSAGES_MAX = 16_384;
 /** A copy from the inbox is expected for this long after the handover, and for as long as the session has a backlog. */
 const KEPT_MS = 10_000;
-/** Payloads are compared only to tell two messages of one millisecond apart. */
-const KEYS = hashKeys(0);
-
-export function hashOfPayload(publication: Publication): number {
-  const { buffer, payloadStart, payloadEnd, retain } = publication;
-  if (!retain) return hashBytes(KEYS, buffer, payloadStart, payloadEnd);
-  return (publication.payloadHash ??= hashBytes(KEYS, buffer, payloadStart, payloadEnd));
-}
 
 /**
  * Lets a persistent session receive a message once although it may come both live and from the inbox (handover.ts): the
@@ -63,6 +56,6 @@ export class CopyBalance {
 
 function keyOf(publication: Publication, ids: readonly number[] | null): string {
   const { publishedAtMs, qos, retain, topicBytes } = publication;
-  const topic = hashBytes(KEYS, topicBytes, 0, topicBytes.length);
+  const topic = hashBytes(MESSAGE_KEYS, topicBytes, 0, topicBytes.length);
   return `${publishedAtMs} ${topic} ${hashOfPayload(publication)} ${qos} ${retain} ${ids?.toSorted() ?? ''}`;
 }

@@ -22,12 +22,14 @@ import { Qos0Inserts } from './qos0-inserts.js';
 import { QueueGates } from './queue-gates.js';
 import { Retains } from './retains.js';
 import { SharedRouter } from './shared-router.js';
+import type { StatusLog } from './status-log.js';
 import { StatusWrites, type StatusWritesOptions } from './status-writes.js';
 import { Taps } from './taps.js';
 
 /** The part of a cluster through which a message leaves this thread. */
 export interface ClusterOutput {
   readonly egress: Egress;
+  readonly statusLog: StatusLog;
 }
 
 export interface DispatcherOptions extends StatusWritesOptions {
@@ -115,6 +117,7 @@ export class Dispatcher {
     if (served.length > 0) this.toGroups(publication, served, source);
     if (retainsNow && threadFilters === null) this.retain(publication, source);
     if (topic.isReserved) return;
+    if (publication.retain && publication.stamp !== null) this.cluster?.statusLog.add(publication);
     const isFenced = this.cluster !== null && isRetainedWill(publication);
     // A will whose retained store had no majority is queued when its source repeats it.
     if (publication.qos > 0 && !(isFenced && publication.status === STATUS.NO_QUORUM)) {

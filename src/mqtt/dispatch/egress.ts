@@ -247,6 +247,23 @@ export class Egress {
     if (requestsName) this.frames.get(peer)!.topic = null;
   }
 
+  /** Sends a stored status to one node, and awaits no reply. */
+  replay(status: Publication, tenant: string, peer: number): void {
+    const writer = this.caller.begin(OP.HOST_PUBLISH, null);
+    writeHostPublish(
+      writer,
+      Buffer.from(tenant),
+      0,
+      this.wallMs(),
+      status,
+      null,
+      status.deduplicationId,
+      true,
+    );
+    this.caller.send(peer);
+    this.counters.values[HOST_HOPS]! += 1;
+  }
+
   /** Starts the reply time-out, after which `call.expire` is called. */
   awaitResponse(call: FrameCall): void {
     call.dueMs = this.monotonicMs() + REPLY_TIMEOUT_MS;

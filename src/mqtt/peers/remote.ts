@@ -1,4 +1,4 @@
-import { isRemote } from '../../contract/hosts.js';
+import { isRemote, type LinkIdentity } from '../../contract/hosts.js';
 import type { Wire } from './caller.js';
 
 /**
@@ -18,6 +18,8 @@ export interface Remote {
   isLate(peer: number): boolean;
   /** Returns the peers of the other nodes that have mqtt threads and a connected link. */
   mqttPeers(): number[];
+  /** Returns the links to the listed nodes that have mqtt threads, whether they are connected or not. */
+  identities(): LinkIdentity[];
   /** Returns whether the peer's link is full. `Shard.onLinkDrained` is called when it has drained. */
   congested(peer: number): boolean;
   /** Returns whether the peer's link holds twice its limit. */

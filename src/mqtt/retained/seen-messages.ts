@@ -1,4 +1,4 @@
-import { hashOfPayload } from '../delivery/copy-balance.js';
+import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { Start } from './retained-request.js';
 

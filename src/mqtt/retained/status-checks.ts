@@ -2,11 +2,11 @@ import { Fifo } from '../../base/fifo.js';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../base/metrics.js';
 import { isNewer } from '../../contract/fence.js';
 import type { Io } from '../connection/connection-output.js';
-import { hashOfPayload } from '../delivery/copy-balance.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
+import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { OrderedSession } from './output-order.js';
-import { lookUpStatuses, type RetainedStatus } from './status-lookup.js';
+import { isLookupFull, lookUpStatuses, type RetainedStatus } from './status-lookup.js';
 import { type Copies, checkCaughtUp, type RepeatResult, repeatStatus } from './status-repeat.js';
 
 /** A check waits for this many ticks of 100 ms. Without a result, it waits as long as it has lasted, up to the maximum. */
@@ -27,8 +27,6 @@ const SESSION_BYTES = 2048;
 /** The memory of the statuses that are being repeated. Further ones are looked up again later. */
 const REPEATED_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096
 const CHECKS_PER_TICK = 32_768; // @tiny 16 64
-const LOOKUP_TOPICS_MAX = 256; // @tiny 1 2
-const LOOKUP_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 /** No check begins while this many lookups are unanswered. */
 const LOOKUPS_MAX = 256; // @tiny 1 4
 const NEVER = Number.POSITIVE_INFINITY;
@@ -44,6 +42,8 @@ class Check implements Copies {
   newestMs = 0;
   /** The hash of the last payload that the client has taken, or null if that may be either of two. */
   hash: number | null = null;
+  /** Has one bit set for the hash of each payload that was sent. */
+  sentBits = 0;
   /** True once a message was sent that the client cannot discard as a duplicate. */
   hasCertainMessage = false;
   sentTick = 0;
@@ -116,6 +116,7 @@ export class StatusChecks {
     if (check === undefined) return;
     const hash = hashOfPayload(publication);
     check.hash = mayBeDiscarded && check.hasCertainMessage && hash !== check.hash ? null : hash;
+    check.sentBits |= bitOf(hash);
     check.hasCertainMessage ||= !mayBeDiscarded;
     check.newestMs = Math.max(check.newestMs, publication.publishedAtMs);
     check.sentTick = this.ticks;
@@ -200,7 +201,7 @@ export class StatusChecks {
     let length = 0;
     for (const [topic, ofTopic] of byTopic) {
       length += topic.length;
-      if (batch.push(ofTopic) < LOOKUP_TOPICS_MAX && length < LOOKUP_LENGTH_MAX) continue;
+      if (!isLookupFull(batch.push(ofTopic), length)) continue;
       this.lookUp(batch.splice(0));
       length = 0;
     }
@@ -289,11 +290,18 @@ export class StatusChecks {
 }
 
 /** Returns true if a session is yet to get a status in the ordinary way, which opens another check. */
-function isStillToCome({ publishedAtMs, qos }: Publication, { newestMs, openedMs, watch }: Check): boolean {
+function isStillToCome(status: Publication, { newestMs, openedMs, sentBits, watch }: Check): boolean {
+  const { publishedAtMs, qos } = status;
   if (publishedAtMs <= newestMs) return false;
+  // The store may have kept the second attempt of a will, which this thread drops as a duplicate.
+  if (!watch.session.ended && (sentBits & bitOf(hashOfPayload(status))) !== 0) return false;
   if (!watch.session.ended || qos === 0) return publishedAtMs > openedMs;
   // An ended connection cannot catch up, so a status that may be in its queue is left to that queue.
   return !isNewer(Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
+}
+
+function bitOf(hash: number): number {
+  return 1 << ((hash >>> 0) % 30);
 }
 
 /** A subscription with an identifier gets its own copies, which may take another path. */

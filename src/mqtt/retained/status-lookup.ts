@@ -5,11 +5,18 @@ import type { QueueOwner } from '../delivery/session-queue.js';
 import { Publication } from '../message/publication.js';
 import { callback } from '../peers/caller.js';
 
+const LOOKUP_TOPICS_MAX = 256; // @tiny 1 2
+const LOOKUP_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 const REPLY_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 
 /** The retained message of a status topic (contract/fence.ts). */
 export interface RetainedStatus extends StatusHead {
   readonly publication: Publication;
+}
+
+/** Returns true if a lookup of this many topics, with this total length, takes no further one. */
+export function isLookupFull(count: number, length: number): boolean {
+  return count >= LOOKUP_TOPICS_MAX || length >= LOOKUP_LENGTH_MAX;
 }
 
 /**

@@ -47,6 +47,12 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [edit('src/retain/fence', 'aliveMs === undefined ||', 'true ||')],
   },
   {
+    name: 'cut-hides-status',
+    about: 'a node that returns is not sent the statuses that it has missed',
+    scenario: 'device-cuts',
+    edits: [edit('src/mqtt/retained/status-replays', 'isSame || logged.hasPredecessor', 'false')],
+  },
+  {
     name: 'abandoned-connect-wins',
     about: 'a CONNECT that has waited in its socket is taken for a new one',
     scenario: 'device-freezes',

@@ -268,10 +268,7 @@ export class WholeNode {
     const thread = this.threads[PEER.MQTT]!;
     const remote = this.openLinks(PEER.MQTT, 0, {
       onFrame: (peer, bytes, start, end) => shard.onFrame(peer, bytes, start, end),
-      onLost: peer => {
-        this.world.hasLostLink = true;
-        shard.hostLost(peer);
-      },
+      onLost: peer => shard.hostLost(peer),
       onReset: peer => shard.linkReset(peer),
       onDrained: peer => shard.onLinkDrained(peer),
     });

@@ -261,3 +261,41 @@ it.each([0, 1])(
     expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
   },
 );
+
+describe('a status that is published during a cut', () => {
+  const onlineAtQos0 = (at: WholeNode, id: string) =>
+    answered(connect(at, id, willOn(id)), 'connack').up({ ...online(id), qos: 0 });
+
+  it('reaches the subscribers of both sides once, although the nodes have given each other up', () => {
+    const { world, time, sick, well, third } = begin();
+    const near = answered(connect(sick, 'near'), 'connack');
+    near.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '#', qos: 0 }] });
+    const watchers = [answered(near, 'suback'), watch(third, 'live'), watch(third, 'stored', PERSISTENT)];
+    onlineAtQos0(well, 'earlier');
+    time.run(4000);
+    const repair = world.cut([sick]);
+    time.run(15_000);
+    onlineAtQos0(sick, 'minority');
+    onlineAtQos0(well, 'majority');
+    time.run(5000);
+    expect(watchers.map(one => heardBy(one).length)).toEqual([2, 2, 2]);
+    repair();
+    time.run(20_000);
+    for (const watcher of watchers)
+      expect(heardBy(watcher).sort()).toEqual(['earlier online', 'majority online', 'minority online']);
+  });
+
+  it.each(['before', 'during'])('reaches a subscription once that is made %s a short cut', when => {
+    const { world, time, sick, well } = begin();
+    const device = answered(connect(sick, 'device', willOn('state')), 'connack');
+    const watcher = answered(connect(well, 'watcher'), 'connack');
+    time.after(when === 'before' ? 0 : 200, () => watcher.up(subscription('#')));
+    time.run(100);
+    time.after(4500, world.cut([sick], [well], { isCut: true, path: 'stream' }));
+    time.run(4000);
+    expect(packetsOf(watcher, 'suback')).toHaveLength(1);
+    device.up(online('state'));
+    time.run(15_000);
+    expect(heardBy(watcher)).toEqual(['state online']);
+  });
+});

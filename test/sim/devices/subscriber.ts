@@ -11,9 +11,6 @@ interface Received {
   readonly socket: ClientSocket;
 }
 
-/** Returns the number of the connection that a will names, or NaN for any other payload. */
-const willNumberOf = (payload = '') => Number(/^offline (\d+)$/.exec(payload)?.[1]);
-
 /** Follows the statuses of all devices, and judges what it has last received. A resumed session does not subscribe again. */
 export class Subscriber {
   readonly #id: string;
@@ -21,13 +18,11 @@ export class Subscriber {
   readonly #random: SeededRandom;
   readonly #qos: number;
   readonly #isPersistent: boolean;
-  readonly #received = new Map<string, Received[]>();
+  readonly #received = new Map<string, Received>();
   /** The packet ids of the QoS 2 messages that wait for their PUBREL. */
   readonly #unreleased = new Set<number>();
   #socket: ClientSocket | undefined;
   #isResumed = false;
-  /** True if the subscription was confirmed during a cut, so that some node has learned of it only later. */
-  #isFromCut = false;
 
   constructor(world: DeviceWorld, qos: number, isPersistent: boolean) {
     this.#id = `${isPersistent ? 'persistent' : 'clean'}-subscriber-${qos}`;
@@ -50,18 +45,12 @@ export class Subscriber {
   /** Returns how this subscriber's last message about a device breaks the promise, if it does. */
   errorAbout({ topic, isDead, willQos, onlineQos }: Device): string | undefined {
     const [retained] = this.#world.retained(topic);
-    const all = this.#received.get(topic) ?? [];
-    const last = all.at(-1);
+    const last = this.#received.get(topic);
     if (last?.payload === retained) return undefined;
-    // A status that no queue keeps may be missed in a gap, but nothing outdated may follow it.
+    // A status that no queue keeps may be missed while the subscriber is away, but nothing outdated may follow it.
     const isQueued = this.#isPersistent && Math.min(this.#qos, isDead ? willQos : onlineQos) > 0;
     const wasAway = this.#isResumed && last?.socket !== this.#socket;
-    // A cut lets a will come twice, so the subscriber may have missed its second attempt behind a later connection's will.
-    const isLaterWill = willNumberOf(last?.payload) > willNumberOf(retained);
-    const isLost =
-      (this.#world.hasLostLink || this.#isFromCut) &&
-      (isLaterWill || !all.some(({ payload }) => payload === retained));
-    if (!isQueued && (wasAway || isLost)) return undefined;
+    if (!isQueued && wasAway) return undefined;
     return `subscribers end with the retained status: ${this.#id} has "${last?.payload}" for ${topic}, which is "${retained}"`;
   }
 
@@ -84,8 +73,6 @@ export class Subscriber {
 
   #receive(socket: ClientSocket, packet: AnyPacket): void {
     const { cmd, messageId, reasonCode, sessionPresent } = packet;
-    if (cmd === 'connack' || cmd === 'suback')
-      this.#isFromCut = this.#world.nodes.some(node => node.missesAnnouncements);
     if (cmd === 'closed') this.leave();
     else if (cmd === 'publish') this.#onPublish(socket, packet);
     else if (cmd === 'pubrel') {
@@ -105,6 +92,6 @@ export class Subscriber {
     if (qos === 2 && this.#unreleased.has(messageId)) return;
     if (qos === 2) this.#unreleased.add(messageId);
     this.#world.note(this.#id, `receives ${topic} "${payload}" at QoS ${qos}`);
-    this.#received.set(topic, [...(this.#received.get(topic) ?? []), { payload: `${payload}`, socket }]);
+    this.#received.set(topic, { payload: `${payload}`, socket });
   }
 }

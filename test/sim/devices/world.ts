@@ -33,8 +33,6 @@ export class DeviceWorld {
   readonly nodes: WholeNode[] = [];
   readonly settings: NodeSettings;
   isFormed = false;
-  /** True once a node has given up its link to another, so that live messages may have been lost. */
-  hasLostLink = false;
 
   constructor(seed: number, size: number, delayMs = LAN.delayMs, settings: NodeSettings = {}) {
     this.settings = settings;

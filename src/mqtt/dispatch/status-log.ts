@@ -1,0 +1,81 @@
+import { WANTS } from '../../contract/interest.js';
+import { hashOfPayload } from '../message/payload-hash.js';
+import type { Publication } from '../message/publication.js';
+import type { HostTarget } from '../message/receivers.js';
+
+/** The memory of a thread's log. Each tick evicts the oldest entries beyond it. */
+const BYTES_MAX = 16 * 1024 * 1024;
+/** The approximate memory of an entry without its names. */
+const ENTRY_BYTES = 200;
+
+export class LoggedStatus {
+  readonly tenant: string;
+  readonly topic: string;
+  readonly tick: number;
+  readonly publishedAtMs: number;
+  readonly hash: number;
+  readonly deduplicationId: number;
+  /** True once the log has a later status of this topic. */
+  isReplaced = false;
+  /** True if this entry has replaced one, whose status the store may have kept instead. */
+  hasPredecessor = false;
+  private readonly qos: number;
+  private readonly hosts: readonly HostTarget[];
+
+  constructor(status: Publication, tick: number) {
+    const { tenant, name, receivers } = status.topic!;
+    this.tenant = tenant.name;
+    this.topic = name;
+    this.tick = tick;
+    this.publishedAtMs = status.publishedAtMs;
+    this.hash = hashOfPayload(status);
+    this.deduplicationId = status.deduplicationId;
+    this.qos = status.qos;
+    this.hosts = receivers.hosts;
+  }
+
+  wasRoutedTo(peer: number): boolean {
+    return this.hosts.some(host => host.peer === peer && (this.qos === 0 || (host.wants & WANTS.LIVE) !== 0));
+  }
+}
+
+/** Lists the latest status that this thread has published on each topic, while another node may lack it (retained/status-replays.ts). */
+export class StatusLog {
+  ticks = 0;
+  /** The number of entries that were removed for lack of memory. */
+  evictedCount = 0;
+  /** The oldest entry is the first. */
+  private readonly entries = new Map<string, LoggedStatus>();
+  private bytes = 0;
+
+  add(status: Publication): void {
+    const entry = new LoggedStatus(status, this.ticks);
+    const key = `${entry.tenant}\0${entry.topic}`;
+    const previous = this.entries.get(key);
+    if (previous === undefined) this.bytes += bytesOf(key);
+    else {
+      previous.isReplaced = entry.hasPredecessor = true;
+      this.entries.delete(key);
+    }
+    this.entries.set(key, entry);
+  }
+
+  since(tick: number): LoggedStatus[] {
+    return [...this.entries.values()].filter(entry => entry.tick >= tick);
+  }
+
+  /** Advances the log's clock, and removes the entries before `neededTick`. */
+  tick(neededTick: number): void {
+    this.ticks++;
+    for (const [key, { tick }] of this.entries) {
+      if (tick >= neededTick && this.bytes <= BYTES_MAX) return;
+      if (tick >= neededTick) this.evictedCount++;
+      this.entries.delete(key);
+      this.bytes -= bytesOf(key);
+    }
+  }
+}
+
+function bytesOf(key: string): number {
+  return ENTRY_BYTES + 2 * key.length;
+}

@@ -119,6 +119,24 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/dispatch/fence', 'stalls.length > STALLS_MAX', 'stalls.length > 1')],
   },
   {
+    about: 'a status did not reach the subscribers on the other side of a cut',
+    file: 'test/sim/devices/scripts.test',
+    test: 'reaches the subscribers of both sides once',
+    edits: [edit('src/mqtt/shard', 'this.statusReplays?.tick();', '')],
+  },
+  {
+    about: 'the delay of a first batch let an older connection take over',
+    file: 'test/session-dict/links.test',
+    test: 'tell the true age of a connection',
+    edits: [edit('src/session-dict/links', 'link.sequence === 0', 'false')],
+  },
+  {
+    about: "a tenant's move stripped a will of its stamp",
+    file: 'test/store/transfer/handler.test',
+    test: 'with the stamps of their connections',
+    edits: [edit('src/store/transfer/export', 'move && !move.takesStamps', 'move')],
+  },
+  {
     about: 'a CONNECT whose socket was closed ended a newer session',
     file: 'test/sim/devices/scripts.test',
     test: 'in the socket of a frozen node',

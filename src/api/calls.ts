@@ -65,7 +65,7 @@ export interface Pages<Item> {
   readonly warnings?: readonly string[] | undefined;
 }
 
-/** A longer list is fetched in pages of this size, so that no answer keeps the node's main thread busy. */
+/** A longer list is fetched in pages of this size, so that no response keeps the node's main thread busy. */
 const PAGE_ITEMS = 500;
 
 /** Follows the cursors of a list until it has `input.limit` items or ends. A search that finds little has short pages. */
@@ -90,7 +90,7 @@ export async function readPages<Name extends ListName>(
   return { items, cursor, missing: [...missing], warnings };
 }
 
-/** Repeats a change that works in steps until its answer has no cursor, and adds up the counts. */
+/** Repeats a change that works in steps until its response has no cursor, and adds up the counts. */
 export async function countAll(
   step: (
     cursor: string | undefined,

@@ -4,7 +4,7 @@ import type { DueWill, Permit, RestoredIdentity } from './saved-login.js';
 
 /**
  * A plugin with the observer `disconnected` may forget a client there, and would then refuse the client's stored will or
- * delayed message. Its answers are therefore saved with the message as a permit. They hold until the hook's `version`
+ * delayed message. Its responses are therefore saved with the message as a permit. They hold until the hook's `version`
  * or the plugin's file changes. `decide` has no version, and is always asked.
  */
 

@@ -6,7 +6,7 @@
  * | --- | --- |
  * | bridge.ts | opens the two connections, subscribes, reconnects, and reports and publishes the state |
  * | flow.ts | the messages and acknowledgements of one direction |
- * | forecast.ts | the answer of `shoalmq explain` for a bridge |
+ * | forecast.ts | the response of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |

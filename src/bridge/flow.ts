@@ -45,7 +45,7 @@ interface Sent {
   readonly message: Message;
   /** Set if the flow's RetainedWatcher follows the message. */
   readonly watched: Mapping | undefined;
-  /** The number of pings before the message. At QoS 0, the answer to the next one confirms it. */
+  /** The number of pings before the message. At QoS 0, the response to the next one confirms it. */
   readonly pings: number;
 }
 

@@ -8,7 +8,7 @@ import { report } from './report.js';
  * | --- | --- |
  * | command-line.ts | assembles all commands |
  * | commands/ | the commands, one file per subject |
- * | tables/ | formats reports for people; `--json` prints the node's answer instead |
+ * | tables/ | formats reports for people; `--json` prints the node's response instead |
  * | state/ | the backup file, and the transfer of stored state out of and into a cluster |
  * | node-requests.ts | finds the node's administration port, and asks for confirmation |
  * | announcement.ts | the lines that `start` prints when the node is ready |

@@ -76,7 +76,7 @@ export function print(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-/** Prints a node's answer as it is for `--json`, and otherwise for people. Its warnings go to standard error. */
+/** Prints a node's response as it is for `--json`, and otherwise for people. Its warnings go to standard error. */
 export function printReport<Report>(
   { json }: { readonly json?: true },
   report: Report,

@@ -1,4 +1,4 @@
-/** The parts of an explanation that threads exchange, and the forms of its answer. */
+/** The parts of an explanation that threads exchange, and the forms of its response. */
 import type { QueueLimits } from '../base/queue-limits.js';
 import type { QueueBound } from '../base/queue-policy.js';
 import type { DropReason } from '../contract/drops.js';

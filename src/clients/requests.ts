@@ -26,9 +26,9 @@ export interface ThreadRequests {
   findClients(request: ClientScan): Slice<Found>;
   findSubscriptions(request: SubscriptionScan): Slice<SubscriptionView>;
   describe(request: DescribeRequest): Slice<Described>;
-  /** The answer is null from a thread that does not have the client's queue. */
+  /** The response is null from a thread that does not have the client's queue. */
   queue(request: QueueScan): (Slice<MessageView> & { readonly raw?: RawEntries }) | null;
-  /** The answer is null from a thread that has no delayed message of the tenant. A position is an id. */
+  /** The response is null from a thread that has no delayed message of the tenant. A position is an id. */
   delayed(request: DelayedScan): Slice<DelayedView> | null;
 
   /** Every mqtt thread answers these. The last is null from a thread that does not have the connection. */
@@ -211,7 +211,7 @@ export function isForStores(request: ThreadRequest): request is ThreadRequest<St
 
 /** The wait for another node that only has to read. A request so stays below two seconds. */
 const READ_MS = 1_700;
-/** The longest wait for an answer. It exceeds the ten seconds after which stores without a majority give up. */
+/** The longest wait for a response. It exceeds the ten seconds after which stores without a majority give up. */
 export const RESPONSE_MS_MAX = 12_000;
 
 /** Returns how long another node may take to answer. */
@@ -233,7 +233,7 @@ export function mergeSubscriptions(
   return mergeSlices(slices, limit, (one, other) => (other.node === undefined ? one : other));
 }
 
-/** Merges the answers of one node's threads where that is possible, so that their number does not matter to RPC. */
+/** Merges the responses of one node's threads where that is possible, so that their number does not matter to RPC. */
 export function condense(
   { kind, request }: ThreadRequest,
   responses: readonly unknown[],

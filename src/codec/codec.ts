@@ -196,7 +196,7 @@ export interface ConnectPacket {
 }
 
 /**
- * A CONNECT of a protocol that this server does not speak. The answer is `encodeUnsupportedVersion` (encoder.ts)
+ * A CONNECT of a protocol that this server does not speak. The response is `encodeUnsupportedVersion` (encoder.ts)
  * [MQTT-3.1.2-2]; nothing more is decoded.
  */
 export interface UnsupportedVersionPacket {

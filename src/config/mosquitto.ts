@@ -45,7 +45,7 @@ const PACKET_BYTES_MAX = 268_435_460;
 /** mosquitto's `message_size_limit` counts only the payload, so the packet gets this space for topic and properties. */
 const HEADER_BYTES = 65_536;
 const FOREVER_SECONDS = 0xffff_ffff;
-/** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each answer. */
+/** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each response. */
 const INFLIGHT_DEFAULT = 20;
 
 /** mosquitto has no options for these limits, and accepts more than our defaults. Its topics may have 200 separators. */

@@ -137,7 +137,7 @@ export class Client implements StreamHandler {
     return this.connack !== undefined && !this.isClosed;
   }
 
-  /** True if a request is unanswered, and no message that its answer could wait behind has come for a long time. */
+  /** True if a request is unanswered, and no message that its response could wait behind has come for a long time. */
   get isRequestOverdue(): boolean {
     return this.requests.size > 0 && this.clock.monotonicMs() > this.responseDueMs;
   }

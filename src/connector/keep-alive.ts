@@ -78,7 +78,7 @@ export class KeepAlive {
       this.ping(transferMs(packetBytes));
   }
 
-  /** Any input counts as an answer, because PINGRESP may wait behind many messages. */
+  /** Any input counts as a response, because PINGRESP may wait behind many messages. */
   onInput(): void {
     this.silentSinceMs = undefined;
   }

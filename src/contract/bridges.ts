@@ -7,7 +7,7 @@ export const BRIDGE_ID_PREFIX = '$bridge/';
 export const BRIDGE_PROPERTY = 'shoalmq-bridge';
 
 /**
- * `starting` waits for the local session, and `connecting` for the first answer of the target. `disconnected`
+ * `starting` waits for the local session, and `connecting` for the first response of the target. `disconnected`
  * tries again after a failure. `unassigned` means that no node runs the bridge. A `paused` bridge only collects.
  */
 export const BRIDGE_STATES = [
@@ -104,7 +104,7 @@ export interface BridgesReport {
 /** A target has this long to answer a test. */
 export const TEST_MS_MAX = 8_000;
 
-/** The answer of one URL to a test of a bridge's settings. */
+/** The response of one URL to a test of a bridge's settings. */
 export interface TestResult {
   readonly url: string;
   readonly isOk: boolean;

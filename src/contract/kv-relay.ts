@@ -17,10 +17,10 @@ import { duplicate } from '../base/word-copy.js';
  * | KV_FRAME | store → main | f64 store, a frame for that store |
  * | KV_CALL | main → store | u32 caller, one message of its stream of attempts; the first message opens the stream |
  * | KV_CALL_EVENT | main → store | u32 caller, u8 CALL_EVENT |
- * | KV_RESPONSES | store → main | u32 caller, one message of answers for that caller |
+ * | KV_RESPONSES | store → main | u32 caller, one message of replies for that caller |
  * | KV_CALLER | store → main | u32 caller, u8 CALLER_WANTS |
- * | KV_STEER | main → store | an order of kv/balance, with a callId; the reply is u8 STATUS and the answer |
- * | KV_STATE | main → store | a request of contract/state.ts, with a callId; the reply is u8 STATUS and the answer |
+ * | KV_STEER | main → store | an order of kv/balance, with a callId; the reply is u8 STATUS and the reply |
+ * | KV_STATE | main → store | a request of contract/state.ts, with a callId; the reply is u8 STATUS and the reply |
  *
  * KV_CLUSTER_VIEW carries the underlay's view, at the start and after each change. The view is settled once the cluster
  * has been found, or if there is none to find. No first range may be created for a bootstrapped service.

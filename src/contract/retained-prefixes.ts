@@ -18,7 +18,7 @@ export function retainedPrefixesMemory(): SharedArrayBuffer {
  *
  * An mqtt thread adds a topic before it sends the message to the store, so a subscriber that would have found the message
  * also finds the topic here. The store adds what it loads and imports. Nothing is ever removed, so the filter stays right
- * when any thread dies, and only a negative answer is certain.
+ * when any thread dies, and only a negative reply is certain.
  */
 export class RetainedPrefixes {
   private readonly words: Int32Array;

@@ -33,7 +33,7 @@ function counterOf(clientId: string, keys: HashKeys): number {
  * will. It spares an mqtt thread from waking a store thread for a client that has nothing stored.
  *
  * Each store counts the clients of its own replicas, and adds a client before any request about that client is answered.
- * Clients are counted by hash, so several may share a counter, and only a negative answer is certain.
+ * Clients are counted by hash, so several may share a counter, and only a negative reply is certain.
  */
 export class StoredClients {
   private readonly words: Int32Array;

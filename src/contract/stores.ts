@@ -7,7 +7,7 @@ import type { Op } from './contract.js';
  * | op | body | meaning |
  * | --- | --- | --- |
  * | STORE_FRAME | a frame of kv/replicated/frames.ts | Raft traffic; the frame names its sender |
- * | STORE_BARRIER | u32 round | asks for an answer once all writes pending on the receiver's node are applied |
+ * | STORE_BARRIER | u32 round | asks for a reply once all writes pending on the receiver's node are applied |
  * | STORE_BARRIER_DONE | u32 round, u32 n, n × (u53 range, u53 index) | the writes are applied, at or before these indexes |
  */
 export function beginStoreFrame(writer: ByteWriter, op: Op): ByteWriter {

@@ -8,7 +8,7 @@
  * | threads.ts, worker.ts | questions and messages between the main thread and its workers: one file for each side |
  * | cluster.ts | the membership, RPC and the overlay themselves, for the few parts that need more than nodes.ts |
  * | election.ts | the choice of the one node that runs a task, such as a bridge |
- * | route.ts, invoke.ts, answer.ts | a route of the HTTP API; the checks of rights and schemas; a handler's answer |
+ * | route.ts, invoke.ts, answer.ts | a route of the HTTP API; the checks of rights and schemas; a handler's response |
  * | finding.ts | a problem with its remedy, and the helpers that phrase it |
  * | metrics.ts | a family of metrics that is read at each scrape |
  *

@@ -35,7 +35,7 @@ export interface Responses<T> {
 export interface NodeRequestSpec<Request extends object, Response> {
   readonly request: z.ZodType<Request>;
   readonly response: z.ZodType<Response>;
-  /** Answers for this node. Undefined, or an error, tells the asking node that there is no answer. */
+  /** Answers for this node. Undefined, or an error, tells the asking node that there is no response. */
   handle(request: NoInfer<Request>): NoInfer<Response | undefined | Promise<Response | undefined>>;
   /** The default is 1.5 s. */
   readonly deadlineMs?: number;

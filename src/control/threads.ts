@@ -93,7 +93,7 @@ export class Threads {
     return envelopesOf(this.published);
   }
 
-  /** Resolves with the thread's answer. Rejects if the thread refuses, is down, ends first or misses `timeoutMs`. */
+  /** Resolves with the thread's response. Rejects if the thread refuses, is down, ends first or misses `timeoutMs`. */
   request<Value, Response>(
     thread: WorkerThread,
     name: ThreadMessage<Value, Response>,
@@ -161,6 +161,6 @@ function settle(
   if (entry === undefined) return;
   waiting!.delete(id);
   entry.settle?.(response);
-  // V8 keeps a map's former tables until a major collection, and they must not keep the answer alive.
+  // V8 keeps a map's former tables until a major collection, and they must not keep the response alive.
   entry.settle = undefined;
 }

@@ -11,7 +11,7 @@ import type { WillPolicy } from '../mqtt/connection/connection.js';
 import type { Shard } from '../mqtt/shard.js';
 import type { SinkPool } from '../sink/io/sink-thread.js';
 
-/** The name of a message between threads, with the types of its value and, if it is a question, of its answer. */
+/** The name of a message between threads, with the types of its value and, if it is a question, of its response. */
 export type ThreadMessage<Value, Response = void> = string & { readonly types: (value: Value) => Response };
 
 /** Declares a message. Its name must be unique, and its value must survive structured cloning. */

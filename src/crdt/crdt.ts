@@ -119,7 +119,7 @@ export interface ReplicatorOptions {
   readonly bulkNewsMin: number;
   /** A large delta or a repair message is filled up to this estimate. */
   readonly bulkBytesMax: number;
-  /** An answer in a repair has at most this many messages. The rest waits for the next round. */
+  /** A response in a repair has at most this many messages. The rest waits for the next round. */
   readonly repairPagesMax: number;
   /** A larger repair message is not pushed on to the other neighbours: they are shown the new root instead. */
   readonly pushedBytesMax: number;

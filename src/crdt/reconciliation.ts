@@ -202,7 +202,7 @@ export class Reconciliation {
     neighbour.isEager = true;
   }
 
-  /** Schedules the next round soon after a limit has truncated an answer, which does not count as a failed repair. */
+  /** Schedules the next round soon after a limit has truncated a response, which does not count as a failed repair. */
   private hasten(neighbour: Neighbour | undefined, nowMs: number): void {
     if (neighbour === undefined) return;
     neighbour.repairs = 0;

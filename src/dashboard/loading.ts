@@ -7,15 +7,15 @@ export const REFRESH_MS = 3_000;
 export const NEVER = Number.POSITIVE_INFINITY;
 
 export interface Loaded<T> {
-  /** The latest answer. It stays while a refresh fails, so that the page does not go blank. */
+  /** The latest response. It stays while a refresh fails, so that the page does not go blank. */
   readonly data?: T | undefined;
-  /** The time of the latest answer. */
+  /** The time of the latest response. */
   readonly atMs?: number | undefined;
   readonly error?: RequestError | undefined;
   reload(): void;
 }
 
-/** Calls a route unless `input` is undefined, and again `refreshMs` after each answer while the page is visible. */
+/** Calls a route unless `input` is undefined, and again `refreshMs` after each response while the page is visible. */
 export function useLoad<Name extends RouteName>(
   name: Name,
   input: InputOf<Name> | undefined,

@@ -12,7 +12,7 @@ import {
 } from '../api/calls.js';
 import type { Caller } from '../control/route.js';
 
-/** The status of a request that got no answer. */
+/** The status of a request that got no response. */
 export const NO_RESPONSE = 0;
 
 /** A request that the node refused or did not answer. */

@@ -83,7 +83,7 @@ export interface BrokerOptions {
   /**
    * Decides whether a client may publish to a topic, or subscribe to a filter (given without `$share/group/`). It is
    * called every time, also for a will and for the subscriptions of a resumed session. The client's next packets wait
-   * for the answer. A throw or a rejected promise is a refusal.
+   * for the response. A throw or a rejected promise is a refusal.
    *
    * It is called again when a delayed message or will is due, unless the program may no longer know the client: after a
    * restart, or after a listener has got the client's `disconnect` event.

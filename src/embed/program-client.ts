@@ -18,7 +18,7 @@ const VERSION = { protocolVersion: 5 } as const;
 /** The first reason code that is a refusal. */
 const REFUSED = 0x80;
 
-/** Receives the broker's answer, or undefined if the broker is closed. */
+/** Receives the broker's response, or undefined if the broker is closed. */
 type Responded = (packet: Packet | undefined) => void;
 
 /** The program as a client of its own broker: MQTT 5, without a socket. */
@@ -33,7 +33,7 @@ export class ProgramClient implements ConnectionSocket {
   readonly pendingBytes = 0;
   private readonly handler: SocketHandler;
   private readonly parser = parser(VERSION);
-  /** The callbacks that await an answer, by packet id. Id 0 awaits the CONNACK. */
+  /** The callbacks that await a response, by packet id. Id 0 awaits the CONNACK. */
   private readonly responses = new Map<number, Responded>();
   /** The messages that wait until the broker's Receive Maximum allows more. */
   private readonly messages = new Fifo<{ readonly packet: IPublishPacket; readonly answered: Responded }>();

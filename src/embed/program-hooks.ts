@@ -111,7 +111,7 @@ export class ProgramHooks implements Embedder {
     try {
       isIn = await checkedVerdict(authenticate(infoFrom(request), password && Buffer.from(password)));
     } catch {
-      // A throw is a refusal, and so is an answer other than true or false.
+      // A throw is a refusal, and so is a response other than true or false.
     }
     if (!isIn) return refuse(REFUSE.NOT_AUTHORIZED, 'the authenticate function refused this client');
     return { kind: 'accept', tenant: DEFAULT_TENANT, user };

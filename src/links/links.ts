@@ -17,7 +17,7 @@
  * - HOST_PEER + n is node n, over the link that this thread opened to it.
  * - Frames from a match or store thread arrive from HOST_PEER + n. So two such threads see one peer and one order in
  *   each direction, whichever of them opened a link.
- * - Frames from an mqtt thread arrive from `callerPeer(n, shard)`, and an answer to that peer returns to that thread.
+ * - Frames from an mqtt thread arrive from `callerPeer(n, shard)`, and a reply to that peer returns to that thread.
  *
  * Guarantees
  * - Frames to one peer arrive whole, once and in the order of `send`, as long as both threads live. A broken connection

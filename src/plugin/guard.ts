@@ -69,7 +69,7 @@ export async function closeHooks(hooks: Hooks, log: Log): Promise<void> {
   }
 }
 
-/** Returns the answer of a hook that may be asynchronous. Throws or rejects unless it is true or false. */
+/** Returns the response of a hook that may be asynchronous. Throws or rejects unless it is true or false. */
 export function checkedVerdict(response: unknown): boolean | Promise<boolean> {
   return isThenable(response) ? Promise.resolve(response).then(booleanOf) : booleanOf(response);
 }
@@ -286,7 +286,7 @@ function interceptionOf(response: unknown): Interception | undefined {
 
 // -- tenants and balancer ----------------------------------------------------------------------------------------
 
-/** The answer is copied as plain data. Its keys and values are checked where the settings are defined. */
+/** The response is copied as plain data. Its keys and values are checked where the settings are defined. */
 function guardTenants(inner: TenantProvider, report: Report): TenantProvider {
   const version = versionReader('tenants.version', inner, report);
   return {
@@ -338,7 +338,7 @@ function booleanOf(response: unknown): boolean {
   throw wrongType(response, 'true or false');
 }
 
-/** Names only the type of a wrong answer, because its value may be a secret. */
+/** Names only the type of a wrong response, because its value may be a secret. */
 function wrongType(response: unknown, expected: string): TypeError {
   const isPromise = isThenable(response);
   // Nobody awaits this promise, and an unhandled rejection would end the thread.

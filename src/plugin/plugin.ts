@@ -15,13 +15,13 @@
  * Hooks run inside the mqtt worker threads, one instance in each, opened by `auth/io/open-auth.ts`. Plugins import this file
  * as `shoalmq/plugin`, so its exports are a public interface.
  *
- * - **A wrong answer is a refusal.** `guard.ts` checks everything that a plugin's hook returns or throws. Only a
+ * - **A wrong response is a refusal.** `guard.ts` checks everything that a plugin's hook returns or throws. Only a
  *   well-formed `accept` admits a client, and only `true` grants a right.
  * - **Authentication may be asynchronous** (it can return a promise), since it happens once per connection and the
  *   connection waits for it under `limits.connectTimeoutMs`. A rejected promise refuses the client with 0x83
  *   (implementation specific error); it never stops the shard.
  * - **Authorisation is synchronous**, because it runs on the data path. Callers cache answers per session until
- *   `version` changes, so an implementation must raise `version` when its rules change. An answer that depends on
+ *   `version` changes, so an implementation must raise `version` when its rules change. A response that depends on
  *   anything but the arguments and the rules must come from `decide`, which may be asynchronous: it is called every
  *   time, and the client's next packets wait for it.
  * - **Permissions and users may change while clients are connected.** Within a second after either `version` has
@@ -162,7 +162,7 @@ export type AuthDecision =
 
 export interface Authenticator {
   authenticate(request: AuthRequest): AuthDecision | Promise<AuthDecision>;
-  /** The client's answer to an earlier `continue`; `exchange` is the object from that decision. */
+  /** The client's response to an earlier `continue`; `exchange` is the object from that decision. */
   continue(exchange: object, data: Uint8Array | undefined): AuthDecision | Promise<AuthDecision>;
   /** Changes whenever a connected user may have been removed. If it is left out, clients are never checked again. */
   readonly version?: number;
@@ -171,7 +171,7 @@ export interface Authenticator {
 }
 
 export interface Authorizer {
-  /** Changes whenever an answer given earlier may have become wrong. */
+  /** Changes whenever a response given earlier may have become wrong. */
   readonly version: number;
   mayPublish(identity: Identity, topic: string, qos: number, retain: boolean): boolean;
   /**
@@ -282,7 +282,7 @@ export interface TenantSettings {
 export interface TenantProvider {
   /**
    * Called for a tenant's first client on this thread, and again within two seconds after `version` has changed. It
-   * must answer alike on all threads and nodes. While it throws or its answer is invalid, the tenant's new clients are
+   * must answer alike on all threads and nodes. While it throws or its response is invalid, the tenant's new clients are
    * refused.
    */
   settingsOf(tenant: string): TenantSettings | undefined;

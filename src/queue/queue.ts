@@ -25,7 +25,7 @@
  * - A job is finished once: when a member acknowledges it, when its attempts or its age reach the limit, or when it expires.
  * - At most one attempt of a job is open. An acknowledgement still counts after its attempt has timed out.
  * - A member that gives a job back unsent, for lack of rights or capacity, uses up none of its attempts.
- * - A job loses an attempt only if its worker may have begun it. An answer renews the time-outs of the jobs sent after it.
+ * - A job loses an attempt only if its worker may have begun it. A response renews the time-outs of the jobs sent after it.
  * - Without `attemptsMax`, a job loses one attempt at most while the crew is failing, and pauses grow.
  * - A job is a suspect if its member has died or hung. A member holds one suspect at a time, so a job that kills its
  *   workers does not use up the attempts of those that were sent with it.

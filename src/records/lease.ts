@@ -16,7 +16,7 @@ export interface CopyStatus {
 export const TICK_MS = 500;
 /** A longer gap between two ticks is a stall of the process. */
 export const STALL_MS = 2_000;
-/** An answer of the map proves contact for this long after the question. That outlasts the election of a leader. */
+/** A response of the map proves contact for this long after the question. That outlasts the election of a leader. */
 export const LEASE_MS = 5_000;
 /** Logins wait this long for the records. A starting node waits longer, because a new cluster must create its map. */
 export const WAIT_MS = 5_000;
@@ -58,7 +58,7 @@ export class Lease {
     return hasStalled;
   }
 
-  /** Takes the map's answer to a probe. Returns true if it ends a gap, so that the records must be listed again. */
+  /** Takes the map's response to a probe. Returns true if it ends a gap, so that the records must be listed again. */
   onContact(requestedMs: number, nowMs: number): boolean {
     const endsGap = nowMs >= this.contactUntilMs && nowMs < requestedMs + LEASE_MS;
     this.contactUntilMs = Math.max(this.contactUntilMs, requestedMs + LEASE_MS);

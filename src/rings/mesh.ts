@@ -34,7 +34,7 @@ export interface MeshOptions {
   readonly pollFramesMax?: number;
   /** Most ring bytes that one poll takes in, over all ports; the last frame of a port's share may go over. */
   readonly pollBytesMax?: number;
-  /** Leave a peer's frames in its ring while the port to it is congested: for threads whose answers would pile up. */
+  /** Leave a peer's frames in its ring while the port to it is congested: for threads whose replies would pile up. */
   readonly holdCongested?: boolean;
   /** Leaves a peer's frames in its ring while it returns true. The code that ends the hold must call `wake` or poll. */
   readonly isHeld?: (peer: number) => boolean;

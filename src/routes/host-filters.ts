@@ -63,7 +63,7 @@ export class AnnouncedFilters {
     this.next = null;
   }
 
-  /** Drops both sets, because the node has left. The caller has the mqtt threads forget their answers. */
+  /** Drops both sets, because the node has left. The caller has the mqtt threads forget their replies. */
   close(): void {
     this.isClosed = true;
     this.abandon();

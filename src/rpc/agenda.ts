@@ -22,7 +22,7 @@ export interface AgendaHooks {
 }
 
 /**
- * Timers and I/O get a turn after this many tasks. Callers that ask again on each answer would otherwise starve them.
+ * Timers and I/O get a turn after this many tasks. Callers that ask again on each response would otherwise starve them.
  */
 const TASKS_MAX = 10_000;
 

@@ -8,7 +8,7 @@ export interface Caller {
   readonly deadlineMs: number;
 }
 
-/** Takes a handler's answer, now or later. Only the first answer counts. */
+/** Takes a handler's response, now or later. Only the first response counts. */
 export interface Reply<Response> {
   readonly caller: Caller;
   /** True once the call has a response, was cancelled or is past its deadline. */

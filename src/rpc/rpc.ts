@@ -39,7 +39,7 @@
  *
  * `CALLS_MAX` limits the calls of one method, and `ServerLimits` those of one server.
  * `messageBytesMax` limits a message, `ATTEMPTS_MAX` and the deadline limit retries, and
- * `DIRECTIVES_MAX` limits directives. Past a limit the answer is `throttled`, or `write` returns false.
+ * `DIRECTIVES_MAX` limits directives. Past a limit the response is `throttled`, or `write` returns false.
  * `GrpcServerOptions` and `GrpcTransportOptions` limit connections (in total and per address), buffered bytes and
  * connection attempts.
  *

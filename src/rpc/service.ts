@@ -76,7 +76,7 @@ export interface Method<Request, Response> {
   readonly deadlineMs: number;
 }
 
-/** One request, one answer. */
+/** One request, one response. */
 export interface UnaryMethod<Request, Response> extends Method<Request, Response> {
   readonly kind: 'unary';
 }

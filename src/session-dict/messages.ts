@@ -20,7 +20,7 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | CLOSED | owner → registrar | close id | They have ended, and their wills are published. |
  * | WILLS_PUBLISHED | backup → owner | epoch | The owner was declared dead, and that epoch's wills are published. |
  * | CHECK | any → all | key, check id, cluster time of a CONNECT | That connection's will is due (will-checks.ts). |
- * | SUPERSEDED, NOT_SUPERSEDED | the answers | check id | The host has a newer connection of the client, or has none. |
+ * | SUPERSEDED, NOT_SUPERSEDED | the responses | check id | The host has a newer connection of the client, or has none. |
  * | STOPPING | owner → all | ms for which unretained wills wait | The backups take over the wills that remain when the owner is gone. |
  *
  * A key is the tenant, a zero byte and the client id. A claim is a number that the owner increments for each

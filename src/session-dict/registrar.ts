@@ -100,7 +100,7 @@ export class Registrar {
     this.send(inbound.host, { kind: MESSAGE.CLOSE, key, claim, value: closeId });
   }
 
-  /** Handles CLOSED, the answer to a CLOSE. */
+  /** Handles CLOSED, the response to a CLOSE. */
   onClosed(closeId: number): void {
     const close = this.closes.get(closeId);
     if (close === undefined) return;

@@ -12,7 +12,7 @@ export interface WillChecksContext {
   readonly self: number;
   nowMs(): number;
   isSilent(host: number): boolean;
-  /** Asks a host, which may be this one. Its answer goes to `onResponse` with the same id. */
+  /** Asks a host, which may be this one. Its response goes to `onResponse` with the same id. */
   request(host: number, id: number, check: WillCheck): void;
 }
 
@@ -130,7 +130,7 @@ export class WillChecks {
     for (const { check } of all) check.done(false);
   }
 
-  /** Advances `runningMs`. A stall outdates the answers that have come so far. */
+  /** Advances `runningMs`. A stall outdates the responses that have come so far. */
   private observeTime(): void {
     const elapsedMs = this.context.nowMs() - this.observedMs;
     this.observedMs += elapsedMs;

@@ -6,7 +6,7 @@ const TOO_LARGE_MS = 600_000;
 /** Batches that take nearly as long as one that timed out grow by this factor. */
 const SLOW_GROWTH = 1.05;
 
-/** Adapts the size of a sink's batches to the answers of its target. */
+/** Adapts the size of a sink's batches to the responses of its target. */
 export class BatchLimits {
   private readonly settings: BridgeSettings;
   private readonly clock: Clock;

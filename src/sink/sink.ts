@@ -68,7 +68,7 @@ interface Failure extends Problem {
   readonly retryAfterMs?: number | undefined;
 }
 
-/** A target's answer to a batch. */
+/** A target's response to a batch. */
 export type Outcome = { readonly kind: 'stored' } | Rejection | Failure;
 
 export interface Write {

@@ -18,7 +18,7 @@ export interface Candidate {
 /** `wait` asks for `LONE_MS` or a further message, whichever comes first. `pause` says that the target is failing. */
 export type Verdict = 'give-up' | 'continue' | 'wait' | 'pause';
 
-/** A turn is the number of one answer of the target. */
+/** A turn is the number of one response of the target. */
 interface Suspect {
   readonly sinceMs: number;
   readonly firstTurn: number;

@@ -168,7 +168,7 @@ export class Reception {
     if (accuser !== undefined) this.parts.joins.correct(about, incarnation, by, accuser.record.address);
   }
 
-  /** Returns the address for an answer: a member's advertised address, or the source of an unknown host's datagram. */
+  /** Returns the address for a response: a member's advertised address, or the source of an unknown host's datagram. */
   private responseAddress(id: HostId, from: Address, path: Path): Address | undefined {
     const member = this.senderOf(id);
     if (member !== undefined) return member.record.address;

@@ -111,7 +111,7 @@ class Connections {
     byEndpoint.set(endpoint, { socket });
     socket.once('close', () => byEndpoint.get(endpoint)?.socket === socket && byEndpoint.delete(endpoint));
     if (byEndpoint.size <= this.countMax) return;
-    // If all others await an answer, this finds the new connection itself.
+    // If all others await a response, this finds the new connection itself.
     const [idleEndpoint, idle] = [...byEndpoint].find(
       ([, { response }]) => response?.writableEnded !== false,
     )!;

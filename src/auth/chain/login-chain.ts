@@ -157,7 +157,7 @@ export function wrongLogin(detail?: string): AuthDecision {
   };
 }
 
-/** Refuses a client because a server that a link depends on has given no answer. */
+/** Refuses a client because a server that a link depends on has given no response. */
 export function unavailable(detail: string): AuthDecision {
   return {
     kind: 'refuse',

@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/env.js';
 
-/** An answer to a longer question is not kept, so that the number of entries also bounds their bytes. */
+/** A response to a longer question is not kept, so that the number of entries also bounds their bytes. */
 const KEY_LENGTH_MAX = 1024;
 
 interface Entry<Response> {
@@ -18,7 +18,7 @@ export interface CacheTerms<Response> {
 
 /** Keeps answers for a while, and lets equal questions that are under way share one request. Failures are not kept. */
 export class ResponseCache<Response> {
-  /** The monotonic time at which the answer ends that `get` has last returned at once. */
+  /** The monotonic time at which the response ends that `get` has last returned at once. */
   lastUntilMs = 0;
   private readonly clock: Clock;
   private readonly keptMs: number;

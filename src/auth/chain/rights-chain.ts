@@ -22,11 +22,11 @@ export interface RightsLink {
 
 export interface RightsSource {
   readonly version: number;
-  /** Answers from the link's rules, or says that only `request` has the answer. */
+  /** Answers from the link's rules, or says that only `request` has the response. */
   check(request: RightsRequest): Verdict | 'ask';
-  /** Throws or rejects with an {@link UnavailableError} if there is no answer. */
+  /** Throws or rejects with an {@link UnavailableError} if there is no response. */
   request?(request: RightsRequest): Verdict | Promise<Verdict>;
-  /** Returns the monotonic time until which the last answer that `request` gave at once is kept. */
+  /** Returns the monotonic time until which the last response that `request` gave at once is kept. */
   validUntilMs?(): number;
   /** Stands in for `request` where a filter is checked that the link has not allowed. The default is `pass`. */
   readonly otherwise?: 'deny' | 'pass';
@@ -37,7 +37,7 @@ export interface RightsSource {
   changedFor?(identity: Identity, since: number): boolean;
 }
 
-/** The answer of a link's `request` about a filter. */
+/** The response of a link's `request` about a filter. */
 interface FilterVerdict {
   readonly link: RightsLink;
   readonly filter: string;
@@ -46,11 +46,11 @@ interface FilterVerdict {
   readonly version: number;
 }
 
-/** The answers of `request` that the chain must remember for one connection. */
+/** The responses of `request` that the chain must remember for one connection. */
 interface ClientVerdicts {
   /** The last answers by {@link verdictKey}. Subscriptions are checked against them again when rules change. */
   readonly filters: Map<string, FilterVerdict>;
-  /** The last answer that denied an action. */
+  /** The last response that denied an action. */
   denial?: { readonly action: Action; readonly topic: string; readonly reason: string } | undefined;
 }
 

@@ -34,7 +34,7 @@ const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Respo
 };
 
 /**
- * A failure of the server is no answer. EMQX ignores it, but a later link could then allow what this one denies.
+ * A failure of the server is no response. EMQX ignores it, but a later link could then allow what this one denies.
  *
  * @throws UnavailableError.
  */
@@ -53,7 +53,7 @@ function emqxResponse({ status, contentType, text }: HttpResponse): Response {
   return { verdict, reason: `the server answers ${fields.result}`, fields };
 }
 
-/** mosquitto-go-auth asks its next backend unless the answer is yes, so this format has no `deny`. */
+/** mosquitto-go-auth asks its next backend unless the response is yes, so this format has no `deny`. */
 function goAuthResponse({ status, text }: HttpResponse, isOk: (text: string) => boolean): Response {
   if (status < 200 || status >= 300) return rejection(status);
   return isOk(text)

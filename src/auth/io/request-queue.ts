@@ -21,7 +21,7 @@ export class RequestQueue implements Closable {
 
   /**
    * A request stops waiting for a connection `reserveMs` before its time-out. Under a lasting overload, each would otherwise
-   * get its turn just too late for an answer.
+   * get its turn just too late for a response.
    */
   constructor(limits: RequestLimits, reserveMs = 0) {
     this.reserveMs = reserveMs;

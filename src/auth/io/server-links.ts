@@ -90,7 +90,7 @@ function admission(
   });
 }
 
-/** Returns NaN if the answer has a malformed end. */
+/** Returns NaN if the response has a malformed end. */
 function expiryOf({ expire_at: expiry }: Claims): number | undefined {
   return expiry === undefined ? undefined : timeMsOf(expiry);
 }

@@ -245,7 +245,7 @@ class Entries {
         const body = { key, value, expected: 0 };
         const { outcome } = await call(this.port, 'POST /kv/map/put', { body });
         if (outcome === 'done') return;
-        // The key may have existed already, or this put may have succeeded without an answer.
+        // The key may have existed already, or this put may have succeeded without a response.
         const found = await call(this.port, 'POST /kv/map/get', { body: { key } });
         if (found.outcome === 'found') return;
         await backoff.wait(`the map did not take ${JSON.stringify(key)}`);

@@ -29,7 +29,7 @@ export interface OwnSessionOptions {
   readonly clock: Clock;
   /** It begins with `BRIDGE_ID_PREFIX`, which no client may use. */
   readonly clientId: string;
-  /** The tenant, the limits of the queue, and the answer for `shoalmq explain`. */
+  /** The tenant, the limits of the queue, and the response for `shoalmq explain`. */
   readonly local: Omit<LocalBridge, 'receiver'>;
   /** Messages are stored at QoS 1 at most. Retained messages are not sent at the subscription. */
   readonly filters: readonly { readonly filter: string; readonly qos: number }[];

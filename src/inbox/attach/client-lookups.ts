@@ -21,7 +21,7 @@ interface Lookup {
   readonly done: (newest: number | undefined, hasResponse: boolean) => void;
 }
 
-/** A range's answer for one client. OTHER_RANGE means that the gateway's directory was out of date. */
+/** A range's response for one client. OTHER_RANGE means that the gateway's directory was out of date. */
 const [NOTHING, STORED, OTHER_RANGE] = [0, 1, 2];
 /** A lookup waits this long for a current answer, and then this long for that of any replica. */
 const WAITS = { staleAfterMs: 1000, timeoutMs: 1300 };

@@ -37,7 +37,7 @@ export abstract class LineCommand {
   followTimeOut(): void {}
 }
 
-/** A command that needs no answer before it is sent. */
+/** A command that needs no reply before it is sent. */
 export class KeyCommand extends LineCommand {
   readonly send: () => void;
 
@@ -50,7 +50,7 @@ export class KeyCommand extends LineCommand {
 }
 
 /**
- * Keeps a publisher's commands in order while some of them wait for an answer before they can go to their ranges
+ * Keeps a publisher's commands in order while some of them wait for a reply before they can go to their ranges
  * (delivery.ts). A command is sent when it is ready and all earlier ones have been sent. From there on, the proposal
  * queues keep the order.
  */

@@ -57,7 +57,7 @@ interface RouterContext {
  * range, and are forwarded unchanged. So is a plain message whose receivers lie in one range.
  *
  * A message for a tenant that spans several ranges goes to those that overlap its spans (delivery.ts). Some of its steps
- * wait for an answer, so the publisher's later messages, subscriptions and DETACH pass through a line that keeps their
+ * wait for a reply, so the publisher's later messages, subscriptions and DETACH pass through a line that keeps their
  * order (publisher-lines.ts). Acknowledgements and PUBREL need no order among those, and a PUBREL must not fall behind
  * the BEGIN of the next message with its packet id, so they never wait.
  */

@@ -241,7 +241,7 @@ export class PushDispatcher {
       return hasCapacity;
     });
     owner.cursor = last + 1;
-    // The connection may hold back its answers until `last` arrives, unless the client has finished the whole queue.
+    // The connection may hold back its replies until `last` arrives, unless the client has finished the whole queue.
     const isAwaited = session.queueMessages > 0 || last > sentSeq;
     if (pushedSeq < last && isAwaited && owner.takesBatches)
       this.batches.skip(owner, session.recipient, last);

@@ -20,12 +20,12 @@ export type Order =
   /** Asks which tenants have data in this store's replica. */
   | { readonly kind: 'tenants'; readonly range: number }
   /**
-   * Makes a stopping store give up leadership and accept no ranges. The sender repeats it until the answer is `done`.
+   * Makes a stopping store give up leadership and accept no ranges. The sender repeats it until the response is `done`.
    */
   | { readonly kind: 'stopping' }
   /**
    * Starts or cancels an operator's drain. With `for-good` the node will not return, so it gives up its votes.
-   * Leadership is transferred at once, and the sender repeats the order until the answer is `done`. The balancers move
+   * Leadership is transferred at once, and the sender repeats the order until the response is `done`. The balancers move
    * the replicas.
    */
   | { readonly kind: 'drain'; readonly wanted: DrainMode }
@@ -136,12 +136,12 @@ export function decodeOrder(bytes: Uint8Array): Order | undefined {
   }
 }
 
-/** Encodes an answer into a new buffer. */
+/** Encodes a response into a new buffer. */
 export function encodeResponse(response: OrderResponse): Uint8Array {
   return bytesOf(response);
 }
 
-/** Decodes an answer. It returns undefined for malformed input, and never throws. */
+/** Decodes a response. It returns undefined for malformed input, and never throws. */
 export function decodeResponse(bytes: Uint8Array): OrderResponse | undefined {
   const found = objectOf(bytes);
   const { kind, why: reason, leader, balancers, tenants, more } = found ?? {};

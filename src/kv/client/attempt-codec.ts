@@ -3,7 +3,7 @@ import { OUTCOME, type Outcome } from '../replicated/commands.js';
 import { type Attempt, CALL_KIND, type CallKind } from './client.js';
 import type { RangeLocation } from './range-cache.js';
 
-/** A store's answer to one attempt. */
+/** A store's response to one attempt. */
 export interface AttemptResponse {
   /** The sequence number of the attempt. */
   readonly sequence: number;
@@ -13,10 +13,10 @@ export interface AttemptResponse {
   readonly locations: readonly RangeLocation[];
 }
 
-/** An answer lists at most this many locations, such as both halves of a split or the target of a merge. */
+/** A response lists at most this many locations, such as both halves of a split or the target of a merge. */
 const LOCATIONS_MAX = 16;
 const STORES_MAX = 128;
-/** The minimum encoded sizes of an attempt, an answer and a location. */
+/** The minimum encoded sizes of an attempt, a response and a location. */
 const ATTEMPT_BYTES_MIN = 7;
 const RESPONSE_BYTES_MIN = 4;
 const LOCATION_BYTES_MIN = 9;
@@ -48,7 +48,7 @@ export function readAttempt(reader: VarintReader, session: number): Attempt | un
   return reader.broken ? undefined : { range, epoch, callKind, session, sequence, lowest, body };
 }
 
-/** Appends an answer to a batch. */
+/** Appends a response to a batch. */
 export function writeResponse(
   writer: VarintWriter,
   { sequence, outcome, output, locations }: AttemptResponse,
@@ -66,7 +66,7 @@ export function writeResponse(
 }
 
 /**
- * Reads an answer, whose `output` is a view and whose locations are copies. For malformed input it marks the reader
+ * Reads a response, whose `output` is a view and whose locations are copies. For malformed input it marks the reader
  * `broken` and returns undefined.
  */
 export function readResponse(reader: VarintReader): AttemptResponse | undefined {

@@ -12,7 +12,7 @@ import type { AttemptCaller } from './store-server.js';
 
 /** A store has at most this many attempts in flight, and answers further ones with OVERLOADED. */
 export const ATTEMPTS_MAX = 65_536;
-/** An answer names at most this many ranges besides the requested one. */
+/** A response names at most this many ranges besides the requested one. */
 const NEIGHBOURS_MAX = 3;
 
 /** Observes all outcomes and range changes of a store, in addition to the callers that wait for them. */

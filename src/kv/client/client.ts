@@ -62,7 +62,7 @@ interface Call {
   readonly body: Uint8Array;
   readonly deadlineMs: number;
   readonly sink: CallSink;
-  /** The store whose answer is awaited, or 0 if no attempt is in flight. */
+  /** The store whose response is awaited, or 0 if no attempt is in flight. */
   requested: number;
   /** The store that was tried last, or 0 if no location was known so far. */
   tried: number;
@@ -82,7 +82,7 @@ interface Call {
  * command that was certainly not applied gets a new number, because an old one would fall ever further behind until the
  * range had forgotten it. A call ends as `notDone` only if every attempt was definitely rejected.
  *
- * The class is pure, and is driven by `tick` and by the answers. The wire batches the attempts for each store.
+ * The class is pure, and is driven by `tick` and by the responses. The wire batches the attempts for each store.
  */
 export class KvClient {
   private readonly session: number;
@@ -150,7 +150,7 @@ export class KvClient {
     return true;
   }
 
-  /** Handles a store's answer. `outcome` is one of OUTCOME, and `locations` are corrections for the range cache. */
+  /** Handles a store's response. `outcome` is one of OUTCOME, and `locations` are corrections for the range cache. */
   onResponse(
     store: number,
     sequence: number,
@@ -192,7 +192,7 @@ export class KvClient {
     }
   }
 
-  /** Retries the calls that await an answer from `store`, after the stream to it has broken. */
+  /** Retries the calls that await a response from `store`, after the stream to it has broken. */
   lost(store: number, mayHaveArrived: (sequence: number) => boolean): void {
     for (const call of this.calls.values()) {
       if (call.requested !== store) continue;

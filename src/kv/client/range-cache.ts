@@ -15,7 +15,7 @@ export interface RangeLocation {
   readonly leader: number;
   /** The stores of the range's voters and learners, which are tried while no leader is known. */
   readonly stores: readonly number[];
-  /** The range's version. The answers to attempts do not carry it. */
+  /** The range's version. The responses to attempts do not carry it. */
   readonly version?: number;
 }
 

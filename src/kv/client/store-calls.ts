@@ -10,7 +10,7 @@ import { type kvService, serverIdOf } from './service.js';
 
 type KvRpc = Client<typeof kvService.methods>;
 
-/** Receives the answers to attempts, and learns of their loss. `KvClient` implements it. */
+/** Receives the responses to attempts, and learns of their loss. `KvClient` implements it. */
 export interface ResponseSink {
   onResponse(
     store: number,

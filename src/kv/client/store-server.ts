@@ -3,7 +3,7 @@ import type { BidiWriter } from '../../rpc/handler.js';
 import { type AttemptResponse, readAttempt, writeResponse } from './attempt-codec.js';
 import type { Attempt } from './client.js';
 
-/** Receives the answer to an attempt exactly once, immediately or later. */
+/** Receives the response to an attempt exactly once, immediately or later. */
 export interface AttemptCaller {
   respond(response: AttemptResponse): void;
 }

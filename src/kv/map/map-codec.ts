@@ -5,7 +5,7 @@ import { copyOf, prefixEnd, SERVICE } from '../keys.js';
 
 /**
  * This file encodes the requests and answers of a map range, for both sides. Numbers are varints and keys are UTF-8.
- * Both sides accept any bytes: an unreadable request is `malformed`, and an unreadable answer is `garbled`.
+ * Both sides accept any bytes: an unreadable request is `malformed`, and an unreadable response is `garbled`.
  *
  *   PUT     version, kind, nowMs, flag, [revision], blob key, blob value
  *   DELETE  version, kind, nowMs, flag, [revision], blob key
@@ -28,7 +28,7 @@ const FROM_BYTES_MAX = 4096;
 const KIND = { PUT: 1, DELETE: 2, GET: 3, LIST: 4 } as const;
 type RequestKind = (typeof KIND)[keyof typeof KIND];
 
-/** The status byte of an answer, which follows the version. */
+/** The status byte of a response, which follows the version. */
 export const MAP_STATUS = {
   PUT: 0,
   DELETED: 1,
@@ -268,10 +268,10 @@ export type MapResponse =
   | { readonly kind: 'listed'; readonly entries: readonly MapEntry[]; readonly next: Uint8Array }
   /** The request was rejected and nothing changed. */
   | { readonly kind: 'full' | 'outside' | 'malformed' | 'unsupported' }
-  /** The answer could not be decoded. */
+  /** The response could not be decoded. */
   | { readonly kind: 'garbled' };
 
-/** Decodes an answer. The result shares no bytes with the input. */
+/** Decodes a response. The result shares no bytes with the input. */
 export function decodeMapResponse(bytes: Uint8Array): MapResponse {
   const reader = new VarintReader(bytes);
   const version = reader.byte();
@@ -327,7 +327,7 @@ function readListed(reader: VarintReader): MapResponse {
 }
 
 const ENTRY_BYTES_MIN = 4;
-/** Starts an answer. The caller appends the fields that belong to the status. */
+/** Starts a response. The caller appends the fields that belong to the status. */
 export function beginResponse(writer: VarintWriter, status: MapStatus): VarintWriter {
   return writer.reset().byte(MAP_VERSION).byte(status);
 }

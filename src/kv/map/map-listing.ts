@@ -82,7 +82,7 @@ export class MapListing {
     if (response.kind !== 'listed') return { kind: 'failed', response };
     const { entries, next } = response;
     const isOver = next.length === 0;
-    // An answer that makes no progress is an error, because the listing would never end.
+    // A response that makes no progress is an error, because the listing would never end.
     if (entries.length > this.left || (!isOver && Buffer.compare(next, this.key) <= 0))
       return { kind: 'failed', response: { kind: 'garbled' } };
     this.left -= entries.length;

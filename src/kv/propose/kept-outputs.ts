@@ -14,7 +14,7 @@ interface Kept {
 
 /**
  * Remembers the outputs of the entries that a store has applied for other stores' proposal queues, so that any replica
- * can repeat an answer: a new leader, or a range that has inherited the keys. At the limit, the queue that has been
+ * can repeat a response: a new leader, or a range that has inherited the keys. At the limit, the queue that has been
  * quiet for the longest time loses its outputs.
  */
 export class KeptOutputs {

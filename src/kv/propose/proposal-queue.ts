@@ -67,7 +67,7 @@ class Batch<Call> {
   /** The monotonic time at which the batch's commands time out. */
   dueMs: number;
   isTimedOut = false;
-  /** True if the batch is known to be applied while an earlier one has no answer yet, and then its output. */
+  /** True if the batch is known to be applied while an earlier one has no response yet, and then its output. */
   isApplied = false;
   output: Uint8Array | undefined;
   /** True if the range has passed the queue's epoch without applying the batch. */
@@ -124,7 +124,7 @@ const PROGRESS_MS = 250;
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 2_000;
 const SILENCE_MS = 1_000;
-/** A queue that has waited this long for an answer looks for another leader. */
+/** A queue that has waited this long for a response looks for another leader. */
 const PROBE_MS = 2 * TIMINGS.raftHeartbeatMs;
 
 /**
@@ -134,7 +134,7 @@ const PROBE_MS = 2 * TIMINGS.raftHeartbeatMs;
  * All commands of one event loop turn become one log entry. Each entry carries the next sequence number of the queue's
  * session, and a range rejects an entry whose predecessor it has not applied (`OUTCOME.EARLY`). It is therefore always
  * safe to propose all in-flight entries again. The queue does so after a leader change, after a rejection, after a gap
- * in the answers, and after a period without progress. Results are reported in the order of submission.
+ * in the responses, and after a period without progress. Results are reported in the order of submission.
  *
  * The class is pure. Call `flush` at the end of each turn, before the store takes its turn, and `tick` several times a
  * second.

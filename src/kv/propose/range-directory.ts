@@ -26,7 +26,7 @@ const LOCATIONS_MAX = 16;
  * Lists the ranges of one service, and names the store that serves each of them to this one. The serving replica is the
  * local one if there is one and it is not catching up, as after a start or on a full disk, and otherwise the leader.
  *
- * The list is built from the local replicas, the stores' statuses, and the answers of other stores. It may be out of
+ * The list is built from the local replicas, the stores' statuses, and the responses of other stores. It may be out of
  * date, so every request names the epoch or the keys that it means. Without {@link RemoteSources}, only local replicas
  * count, and the list is empty unless they hold all keys. It is also empty until all ranges are converted
  * (balance/conversion.ts), so requests wait until then.

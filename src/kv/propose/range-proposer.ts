@@ -30,7 +30,7 @@ export class RangeRequest {
   readonly canWait: boolean;
   /** True if the command was queued before, for a range that has since split or merged. */
   isRerouted = false;
-  /** The owner's answer to the time-out: true if the command must still be applied. Undefined before a time-out. */
+  /** The owner's response to the time-out: true if the command must still be applied. Undefined before a time-out. */
   mustApply: boolean | undefined;
   /** A callback that runs once, when the request finishes or times out. */
   onEnd: (() => void) | undefined;

@@ -25,7 +25,7 @@ export interface ReadRequest {
 }
 
 export interface ReadResponse {
-  /** The part of the requested span that the answer covers. A walk continues at its end. */
+  /** The part of the requested span that the response covers. A walk continues at its end. */
   readonly span: Boundary;
   /** The boundary of the range that has answered. */
   readonly boundary: Boundary;
@@ -40,7 +40,7 @@ export interface ServedRead {
   readonly span: Boundary;
   readonly body: Uint8Array;
   readonly replica: Replica;
-  /** Sends the answer, of which the bytes are copied. It may be called later, or never. */
+  /** Sends the response, of which the bytes are copied. It may be called later, or never. */
   respond(body?: Uint8Array): void;
 }
 
@@ -76,7 +76,7 @@ export class RangeReads {
   private readonly barrier: ReadBarrier;
   private readonly handlers = new Map<number, ReadHandler>();
   private readonly calls = new Map<number, Call>();
-  /** Call ids start at a random number, so that an answer to this thread's previous incarnation matches none. */
+  /** Call ids start at a random number, so that a response to this thread's previous incarnation matches none. */
   private lastId: number;
   private seenChanges = 0;
 
@@ -103,7 +103,7 @@ export class RangeReads {
   }
 
   /**
-   * Asks all ranges of the span at once. The answers cover disjoint parts of it, and `done` receives the parts whose
+   * Asks all ranges of the span at once. The responses cover disjoint parts of it, and `done` receives the parts whose
    * requests have timed out.
    */
   requestEach(

@@ -13,7 +13,7 @@ type RangeReader = (isCurrent: boolean) => void;
 /** One read request, sent to all ranges of the service on behalf of several readers. */
 interface ReadRequest {
   readers: Reader[];
-  /** The epoch of each range that has not answered yet, by range id. An answer at another epoch covers other keys. */
+  /** The epoch of each range that has not answered yet, by range id. A response at another epoch covers other keys. */
   readonly open: Map<number, number>;
 }
 
@@ -37,7 +37,7 @@ export class ReadBarrier {
   /** The readers whose request was refused. They are retried after the next tick. */
   private retries: Reader[] = [];
   private readonly requests = new Map<number, ReadRequest>();
-  /** The readers of single replicas: those that wait for a request, for its answer, and for the end of the turn. */
+  /** The readers of single replicas: those that wait for a request, for its response, and for the end of the turn. */
   private readonly gatheredIn = new Map<Replica, RangeReader[]>();
   private readonly requestsIn = new Map<number, RangeReader[]>();
   private completed: { readonly readers: RangeReader[]; readonly isCurrent: boolean }[] = [];

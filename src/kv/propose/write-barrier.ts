@@ -47,7 +47,7 @@ interface BarrierRequest {
   readonly round: number;
   /** Returns whether the frames that were in the rings when the request arrived have been read. */
   readonly isRead: () => boolean;
-  /** The time at which the sender has ended its round without an answer. */
+  /** The time at which the sender has ended its round without a response. */
   readonly dueMs: number;
 }
 

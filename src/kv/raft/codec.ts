@@ -12,7 +12,7 @@ import { ENTRY, type Entry, type EntryKind, REFUSAL_REASONS } from './ready.js';
 /** These are the minimum encoded sizes of an entry and a proposal. */
 const ENTRY_BYTES_MIN = 5;
 const PROPOSAL_BYTES_MIN = 3;
-/** This value takes the place of the flag `granted`. Older releases drop such an answer, so they do not count it. */
+/** This value takes the place of the flag `granted`. Older releases drop such a response, so they do not count it. */
 const GRANTED_BY_RESTORED = 2;
 
 export function encodeMessage(writer: VarintWriter, message: Message): void {

@@ -19,7 +19,7 @@ export interface RaftOptions {
   readonly env: { readonly clock: Clock; readonly random: Random; readonly log: Log };
 }
 
-/** The send times of this many heartbeat rounds are kept. An answer to an older round does not renew the lease. */
+/** The send times of this many heartbeat rounds are kept. A response to an older round does not renew the lease. */
 const ROUNDS_KEPT = 64;
 
 /** The part of a `Ready` that does not concern the log. */
@@ -120,7 +120,7 @@ export class Core {
   // The following fields are a follower's state.
   /**
    * The reads forwarded to the leader, keyed by an id that is never reused, even after a restart. Otherwise a late
-   * answer to an old read could be mistaken for the answer to a new one.
+   * answer to an old read could be mistaken for the response to a new one.
    */
   readonly forwardedReads = new Map<number, ForwardedRead>();
   private lastForwarded: number;

@@ -84,7 +84,7 @@ export interface AppendResponse extends Envelope {
 
 export interface Heartbeat extends Envelope {
   readonly kind: typeof MESSAGE.HEARTBEAT;
-  /** Counts the leader's heartbeat rounds from 1. Round 0 only announces the commit index and needs no answer. */
+  /** Counts the leader's heartbeat rounds from 1. Round 0 only announces the commit index and needs no response. */
   readonly round: number;
   /** The commit index, capped at what the follower is known to have. */
   readonly commit: number;

@@ -3,7 +3,7 @@ import type { RaftLimits } from './settings.js';
 
 /**
  * The modes in which a leader replicates to a follower, as in etcd.
- *   `PROBE`      The match index is unknown. The next append waits for an answer to the last one or to a heartbeat.
+ *   `PROBE`      The match index is unknown. The next append waits for a response to the last one or to a heartbeat.
  *   `REPLICATE`  Appends are pipelined, as far as the window allows.
  *   `SNAPSHOT`   The follower needs a snapshot. Appends pause until the driver reports how the transfer ended.
  */
@@ -121,7 +121,7 @@ export class Progress {
     this.clearWindow();
   }
 
-  /** Makes the leader send again at once, without waiting for an answer that may be lost. */
+  /** Makes the leader send again at once, without waiting for a response that may be lost. */
   hurry(): void {
     this.isProbing = false;
     this.mustPoke = true;

@@ -36,7 +36,7 @@ export function quiesceIfIdle(core: Core): void {
 }
 
 /**
- * Returns whether a quiescent replica can stay so despite this message. An answer with round 0 is a follower's
+ * Returns whether a quiescent replica can stay so despite this message. A response with round 0 is a follower's
  * objection.
  */
 export function isNoNews(core: Core, message: Message): boolean {

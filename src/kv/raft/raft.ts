@@ -71,7 +71,7 @@ const RECOVERY_TERMS = 2 ** 20;
  *
  * Differences from etcd's library: a follower that has lost acknowledged entries gets them again, and does not end its
  * process. Configurations take effect when appended and are always joint. Time-outs use a clock and not ticks. Leases
- * count from a round's send time, end with a transfer, and are honoured by restarted voters. A turn's answers are
+ * count from a round's send time, end with a transfer, and are honoured by restarted voters. A turn's responses are
  * processed together (`settle`), so a thousand proposals cost one pass. Snapshot data never passes through Raft.
  *
  * Differences from BifroMQ's: pre-vote, check-quorum and quiescence are always on. Flow control uses a window of

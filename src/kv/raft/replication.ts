@@ -90,7 +90,7 @@ function wantSnapshot(core: Core, follower: Progress): void {
   core.snapshotsWanted.push(follower.id);
 }
 
-/** Sends an empty append, whose answer shows whether the earlier appends have arrived. */
+/** Sends an empty append, whose response shows whether the earlier appends have arrived. */
 function poke(core: Core, follower: Progress): void {
   const { log, id: from, term } = core;
   const previousIndex = follower.next - 1;

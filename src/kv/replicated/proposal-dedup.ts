@@ -104,7 +104,7 @@ export class ProposalDedup {
     return sequence > session.floor ? SEQUENCE_STATE.NEW : SEQUENCE_STATE.FORGOTTEN;
   }
 
-  /** Returns the number up to which a session's proposer has its answers. */
+  /** Returns the number up to which a session's proposer has its responses. */
   floorOf(id: number): number {
     return this.find(id)?.floor ?? 0;
   }

@@ -87,7 +87,7 @@ export function failUndecided(connection: Connection): void {
 }
 
 /**
- * Calls `proceed` with the answer: at once if it is available, otherwise in a turn of its own when the promise
+ * Calls `proceed` with the response: at once if it is available, otherwise in a turn of its own when the promise
  * resolves.
  */
 export function whenDecided<T>(turns: Turns, response: T | Promise<T>, proceed: (response: T) => void): void {

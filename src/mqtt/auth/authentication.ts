@@ -35,7 +35,7 @@ export function authenticate(handshake: AuthHandshake, packet: ConnectPacket): v
   );
 }
 
-/** Passes the client's answer to an AUTH challenge to the authenticator. */
+/** Passes the client's response to an AUTH challenge to the authenticator. */
 export function continueAuthentication(handshake: AuthHandshake, packet: AuthPacket): void {
   const { connection, exchange, authMethod } = handshake;
   if (

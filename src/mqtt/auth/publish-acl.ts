@@ -48,7 +48,7 @@ export class PublishAcl {
     return true;
   }
 
-  /** Returns whether an earlier answer of `Authorizer.decide` still allows this message. */
+  /** Returns whether an earlier reply of `Authorizer.decide` still allows this message. */
   isDecided(authorizer: Authorizer, topic: string, qos: number, retain: boolean, nowMs: number): boolean {
     this.follow(authorizer);
     const permit = this.lastPermit?.topic === topic ? this.lastPermit : this.decided?.get(topic);
@@ -57,7 +57,7 @@ export class PublishAcl {
     return permit.variant === variantOf(qos, retain) && nowMs < permit.untilMs;
   }
 
-  /** Keeps the answer with which `Authorizer.decide` has just allowed a message, if the authorizer says for how long. */
+  /** Keeps the reply with which `Authorizer.decide` has just allowed a message, if the authorizer says for how long. */
   keepDecision(authorizer: Authorizer, topic: string, qos: number, retain: boolean): boolean {
     const untilMs = authorizer.decidedUntilMs?.() ?? 0;
     if (untilMs === 0) return false;

@@ -75,7 +75,7 @@ export class WillRights {
       this.admits(tenant, { clientId, user, address: connection.socket.remoteAddress }) &&
       this.mayPublish(connection.access, identity, will);
     this.whenJudged(isAllowed, decision =>
-      // The answer at CONNECT holds through an outage of the server, unless the rights have changed since.
+      // The response at CONNECT holds through an outage of the server, unless the rights have changed since.
       proceed(decision ?? (session.rightsChanges === 0 || null)),
     );
   }

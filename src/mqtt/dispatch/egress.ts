@@ -31,7 +31,7 @@ export const REPLY_TIMEOUT_MS = 750;
 /** Publishers of QoS 0 no longer pause for a full link that has made no progress for this many tenths of a second. */
 const STUCK_TICKS = 2;
 
-/** Messages of one source in one frame, whose answer is waited for until `dueMs`, by the monotonic clock. */
+/** Messages of one source in one frame, whose reply is waited for until `dueMs`, by the monotonic clock. */
 export interface FrameCall extends Call {
   readonly source: Source;
   /** True once the reply has arrived or is no longer awaited. */
@@ -232,7 +232,7 @@ export class Egress {
     return this.remote.has(peer) && this.remote.congested(peer);
   }
 
-  /** Offers a message to a shared group's members on another node; `call` is null where no answer is wanted. */
+  /** Offers a message to a shared group's members on another node; `call` is null where no reply is wanted. */
   offer(
     publication: Publication,
     source: Source,

@@ -3,7 +3,7 @@ import { STATUS, type Status } from '../../contract/contract.js';
 
 /** The reason why a message cannot be acknowledged as a success. */
 export interface Failure {
-  /** The answer to a thread or a node that has sent the message. */
+  /** The reply to a thread or a node that has sent the message. */
   readonly status: Status;
   /** The reason code that refuses the message for good. If it is null, the client is disconnected and sends it again. */
   readonly reasonCode: number | null;

@@ -80,7 +80,7 @@ export class Publication extends MessageContent {
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 
-  /** The answer to a thread or a node that has sent the message. */
+  /** The reply to a thread or a node that has sent the message. */
   get status(): Status {
     return this.failure === null ? STATUS.OK : this.failure.status;
   }

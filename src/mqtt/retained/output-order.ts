@@ -21,7 +21,7 @@ export const WAIT_MS_MAX = 2000;
 const NOT_HELD = -1;
 
 /**
- * A packet whose answer is sent in its turn. The client's later messages wait as for any step, which ends when the
+ * A packet whose response is sent in its turn. The client's later messages wait as for any step, which ends when the
  * answer and the messages that follow it are sent.
  */
 export abstract class OrderedStep extends Step {
@@ -38,14 +38,14 @@ export abstract class OrderedStep extends Step {
     this.session = session;
   }
 
-  /** True while messages that follow the answer are on their way through the inbox. */
+  /** True while messages that follow the response are on their way through the inbox. */
   get awaitsInbox(): boolean {
     return false;
   }
 
   protected abstract respond(): void;
 
-  /** Sends the messages that follow the answer. Returns true if none is left that could be sent without an acknowledgement. */
+  /** Sends the messages that follow the response. Returns true if none is left that could be sent without an acknowledgement. */
   protected sendMessages(): boolean {
     return true;
   }
@@ -78,7 +78,7 @@ export abstract class OrderedStep extends Step {
   }
 }
 
-/** An answer that needs no work, such as PINGRESP. It does not wait for the client's earlier messages. */
+/** A response that needs no work, such as PINGRESP. It does not wait for the client's earlier messages. */
 class PlainResponse extends OrderedStep {
   protected readonly respond: () => void;
 
@@ -116,7 +116,7 @@ export class Resuming extends OrderedStep {
 
 /**
  * Gives a client's output the order that a broker with a single thread has: CONNACK and the first window of a resumed
- * queue, and then each SUBACK with its retained messages, before the answers to later packets and before the
+ * queue, and then each SUBACK with its retained messages, before the responses to later packets and before the
  * subscription's live messages (held-messages.ts). A device that sleeps at its PUBACK or PINGRESP relies on that.
  *
  * Only the output waits. Pipelined SUBSCRIBE packets take effect together, and share their lookups. A step gives way
@@ -156,7 +156,7 @@ export class OutputOrder {
     this.isWatched = true;
   }
 
-  /** True if an answer would have to wait. */
+  /** True if a response would have to wait. */
   get isBusy(): boolean {
     return this.steps.length > 0;
   }

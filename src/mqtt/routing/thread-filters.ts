@@ -73,7 +73,7 @@ export class ThreadFilters implements TableLog {
 
   // -- This thread's filters -----------------------------------------------------------------------------------
 
-  /** Returns whether publishers find a filter here once this thread has it. The answer never changes. */
+  /** Returns whether publishers find a filter here once this thread has it. The reply never changes. */
   covers(tenant: Tenant, filter: string): boolean {
     const end = TEXT.encode(filter);
     return this.admit(tenant.hash, shapeOf(TEXT.bytes, end));

@@ -193,8 +193,8 @@ function beginBurst(session: Session, publication: Publication, view: PublishVie
 }
 
 /**
- * Asks `Authorizer.decide` before it handles a PUBLISH, unless an earlier answer still holds. Reading
- * pauses until the answer arrives, so `view` stays valid.
+ * Asks `Authorizer.decide` before it handles a PUBLISH, unless an earlier response still holds. Reading
+ * pauses until the response arrives, so `view` stays valid.
  */
 export function decidePublish(session: Session, view: PublishView): void {
   const { connection, identity } = session;

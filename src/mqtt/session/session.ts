@@ -69,7 +69,7 @@ export class Session extends Publisher implements OrderedSession {
   pendingSubscribes = 0;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;
-  /** Null while no answer or live message has to wait for retained or resumed messages. */
+  /** Null while no reply or live message has to wait for retained or resumed messages. */
   outputOrder: OutputOrder | null = null;
   /** True once CONNACK has been sent. */
   opened = false;

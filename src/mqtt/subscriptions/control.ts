@@ -60,7 +60,7 @@ export abstract class Control extends OrderedStep {
    */
   protected abstract handlePart(start: number): boolean;
 
-  /** Reports the changes, which are all in effect. The answer follows in its turn. */
+  /** Reports the changes, which are all in effect. The response follows in its turn. */
   protected abstract conclude(): void;
 }
 

@@ -42,7 +42,7 @@ function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): b
 
 /**
  * Applies a client's present rights to its subscriptions and its queue. A subscription for which a server must be asked
- * stays as it is until the answer arrives. A refused one is kept, because the next change may allow it again, unless a
+ * stays as it is until the response arrives. A refused one is kept, because the next change may allow it again, unless a
  * new authorizer has refused it, as at the CONNECT of a resumed session.
  */
 export function recheckRights(session: Session, policy?: 'drop-refused'): void {

@@ -7,7 +7,7 @@ export interface Resumed {
 }
 
 /**
- * Lets a shard handle one input at a time: the bytes of a connection, a frame, or the late answer of a hook. Handling
+ * Lets a shard handle one input at a time: the bytes of a connection, a frame, or the late reply of a hook. Handling
  * input refills objects that the whole thread shares, such as the reusable publication and the readers of frames.
  *
  * A pause may end anywhere: in a drain, a reply, a close or a tick. The connection is then only marked, and its packets

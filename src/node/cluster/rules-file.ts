@@ -35,7 +35,7 @@ export class RulesFile implements Closable {
     this.kv = kv;
     this.log = log;
     this.read();
-    // A change is on the disk before the operator gets the answer.
+    // A change is on the disk before the operator gets the response.
     kv.onRulesChanged = () => this.save();
     this.timer = everyTick(CHECK_MS, () => {
       if (isMapReady()) this.sync();

@@ -26,7 +26,7 @@ interface Group {
 }
 
 /**
- * Tells the underlay which data this node and its cluster hold. The answers come from the statuses of the stores. A
+ * Tells the underlay which data this node and its cluster hold. The responses come from the statuses of the stores. A
  * store publishes its status only in a cluster, so what it finds on its disk is reported here before the first packet.
  */
 export class StoredData implements DataSource {

@@ -85,7 +85,7 @@ function connect({ config, env, nodes, threads, groups }: FeatureContext): Clust
   };
 }
 
-/** Returns the answers of the threads, or undefined if one of them gave none. */
+/** Returns the responses of the threads, or undefined if one of them gave none. */
 function requestFromThreads(
   threads: Threads,
   requested: readonly WorkerThread[],

@@ -23,7 +23,7 @@ type Query<Method extends keyof Clients> = Parameters<Clients[Method]>[0];
 
 export const PREVIEW_BYTES_DEFAULT = 256;
 
-/** Publishes in batches, one after the other. Messages after a batch that got no answer are not attempted. */
+/** Publishes in batches, one after the other. Messages after a batch that got no response are not attempted. */
 export async function publish(context: RequestContext, request: Query<'publish'>): Promise<PublishResult[]> {
   const tenant = tenantIn(request);
   const results: PublishResult[] = [];
@@ -123,7 +123,7 @@ export function listDelayed(context: RequestContext, query: Query<'delayed'>): P
   );
 }
 
-/** One range has all delayed messages of a tenant, so any replica's answer is complete. */
+/** One range has all delayed messages of a tenant, so any replica's response is complete. */
 async function readDelayed(context: RequestContext, scan: DelayedScan): Promise<Slice<DelayedView>> {
   return (await context.requestAll('delayed', scan)).find(slice => slice) ?? { items: [] };
 }

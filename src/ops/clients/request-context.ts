@@ -62,7 +62,7 @@ export class RequestContext {
     return [...new Set([...this.silent, ...this.access.lost()])].sort();
   }
 
-  /** Returns the answers of the threads of all nodes, or of the named node only. */
+  /** Returns the responses of the threads of all nodes, or of the named node only. */
   async requestAll<K extends Kind>(kind: K, request: RequestOf<K>, only?: string): Promise<ResponseOf<K>[]> {
     const query = { kind, request, isFirst: this.isFirst };
     this.isFirst = false;
@@ -95,7 +95,7 @@ export class RequestContext {
       items.push(...slice.items.slice(skip));
       skip = Math.max(0, skip - slice.items.length);
       from = slice.next;
-      // The time counts from the first answer, which a silent node may have delayed.
+      // The time counts from the first response, which a silent node may have delayed.
       endMs ??= paging.skip === undefined ? clock.monotonicMs() + PAGE_MS_MAX : Number.POSITIVE_INFINITY;
     } while (from !== undefined && items.length < limit && clock.monotonicMs() < endMs);
     if (paging.mustBeComplete && this.silent.length > 0)

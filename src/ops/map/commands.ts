@@ -19,7 +19,7 @@ import { type CallEnd, call, type MapAccess } from '../storage/map-access.js';
 const notDone = model('MapNotDone', { outcome: z.literal('not-done'), why: z.string() });
 const version = { revision: z.int(), modifiedAtMs: time };
 
-/** The revision of a change is null if its answer was lost. A change whose outcome is `unknown` may still happen. */
+/** The revision of a change is null if its response was lost. A change whose outcome is `unknown` may still happen. */
 export const outcomeSchema = z.union([
   model('MapDone', { outcome: z.literal('done'), revision: z.int().nullable() }),
   model('MapUnknown', { outcome: z.literal('unknown'), why: z.string() }),

@@ -81,7 +81,7 @@ export class Sampler {
   private disk: DiskReading | undefined;
   private memory: readonly MemoryReading[] = [];
   private certificates: readonly CertificateReading[] = [];
-  /** The last answer of each mqtt thread. */
+  /** The last response of each mqtt thread. */
   private readonly filesOfThreads: (readonly FileState[])[] = [];
   private fileFaults: readonly string[] = [];
   private nearlyFullLimits: readonly LimitReading[] = [];

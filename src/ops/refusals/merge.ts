@@ -1,6 +1,6 @@
 import type { RefusalGroup } from '../../clients/refusals.js';
 
-/** An answer has at most this many causes, and this many clients of each. */
+/** A response has at most this many causes, and this many clients of each. */
 export const CAUSES_MAX = 50;
 const CLIENTS_MAX = 10;
 

@@ -17,7 +17,7 @@ export type CallEnd =
     }
   | { readonly kind: 'not-done' | 'unknown'; readonly why: string };
 
-/** Calls the range that has the key, and resolves to its answer or to a readable reason for the failure. */
+/** Calls the range that has the key, and resolves to its response or to a readable reason for the failure. */
 export function call(
   access: MapAccess,
   request: CallKind,

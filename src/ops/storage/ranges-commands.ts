@@ -134,7 +134,7 @@ async function pauseBalancers(kv: KvSource, { stores }: ClusterView, timers: Tim
 }
 
 /**
- * Sends an order to the leader, and follows one redirect to a new leader. Returns an error message if no usable answer
+ * Sends an order to the leader, and follows one redirect to a new leader. Returns an error message if no usable response
  * came.
  */
 async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promise<OrderResponse | string> {
@@ -145,7 +145,7 @@ async function sendOrder(kv: KvSource, wanted: RangeOrder, store: number): Promi
   return isElsewhere ? request(kv, first.leader, bytes) : first;
 }
 
-/** Sends an encoded order to a store. Returns an error message if no usable answer came. */
+/** Sends an encoded order to a store. Returns an error message if no usable response came. */
 export async function request(
   kv: KvSource,
   store: number,

@@ -13,7 +13,7 @@ const EAGER_READS_MAX = 8; // @tiny 1 2
  * have arrived. Their turn follows after a look at the sockets.
  *
  * A read that wakes the thread is nearly always alone, so its turn ends within the read's own callback. That saves a
- * second call from the event loop into JavaScript. The few reads that follow it closely, such as the answers to its
+ * second call from the event loop into JavaScript. The few reads that follow it closely, such as the replies to its
  * output, end their turns at once too. Further reads share turns, until the thread has slept again. A bell
  * that ends a sleep has its turn at once, for the same reason.
  */

@@ -40,7 +40,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
   protected readonly owner: IncomingOwner;
   /** The call was answered, refused or lost. Further output of the service is ignored. */
   protected isOver = false;
-  /** The bytes of answers that HTTP/2 has not accepted yet. */
+  /** The bytes of responses that HTTP/2 has not accepted yet. */
   protected unsentBytes = 0;
 
   constructor(call: NextCall, owner: IncomingOwner) {
@@ -92,7 +92,7 @@ export abstract class IncomingCall extends ServerInterceptingCall implements Lis
   protected finish(): boolean {
     if (this.isOver) return false;
     this.isOver = true;
-    // The owner keeps counting a call until its answer has been sent.
+    // The owner keeps counting a call until its response has been sent.
     if (this.unsentBytes === 0) this.owner.ended(this);
     return true;
   }
@@ -161,7 +161,7 @@ export class IncomingUnary extends IncomingCall implements UnarySink {
   }
 }
 
-/** Returns the failure for a call that was executed but whose answer is too large to send. */
+/** Returns the failure for a call that was executed but whose response is too large to send. */
 function responseTooLarge(bytes: number, bytesMax: number): RpcFailure {
   return rpcFailure('unknown-outcome', `the answer: ${tooLarge(bytes, bytesMax).detail}`);
 }

@@ -30,7 +30,7 @@ export interface GrpcServerOptions {
   readonly connectionsMax?: number | undefined;
   /** The limit on connections from one IP address. The default is 256, because several nodes may share an address. */
   readonly connectionsPerAddressMax?: number | undefined;
-  /** Bytes of requests that are not complete, and of answers that are not taken, of all connections (default 256 MiB). */
+  /** Bytes of requests that are not complete, and of responses that are not taken, of all connections (default 256 MiB). */
   readonly heldBytesMax?: number | undefined;
 }
 

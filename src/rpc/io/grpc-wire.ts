@@ -16,7 +16,7 @@ export interface GrpcLimits {
 
 /**
  * Returns the time-out of a ping. It exceeds the ping interval, because a process that was stalled itself sees its
- * timer before the answer. Interval and time-out together are still shorter than the underlay's detection of a frozen
+ * timer before the response. Interval and time-out together are still shorter than the underlay's detection of a frozen
  * host (about five seconds).
  */
 export function pingTimeoutMs({ keepAliveMs }: GrpcLimits): number {
@@ -77,7 +77,7 @@ export interface CallEnd {
   readonly status: StatusObject;
   /** True if no stream was opened for the call, so it was never written to a connection. */
   readonly isUnsent: boolean;
-  /** One message, one answer. */
+  /** One message, one response. */
   readonly isUnary: boolean;
 }
 
@@ -116,7 +116,7 @@ export function failureOf({ status: end, isUnsent, isUnary }: CallEnd, address: 
 
 /** Strips timestamps, empty notes and OpenSSL numbers from gRPC's details, and explains a TLS peer that hangs up. */
 function cleanDetails(details: string | undefined): string {
-  // An answer that cannot be decompressed ends the call without details.
+  // A response that cannot be decompressed ends the call without details.
   return (details ?? 'the answer cannot be read')
     .replace(/\s*Resolution note:\s*$/, '')
     .replace(/ \(\d{4}-\d\d-\d\dT[\d:.]+Z\)/, '')

@@ -1,5 +1,5 @@
 /**
- * The limit on bytes that a server buffers for all calls: partial requests and unread answers. Above it, the connection
+ * The limit on bytes that a server buffers for all calls: partial requests and unread responses. Above it, the connection
  * that accounts for the most is closed.
  */
 export const HELD_BYTES_MAX = 268_435_456;

@@ -147,7 +147,7 @@ export class HttpTarget implements Target {
     const { agent, headers } = this;
     this.closed.signal.throwIfAborted();
     const request = httpRequest(this.options.url, { method: 'POST', agent, headers });
-    // A server may answer 413 and close while the body is still being sent. The answer counts then.
+    // A server may answer 413 and close while the body is still being sent. The response counts then.
     request.on('error', () => undefined).end(body);
     try {
       return (await once(request, 'response'))[0];

@@ -11,7 +11,7 @@ export interface Target {
    * Without records that only checks that records could be written. An error counts as `failed`.
    */
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome>;
-  /** Checks the settings for an operator, and returns the server's answer or a failure. By default an empty batch does that. */
+  /** Checks the settings for an operator, and returns the server's response or a failure. By default an empty batch does that. */
   test?(): Promise<Outcome | string>;
   /** Ends the connection, also while a write is under way. */
   close(): void;

@@ -145,7 +145,7 @@ export class StoreDriver implements Closable, StoreHandler {
   }
 
   /**
-   * Returns a range's size and split key. The coprocessor is polled after new commands, until its answer stops
+   * Returns a range's size and split key. The coprocessor is polled after new commands, until its response stops
    * changing.
    */
   private hintsOf(range: number): RangeHints {

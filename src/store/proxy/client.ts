@@ -318,7 +318,7 @@ export class StoreProxyClient implements PendingWrites {
     return this.known;
   }
 
-  /** Handles the backend's answer to a write barrier. Returns false if the round is not one of this client's. */
+  /** Handles the backend's response to a write barrier. Returns false if the round is not one of this client's. */
   onBarrierResponse(round: number, marks: Marks): boolean {
     const requested = this.rounds.get(round);
     if (requested === undefined) return false;

@@ -173,7 +173,7 @@ export class StoreProxy implements PendingWrites {
     return new Map(this.proxyClients.flatMap(proxyClient => [...proxyClient.marks()]));
   }
 
-  /** Handles a backend's answer to a write barrier. Returns false if the round belongs to the local store. */
+  /** Handles a backend's response to a write barrier. Returns false if the round belongs to the local store. */
   onBarrierResponse(round: number, marks: Marks): boolean {
     return this.proxyClients.some(proxyClient => proxyClient.onBarrierResponse(round, marks));
   }

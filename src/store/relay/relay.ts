@@ -65,7 +65,7 @@ interface OwnStore {
  * It then has no servers, links or calls.
  *
  * main-side.ts limits the traffic to a thread. Outgoing frames wait while their stream is full, up to the limit of
- * StoreLinks. A caller that does not read its answers is paused.
+ * StoreLinks. A caller that does not read its responses is paused.
  */
 export class KvRelay implements Closable {
   /** The statuses of all stores of the cluster and of their ranges. */

@@ -80,7 +80,7 @@ export class KvThread implements Closable {
     this.send(writeEntries(this.begin(OP.KV_PUBLISH), changes));
   };
 
-  /** Sends answers to a caller. Returns false if the ring is congested, although the answers are still queued. */
+  /** Sends answers to a caller. Returns false if the ring is congested, although the responses are still queued. */
   passResponses(caller: number, bytes: Uint8Array): boolean {
     if (this.wire.depthBytes > DEPTH_BYTES_MAX) {
       this.callers.get(caller)?.closed();

@@ -29,7 +29,7 @@ const NO_PROGRESS = { held: 0, steps: 0, taken: 0 };
 
 type Reply = (response: Uint8Array) => void;
 
-/** A request that waits for the answers of ranges. */
+/** A request that waits for the replies of ranges. */
 interface Deferred {
   readonly reply: Reply;
   readonly fallback: Uint8Array;
@@ -59,7 +59,7 @@ export class TransferHandler implements Closable {
   }
 
   /**
-   * Handles a request, and may retain its bytes. The answer is valid only during the call of `reply`, and is empty for
+   * Handles a request, and may retain its bytes. The reply is valid only during the call of `reply`, and is empty for
    * an unknown request.
    */
   request(bytes: Uint8Array, reply: Reply): void {
@@ -75,7 +75,7 @@ export class TransferHandler implements Closable {
     else this.reportProgress(request, reply);
   }
 
-  /** Returns a function that sends the answer. If that is not called in time, the request gets `fallback`. */
+  /** Returns a function that sends the reply. If that is not called in time, the request gets `fallback`. */
   private defer(reply: Reply, fallback: ByteWriter): (response: ByteWriter) => void {
     const deferred = { reply, fallback: fallback.view(), dueMs: this.clock.monotonicMs() + RESPONSE_MS };
     this.deferred.add(deferred);

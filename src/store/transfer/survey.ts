@@ -15,7 +15,7 @@ import type { StoreRanges } from '../store.js';
 import { Notes } from './notes.js';
 import { behind, CURRENT_LAYOUT, StoredState } from './reader.js';
 
-/** The most tenants, placements or notes in one answer. */
+/** The most tenants, placements or notes in one response. */
 const PAGE_MAX = 256;
 const SESSIONS = wholeService(SERVICE.SESSIONS);
 

@@ -49,7 +49,7 @@ export function respondToTenantRequest(
     });
 }
 
-/** Returns the answer for a request whose ranges have not answered in time. */
+/** Returns the response for a request whose ranges have not answered in time. */
 export function pendingTenantRequest({ kind }: TenantRequest): ByteWriter {
   const response = new ByteWriter(16);
   return kind === STATE_REQUEST.TENANTS

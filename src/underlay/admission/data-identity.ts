@@ -6,7 +6,7 @@ export interface KnownKeySpace extends KeySpace {
   readonly isOwn: boolean;
 }
 
-/** The knowledge of a host's stores. The underlay asks for every packet, so the answers must be cached. */
+/** The knowledge of a host's stores. The underlay asks for every packet, so the replies must be cached. */
 export interface DataSource {
   /** The id of this host's store, or 0 if it has none. */
   readonly store: number;

@@ -15,7 +15,7 @@ import { Relays } from './relays.js';
 const RELAYS_REQUESTED = 3;
 
 /**
- * On slow links, a probe waits at least this many round trips for a direct answer, and INDIRECT_ROUND_TRIPS more for
+ * On slow links, a probe waits at least this many round trips for a direct response, and INDIRECT_ROUND_TRIPS more for
  * one through relays or over a new stream. A probe may then end after the next one has begun. A round trip counts as at
  * most one probe interval, so that a host that answers ever more slowly is still detected.
  */
@@ -66,7 +66,7 @@ interface Probe {
 
 /**
  * The failure detector of SWIM (Das et al. 2002, section 3.1) with Lifeguard's local health (Dadgar et al. 2018). One
- * probe in each interval: ping; without an answer in time, the ping again, by both paths, and ping-requests to a few others:
+ * probe in each interval: ping; without a response in time, the ping again, by both paths, and ping-requests to a few others:
  * the stream gets through where datagrams are lost. Nothing by the end of the interval: the target is suspected. Where
  * round trips are long a probe has more time than that.
  */
@@ -298,7 +298,7 @@ export class Detector {
     if (probe !== undefined && probe.nacksMissing > 0) probe.nacksMissing -= 1;
   }
 
-  /** Handles the answer that another host has the address of `target`, which proves a restart. */
+  /** Handles the response that another host has the address of `target`, which proves a restart. */
   onMistaken(sequence: number, target: HostId): void {
     const isMine = this.probeOf(sequence, target) !== undefined;
     if (!isMine && !this.relays.onResponse('mistaken', sequence, target)) return;
@@ -325,7 +325,7 @@ export class Detector {
     this.relays.begin(bounded, requester, requesterAddress, this.nextSequence(), suspected, nowMs);
   }
 
-  /** The stream to the target is refused: no use waiting for the direct answer. */
+  /** The stream to the target is refused: no use waiting for the direct response. */
   onUnreachable(to: Address, nowMs: number): void {
     for (const probe of this.probes) {
       const isWaiting = !probe.isAcked && probe.indirectMs < NEVER;

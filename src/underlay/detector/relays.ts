@@ -64,7 +64,7 @@ export class Relays {
     this.outbox.push(address, target, 'datagram', { kind: 'ping', sequence, target, suspected });
   }
 
-  /** Forwards an answer from the target's address. Returns false if no requester is waiting for it. */
+  /** Forwards a response from the target's address. Returns false if no requester is waiting for it. */
   onResponse(kind: 'ack' | 'mistaken', sequence: number, target: HostId): boolean {
     const relayed = this.bySequence.get(sequence);
     if (relayed === undefined || relayed.target !== target) return false;

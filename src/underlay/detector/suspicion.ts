@@ -41,7 +41,7 @@ function suspicionMinMs(hosts: number, probeIntervalMs: number): number {
  * is alone with its suspicion therefore waits long enough to hear the refutation.
  *
  * Nobody is given up without having been reminded at the end, by a ping that says that it is suspected: the suspicion
- * may stem from a time when this host, or the suspect, was cut off. A host whose reminder gets no answer confirms the
+ * may stem from a time when this host, or the suspect, was cut off. A host whose reminder gets no reply confirms the
  * suspicion; so that of a host that is really dead soon has all its confirmations, also when half the cluster died.
  */
 export class Suspicion implements Timed {
@@ -55,7 +55,7 @@ export class Suspicion implements Timed {
   private remindedMs: number;
   private reminders = 0;
   private lastReminders = 0;
-  /** A reminder was sent, and its answer has not been checked yet. */
+  /** A reminder was sent, and its reply has not been checked yet. */
   private awaitsPingReply = false;
   private readonly remindEachMs: number;
   private readonly minMs: number;

@@ -1,6 +1,6 @@
 import { lookup } from 'node:dns';
 
-/** How long an answer is fresh. After that it is still used while a new lookup runs. */
+/** How long a response is fresh. After that it is still used while a new lookup runs. */
 export const NAME_FRESH_MS = 30_000;
 
 /** How long a failed lookup is cached. */

@@ -16,7 +16,7 @@ import { formatAddress, parseAddress } from './address.js';
  * | `name` | the same with the default port, 4800 |
  * | `_shoalmq._udp.example.org` | all SRV records: each target's addresses with the record's port |
  *
- * Names are asked for again and again, since the answers change as hosts come and go. A name that cannot be resolved
+ * Names are asked for again and again, since the responses change as hosts come and go. A name that cannot be resolved
  * keeps the addresses of its last good answer, is told in one log line a minute, and is never given up.
  */
 

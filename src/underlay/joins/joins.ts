@@ -14,7 +14,7 @@ import { Healer } from './healer.js';
 import type { MissingStores } from './missing-stores.js';
 import { Seeds } from './seeds.js';
 
-/** Alive hosts that a join's answer names: enough to find others when the answering host dies at once. */
+/** Alive hosts that a join's response names: enough to find others when the answering host dies at once. */
 const SAMPLE_MAX = 8;
 
 /** The rate limits of notices to hosts that are considered gone: per host, and for all hosts together. */
@@ -107,7 +107,7 @@ export class Joins {
 
   // -- Joins -----------------------------------------------------------------------------------------------
 
-  /** Sends a join that asks for an answer. `expected` is the host that is looked for, or 0 for any. */
+  /** Sends a join that asks for a response. `expected` is the host that is looked for, or 0 for any. */
   invite(to: Address, expected: HostId): void {
     this.join(to, expected, true, 'datagram');
   }
@@ -177,7 +177,7 @@ export class Joins {
     return chosen;
   }
 
-  /** Handles the answer that another host now has the address of `target`, to which a join or a reminder was sent. */
+  /** Handles the response that another host now has the address of `target`, to which a join or a reminder was sent. */
   onMistaken(target: HostId): void {
     const { members } = this.view;
     const suspicion = members.get(target)?.suspicion;

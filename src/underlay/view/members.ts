@@ -15,7 +15,7 @@ const ONE_WAY_PROBES = 2;
 
 /** The measurements of the path to a host. They are created when the first packet from it arrives. */
 export interface Link {
-  /** -1 before the first direct answer by datagram, and while there is none. */
+  /** -1 before the first direct reply by datagram, and while there is none. */
   roundTripMs: number;
   /** A late packet makes a clock seem behind, so only a prompt answer to a probe lowers this. */
   clockSkewMs: number;

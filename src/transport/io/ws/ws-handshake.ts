@@ -2,7 +2,7 @@ import { type AddressRange, parseAddress, rangeContains } from '../../../base/ad
 import { plainAddress } from '../../../base/ip.js';
 import { RECORD_BYTES_MAX } from '../tls/tls-slices.js';
 
-/** Decides the answer to a WebSocket upgrade request, for both WebSocket libraries. */
+/** Decides the response to a WebSocket upgrade request, for both WebSocket libraries. */
 
 /** The limit on a request's headers, in bytes. It is generous because a browser sends all of the site's cookies. */
 export const HEADER_BYTES_MAX = 64 * 1024;

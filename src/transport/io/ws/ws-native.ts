@@ -106,7 +106,7 @@ class NativeWsSocket extends WsSocket {
   /**
    * uWS does not tell the client's port, so the table gives only the longest queue to its address. That is not this
    * client's if it has answered the previous call's ping, which it finds behind all earlier output. If a client cannot be
-   * pinged, any message counts as its answer until its socket blocks.
+   * pinged, any message counts as its response until its socket blocks.
    */
   queuesIn(sockets: SocketTable): SocketQueues | undefined {
     if (!this.acceptsInput) return undefined;

@@ -4,10 +4,10 @@
  * does. One contract suite holds both to the same behaviour, and they share `ws-socket.ts` and `ws-gathering.ts`.
  *
  * Both libraries:
- * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the answer is 404. The
- *   setting `*` takes every path. The client must offer the sub-protocol `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the answer
+ * - Handshake: the path must be the configured one, with or without a trailing slash, or `/`; else the response is 404. The
+ *   setting `*` takes every path. The client must offer the sub-protocol `mqtt` or `mqttv3.1` ([MQTT-6.0.0-3]), or the response
  *   is 400; the first of these that it offers is echoed ([MQTT-6.0.0-4]). If origins are configured, a browser's Origin must
- *   be among them, or the answer is 403. Each refused upgrade is counted and logged.
+ *   be among them, or the response is 403. Each refused upgrade is counted and logged.
  * - Frames: a client may split and join MQTT packets across frames as it likes, so messages are passed up as bytes. A
  *   text frame closes the connection with 1003 ([MQTT-6.0.0-1]). The library closes it for a message above
  *   `messageBytesMax`, answers pings and handles fragmentation. Compression is off, because it costs memory per

@@ -125,6 +125,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/shard', 'this.statusReplays?.tick();', '')],
   },
   {
+    about: 'a subscriber waited in vain for the second attempt of a will',
+    file: 'test/mqtt/retained/statuses.test',
+    test: 'has dropped as a duplicate',
+    edits: [edit('src/mqtt/retained/status-checks', 'check.sentBits |= bitOf(hash);', '')],
+  },
+  {
     about: 'the delay of a first batch let an older connection take over',
     file: 'test/session-dict/links.test',
     test: 'tell the true age of a connection',

@@ -1,5 +1,5 @@
 /** A device's status ends true on a lone node, in the retained store and for each subscriber. */
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
@@ -221,4 +221,15 @@ describe('the retained status', () => {
     old.cut();
     expect(settled(device)).toEqual(['offline']);
   });
+});
+
+it('a subscriber gets a will again that the store has kept and its thread has dropped as a duplicate', () => {
+  const subscriber = open({ shard: 0 });
+  announce().cut();
+  const device = announce();
+  broker.advance(100);
+  vi.spyOn(broker.shards[0].dispatcher.deduplicationIds, 'isRepeated').mockReturnValueOnce(true);
+  device.cut();
+  expect(subscriber.receive()).toEqual(['online', 'offline', 'online']);
+  expect([settled(subscriber), retained()]).toEqual([['offline'], ['offline']]);
 });

@@ -14,9 +14,8 @@ export class LoggedStatus {
   readonly tick: number;
   readonly publishedAtMs: number;
   readonly hash: number;
+  readonly isEmpty: boolean;
   readonly deduplicationId: number;
-  /** True once the log has a later status of this topic. */
-  isReplaced = false;
   /** True if this entry has replaced one, whose status the store may have kept instead. */
   hasPredecessor = false;
   private readonly qos: number;
@@ -30,11 +29,15 @@ export class LoggedStatus {
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);
     this.deduplicationId = status.deduplicationId;
+    this.isEmpty = status.payloadStart === status.payloadEnd;
     this.qos = status.qos;
     this.hosts = receivers.hosts;
   }
 
-  wasRoutedTo(peer: number): boolean {
+  /** Returns true if the status has made a node check this topic, provided that its link has lost nothing. */
+  hasReached(peer: number): boolean {
+    // The node may have dropped a repeated will, and still lack the predecessor.
+    if (this.hasPredecessor && this.deduplicationId !== 0) return false;
     return this.hosts.some(host => host.peer === peer && (this.qos === 0 || (host.wants & WANTS.LIVE) !== 0));
   }
 }
@@ -51,12 +54,8 @@ export class StatusLog {
   add(status: Publication): void {
     const entry = new LoggedStatus(status, this.ticks);
     const key = `${entry.tenant}\0${entry.topic}`;
-    const previous = this.entries.get(key);
-    if (previous === undefined) this.bytes += bytesOf(key);
-    else {
-      previous.isReplaced = entry.hasPredecessor = true;
-      this.entries.delete(key);
-    }
+    entry.hasPredecessor = this.entries.delete(key);
+    if (!entry.hasPredecessor) this.bytes += bytesOf(key);
     this.entries.set(key, entry);
   }
 

@@ -124,7 +124,7 @@ export class StatusReplays {
     outage.evictedCount = log.evictedCount;
     const pending = log
       .since(outage.fromTick)
-      .filter(status => status.tick <= outage.lostTick || !status.wasRoutedTo(peer))
+      .filter(status => status.tick <= outage.lostTick || !status.hasReached(peer))
       .sort((one, other) => Number(one.tenant > other.tenant) - Number(one.tenant < other.tenant));
     return { pending, undecided: [], rounds: 0 };
   }
@@ -139,7 +139,8 @@ export class StatusReplays {
       if (outage.replay !== replay) return;
       for (const [at, logged] of batch.entries()) {
         if (at >= statuses.length && statuses.length > 0) replay.pending.push(logged);
-        else if (!this.send(logged, statuses[at] ?? null, host.link.peer)) replay.undecided.push(logged);
+        else if (statuses.length === 0 || !this.send(logged, statuses[at]!, host.link.peer))
+          replay.undecided.push(logged);
       }
       outage.dueTick = this.log.ticks;
       if (replay.pending.length > 0) this.advance(host, outage);
@@ -149,8 +150,8 @@ export class StatusReplays {
 
   /** Sends a status if it is still retained. Returns false if the store has not decided on it yet. */
   private send(logged: LoggedStatus, stored: RetainedStatus | null, peer: number): boolean {
-    if (logged.isReplaced) return true;
-    if (stored === null || stored.decidedMs < logged.publishedAtMs) return false;
+    if (stored === null) return logged.isEmpty;
+    if (stored.decidedMs < logged.publishedAtMs) return false;
     const { publication } = stored;
     const isSame = hashOfPayload(publication) === logged.hash;
     if (isSame) publication.deduplicationId = logged.deduplicationId;

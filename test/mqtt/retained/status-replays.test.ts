@@ -44,6 +44,16 @@ describe('the log of statuses', () => {
     expect(keptWith({ ...LINK, id: 8, peer: 2 })).toBe(0);
   });
 
+  it('does not take a will that may be a duplicate for a delivery of the status before it', () => {
+    const log = new StatusLog();
+    const topic = { name: 'a', tenant: { name: 'acme' }, receivers: { hosts: [{ peer: 1 }] } };
+    const reached = [5, 0, 5].map(deduplicationId => {
+      log.add(Object.assign(new Publication(), { topic, deduplicationId }));
+      return log.since(0)[0].hasReached(1);
+    });
+    expect(reached).toEqual([true, true, false]);
+  });
+
   it('counts the statuses beyond its bound as lost when the node returns', () => {
     const { state, publish, keptWith } = begin();
     for (let at = 0; at < 1000; at++) publish(`${at}`.padEnd(10_000, 'x'));

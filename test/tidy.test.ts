@@ -7,6 +7,7 @@ import { filesIn } from './project-files.js';
 import { lacks } from './requirements.js';
 import {
   comments,
+  exportedNames,
   filesNamed,
   functionLengths,
   globalsUsed,
@@ -409,6 +410,16 @@ describe('words', () => {
       /^(?:export )?(?:abstract )?(?:class|interface|type) (?:Session|Connection|Subscription)\b/gm;
     const others = product.filter(({ path }) => component(path) !== 'mqtt');
     expect(offenders(others, ({ text }) => text.match(declaration) ?? [])).toEqual([]);
+  });
+
+  // The compiler does not check tests, and vitest imports a missing name as undefined.
+  it('imports only names that are exported', () => {
+    const exported = new Map(everything.map(file => [file.path, exportedNames(file)]));
+    const faults = offenders(everything, function* ({ imports }) {
+      for (const { file, names } of imports)
+        for (const name of names) if (exported.get(file)?.includes(name) === false) yield `imports ${name}`;
+    });
+    expect(faults).toEqual([]);
   });
 
   it('names only files that exist in comments', () => {

@@ -17,6 +17,8 @@ export interface Import {
   /** Path from the root of the project when it is one of our files; undefined for packages. */
   readonly file: string | undefined;
   readonly isType: boolean;
+  /** The names between the braces of an `import`, as their file exports them. */
+  readonly names: readonly string[];
 }
 
 export interface SourceFile {
@@ -63,7 +65,8 @@ export function parseSource(path: string, text: string): SourceFile {
     if (!isImport || typeof source?.value !== 'string') return;
     const from = source.value;
     const file = from.startsWith('.') ? sourceOf(posix.join(posix.dirname(path), from)) : undefined;
-    imports.push({ from, file, isType: node.importKind === 'type' || node.exportKind === 'type' });
+    const names = (node.specifiers ?? []).flatMap(({ imported }) => imported?.name ?? []);
+    imports.push({ from, file, names, isType: node.importKind === 'type' || node.exportKind === 'type' });
   });
   return { path, text, tree, nodes, imports };
 }
@@ -82,6 +85,15 @@ export function visit(
     }
   };
   walk(node, undefined);
+}
+
+export function exportedNames(file: SourceFile): string[] {
+  return nodesOf(file, 'ExportNamedDeclaration').flatMap(({ declaration, specifiers }) => {
+    const names = specifiers.map(({ exported }) => exported.name);
+    for (const { id } of declaration ? (declaration.declarations ?? [declaration]) : [])
+      visit(id, ({ type, name }) => type === 'Identifier' && names.push(name));
+    return names;
+  });
 }
 
 /** Returns all nodes of one type, such as 'Identifier'. */

@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
 import type { Closable } from '../../../src/base/scope.js';
-import type { Cluster } from '../../../src/node/cluster/cluster.js';
+import type { ClusterMembership } from '../../../src/node/cluster/cluster.js';
 import { openMetricsServer } from '../../../src/node/metrics/server.js';
 import { membersFeature } from '../../../src/ops/members/feature.js';
 import { freePort } from '../../e2e/broker.js';
@@ -16,7 +16,7 @@ afterEach(async () => {
   opened = [];
 });
 
-async function hostOn(port: number, seed: number): Promise<Cluster> {
+async function hostOn(port: number, seed: number): Promise<ClusterMembership> {
   const { cluster } = await startCluster(port, seed);
   opened.push(cluster);
   return cluster;

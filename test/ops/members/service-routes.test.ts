@@ -2,7 +2,7 @@ import { createServer, type Socket } from 'node:net';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { Response } from '../../../src/control/response.js';
 import type { Route } from '../../../src/control/route.js';
-import type { Cluster } from '../../../src/node/cluster/cluster.js';
+import type { ClusterMembership } from '../../../src/node/cluster/cluster.js';
 import { requestOverNewConnection } from '../../../src/ops/members/contacts.js';
 import type { Members } from '../../../src/ops/members/members.js';
 import { serviceRoutes } from '../../../src/ops/members/service-routes.js';
@@ -22,7 +22,7 @@ const NO_DIRECTIVES = {
   ],
 };
 
-let cluster: Cluster;
+let cluster: ClusterMembership;
 let members: Members;
 let routes: Route[];
 

@@ -9,7 +9,7 @@ import { Links } from '../../../src/overlay/links.js';
 import type { OverlayReady } from '../../../src/overlay/overlay.js';
 import { Registry } from '../../../src/overlay/registry.js';
 import { Directory } from '../../../src/rpc/directory.js';
-import { Links as RpcLinks } from '../../../src/rpc/link.js';
+import { RpcLinks } from '../../../src/rpc/link.js';
 import { Directives } from '../../../src/rpc/traffic.js';
 import type { Underlay } from '../../../src/underlay/underlay.js';
 import { Mail } from './mail.js';

@@ -103,7 +103,7 @@ const OF_PRODUCT: readonly Fault[] = [
   {
     about: 'a node that was cut off dropped a will that its backup had never received',
     file: 'test/session-dict/wills.test',
-    test: 'has never confirmed it',
+    test: 'has never confirmed it; both saw the cut: true',
     edits: [edit('src/session-dict/own-wills', 'backup !== will.unconfirmed', 'true')],
   },
   {

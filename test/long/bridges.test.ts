@@ -90,7 +90,8 @@ async function expectAllCombinations(other: Target, transports: Transports = TRA
   const near = await start(Object.fromEntries(bridges), { 'threads.mqtt': 2 });
   await expectConnected(near, bridges.length);
   const ends = [await connect(near, { version: 5 }), await connect(other, { version: 5 })];
-  for (const end of ends) await end.subscribe('#', { qos: 2, nl: true, rap: true });
+  // The other broker still has the retained messages of earlier tests.
+  for (const end of ends) await end.subscribe('#', { qos: 2, nl: true, rap: true, rh: 2 });
   const random = randomFor('combinations');
   const topics = bridges.flatMap(([, { topics }]) => topics);
   // An echo or a message against the direction would arrive among those of the next round.

@@ -534,11 +534,11 @@ describe('the checks themselves', () => {
       "import type { A } from '../a.js'; import { b } from './b.js'; export { c } from '../../c/c.js'; const d = await import('node:fs'); export type { E } from './e.js';",
     );
     expect(imports).toEqual([
-      { from: '../a.js', file: 'src/mqtt/a.ts', isType: true },
-      { from: './b.js', file: 'src/mqtt/codec/b.ts', isType: false },
-      { from: '../../c/c.js', file: 'src/c/c.ts', isType: false },
-      { from: 'node:fs', file: undefined, isType: false },
-      { from: './e.js', file: 'src/mqtt/codec/e.ts', isType: true },
+      { from: '../a.js', file: 'src/mqtt/a.ts', names: ['A'], isType: true },
+      { from: './b.js', file: 'src/mqtt/codec/b.ts', names: ['b'], isType: false },
+      { from: '../../c/c.js', file: 'src/c/c.ts', names: [], isType: false },
+      { from: 'node:fs', file: undefined, names: [], isType: false },
+      { from: './e.js', file: 'src/mqtt/codec/e.ts', names: [], isType: true },
     ]);
   });
 

@@ -4,8 +4,9 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * Defines the requests that ensure at most one live connection per tenant and client id in the whole cluster.
  *
  * DICT_CLAIM
- *   request: Ownership, [Message, WillOrigin, ConnectionStamp]
+ *   request: Ownership, [u8 1 | Message, WillOrigin, ConnectionStamp]
  *   reply:   u8 STATUS
+ * - The single byte says that the session queues QoS 0, so the claim waits for up to `TIMINGS.refuseAfterMs`.
  * - The Message is the will of a client without a stored session, and is sent only in a cluster.
  * - The status is OK once the previous owner, if any, has released the id. It is GONE if another connection has claimed
  *   the id in the meantime, and nothing of this claim then remains.
@@ -43,6 +44,8 @@ export interface Ownership {
   connectedMs?: number;
   /** It may be true only in a release. */
   defersWill?: boolean;
+  /** It may be true only in a claim without a will. */
+  queuesQos0?: boolean;
 }
 
 export interface Eviction {
@@ -70,10 +73,10 @@ export const KICK = {
 
 export function writeOwnership(
   writer: ByteWriter,
-  { tenant, clientId, connection, connectedMs = 0, defersWill }: Ownership,
+  { tenant, clientId, connection, connectedMs = 0, defersWill, queuesQos0 }: Ownership,
 ): void {
   writer.text(tenant).text(clientId).u32(connection).u53(connectedMs);
-  if (defersWill) writer.u8(1);
+  if (defersWill || queuesQos0) writer.u8(1);
 }
 
 export function readOwnership(reader: ByteReader): Ownership & { connectedMs: number } {

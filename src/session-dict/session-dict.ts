@@ -30,7 +30,7 @@
  * | a thread dies | Removes the entries of that thread. |
  *
  * Between nodes, each id has a *registrar*: the host of the membership view that rendezvous hashing picks for it. The
- * registrar must grant a claim too, and first has any connection on another node closed. A claim waits at most
+ * registrar must grant a claim too, and first has any connection on another node closed. A claim usually waits at most
  * `TIMINGS.claimWaitMs` for the cluster, and not at all for a registrar that has been silent that long. No quorum is
  * needed. When the view changes, each node registers its connections with their new registrars, `ENTRIES_PER_TURN` at a
  * time. It sends their age and never a timestamp. The youngest connection of an id stays, and the others are closed.
@@ -100,6 +100,8 @@ interface PendingClaim {
   readonly owner: Owner;
   readonly callId: number;
   readonly dueMs: number;
+  /** True if the wait is longer than `TIMINGS.claimWaitMs`, so that later claims may be due earlier. */
+  readonly waitsLonger: boolean;
   /** True while the claim waits for the registrar's grant. */
   awaitsRegistrar: boolean;
 }
@@ -224,7 +226,7 @@ export class SessionDict {
       const ownership = readOwnership(reader);
       const { tenant, clientId, connection, connectedMs } = ownership;
       const key = `${tenant}\0${clientId}`;
-      if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, readWill(reader));
+      if (op === OP.DICT_CLAIM) this.claim(key, peer, ownership, callId, reader);
       else if (op === OP.DICT_CHECK) this.checkWill(key, connectedMs, peer, callId);
       else {
         const owner = this.entries.get(key);
@@ -240,9 +242,10 @@ export class SessionDict {
     peer: number,
     { connection, connectedMs }: ReturnType<typeof readOwnership>,
     callId: number,
-    will: string,
+    rest: ByteReader,
   ): void {
     const { registrars } = this;
+    const queuesQos0 = rest.remaining === 1;
     const sinceMs = registrars?.sinceMsOf(connectedMs) ?? 0;
     const previous = this.entries.get(key);
     if (registrars !== undefined && previous !== undefined && isNewer(previous.sinceMs, sinceMs))
@@ -252,16 +255,14 @@ export class SessionDict {
     this.waiting = renewedMap(this.waiting, owner.claim);
     this.entries.set(key, owner);
     registrars?.onConnectedHere(key, sinceMs);
-    this.wills?.set(key, will);
+    this.wills?.set(key, queuesQos0 ? '' : readWill(rest));
     if (previous !== undefined) this.displace(key, previous);
     const registrar = registrars?.registrarOf(key) ?? null;
     if (previous !== undefined && previous.registeredAt !== registrar)
       this.notify(key, previous, MESSAGE.RELEASE);
     const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar.host);
-    this.grantOrQueue(
-      { key, owner, callId, dueMs: (registrars?.nowMs ?? 0) + TIMINGS.claimWaitMs, awaitsRegistrar },
-      registrar,
-    );
+    const dueMs = (registrars?.nowMs ?? 0) + (queuesQos0 ? TIMINGS.refuseAfterMs : TIMINGS.claimWaitMs);
+    this.grantOrQueue({ key, owner, callId, dueMs, waitsLonger: queuesQos0, awaitsRegistrar }, registrar);
   }
 
   /** Grants the claim at once if possible, and otherwise queues it until no other connection has the id. */
@@ -533,6 +534,7 @@ export class SessionDict {
         owner,
         callId,
         dueMs: registrars.nowMs + TIMINGS.refuseAfterMs,
+        waitsLonger: true,
         awaitsRegistrar: registrar !== null,
       },
       registrar,
@@ -599,8 +601,7 @@ export class SessionDict {
     this.wills!.tick();
     this.willChecks!.tick();
     for (const waiting of this.waiting.values()) {
-      // The claims of wills wait longer, so they are not in the order of their deadlines.
-      if (waiting.dueMs > nowMs && waiting.owner.peer === WILL_PEER) continue;
+      if (waiting.dueMs > nowMs && waiting.waitsLonger) continue;
       if (waiting.dueMs > nowMs) break;
       waiting.awaitsRegistrar = false;
       this.settle(waiting.owner, nowMs < waiting.dueMs + EVICTION_WAIT_MS);

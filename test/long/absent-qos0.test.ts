@@ -1,15 +1,27 @@
 /** `features.queueQos0` on real nodes. The rules are in test/mqtt/delivery/qos0-paths.test.ts. */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { TIMINGS } from '../../src/base/timings.js';
 import { type Broker, get, useBroker } from '../e2e/broker.js';
 import { connect, sleep, type TestClient, unique } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { until } from '../e2e/deadline.js';
 import { offline, resume } from '../e2e/protocol/sessions.js';
+import { SlowDisk } from '../e2e/slow-disk.js';
+import { lacksProgram } from '../requirements.js';
 import { openAlone, run, scratchFolder } from './backups.js';
 
 const SET = { 'features.queueQos0': true, 'threads.mqtt': 2 };
 const AWAY_MS = Number(process.env.SHOALMQ_AWAY_SECONDS ?? 60) * 1000;
+
+/** Slows a disk down for longer than an ordinary claim of a client id waits. */
+async function stall(disk: SlowDisk): Promise<void> {
+  disk.setDelay(TIMINGS.claimWaitMs / 2);
+  await sleep(1.5 * TIMINGS.claimWaitMs);
+  disk.setDelay(0);
+}
 
 /** Publishes about 400 numbered messages a second from each node, over several topics. */
 async function startDevices(nodes: readonly Broker[], prefix: string) {
@@ -33,8 +45,12 @@ async function startDevices(nodes: readonly Broker[], prefix: string) {
   };
 }
 
-/** Plays a backend that connects to the nodes in turn, and is away for these times. It must miss nothing. */
-async function expectAllInOrder(nodes: readonly Broker[], pausesMs: readonly number[]): Promise<void> {
+/** Plays a backend that connects to the nodes in turn, and is away for these times. It must miss nothing. `disk` is slow while it moves. */
+async function expectAllInOrder(
+  nodes: readonly Broker[],
+  pausesMs: readonly number[],
+  disk?: SlowDisk,
+): Promise<void> {
   const [prefix, clientId] = [unique('plant'), unique('backend')];
   const publishers = [...nodes, nodes[0]!];
   const next = publishers.map(() => 0);
@@ -52,10 +68,12 @@ async function expectAllInOrder(nodes: readonly Broker[], pausesMs: readonly num
   const stop = await startDevices(publishers, prefix);
   for (const [at, pauseMs] of pausesMs.entries()) {
     await sleep(at % 3 === 2 ? 5 : 300);
+    const stalled = disk && stall(disk);
     await backend.disconnect();
     read(backend);
     await sleep(pauseMs);
     backend = await resume(nodes[(at + 1) % nodes.length]!, clientId);
+    await stalled;
   }
   await sleep(3_000);
   const count = stop();
@@ -80,6 +98,26 @@ describe.each([1, 3])('on %i nodes', count => {
     ));
 
   it('so does one that is away for a minute', () => expectAllInOrder(nodes(), [AWAY_MS]));
+});
+
+describe.skipIf(lacksProgram('cc'))('with slow disks', () => {
+  const env = {};
+  let folder: string;
+  let disk: SlowDisk;
+  beforeAll(() => {
+    folder = mkdtempSync(join(tmpdir(), 'shoalmq-disk-'));
+    disk = new SlowDisk(folder, 'all');
+    Object.assign(env, disk.env);
+  });
+  afterAll(() => rmSync(folder, { recursive: true }));
+  const hosts = useCluster(SET, env);
+
+  it('a backend that moves to another node at once misses nothing', () =>
+    expectAllInOrder(
+      hosts.map(({ broker }) => broker),
+      [0, 0, 0],
+      disk,
+    ));
 });
 
 it('the messages and the wish for more survive a kill and a restore, and Explain says so', async () => {

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { DEFAULT_GRACE } from '../../src/base/reconnect-grace.js';
+import { TIMINGS } from '../../src/base/timings.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { KICK, STOP_GRACE_MS, writeOwnership } from '../../src/contract/session-dict.js';
 import {
@@ -151,6 +152,28 @@ class Node {
     return wills.map(({ host, key, will }) => `${host} ${key.slice(2)} ${will}`);
   }
 }
+
+it('a claim for a session that queues QoS 0 waits longer for another node, and delays no other claim', () => {
+  const node = new Node(OTHER);
+  const connections = [1, 2, 3, 4, 5, 6, 7, 8];
+  const owned = connections.map(id => ({ kind: MESSAGE.REGISTER, key: `t\0${id}`, claim: id, value: 0 }));
+  node.receive(OTHER, owned);
+  node.silent.add(OTHER);
+  for (const connection of connections)
+    node.frame(OP.DICT_CLAIM, connection, writer =>
+      writeOwnership(writer, {
+        tenant: 't',
+        clientId: `${connection}`,
+        connection,
+        queuesQos0: connection <= 4,
+      }),
+    );
+  node.run(TIMINGS.claimWaitMs);
+  expect([...node.answers.keys()]).toEqual([5, 6, 7, 8]);
+  node.run(TIMINGS.refuseAfterMs - TIMINGS.claimWaitMs);
+  expect([...node.answers.values()]).toEqual(connections.map(() => STATUS.OK));
+  expect(node.dict.counts()).toMatchObject({ wills: 0 });
+});
 
 describe('the will of a client of this node', () => {
   it('is copied to another node, and deleted there when the client has gone', () => {

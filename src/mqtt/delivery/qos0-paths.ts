@@ -7,7 +7,6 @@ import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
 import { CopyBalance } from './copy-balance.js';
-import type { Effect } from './handover.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
 import { deliverQos0 } from './qos0.js';
@@ -42,7 +41,7 @@ interface Held {
  * 1. A flush puts the messages that the client has received into the log, so that they are not queued.
  * 2. The mode becomes QUEUED. A flush brings in the live copies of all earlier messages, and the subscriptions leave.
  * 3. A flush puts the held messages into the log. The inbox gets them, and inserts those that it lacks before the others.
- * 4. The session is detached.
+ * 4. The session is detached. The client's next connection waits for this, for up to `TIMINGS.refuseAfterMs`.
  *
  * A session has this object only once the feature has been on for it.
  */
@@ -224,21 +223,17 @@ export class Qos0Paths {
     this.balance = balance;
     this.afterLeaving = [];
     const removeFromIndex = keepInIndex(session, subscriptions);
-    const dueMs = session.turns.monotonicMs() + REPLY_TIMEOUT_MS;
-    // The client's next connection waits only a second, so a slow node may delay only one of the flushes.
-    const flush: Effect = next =>
-      session.turns.monotonicMs() < dueMs ? session.flusher.cluster(next) : next();
-    flush(() =>
+    session.flusher.cluster(() =>
       this.change(QOS0_MODE.QUEUED, firstSeq =>
-        flush(() => {
+        session.flusher.cluster(() => {
           removeFromIndex();
-          this.storeLate(flush, comparedSeq, firstSeq);
+          this.storeLate(comparedSeq, firstSeq);
         }),
       ),
     );
   }
 
-  private storeLate(flush: Effect, comparedSeq: number | undefined, firstSeq: number | undefined): void {
+  private storeLate(comparedSeq: number | undefined, firstSeq: number | undefined): void {
     const { session } = this;
     const entries = this.takeHeld().map(entryOf);
     const done = (nextSeq?: number) => {
@@ -249,7 +244,7 @@ export class Qos0Paths {
     };
     if (entries.length === 0 || firstSeq === undefined) return done();
     const late = { comparedSeq: comparedSeq ?? firstSeq, firstSeq, entries };
-    flush(() => this.change(QOS0_MODE.QUEUED, done, late));
+    session.flusher.cluster(() => this.change(QOS0_MODE.QUEUED, done, late));
   }
 
   /** Returns true if the session is still leaving, and then calls `proceed` when it has left. */
@@ -260,7 +255,7 @@ export class Qos0Paths {
 }
 
 /** Returns whether a session's tenant has the feature. Bridges, sinks and job queues have settings of their own. */
-export function queuesQos0({ connection: { policy } }: QueueOwner): boolean {
+export function queuesQos0({ connection: { policy } }: Pick<QueueOwner, 'connection'>): boolean {
   return policy.features.queueQos0 && policy.ofTenant === null;
 }
 

@@ -20,6 +20,7 @@ import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
 import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
 import type { Connection } from '../connection/connection.js';
+import { queuesQos0 } from '../delivery/qos0-paths.js';
 import { ReadAcl } from '../delivery/read-acl.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import { stampOf } from '../dispatch/fence.js';
@@ -201,7 +202,10 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { sessions } = this;
     this.claimed = true;
     this.ticket = sessions.io.workLimits.openings.begin();
-    sessions.clientIds.claim(this.ownership, this);
+    const { ownership } = this;
+    if (queuesQos0(this.handshake) && !this.packet.cleanStart && this.expirySeconds > 0)
+      ownership.queuesQos0 = true;
+    sessions.clientIds.claim(ownership, this);
   }
 
   /** Notes that no reply is awaited any more. */

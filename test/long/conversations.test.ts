@@ -64,7 +64,18 @@ describe.skipIf(lacksProgram('mosquitto'))('the conversations of a device', () =
       for (const [wake, heard] of wakes.entries()) {
         const wanted = reference[at]![wake]!;
         const context = `connection ${wake} of ${JSON.stringify(CONVERSATIONS[at])}`;
-        expect(orderedPart(heard), context).toEqual(orderedPart(wanted));
+        // A session learns of a close without a DISCONNECT a moment after its client, and may send a command in between.
+        const { wakes: plan } = CONVERSATIONS[at]!;
+        const racing = plan[wake - 1]?.sleepsEarly ? plan[wake]!.commands.map(({ payload }) => payload) : [];
+        const comparable = (packets: readonly Received[]) =>
+          orderedPart(
+            packets.map(one =>
+              one.cmd === 'publish' && !one.retain && racing.includes(`${one.payload}`)
+                ? { ...one, dup: false }
+                : one,
+            ),
+          );
+        expect(comparable(heard), context).toEqual(comparable(wanted));
         // An acknowledgement that waits for the disk may come later than with mosquitto, but never earlier.
         const [ours, theirs] = [acknowledgements(heard), acknowledgements(wanted)];
         const capped = ours.map((one, index) => ({

@@ -28,7 +28,9 @@ beforeAll(async () => {
 stopAfterAll(() => all);
 
 const SERVICES =
-  'bridges clients health kv maintenance members messages node queues serving session-dict stats'.split(' ');
+  'bridges clients definitions health kv maintenance members messages node queues refusals serving session-dict stats'.split(
+    ' ',
+  );
 
 const services = (host: ClusterHost) => host.ask<ServicesReport>('GET', '/services');
 
@@ -63,7 +65,9 @@ describe('three nodes', () => {
     expect(code).toBe(0);
     expect(stdout).toMatch(/^SERVICE +NODE +ADDRESS +GROUPS +STATE/);
     expect(stdout).toMatch(/^members +c +127\.0\.0\.1:\d+ +canary +serving/m);
-    expect(stdout).toContain('12 services, 36 servers; the calls are those of b, which was asked.');
+    expect(stdout).toContain(
+      `${SERVICES.length} services, ${3 * SERVICES.length} servers; the calls are those of b, which was asked.`,
+    );
     const json = JSON.parse((await b.services('--json')).stdout) as ServicesReport;
     expect(json.services.map(({ name }) => name)).toEqual(SERVICES);
   });
@@ -99,7 +103,7 @@ describe('traffic directives', () => {
       });
     }
     expect((await c.traffic('get', 'tenant-0')).stdout).toMatch(
-      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){12}$/,
+      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){14}$/,
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
     await eventually(async () => {

@@ -4,6 +4,7 @@
  * `E2E_OLD_DATA_CRASHED=12` makes a long run.
  */
 
+import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { V2Store } from '../../src/node/migrate/v2-store.js';
@@ -44,10 +45,13 @@ it('a single node may crash after any write of its migration', {
     brokers.push(broker);
     await expect(broker.start()).rejects.toThrow('signal SIGKILL');
     let interrupted = 0;
+    let hasRanges = false;
     // Each process dies one write later than the last, until one becomes ready.
     while (round === 0 && broker.process === undefined && writes < WRITES_MAX) {
       if (isMigrating(broker) && broker.log().includes('migrating the sessions')) interrupted++;
       broker.clearLog();
+      // A start that finds the ranges writes less before the migration, so the count would jump over that.
+      if (!hasRanges && existsSync(join(broker.dataDir, 'data/ranges'))) [hasRanges, writes] = [true, 0];
       breaker.dieAfter(++writes);
       await broker.launch().catch(ignoreKill);
     }

@@ -18,13 +18,15 @@ const SURGE_BYTES = 2800;
 const FLEET_SHARE_MIN = 1 / 64;
 /** The cost of a client is the lowest of this period, so that a burst of messages or garbage does not count. */
 const WINDOW_MS = 300_000;
+/** A cost counts only if it was measured with this share of today's clients, because its error is multiplied by their number. */
+const MEASURED_SHARE_MIN = 3 / 4;
 /** The suggested limit of connections keeps the peak within this share of the memory. */
 const FITTING_SHARE = 0.9;
 
 export class FleetEstimate {
   /** The memory of the node without its fleet. */
   private baseBytes = Number.POSITIVE_INFINITY;
-  private costs: { readonly atMs: number; readonly clientBytes: number }[] = [];
+  private costs: { readonly atMs: number; readonly connections: number; readonly clientBytes: number }[] = [];
 
   /** Takes a reading, and describes the problem if the fleet's peak would exceed the limit. Call it once a second. */
   update(reading: FleetReading, atMs: number): Pick<Alarm, 'what' | 'remedy'> | undefined {
@@ -36,8 +38,10 @@ export class FleetEstimate {
     }
     const baseBytes = Math.min(this.baseBytes, usedBytes);
     this.baseBytes = baseBytes;
-    this.costs = this.costs.filter(cost => atMs - cost.atMs < WINDOW_MS);
-    this.costs.push({ atMs, clientBytes: (usedBytes - baseBytes) / connections });
+    this.costs = this.costs.filter(
+      cost => atMs - cost.atMs < WINDOW_MS && cost.connections >= connections * MEASURED_SHARE_MIN,
+    );
+    this.costs.push({ atMs, connections, clientBytes: (usedBytes - baseBytes) / connections });
     const activeBytes = Math.min(...this.costs.map(({ clientBytes }) => clientBytes)) + SURGE_BYTES;
     const peakBytes = baseBytes + connections * activeBytes;
     const fitting = roundedDown((limitBytes * FITTING_SHARE - baseBytes) / activeBytes);

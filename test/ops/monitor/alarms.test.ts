@@ -201,6 +201,11 @@ it('a burst of messages is not taken for the cost of a fleet, but lasting growth
   expect([...alarms, at(301, 40_000, 4_000, 150)?.name]).toEqual([undefined, undefined, undefined, 'fleet']);
 });
 
+it('a collection of garbage while the fleet was small does not hide its growth', () => {
+  const { at } = fleetNode();
+  expect([at(1, 4_000, 4_000, -15), at(60, 57_000, 4_000)?.name]).toEqual([undefined, 'fleet']);
+});
+
 it('clients are not blamed for memory that was full without them', () => {
   const { at } = fleetNode();
   expect([at(1, 100, 4_000, 370), at(2, 10_000, 4_000, 370)]).toEqual([undefined, undefined]);

@@ -40,20 +40,23 @@ describe.each(IMPLEMENTATIONS)('a waiting client on %s', name => {
     expect(watcher.payloads()).toEqual(READINGS);
   });
 
-  it('loses nothing if it closes, and the next writes to it fail', async () => {
-    const { broker, watcher, device, connection } = await openWaiting(name);
-    // uWebSockets.js reads even while paused, and drops unread input at a reset, with or without a wait.
-    await new Promise(polled => setImmediate(setImmediate, polled));
-    device.socket.destroy();
-    await until(() => {
-      broker.connect().publish('command', 'x');
-      return connection.socket.holdsClose || connection.openSocket === null;
-    }, 'a failed write');
-    await until(() => {
-      broker.advance(100);
-      return connection.openSocket === null;
-    }, 'the end');
-    broker.pump();
-    expect(watcher.payloads()).toEqual(READINGS);
-  });
+  it.each([1, 2, 3])(
+    'loses nothing if it closes, and the next writes to it fail (%i in a turn)',
+    async writes => {
+      const { broker, watcher, device, connection } = await openWaiting(name);
+      // uWebSockets.js reads even while paused, and drops unread input at a reset, with or without a wait.
+      await new Promise(polled => setImmediate(setImmediate, polled));
+      device.socket.destroy();
+      await until(() => {
+        for (let left = writes; left > 0; left--) broker.connect().publish('command', 'x');
+        return connection.socket.holdsClose || connection.openSocket === null;
+      }, 'a failed write');
+      await until(() => {
+        broker.advance(100);
+        return connection.openSocket === null;
+      }, 'the end');
+      broker.pump();
+      expect(watcher.payloads()).toEqual(READINGS);
+    },
+  );
 });

@@ -272,7 +272,7 @@ export class TlsStream implements OwnedHandle {
       this.#writeStatus = this.#write(
         next.length === 1 ? next[0]!.bytes! : Buffer.concat(next.map(({ bytes }) => bytes!)),
       );
-    if (this.#writeStatus !== 0) return this.#failWrites(done ?? next);
+    if (this.#writeStatus !== 0) return this.#failWrites(done);
     if (done !== undefined) this.#complete(done);
     const request = this.#shutdown;
     if (request === undefined || this.#isWriting || this.isClosed) return;
@@ -288,9 +288,14 @@ export class TlsStream implements OwnedHandle {
     }
   }
 
-  /** One failed request suffices, because the owner then writes no more. Without one, the next write or read fails too. */
-  #failWrites(requests: readonly WriteRequest[] | undefined): void {
-    if (!this.isClosed) (requests?.[0] ?? this.#shutdown)?.oncomplete?.(this.#writeStatus);
+  /**
+   * One failed request suffices, because the owner then writes no more. Without one, the next write or read fails too.
+   * A write that fails at once calls `written` from within `written`, and no request may complete twice.
+   */
+  #failWrites(done: readonly WriteRequest[] | undefined): void {
+    const request = (done ?? this.#sent)?.[0] ?? this.#shutdown;
+    this.#sent = this.#shutdown = undefined;
+    if (!this.isClosed) request?.oncomplete?.(this.#writeStatus);
   }
 
   shutdown(request: WriteRequest): number {

@@ -6,6 +6,7 @@ import { fileURLToPath } from 'node:url';
 import { defineConfig, type Plugin } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
 import { HUNG_MS } from './hung.js';
+import { NODE_FLAGS } from './node-flags.js';
 
 // `npm test` asks for fewer generated cases by an argument, because the shell of Windows cannot set a variable for one command.
 const isQuick = process.argv.includes('--mode=quick');
@@ -69,6 +70,9 @@ const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 /** CI runs this suite with the Node.js of the container image. */
 const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
 
+/** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */
+const ALONE = ['test/long/{loads,sparkplug-host}.test.ts'];
+
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 
@@ -77,12 +81,12 @@ const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_
 
 const SHARED = { isolate: false, restoreMocks: true };
 const ON_ALL_CORES = { maxWorkers: Math.min(availableParallelism(), 8) };
-/** Node.js 20 spends a fifth of the unit tests' CPU time on optimising code that runs briefly. Later versions lack this flag. */
-const OPTIMISE_LATE = { execArgv: process.version.startsWith('v20.') ? ['--interrupt-budget=2000000'] : [] };
-const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED };
+const OPTIMISE_LATE = { execArgv: [...NODE_FLAGS] };
+const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED, ...OPTIMISE_LATE };
 const ownClusters = (jobs: number) => ({
   maxWorkers: Number(process.env.SHOALMQ_JOBS ?? jobs),
   globalSetup: ['test/programs.ts'],
+  ...OPTIMISE_LATE,
 });
 
 /**
@@ -103,7 +107,7 @@ const BUILT_PRODUCT: Plugin = {
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rank = ({ moduleId }: TestSpecification) =>
-      /\/test\/long\/(life|release|upgrade)/.test(moduleId) ? 0 : 1;
+      /\/test\/long\/(backup|life|release|upgrade)/.test(moduleId) ? 0 : 1;
     return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
   }
 }
@@ -161,7 +165,13 @@ export default defineConfig({
       project('commands', 2, { include: COMMANDS }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ownClusters(2) }),
       // At production timing a cluster tolerates busy neighbours, so other files can use the time in which it waits.
-      project('long', 4, { include: inFolder('long'), env: { SHOALMQ_TIME_SCALE: '1' }, ...ownClusters(3) }),
+      project('long', 4, {
+        include: inFolder('long'),
+        exclude: ALONE,
+        env: { SHOALMQ_TIME_SCALE: '1' },
+        ...ownClusters(3),
+      }),
+      project('alone', 5, { include: ALONE, env: { SHOALMQ_TIME_SCALE: '1' }, maxWorkers: 1 }),
     ],
   },
 });

@@ -10,6 +10,7 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
+import { NODE_FLAGS } from '../node-flags.js';
 import { HAS_PROC, IS_POSIX } from '../requirements.js';
 import { withSourceFrames } from '../source-frames.js';
 import { tinyCommand } from '../tiny/command.js';
@@ -229,7 +230,7 @@ export class Broker implements Target {
       writeFileSync(file, mosquittoConfig(settings));
       return ['/usr/sbin/mosquitto', ['-c', file]];
     }
-    const started = [process.execPath, this.cli, ...this.startArguments()];
+    const started = [process.execPath, ...NODE_FLAGS, this.cli, ...this.startArguments()];
     const { openFilesMax } = this.options;
     if (openFilesMax === undefined) return [started[0]!, started.slice(1)];
     return ['/bin/sh', ['-c', `ulimit -n ${openFilesMax} && exec "$@"`, 'sh', ...started]];

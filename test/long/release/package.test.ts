@@ -118,7 +118,7 @@ describe.skipIf(lacksProgram('git', 'npm', 'setsid'))(
     beforeAll(async () => {
       directory = mkdtempSync(join(tmpdir(), 'shoalmq-package-'));
       checkout = join(directory, 'checkout');
-      await run('.', 'git', 'clone', '--quiet', `file://${resolve('.')}`, checkout);
+      await run('.', 'git', 'clone', '--quiet', '.', checkout);
     });
     afterAll(() => rmSync(directory, { recursive: true, force: true }));
 

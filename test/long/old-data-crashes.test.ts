@@ -10,7 +10,7 @@ import { expect, it } from 'vitest';
 import { V2Store } from '../../src/node/migrate/v2-store.js';
 import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
 import { settings, unpack } from '../cluster/stored/data.js';
-import { writeBreaker } from '../e2e/breakage.js';
+import { type WriteBreaker, writeBreaker } from '../e2e/breakage.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectWhole } from '../e2e/cluster-host.js';
@@ -26,6 +26,7 @@ const SET = await settings();
 
 const brokers = useBrokers();
 const breaker = writeBreaker();
+const commitBreaker = writeBreaker({ countsFiles: false });
 
 const isMigrating = (broker: Broker) => V2Store.isMigrationPending(join(broker.dataDir, 'data'));
 
@@ -33,29 +34,37 @@ function ignoreKill(error: Error): void {
   if (!error.message.includes('signal SIGKILL')) throw error;
 }
 
+/** Starts a node until `isDone`. Each process dies one write later than the last. Returns the number of starts. */
+async function crashUntil(broker: Broker, by: WriteBreaker, isDone: () => boolean): Promise<number> {
+  let writes = 0;
+  while (!isDone()) {
+    expect(writes).toBeLessThan(WRITES_MAX);
+    await broker.kill9();
+    by.dieAfter(++writes);
+    await broker.launch().catch(ignoreKill);
+  }
+  return writes;
+}
+
 it('a single node may crash after any write of its migration', {
   timeout: HUNG_MS + 120_000 * DIRECTORIES,
 }, async () => {
   for (let round = 0; round < DIRECTORIES; round++) {
     const name = round % 2 === 0 ? '2' : '1';
-    let writes = Math.max(round, 1);
-    breaker.dieAfter(writes);
-    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 }, env: breaker.env });
+    breaker.dieAfter(Math.max(round, 1));
+    const env = { ...breaker.env };
+    const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 }, env });
     broker.prepare = dataDir => unpack(name, dataDir);
     brokers.push(broker);
     await expect(broker.start()).rejects.toThrow('signal SIGKILL');
-    let interrupted = 0;
-    let hasRanges = false;
-    // Each process dies one write later than the last, until one becomes ready.
-    while (round === 0 && broker.process === undefined && writes < WRITES_MAX) {
-      if (isMigrating(broker) && broker.log().includes('migrating the sessions')) interrupted++;
-      broker.clearLog();
-      // A start that finds the ranges writes less before the migration, so the count would jump over that.
-      if (!hasRanges && existsSync(join(broker.dataDir, 'data/ranges'))) [hasRanges, writes] = [true, 0];
-      breaker.dieAfter(++writes);
-      await broker.launch().catch(ignoreKill);
+    if (round === 0) {
+      await crashUntil(broker, breaker, () => existsSync(join(broker.dataDir, 'data/ranges')));
+      // The main thread writes more files at each start than the migration has commits, so only commits count now.
+      Object.assign(env, commitBreaker.env);
+      const starts = await crashUntil(broker, commitBreaker, () => !isMigrating(broker));
+      expect(starts - 1, 'crashes within the migration').toBeGreaterThan(1);
+      Object.assign(env, breaker.env);
     }
-    if (round === 0) expect(interrupted, 'crashes within the migration').toBeGreaterThan(0);
     await broker.kill9();
     breaker.dieAfter(Number.POSITIVE_INFINITY);
     await broker.launch();

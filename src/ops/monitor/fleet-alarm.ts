@@ -20,8 +20,8 @@ const FLEET_SHARE_MIN = 1 / 64;
 const WINDOW_MS = 300_000;
 /** A cost counts only if it was measured with this share of today's clients, because its error is multiplied by their number. */
 const MEASURED_SHARE_MIN = 3 / 4;
-/** The suggested limit of connections keeps the peak within this share of the memory. */
-const FITTING_SHARE = 0.9;
+/** The suggested limit of connections keeps the peak within this share of the memory. Garbage may take a further eighth. */
+const FITTING_SHARE = 0.8;
 
 export class FleetEstimate {
   /** The memory of the node without its fleet. */

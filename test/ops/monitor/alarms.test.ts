@@ -182,8 +182,8 @@ function fleetNode() {
 }
 
 it.each([
-  [4_000, 55_000, 57_000, 47_000],
-  [33_000, 10_500, 10_700, 9_100],
+  [4_000, 55_000, 57_000, 40_000],
+  [33_000, 10_500, 10_700, 7_600],
 ])('clients of %i bytes fit up to %i, and at %i the alarm names %i', (bytes, most, tooMany, fitting) => {
   const { at } = fleetNode();
   expect(at(1, most, bytes)).toBeUndefined();

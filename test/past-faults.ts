@@ -125,6 +125,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/shard', 'this.statusReplays?.tick();', '')],
   },
   {
+    about: 'a node that was cut off before a late write served the previous status for good',
+    file: 'test/sim/devices/scripts.test',
+    test: 'before the status is stored',
+    edits: [edit('src/mqtt/dispatch/retains', 'this.onStoredLate(publication)', '')],
+  },
+  {
     about: 'a subscriber waited in vain for the second attempt of a will',
     file: 'test/mqtt/retained/statuses.test',
     test: 'has dropped as a duplicate',

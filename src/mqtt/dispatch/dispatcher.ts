@@ -68,7 +68,7 @@ export class Dispatcher {
     this.gates = new QueueGates(router, this.taps);
     this.inserts = new Inserts(router, drops, dropLog, this.gates);
     this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
-    this.retains = new Retains(router, drops, wallMs);
+    this.retains = new Retains(router, drops, wallMs, status => this.cluster?.statusLog.renew(status));
     this.statusWrites = new StatusWrites(this.retains, thread);
     this.shared = new SharedRouter(
       router,

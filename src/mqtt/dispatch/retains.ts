@@ -13,6 +13,9 @@ import { type Call, callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { AckCall, countRefusal } from './ack-call.js';
 
+/** A status counts as stored late if its write has taken this long. */
+const LATE_MS = 1000;
+
 /** Sends the RETAIN_SET requests of a thread. */
 export class Retains {
   /** The number of requests that were sent. */
@@ -22,12 +25,19 @@ export class Retains {
   readonly drops: Drops;
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
   private readonly wallMs: () => number;
+  private readonly onStoredLate: (status: Publication) => void;
   private readonly message = new Message();
 
-  constructor(router: Retains['router'], drops: Drops, wallMs: () => number) {
+  constructor(
+    router: Retains['router'],
+    drops: Drops,
+    wallMs: () => number,
+    onStoredLate: Retains['onStoredLate'],
+  ) {
     this.router = router;
     this.drops = drops;
     this.wallMs = wallMs;
+    this.onStoredLate = onStoredLate;
   }
 
   /** Retains a message, and counts the reply in `waits` if its source awaits it. */
@@ -36,6 +46,13 @@ export class Retains {
       publication.waits++;
       new RetainCall(this, publication, source).send();
     } else this.send(publication, this.qos0CallOf(source));
+  }
+
+  /** Call it when the store has accepted a message. */
+  onStored(publication: Publication): void {
+    const { stamp, topic, publishedAtMs } = publication;
+    if (stamp !== null && topic?.isReserved === false && this.wallMs() - publishedAtMs >= LATE_MS)
+      this.onStoredLate(publication);
   }
 
   private qos0CallOf(source: Source): Call {
@@ -77,6 +94,7 @@ class RetainCall extends AckCall {
 
   /** After LIMIT, the message is still delivered. Only a publisher with reason codes learns that it is not retained. */
   override onReply(status: Status, body: ByteReader): void {
+    if (status === STATUS.OK) this.retains.onStored(this.publication);
     if (status === STATUS.GONE) {
       countRefusal(this.drops, status, this.publisher);
       this.publisher.onSuperseded();

@@ -12,6 +12,8 @@ export class LoggedStatus {
   readonly tenant: string;
   readonly topic: string;
   readonly tick: number;
+  /** The tick in which the status was published, or a later one in which it was stored. */
+  lastTick: number;
   readonly publishedAtMs: number;
   readonly hash: number;
   readonly isEmpty: boolean;
@@ -25,7 +27,7 @@ export class LoggedStatus {
     const { tenant, name, receivers } = status.topic!;
     this.tenant = tenant.name;
     this.topic = name;
-    this.tick = tick;
+    this.tick = this.lastTick = tick;
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);
     this.deduplicationId = status.deduplicationId;
@@ -53,26 +55,40 @@ export class StatusLog {
 
   add(status: Publication): void {
     const entry = new LoggedStatus(status, this.ticks);
-    const key = `${entry.tenant}\0${entry.topic}`;
+    const key = keyOf(status);
     entry.hasPredecessor = this.entries.delete(key);
     if (!entry.hasPredecessor) this.bytes += bytesOf(key);
     this.entries.set(key, entry);
   }
 
+  /** Notes that a status was stored late. A node that is cut off now would serve the previous one to new subscribers. */
+  renew(status: Publication): void {
+    const key = keyOf(status);
+    const entry = this.entries.get(key);
+    if (entry === undefined) return this.add(status);
+    entry.lastTick = this.ticks;
+    this.entries.delete(key);
+    this.entries.set(key, entry);
+  }
+
   since(tick: number): LoggedStatus[] {
-    return [...this.entries.values()].filter(entry => entry.tick >= tick);
+    return [...this.entries.values()].filter(entry => entry.lastTick >= tick);
   }
 
   /** Advances the log's clock, and removes the entries before `neededTick`. */
   tick(neededTick: number): void {
     this.ticks++;
-    for (const [key, { tick }] of this.entries) {
-      if (tick >= neededTick && this.bytes <= BYTES_MAX) return;
-      if (tick >= neededTick) this.evictedCount++;
+    for (const [key, { lastTick }] of this.entries) {
+      if (lastTick >= neededTick && this.bytes <= BYTES_MAX) return;
+      if (lastTick >= neededTick) this.evictedCount++;
       this.entries.delete(key);
       this.bytes -= bytesOf(key);
     }
   }
+}
+
+function keyOf({ topic }: Publication): string {
+  return `${topic!.tenant.name}\0${topic!.name}`;
 }
 
 function bytesOf(key: string): number {

@@ -80,6 +80,7 @@ export class StatusWrites {
         return monotonicMs() - sentMs >= REPEAT_MS_MIN ? send() : atNextTick(send);
       }
       if (isLatest()) this.unstored.delete(key);
+      if (result === STATUS.OK) this.retains.onStored(status);
       done(result);
     };
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));

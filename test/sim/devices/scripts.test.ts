@@ -285,6 +285,30 @@ describe('a status that is published during a cut', () => {
       expect(heardBy(watcher).sort()).toEqual(['earlier online', 'majority online', 'minority online']);
   });
 
+  it.each([0, 1])(
+    'at QoS %i reaches a new subscriber whose node is cut off before the status is stored',
+    qos => {
+      const { world, time, sick, well, third } = begin();
+      const device = announce(connect(well, 'device', willOn('state')), 'state');
+      time.run(4000);
+      const repairs = [well, third].map(node => world.slowDisk(node, 6000));
+      device.up({ ...online('other'), qos: 0 });
+      time.run(200);
+      device.up({ ...online('state'), payload: 'asleep', qos });
+      time.run(4500);
+      const repairCut = world.cut([sick]);
+      for (const repair of repairs) repair();
+      time.run(15_000);
+      const subscriber = answered(connect(sick, 'subscriber'), 'connack');
+      subscriber.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: 'state', qos: 0 }] });
+      time.run(5000);
+      expect(heardBy(subscriber)).toEqual(['state online']);
+      repairCut();
+      time.run(20_000);
+      expect(heardBy(subscriber)).toEqual(['state online', 'state asleep']);
+    },
+  );
+
   it.each(['before', 'during'])('reaches a subscription once that is made %s a short cut', when => {
     const { world, time, sick, well } = begin();
     const device = answered(connect(sick, 'device', willOn('state')), 'connack');

@@ -127,8 +127,14 @@ const OF_PRODUCT: readonly Fault[] = [
   {
     about: 'a node that was cut off before a late write served the previous status for good',
     file: 'test/sim/devices/scripts.test',
-    test: 'before the status is stored',
+    test: 'at QoS 1 reaches a new subscriber whose node is cut off',
     edits: [edit('src/mqtt/dispatch/retains', 'this.onStoredLate(publication)', '')],
+  },
+  {
+    about: 'a new subscriber never got the first status of a topic that was stored late',
+    file: 'test/sim/devices/scripts.test',
+    test: 'reaches each new subscriber once',
+    edits: [edit('src/mqtt/retained/status-checks', 'this.scans.pump();', '')],
   },
   {
     about: 'a subscriber waited in vain for the second attempt of a will',

@@ -212,7 +212,7 @@ export const STATUS_REPEATS = counter(
 );
 export const STATUS_CHECKS_SKIPPED = counter(
   'status_checks_skipped_total',
-  'Delivered retained messages that were not compared with the store, for lack of memory.',
+  'Delivered retained messages and slow lookups that were not compared with the store, for lack of memory.',
 );
 
 // -- Packets and messages ----------------------------------------------------------------------------------

@@ -13,6 +13,7 @@ export interface OrderedSession extends QueueOwner {
   retainedFeed: RetainedFeed | null;
   outputOrder: OutputOrder | null;
   onControl(step: OrderedStep): void;
+  onSlowLookup(filters: readonly string[]): void;
   end(step: Step): void;
 }
 

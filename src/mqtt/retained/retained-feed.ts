@@ -188,9 +188,8 @@ export class RetainedFeed implements PageReader {
     this.requestedMs = session.turns.monotonicMs();
     const { tenant } = session;
     const { messagesMax, cursor } = this;
-    const filters = current.map(({ subscription }) => subscription.filter);
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
-    lookups.request({ filters, messagesMax, cursor }, this);
+    lookups.request({ filters: filtersOf(current), messagesMax, cursor }, this);
   }
 
   /** Takes the next subscriptions that can be looked up together. */
@@ -220,7 +219,9 @@ export class RetainedFeed implements PageReader {
     if (session.ended) return;
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
-    this.mayBeOutdated ||= session.turns.monotonicMs() - this.requestedMs >= REPLY_TIMEOUT_MS;
+    const isSlow = session.turns.monotonicMs() - this.requestedMs >= REPLY_TIMEOUT_MS;
+    this.mayBeOutdated ||= isSlow;
+    if (isSlow && this.cursor.length === 0) session.onSlowLookup(filtersOf(current));
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
       const start = current[at]!;
@@ -402,6 +403,10 @@ export class RetainedFeed implements PageReader {
     }
     return !this.seen.supersedes(publication, start);
   }
+}
+
+function filtersOf(starts: readonly Start[]): string[] {
+  return starts.map(({ subscription }) => subscription.filter);
 }
 
 function qosOf({ publication, start }: Found): number {

@@ -8,6 +8,7 @@ import type { Publication } from '../message/publication.js';
 import type { OrderedSession } from './output-order.js';
 import { isLookupFull, lookUpStatuses, type RetainedStatus } from './status-lookup.js';
 import { type Copies, checkCaughtUp, type RepeatResult, repeatStatus } from './status-repeat.js';
+import { StatusScans } from './status-scans.js';
 
 /** A check waits for this many ticks of 100 ms. Without a result, it waits as long as it has lasted, up to the maximum. */
 const WAIT_TICKS = 5;
@@ -40,7 +41,7 @@ class Check implements Copies {
   readonly openedMs: number;
   /** The latest time of publication among the messages. */
   newestMs = 0;
-  /** The hash of the last payload that the client has taken, or null if that may be either of two. */
+  /** The hash of the last payload that the client has taken, or null if it has taken none, or either of two. */
   hash: number | null = null;
   /** Has one bit set for the hash of each payload that was sent. */
   sentBits = 0;
@@ -90,6 +91,7 @@ export class StatusChecks {
   private readonly io: Pick<Io, 'turns' | 'counters' | 'pressure'>;
   private readonly watches = new Map<OrderedSession, Watch>();
   private readonly queue = new Fifo<Check>();
+  private readonly scans: StatusScans;
   private ticks = 0;
   private bytes = 0;
   private lookups = 0;
@@ -97,6 +99,14 @@ export class StatusChecks {
 
   constructor(io: StatusChecks['io']) {
     this.io = io;
+    this.scans = new StatusScans(io, (session, topic, ids) => {
+      if (!this.watches.get(session)?.checks.has(keyOf(topic, ids))) this.open(session, topic, ids);
+    });
+  }
+
+  /** Notes that the lookup for new subscriptions was so slow that it may have missed topics. */
+  onSlowLookup(session: OrderedSession, filters: readonly string[]): void {
+    this.scans.add(session, filters, this.watches.get(session)?.checks.values() ?? []);
   }
 
   /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */
@@ -106,6 +116,7 @@ export class StatusChecks {
     ids: readonly number[] | null,
     mayBeDiscarded: boolean,
   ): void {
+    this.scans.onSent(session, publication);
     const watch = this.watches.get(session);
     // The feed has just read its messages from the store, so they open no check unless that read was outdated.
     const isConfirmed = !publication.retain && session.retainedFeed?.mayBeOutdated === false;
@@ -135,6 +146,7 @@ export class StatusChecks {
     if (watch === undefined)
       this.watches.set(session, (watch = { session, checks: new Map(), unsentFromMs: NEVER }));
     const check = new Check(watch, topic, ids);
+    check.sentTick = this.ticks;
     watch.checks.set(keyOf(topic, ids), check);
     this.bytes += OBJECT_BYTES + topic.length;
     this.enqueue(check);
@@ -165,6 +177,7 @@ export class StatusChecks {
   tick(): void {
     const { queue } = this;
     this.ticks++;
+    this.scans.pump();
     if (queue.length === 0) return;
     const due = new Map<string, Check[]>();
     for (let left = Math.min(queue.length, CHECKS_PER_TICK); left > 0; left--) {
@@ -180,6 +193,7 @@ export class StatusChecks {
 
   /** Must be called before an ended session closes its queue. The checks of a persistent session go on. */
   onEnded(session: OrderedSession): void {
+    this.scans.remove(session);
     const watch = this.watches.get(session);
     if (watch === undefined) return;
     const { storedQueue } = session;

@@ -433,6 +433,10 @@ export class Session extends Publisher implements OrderedSession {
     this.sessions.statusChecks.onSent(this, publication, ids, mayBeDiscarded);
   }
 
+  onSlowLookup(filters: readonly string[]): void {
+    this.sessions.statusChecks.onSlowLookup(this, filters);
+  }
+
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */
   writeBurst(burst: Publication, ids: readonly number[] | null): boolean {
     return this.connection.sendBurst(burst, ids);

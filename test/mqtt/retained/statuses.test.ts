@@ -1,6 +1,7 @@
 /** A device's status ends true on a lone node, in the retained store and for each subscriber. */
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { OP } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
 
@@ -133,6 +134,50 @@ it('a thread that is short of memory counts the checks that it skips, and frees 
   expect(broker.counter(STATUS_CHECKS_SKIPPED)).toBeGreaterThan(0);
   returnBeforeWill();
   expect(settled(subscriber).at(-1)).toBe('online');
+});
+
+describe('after a slow lookup', () => {
+  function subscribeSlowly(clients: TestClient[], filters: string[]): void {
+    broker.hold(broker.storePeer);
+    for (const client of clients)
+      client.send({
+        cmd: 'subscribe',
+        messageId: 9,
+        subscriptions: filters.map(topic => ({ topic, qos: 2 })),
+      });
+    broker.advance(1000);
+    broker.release(broker.storePeer);
+    for (const client of clients) client.take('suback');
+  }
+
+  it.each([
+    ['state', 0],
+    ['+', 1],
+  ])('the filter %s is looked up %i more times, and nothing is repeated', (filter, scans) => {
+    const subscriber = open({}, { qos: 1 }, 'other');
+    announce({}, 2);
+    broker.asked.clear();
+    subscribeSlowly([subscriber], [filter]);
+    expect(settled(subscriber, 8)).toEqual(['online']);
+    // The other two are the first lookup and the check of its message.
+    expect(broker.asked.get(OP.RETAIN_LOOKUP)).toBe(2 + scans);
+  });
+
+  it('a thread that is short of memory counts the scan that it skips, and frees the others', () => {
+    open();
+    announce();
+    broker.shards[0]!.io.pressure.mayReadAhead = false;
+    const filters = Array.from({ length: 100 }, (_, at) => `+/${at}${'/level-of-a-long-filter'.repeat(10)}`);
+    const skippedWith = (count: number) => {
+      const clients = Array.from({ length: count }, () => broker.connect({ shard: 0 }));
+      subscribeSlowly(clients, filters);
+      for (const client of clients.slice(count / 2)) client.cut();
+      broker.advance(3000);
+      return broker.counter(STATUS_CHECKS_SKIPPED);
+    };
+    expect([skippedWith(30), skippedWith(30)]).toEqual([0, 0]);
+    expect(skippedWith(40)).toBeGreaterThan(0);
+  });
 });
 
 describe('a resumed session', () => {

@@ -11,6 +11,12 @@ import { DeviceWorld, type Repair } from './world.js';
 
 type Fault = (world: DeviceWorld) => Repair;
 
+interface Scenario {
+  readonly faults: readonly Fault[];
+  /** The number of devices that first connect during the faults. */
+  readonly arrivals?: number;
+}
+
 const anyOf = ({ random, nodes }: DeviceWorld) => random.pick(nodes);
 const minorityOf = ({ random, nodes }: DeviceWorld) =>
   random.sample(nodes, 1 + random.below(nodes.length >> 1));
@@ -84,6 +90,12 @@ export const DEVICE_SCENARIOS = [
     about: 'devices and subscribers move during short stalls and with slow disks',
     faults: [stalls, stalls, slowDisk, slowDisks],
   },
+  {
+    name: 'device-arrivals',
+    about: 'new devices retain their first statuses with slow disks, stalls and cuts',
+    faults: [slowDisk, slowDisks, stalls, cut, freeze],
+    arrivals: 12,
+  },
 ];
 
 const DEVICES = 12;
@@ -97,22 +109,20 @@ const WATCHED_MS = 10_000;
 const RECONNECT_MS = 3000;
 
 export function playDevices(
-  { faults }: { readonly faults: readonly Fault[] },
+  scenario: Scenario,
   { seed, hosts, forMs = FAULTS_MS }: RunSettings,
   follow?: (line: string) => void,
 ): Outcome {
   const random = new SeededRandom(seed).fork('settings');
   const world = new DeviceWorld(seed, hosts || random.pick([3, 5]), random.pick([LAN.delayMs, 15]));
   world.time.trace.follow = follow;
-  return played(world.time, () => live(world.form(), faults, forMs));
+  return played(world.time, () => live(world.form(), scenario, forMs));
 }
 
-function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): readonly Figure[] {
+function live(world: DeviceWorld, { faults, arrivals = 0 }: Scenario, forMs: number): readonly Figure[] {
   const { time, random } = world;
-  const devices = Array.from(
-    { length: DEVICES },
-    (_, at) => new Device(world, `${at}-${at % 2 ? 'kept' : 'clean'}`, at % 2 === 1),
-  );
+  const deviceAt = (at: number) => new Device(world, `${at}-${at % 2 ? 'kept' : 'clean'}`, at % 2 === 1);
+  const devices = Array.from({ length: DEVICES }, (_, at) => deviceAt(at));
   const subscribers = [0, 1, 2].flatMap(qos =>
     [false, true].map(isPersistent => new Subscriber(world, qos, isPersistent)),
   );
@@ -124,6 +134,8 @@ function live(world: DeviceWorld, faults: readonly Fault[], forMs: number): read
       time.after(random.between(0, forMs), () => device.leave('moves'));
     if (random.chance(0.3)) time.after(random.between(0, forMs), () => device.die());
   }
+  for (let left = arrivals; left > 0; left--)
+    time.after(random.between(0, forMs), () => devices.push(deviceAt(devices.length)));
   for (const subscriber of subscribers)
     for (let moves = random.below(3); moves > 0; moves--)
       time.after(random.between(0, forMs), () => subscriber.leave());

@@ -262,6 +262,41 @@ it.each([0, 1])(
   },
 );
 
+it('a first status that is stored late reaches each new subscriber once', () => {
+  const { world, time, well, third } = begin();
+  const earlier = announce(connect(well, 'earlier', willOn('earlier')), 'earlier');
+  // These topics fill more than a page of the second lookup.
+  for (let at = 0; at < 300; at++) earlier.up({ ...online(`filler/${at}`), qos: 0 });
+  const device = answered(connect(well, 'device', willOn('state')), 'connack');
+  const cases = [
+    { topic: '#', qos: 1, gets: 302 },
+    { topic: 'state', qos: 0, gets: 1 },
+    { topic: '+', qos: 0, options: PERSISTENT, gets: 2 },
+    { topic: '#', qos: 1, rh: 2, gets: 0 },
+    { topic: 'state', qos: 1, leaves: true, gets: 0 },
+  ].map((one, at) => ({ ...one, socket: answered(connect(third, `${at}`, one.options), 'connack') }));
+  time.run(4000);
+  const repairs = world.others([third]).map(node => world.slowDisk(node, 4000));
+  device.up(online('state'));
+  time.run(200);
+  for (const { socket, topic, qos, rh } of cases) {
+    socket.onReceived = packet =>
+      packet.qos === 1 && socket.up({ cmd: 'puback', messageId: packet.messageId });
+    socket.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic, qos, rh }] });
+  }
+  time.run(3000);
+  for (const { socket, topic, leaves } of cases) {
+    expect(heardBy(socket)).not.toContain('state online');
+    if (leaves) socket.up({ cmd: 'unsubscribe', messageId: 2, unsubscriptions: [topic] });
+  }
+  for (const repair of repairs) repair();
+  time.run(20_000);
+  for (const { socket, gets } of cases) {
+    expect(heardBy(socket)).toHaveLength(gets);
+    expect(heardBy(socket).includes('state online')).toBe(gets > 0);
+  }
+});
+
 describe('a status that is published during a cut', () => {
   const onlineAtQos0 = (at: WholeNode, id: string) =>
     answered(connect(at, id, willOn(id)), 'connack').up({ ...online(id), qos: 0 });

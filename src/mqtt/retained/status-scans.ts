@@ -1,0 +1,172 @@
+import { NO_BYTES } from '../../base/bytes.js';
+import { STATUS_CHECKS_SKIPPED } from '../../base/metrics.js';
+import type { Io } from '../connection/connection-output.js';
+import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
+import type { Publication } from '../message/publication.js';
+import type { OrderedSession } from './output-order.js';
+import { type FilterPage, RetainedLookups } from './retained-lookups.js';
+import { stateOfTenant } from './tenant-state.js';
+
+/** A scan waits for this long before it begins, and after a slow or failed lookup. */
+const WAIT_MS = 1000;
+/** No write is expected to take longer. A scan ignores older messages, and trusts slow replies after this time. */
+const WRITE_MS_MAX = 600_000;
+/** Few scans run at once, because the store was overloaded a moment ago. */
+const RUNNING_MAX = 16; // @tiny 1 2
+/** A feed has smaller pages, so its lookups never wait for those of a scan. */
+const PAGE_MESSAGES = 256; // @tiny 1 4
+/** The memory of a thread's scans, and the bound near the node's memory limit. A scan that exceeds it is counted and ends. */
+const BYTES_MAX = 32 * 1024 * 1024;
+const SCARCE_BYTES_MAX = 1024 * 1024;
+/** The approximate memory of an empty scan, and of a filter or a topic without its text. */
+const SCAN_BYTES = 500;
+const ENTRY_BYTES = 64;
+
+/** The filters of one session whose retained messages are looked up again. */
+interface Scan {
+  readonly session: OrderedSession;
+  /** The cluster time of each filter's slow reply. Later messages reach its subscription live. */
+  readonly filters: Map<string, number>;
+  /** The topics on which the session was sent a message that was published after `fromMs`. */
+  readonly sentTopics: Set<string>;
+  readonly fromMs: number;
+  bytes: number;
+}
+
+export type OnMissed = (session: OrderedSession, topic: string, ids: readonly number[] | null) => void;
+
+/**
+ * Finds the topics that a new subscription has missed altogether.
+ *
+ * A slow lookup may have stopped waiting for earlier writes (kv/propose/write-barrier.ts). If such a write is the first of its
+ * topic, the session gets no message that could be checked (status-checks.ts). The filter is therefore looked up again once the
+ * store answers in time, and each topic that the session was not sent is reported.
+ */
+export class StatusScans {
+  private readonly io: Pick<Io, 'turns' | 'counters' | 'pressure'>;
+  private readonly onMissed: OnMissed;
+  private readonly scans = new Map<OrderedSession, Scan>();
+  /** The scans that are not running, in the order of the monotonic times at which they are due. */
+  private readonly waiting = new Map<Scan, number>();
+  private running = 0;
+  private bytes = 0;
+
+  constructor(io: StatusScans['io'], onMissed: OnMissed) {
+    this.io = io;
+    this.onMissed = onMissed;
+  }
+
+  /** `sent` holds the messages that the session got live during the lookup. */
+  add(session: OrderedSession, filters: readonly string[], sent: Iterable<{ readonly topic: string }>): void {
+    const nowMs = this.io.turns.wallMs();
+    let scan = this.scans.get(session);
+    if (scan === undefined) {
+      scan = { session, filters: new Map(), sentTopics: new Set(), fromMs: nowMs - WRITE_MS_MAX, bytes: 0 };
+      this.scans.set(session, scan);
+      this.postpone(scan);
+      this.charge(scan, SCAN_BYTES);
+      for (const { topic } of sent) this.noteTopic(scan, topic);
+    }
+    for (const filter of filters) {
+      if (!scan.filters.has(filter)) this.charge(scan, ENTRY_BYTES + filter.length);
+      scan.filters.set(filter, nowMs);
+    }
+    this.enforceBound(scan);
+  }
+
+  /** Notes a message that was published or sent with RETAIN. */
+  onSent(session: OrderedSession, { topicBytes, publishedAtMs }: Publication): void {
+    const scan = this.scans.size === 0 ? undefined : this.scans.get(session);
+    if (scan === undefined) return;
+    const topic = topicBytes.toString('utf8');
+    // A filter without wildcards has no other topic to miss.
+    this.removeFilter(scan, topic);
+    if (publishedAtMs >= scan.fromMs) this.noteTopic(scan, topic);
+    this.enforceBound(scan);
+  }
+
+  remove(session: OrderedSession): void {
+    const scan = this.scans.get(session);
+    if (scan === undefined) return;
+    this.scans.delete(session);
+    this.waiting.delete(scan);
+    this.bytes -= scan.bytes;
+  }
+
+  /** Starts the scans that are due. */
+  pump(): void {
+    for (const [scan, dueMs] of this.waiting) {
+      if (this.running >= RUNNING_MAX || dueMs > this.io.turns.monotonicMs()) return;
+      this.waiting.delete(scan);
+      this.advance(scan);
+    }
+  }
+
+  private noteTopic(scan: Scan, topic: string): void {
+    if (!scan.sentTopics.has(topic)) this.charge(scan, ENTRY_BYTES + topic.length);
+    scan.sentTopics.add(topic);
+  }
+
+  private removeFilter(scan: Scan, filter: string): void {
+    if (scan.filters.delete(filter)) this.charge(scan, -ENTRY_BYTES - filter.length);
+  }
+
+  private charge(scan: Scan, bytes: number): void {
+    scan.bytes += bytes;
+    this.bytes += bytes;
+  }
+
+  private enforceBound({ session }: Scan): void {
+    if (this.bytes <= (this.io.pressure.mayReadAhead ? BYTES_MAX : SCARCE_BYTES_MAX)) return;
+    this.io.counters.values[STATUS_CHECKS_SKIPPED]! += 1;
+    this.remove(session);
+  }
+
+  private postpone(scan: Scan): void {
+    this.waiting.set(scan, this.io.turns.monotonicMs() + WAIT_MS);
+  }
+
+  /** Looks up the next filter, once the session has been sent all that its first lookups have found. */
+  private advance(scan: Scan): void {
+    const [next] = scan.filters;
+    if (next === undefined) this.remove(scan.session);
+    else if (scan.session.retainedFeed !== null) this.postpone(scan);
+    else this.lookUp(scan, ...next, NO_BYTES);
+  }
+
+  private lookUp(scan: Scan, filter: string, untilMs: number, cursor: Buffer): void {
+    const { session } = scan;
+    const { turns } = this.io;
+    // Only the first page waits for earlier writes.
+    const mustBeQuick = cursor.length === 0 && turns.wallMs() < untilMs + WRITE_MS_MAX;
+    const dueMs = mustBeQuick ? turns.monotonicMs() + REPLY_TIMEOUT_MS : Number.POSITIVE_INFINITY;
+    const end = (page?: FilterPage): void => {
+      this.running--;
+      if (this.scans.get(session) !== scan) return;
+      const isCurrent = scan.filters.get(filter) === untilMs && turns.monotonicMs() < dueMs;
+      if (page === undefined || !isCurrent) return this.postpone(scan);
+      this.onPage(scan, filter, untilMs, page);
+      this.pump();
+    };
+    this.running++;
+    (stateOfTenant(session.tenant).retainedLookups ??= new RetainedLookups(session)).request(
+      { filters: [filter], messagesMax: PAGE_MESSAGES, cursor },
+      { tenant: session.tenant, onPage: (_, [page]) => end(page), onLost: end },
+    );
+  }
+
+  private onPage(scan: Scan, filter: string, untilMs: number, { messages, cursor }: FilterPage): void {
+    const { session, sentTopics, fromMs } = scan;
+    const subscription = session.subscriptions.get(filter);
+    if (subscription !== undefined) {
+      for (const { topicBytes, publishedAtMs } of messages) {
+        if (publishedAtMs < fromMs || publishedAtMs > untilMs) continue;
+        const topic = topicBytes.toString('utf8');
+        if (!sentTopics.has(topic)) this.onMissed(session, topic, subscription.ids);
+      }
+      if (cursor !== undefined) return this.lookUp(scan, filter, untilMs, cursor);
+    }
+    this.removeFilter(scan, filter);
+    this.advance(scan);
+  }
+}

@@ -137,6 +137,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/retained/status-checks', 'this.scans.pump();', '')],
   },
   {
+    about: 'a node dropped the replay of a will that a new subscriber lacked',
+    file: 'test/sim/devices/scripts.test',
+    test: 'has delivered it as a will',
+    edits: [edit('src/mqtt/retained/status-replays', '!mayKnowId(outage, logged)', 'true')],
+  },
+  {
     about: 'a subscriber waited in vain for the second attempt of a will',
     file: 'test/mqtt/retained/statuses.test',
     test: 'has dropped as a duplicate',

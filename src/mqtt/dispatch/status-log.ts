@@ -46,6 +46,10 @@ export class LoggedStatus {
     if (this.hasPredecessor && this.deduplicationId !== 0) return false;
     // The check of a late will may take a newer predecessor for a message that is still on its way.
     if (this.newestMs > this.publishedAtMs) return false;
+    return this.wasRoutedTo(peer);
+  }
+
+  wasRoutedTo(peer: number): boolean {
     return this.hosts.some(host => host.peer === peer && (this.qos === 0 || (host.wants & WANTS.LIVE) !== 0));
   }
 }

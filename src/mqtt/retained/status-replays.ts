@@ -29,6 +29,8 @@ interface Outage {
   readonly fromTick: number;
   /** Up to this tick, that includes those that were routed to it. */
   lostTick: number;
+  /** The peer numbers of the links that have lost frames. */
+  readonly lostPeers: Set<number>;
   /** The value of the log's counter up to which evictions are accounted for. */
   evictedCount: number;
   dueTick: number;
@@ -100,14 +102,17 @@ export class StatusReplays {
     host.outage ??= {
       fromTick: ticks - DETECTION_TICKS,
       lostTick: -1,
+      lostPeers: new Set(),
       evictedCount,
       dueTick: 0,
       replay: null,
     };
     host.outage.dueTick = ticks + RECOVERY_TICKS;
     host.outage.replay = null;
+    if (!hasLostFrames) return;
     // The link may refuse frames until just before the next tick.
-    if (hasLostFrames) host.outage.lostTick = ticks + 1;
+    host.outage.lostTick = ticks + 1;
+    host.outage.lostPeers.add(host.link.peer);
   }
 
   private advance(host: Host, outage: Outage): void {
@@ -139,7 +144,7 @@ export class StatusReplays {
       if (outage.replay !== replay) return;
       for (const [at, logged] of batch.entries()) {
         if (at >= statuses.length && statuses.length > 0) replay.pending.push(logged);
-        else if (statuses.length === 0 || !this.send(logged, statuses[at]!, host.link.peer))
+        else if (statuses.length === 0 || !this.send(logged, statuses[at]!, host.link.peer, outage))
           replay.undecided.push(logged);
       }
       outage.dueTick = this.log.ticks;
@@ -149,15 +154,23 @@ export class StatusReplays {
   }
 
   /** Sends a status if it is still retained. Returns false if the store has not decided on it yet. */
-  private send(logged: LoggedStatus, stored: RetainedStatus | null, peer: number): boolean {
+  private send(logged: LoggedStatus, stored: RetainedStatus | null, peer: number, outage: Outage): boolean {
     if (stored === null) return logged.isEmpty;
     if (stored.decidedMs < logged.publishedAtMs) return false;
     const { publication } = stored;
     const isSame = hashOfPayload(publication) === logged.hash;
-    if (isSame) publication.deduplicationId = logged.deduplicationId;
+    if (isSame && !mayKnowId(outage, logged)) publication.deduplicationId = logged.deduplicationId;
     if (isSame || logged.hasPredecessor) this.cluster.egress.replay(publication, logged.tenant, peer);
     return true;
   }
+}
+
+/**
+ * Returns true if the node may have got a will just before it was cut off. It would drop a replay with the same deduplication id,
+ * although its replica may have served the previous status to new subscribers since.
+ */
+function mayKnowId({ lostTick, lostPeers }: Outage, logged: LoggedStatus): boolean {
+  return logged.tick <= lostTick && [...lostPeers].some(peer => logged.wasRoutedTo(peer));
 }
 
 /** Removes the statuses for one lookup, which have the same tenant. */

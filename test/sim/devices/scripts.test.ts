@@ -1,5 +1,5 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
@@ -343,6 +343,27 @@ describe('a status that is published during a cut', () => {
       expect(heardBy(subscriber)).toEqual(['state online', 'state asleep']);
     },
   );
+
+  it('reaches a new subscriber whose node has delivered it as a will, but has not stored it', () => {
+    const { world, time, sick, well } = begin();
+    const will = { ...willOn('state').will, properties: { willDelayInterval: 1 } };
+    const device = announce(connect(well, 'device', { ...PERSISTENT, will }), 'state');
+    const watcher = watch(sick, 'watcher');
+    time.run(4000);
+    const lag = vi.spyOn(sick.store.ranges.raft, 'step').mockReturnValue();
+    device.hangUp();
+    world.until(() => (heardBy(watcher).includes('state offline') ? undefined : 'no will'), 20_000);
+    const repair = world.cut([sick]);
+    time.run(15_000);
+    lag.mockRestore();
+    const subscriber = answered(connect(sick, 'subscriber'), 'connack');
+    subscriber.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: 'state', qos: 0 }] });
+    time.run(5000);
+    expect(heardBy(subscriber)).toEqual(['state online']);
+    repair();
+    time.run(20_000);
+    expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
+  });
 
   it.each(['before', 'during'])('reaches a subscription once that is made %s a short cut', when => {
     const { world, time, sick, well } = begin();

@@ -75,8 +75,31 @@ export function fencedStatus(
       setter.stamp.nonce === stamp.nonce && setter.setBy !== SET_BY.CLIENT && setBy === SET_BY.CLIENT;
     if (followsWill || isNewer(setter.stamp.connectedMs, stamp.connectedMs)) return STATUS.GONE;
   } else if (setBy === SET_BY.LATE_WILL && isNewer(stored.publishedAtMs, message.publishedAtMs))
-    return STATUS.OK;
+    return laterOfWills(fence, setter) === stamp ? undefined : STATUS.OK;
   return setter !== undefined && yieldsToSuccessor(fence, message, setter, stored) ? STATUS.OK : undefined;
+}
+
+/** Returns the connection that is recorded as the setter when a status replaces the `previous` value. */
+export function nextSetter(
+  fence: RetainFence,
+  previous: Uint8Array | undefined,
+  aheadMsMax: number,
+): ConnectionStamp {
+  const later = previous && laterOfWills(fence, setterOf(previous));
+  return later !== undefined && later.connectedMs <= fence.sentMs + aheadMsMax ? later : fence.stamp;
+}
+
+/**
+ * Returns the later connection if a will meets a stored will. The topic must remember that this connection has ended, because
+ * its own status may still be on its way.
+ */
+function laterOfWills(
+  { stamp, setBy, aliveMs }: RetainFence,
+  setter: Setter | undefined,
+): ConnectionStamp | undefined {
+  if (setter === undefined || aliveMs === undefined) return undefined;
+  if (setBy === SET_BY.CLIENT || setter.setBy === SET_BY.CLIENT) return undefined;
+  return setter.stamp.connectedMs > stamp.connectedMs ? setter.stamp : stamp;
 }
 
 /** Returns true if the stored status comes from a later connection of the same device, whatever its client id is. */
@@ -90,6 +113,8 @@ function yieldsToSuccessor(
   if (aliveMs === undefined || connectedMs <= Math.max(stamp.connectedMs, aliveMs - OVERLAP_MS_MAX))
     return false;
   if (setBy !== SET_BY.CLIENT) return setter.setBy === SET_BY.CLIENT;
+  // The will of the message's own connection may have overtaken it, and left the topic with the successor.
+  if (setter.setBy !== SET_BY.CLIENT && isNewer(setter.decidedMs, message.publishedAtMs)) return true;
   // A message that changes nothing leaves the topic with the successor, so that the will behind it yields too.
   return connectedMs > aliveMs || isSameForEver(message, stored);
 }

@@ -44,7 +44,7 @@ import { FENCE_VERSION, SUCCESSOR_VERSION } from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
-import { AHEAD_MS_MAX, fencedStatus, messageBytesOf, setterOf, writeSetter } from './fence.js';
+import { AHEAD_MS_MAX, fencedStatus, messageBytesOf, nextSetter, setterOf, writeSetter } from './fence.js';
 import { Scan } from './scan.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
@@ -191,7 +191,7 @@ export class RetainCoprocessor implements Coprocessor {
     const grows = previous === undefined || this.value.length > messageBytesOf(previous);
     if (fence !== undefined)
       writeSetter(this.value, {
-        stamp: fence.stamp,
+        stamp: nextSetter(fence, previous, this.aheadMsMax),
         setBy: fence.setBy,
         decidedMs: limits === undefined ? fence.sentMs : this.decidedMsOf(previous, fence),
       });

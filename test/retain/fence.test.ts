@@ -11,9 +11,9 @@ const { CLIENT, WILL, LATE_WILL } = SET_BY;
 const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };
 type Setter = Partial<typeof FIRST & { sentMs: number; aliveMs: number }>;
 
-function set(store: StoreHarness, payload: string, setter: Setter): number {
+function set(store: StoreHarness, payload: string, setter: Setter, topic = 'state'): number {
   const { atMs, setBy, sentMs = atMs, aliveMs, ...stamp } = { ...FIRST, ...setter };
-  const sent = message('state', payload, { publishedAtMs: atMs });
+  const sent = message(topic, payload, { publishedAtMs: atMs });
   return store
     .call(1, OP.RETAIN_SET, writer =>
       writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs, aliveMs }),
@@ -21,8 +21,13 @@ function set(store: StoreHarness, payload: string, setter: Setter): number {
     .u8();
 }
 
-const retainedIn = (store: StoreHarness) =>
-  page(store, '#').messages.map(one => Buffer.from(one.payload).toString());
+const retainedIn = (store: StoreHarness, filter = '#') =>
+  page(store, filter).messages.map(one => Buffer.from(one.payload).toString());
+
+const permutations = items =>
+  items.length === 0
+    ? [[]]
+    : items.flatMap(first => permutations(items.filter(one => one !== first)).map(rest => [first, ...rest]));
 
 describe('the topic of a retained will', () => {
   const older = { nonce: 2, connectedMs: 90_000 };
@@ -77,6 +82,31 @@ describe('the topic of a retained will', () => {
     set(store, 'online', { ...formerId, aliveMs: 101_000 });
     set(store, 'offline', { ...formerId, aliveMs: 101_000, setBy: WILL });
     expect(retainedIn(store)).toEqual(['online']);
+  });
+
+  it.each([
+    { keepsId: true, willBy: WILL },
+    { keepsId: false, willBy: WILL },
+    { keepsId: false, willBy: LATE_WILL },
+  ])('ends true after the statuses of three connections in any order (%o)', ({ keepsId, willBy }) => {
+    const store = new StoreHarness();
+    const all = [1, 2, 3].flatMap(nonce => {
+      const connectedMs = 100_000 + nonce * 2000;
+      // The second connection is read late, and its end is noticed last.
+      const [aliveMs, endMs] = nonce === 2 ? [107_000, 120_000] : [connectedMs + 100, connectedMs + 1500];
+      const stamp = { client: keepsId ? 1 : nonce, nonce, connectedMs, aliveMs, sentMs: 120_000 };
+      return [
+        { ...stamp, atMs: aliveMs, setBy: CLIENT },
+        { ...stamp, atMs: endMs, setBy: willBy },
+      ];
+    });
+    // The first connection only leaves its will.
+    for (const [truth, statuses] of Object.entries({ offline: all.slice(1), online: all.slice(1, -1) }))
+      for (const order of permutations(statuses)) {
+        const topic = order.map(({ nonce, setBy }) => `${setBy === CLIENT ? 'on' : 'off'}${nonce}`).join(' ');
+        for (const one of order) set(store, one.setBy === CLIENT ? 'online' : 'offline', one, topic);
+        expect(retainedIn(store, topic), topic).toEqual([truth]);
+      }
   });
 
   it.each([

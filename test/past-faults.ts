@@ -146,7 +146,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a subscriber waited in vain for the second attempt of a will',
     file: 'test/mqtt/retained/statuses.test',
     test: 'has dropped as a duplicate',
-    edits: [edit('src/mqtt/retained/status-checks', 'check.sentBits |= bitOf(hash);', '')],
+    edits: [edit('src/mqtt/retained/status-checks', 'check.expectedTick ||=', 'check.expectedTick =')],
   },
   {
     about: 'the delay of a first batch let an older connection take over',

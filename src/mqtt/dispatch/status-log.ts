@@ -19,13 +19,11 @@ export class LoggedStatus {
   readonly isEmpty: boolean;
   readonly deduplicationId: number;
   /** True if this entry has replaced one, whose status the store may have kept instead. */
-  readonly hasPredecessor: boolean;
-  /** The latest time of publication among this status and its predecessors. */
-  private readonly newestMs: number;
+  hasPredecessor = false;
   private readonly qos: number;
   private readonly hosts: readonly HostTarget[];
 
-  constructor(status: Publication, tick: number, predecessor: LoggedStatus | undefined) {
+  constructor(status: Publication, tick: number) {
     const { tenant, name, receivers } = status.topic!;
     this.tenant = tenant.name;
     this.topic = name;
@@ -34,8 +32,6 @@ export class LoggedStatus {
     this.hash = hashOfPayload(status);
     this.deduplicationId = status.deduplicationId;
     this.isEmpty = status.payloadStart === status.payloadEnd;
-    this.hasPredecessor = predecessor !== undefined;
-    this.newestMs = Math.max(status.publishedAtMs, predecessor?.newestMs ?? 0);
     this.qos = status.qos;
     this.hosts = receivers.hosts;
   }
@@ -44,8 +40,6 @@ export class LoggedStatus {
   hasReached(peer: number): boolean {
     // The node may have dropped a repeated will, and still lack the predecessor.
     if (this.hasPredecessor && this.deduplicationId !== 0) return false;
-    // The check of a late will may take a newer predecessor for a message that is still on its way.
-    if (this.newestMs > this.publishedAtMs) return false;
     return this.wasRoutedTo(peer);
   }
 
@@ -64,9 +58,10 @@ export class StatusLog {
   private bytes = 0;
 
   add(status: Publication): void {
+    const entry = new LoggedStatus(status, this.ticks);
     const key = keyOf(status);
-    const entry = new LoggedStatus(status, this.ticks, this.entries.get(key));
-    if (!this.entries.delete(key)) this.bytes += bytesOf(key);
+    entry.hasPredecessor = this.entries.delete(key);
+    if (!entry.hasPredecessor) this.bytes += bytesOf(key);
     this.entries.set(key, entry);
   }
 

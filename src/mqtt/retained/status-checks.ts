@@ -15,6 +15,8 @@ const WAIT_TICKS = 5;
 const WAIT_TICKS_MAX = 50;
 /** A check that has lasted this long trusts slow replies, because a node or a disk may stay slow. */
 const SLOW_TICKS_MAX = { repeat: 50, close: 600 } as const;
+/** A newer status gets this long to arrive. A link may have lost it, or this thread may have dropped it as a repeated will. */
+const EXPECTED_TICKS_MAX = 50;
 /** A check ends after this long if the store has never got its message. That write was counted as dropped. */
 const UNSTORED_TICKS_MAX = 6000;
 /** The memory of a thread's checks. Further messages are sent unchecked, and counted. */
@@ -43,8 +45,8 @@ class Check implements Copies {
   newestMs = 0;
   /** The hash of the last payload that the client has taken, or null if it has taken none, or either of two. */
   hash: number | null = null;
-  /** Has one bit set for the hash of each payload that was sent. */
-  sentBits = 0;
+  /** The tick from which a newer status has been expected in the ordinary way, or 0. */
+  expectedTick = 0;
   /** True once a message was sent that the client cannot discard as a duplicate. */
   hasCertainMessage = false;
   sentTick = 0;
@@ -127,7 +129,7 @@ export class StatusChecks {
     if (check === undefined) return;
     const hash = hashOfPayload(publication);
     check.hash = mayBeDiscarded && check.hasCertainMessage && hash !== check.hash ? null : hash;
-    check.sentBits |= bitOf(hash);
+    check.expectedTick = 0;
     check.hasCertainMessage ||= !mayBeDiscarded;
     check.newestMs = Math.max(check.newestMs, publication.publishedAtMs);
     check.sentTick = this.ticks;
@@ -265,9 +267,11 @@ export class StatusChecks {
     const { publication, decidedMs } = status;
     if (decidedMs < check.newestMs)
       return this.ticks - check.sentTick > UNSTORED_TICKS_MAX ? 'close' : 'retry';
-    return hashOfPayload(publication) === check.hash || isStillToCome(publication, check)
-      ? 'close'
-      : 'repeat';
+    if (hashOfPayload(publication) === check.hash) return 'close';
+    if (!isStillToCome(publication, check)) return 'repeat';
+    if (check.watch.session.ended) return 'close';
+    check.expectedTick ||= this.ticks;
+    return this.ticks - check.expectedTick < EXPECTED_TICKS_MAX ? 'retry' : 'repeat';
   }
 
   // -- Repeating -----------------------------------------------------------------------------------------------
@@ -303,19 +307,13 @@ export class StatusChecks {
   }
 }
 
-/** Returns true if a session is yet to get a status in the ordinary way, which opens another check. */
-function isStillToCome(status: Publication, { newestMs, openedMs, sentBits, watch }: Check): boolean {
+/** Returns true if a session should yet get a status in the ordinary way. */
+function isStillToCome(status: Publication, { newestMs, openedMs, watch }: Check): boolean {
   const { publishedAtMs, qos } = status;
   if (publishedAtMs <= newestMs) return false;
-  // The store may have kept the second attempt of a will, which this thread drops as a duplicate.
-  if (!watch.session.ended && (sentBits & bitOf(hashOfPayload(status))) !== 0) return false;
   if (!watch.session.ended || qos === 0) return publishedAtMs > openedMs;
   // An ended connection cannot catch up, so a status that may be in its queue is left to that queue.
   return !isNewer(Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
-}
-
-function bitOf(hash: number): number {
-  return 1 << ((hash >>> 0) % 30);
 }
 
 /** A subscription with an identifier gets its own copies, which may take another path. */

@@ -54,16 +54,6 @@ describe('the log of statuses', () => {
     expect(reached).toEqual([true, true, false]);
   });
 
-  it('does not take a late will for a delivery of a newer status before it', () => {
-    const log = new StatusLog();
-    const topic = { name: 'a', tenant: { name: 'acme' }, receivers: { hosts: [{ peer: 1 }] } };
-    const reached = [30, 10, 20, 40].map(publishedAtMs => {
-      log.add(Object.assign(new Publication(), { topic, publishedAtMs }));
-      return log.since(0)[0].hasReached(1);
-    });
-    expect(reached).toEqual([true, false, false, true]);
-  });
-
   it('counts the statuses beyond its bound as lost when the node returns', () => {
     const { state, publish, keptWith } = begin();
     for (let at = 0; at < 1000; at++) publish(`${at}`.padEnd(10_000, 'x'));

@@ -268,13 +268,12 @@ describe('the retained status', () => {
   });
 });
 
-it('a subscriber gets a will again that the store has kept and its thread has dropped as a duplicate', () => {
+it('a subscriber gets a will that the store has kept and its thread has dropped as a duplicate', () => {
   const subscriber = open({ shard: 0 });
-  announce().cut();
   const device = announce();
   broker.advance(100);
   vi.spyOn(broker.shards[0].dispatcher.deduplicationIds, 'isRepeated').mockReturnValueOnce(true);
   device.cut();
-  expect(subscriber.receive()).toEqual(['online', 'offline', 'online']);
-  expect([settled(subscriber), retained()]).toEqual([['offline'], ['offline']]);
+  expect(subscriber.receive()).toEqual(['online']);
+  expect([settled(subscriber, 12), retained()]).toEqual([['offline'], ['offline']]);
 });

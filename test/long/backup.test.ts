@@ -1,6 +1,6 @@
 /** A backup of a running cluster or of a single node is restored elsewhere, and is served whole. */
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
 import { findAdmin } from '../../src/api/io/client.js';
@@ -101,6 +101,23 @@ describe('a backup', () => {
       await run(broker, 'restore', file);
       await expectStored(broker, release, 0);
     });
+
+  it('has each will that becomes due meanwhile, in its session or retained', { tags: 'smoke' }, async () => {
+    const file = join(folder, 'all');
+    const broker = await openAlone();
+    const payloads = Array.from({ length: 500 }, (_, at) => `offline <${at}>`);
+    const devices = await Promise.all(
+      payloads.map((payload, at) => {
+        const will = { topic: `state/${at}`, payload, qos: 1, retain: true };
+        return connect(broker, { version: 4, clientId: `device-${at}`, clean: false, will });
+      }),
+    );
+    const cutting = setInterval(() => existsSync(`${file}.part`) && devices.pop()?.drop(), 1);
+    await run(broker, 'backup', file).finally(() => clearInterval(cutting));
+    const bytes = readFileSync(file);
+    expect(devices.length).toBeLessThan(payloads.length);
+    expect(payloads.filter(payload => !bytes.includes(payload))).toEqual([]);
+  });
 
   it('is checked whole, without a node and before a restore changes anything', {
     tags: 'smoke',

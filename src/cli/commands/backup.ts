@@ -9,7 +9,14 @@ import type { HoleRow } from '../../ops/storage/ranges.js';
 import { type NodeRequestOptions, ofGroup, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { type Backup, BackupWriter, type Counts, FILE_RECORD, readBackup } from '../state/backup-file.js';
-import { count, importRecords, importStatus, readRules, readState } from '../state/cluster-state.js';
+import {
+  count,
+  importRecords,
+  importStatus,
+  readRules,
+  readState,
+  type Service,
+} from '../state/cluster-state.js';
 import { PlacementSnapshot } from '../state/placement-snapshot.js';
 import { checkRestorable, StreamCheck } from '../state/restorable.js';
 
@@ -63,7 +70,7 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
     const placements = await PlacementSnapshot.request(port);
     const check = isPartial ? new StreamCheck() : undefined;
     const kept = new ByteWriter();
-    for (const service of ['retained', 'sessions', 'map'] as const)
+    const read = async function* (service: Service): AsyncGenerator<Buffer> {
       for (const group of service === 'map' ? [''] : placements.groups) {
         const records = new RecordReader();
         const skip = (hole: HoleRow) =>
@@ -81,9 +88,16 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
             count(counts, record.kind);
             writeRecord(kept, record);
           }
-          await writer.write(kept.copy());
+          yield kept.copy();
         }
       }
+    };
+    // Wills and delayed messages pass from the sessions to the retained messages, so only this order of reading finds those
+    // that become due meanwhile. A restore needs the opposite order.
+    for await (const bytes of read('sessions')) await writer.defer(bytes);
+    for await (const bytes of read('retained')) await writer.write(bytes);
+    await writer.writeDeferred();
+    for await (const bytes of read('map')) await writer.write(bytes);
     await placements.confirm();
     await writer.json(FILE_RECORD.RULES, await readRules(port));
     await writer.finish(counts, lacks, part => checkRestorable(part, UNREADABLE_REMEDY));

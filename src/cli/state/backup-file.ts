@@ -6,6 +6,7 @@ import { ShoalError } from '../../base/errors.js';
 import { renameDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
+import { Spool } from './spool.js';
 
 /**
  * A backup file consists of a line that names its format, records as in contract/state.ts, and the SHA-256 of both. The
@@ -48,12 +49,14 @@ export class BackupWriter {
   private readonly part: string;
   private readonly handle: FileHandle;
   private readonly hash: Hash = createHash('sha256');
+  private readonly deferred: Spool;
   private isDone = false;
 
   private constructor(file: string, part: string, handle: FileHandle) {
     this.file = file;
     this.part = part;
     this.handle = handle;
+    this.deferred = new Spool(part);
   }
 
   static async create(file: string): Promise<BackupWriter> {
@@ -79,6 +82,19 @@ export class BackupWriter {
   async write(bytes: Uint8Array): Promise<void> {
     this.hash.update(bytes);
     await this.put(bytes);
+  }
+
+  /** Keeps bytes that belong behind others which have not been read yet. */
+  defer(bytes: Uint8Array): Promise<void> {
+    return this.deferred.write(bytes).catch(error => Promise.reject(writeError(this.file, error)));
+  }
+
+  async writeDeferred(): Promise<void> {
+    try {
+      for await (const bytes of this.deferred.drain()) await this.write(bytes);
+    } catch (error) {
+      throw error instanceof ShoalError ? error : writeError(this.file, error);
+    }
   }
 
   json(kind: number, value: object): Promise<void> {
@@ -116,6 +132,7 @@ export class BackupWriter {
   }
 
   async close(): Promise<void> {
+    await this.deferred.close();
     await this.handle.close().catch(() => undefined);
     if (!this.isDone) await rm(this.part, { force: true });
   }

@@ -14,6 +14,7 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../../src/cli/state/backup-file.js';
+import { Spool } from '../../../src/cli/state/spool.js';
 import { RECORD, RecordReader, writeRecord } from '../../../src/contract/state.js';
 import { lacks } from '../../requirements.js';
 
@@ -41,6 +42,16 @@ async function write(...bodies: string[]): Promise<void> {
 function refusal(code: string, words: string) {
   return expect.objectContaining({ code, message: expect.stringContaining(words) });
 }
+
+it('a spool returns its bytes in order from several files, none of which has a name', async () => {
+  const spool = new Spool(file, 4);
+  onTestFinished(() => spool.close());
+  for (const text of ['ab', '', 'cde', 'fghijk', 'l']) await spool.write(Buffer.from(text));
+  expect(readdirSync(folder)).toEqual([]);
+  const pieces = [];
+  for await (const piece of spool.drain()) pieces.push(`${piece}`);
+  expect(pieces).toEqual(['abcde', 'fghijk', 'l']);
+});
 
 describe('a backup file', () => {
   it('returns the records that were written', async () => {

@@ -1,0 +1,38 @@
+import { randomBytes } from 'node:crypto';
+import { type FileHandle, open, rm } from 'node:fs/promises';
+import { PRIVATE_FILE } from '../../base/io/private-file.js';
+
+/** Each file is freed once it has been read, so a copy of the spool needs only this much more disk space. */
+const FILE_BYTES = 64 * 1024 * 1024;
+
+/** Keeps bytes on disk until they are read once. Its files are unlinked at once, so that a killed process leaves none. */
+export class Spool {
+  private readonly path: string;
+  private readonly fileBytes: number;
+  private readonly handles: FileHandle[] = [];
+  private freeBytes = 0;
+
+  constructor(path: string, fileBytes = FILE_BYTES) {
+    this.path = path;
+    this.fileBytes = fileBytes;
+  }
+
+  async write(bytes: Uint8Array): Promise<void> {
+    if (this.freeBytes <= 0) {
+      const path = `${this.path}.${randomBytes(4).toString('hex')}`;
+      this.handles.push(await open(path, 'wx+', PRIVATE_FILE));
+      await rm(path);
+      this.freeBytes = this.fileBytes;
+    }
+    await this.handles.at(-1)!.writeFile(bytes);
+    this.freeBytes -= bytes.length;
+  }
+
+  async *drain(): AsyncGenerator<Buffer> {
+    for (const handle of this.handles) yield* handle.createReadStream({ start: 0 });
+  }
+
+  async close(): Promise<void> {
+    await Promise.allSettled(this.handles.splice(0).map(handle => handle.close()));
+  }
+}

@@ -143,6 +143,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/retained/status-replays', '!mayKnowId(outage, logged)', 'true')],
   },
   {
+    about: 'a lookup that had skipped a stalled store was trusted',
+    file: 'test/sim/devices/scripts.test',
+    test: 'waits in a stalled store',
+    edits: [edit('src/retain/service', 'if (isPartial) writePartialMark(frame);', '')],
+  },
+  {
     about: 'a subscriber waited in vain for the second attempt of a will',
     file: 'test/mqtt/retained/statuses.test',
     test: 'has dropped as a duplicate',

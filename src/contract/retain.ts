@@ -36,6 +36,8 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   request: the same, with topics as filters, and then u8 1
  *   reply:   u8 STATUS, u32 0, and for each of the first topics: u8 0, or u8 1, u53 decidedMs, u32 client, Message
  * - Releases up to 0.7.0 send their ordinary reply, in which d is never 0.
+ *
+ * Both replies end with u8 2 if the store has not waited for the writes of a stalled node. Releases up to 0.7.0 ignore that.
  */
 
 /** No client can send this filter. In a lookup it matches every topic, including those that begin with `$`. */
@@ -211,6 +213,17 @@ export function asksForStatuses(frame: ByteReader): boolean {
 /** Reads the start of a reply. Returns false if it comes from a release that cannot look up statuses. */
 export function hasStatuses(reader: ByteReader): boolean {
   return reader.u32() === 0;
+}
+
+const PARTIAL_MARK = 2;
+
+export function writePartialMark(reply: ByteWriter): void {
+  reply.u8(PARTIAL_MARK);
+}
+
+/** Returns true if the rest of a reply says that it may lack the writes of a stalled node. */
+export function isAtPartialMark(reply: ByteReader): boolean {
+  return reply.remaining === 1 && reply.bytes[reply.position] === PARTIAL_MARK;
 }
 
 export interface StatusHead {

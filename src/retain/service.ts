@@ -6,7 +6,13 @@ import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
-import { RetainReader, readLookup, SET_BY, writeExceededQuota } from '../contract/retain.js';
+import {
+  RetainReader,
+  readLookup,
+  SET_BY,
+  writeExceededQuota,
+  writePartialMark,
+} from '../contract/retain.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import { STEP_END, stepsInAll } from '../kv/coprocessor/import-progress.js';
@@ -48,6 +54,8 @@ interface Lookup {
    * the lookup.
    */
   readonly isEarly: boolean;
+  /** True if the write barrier has skipped a store. */
+  readonly isPartial?: boolean;
   readonly dueMs: number;
 }
 
@@ -192,7 +200,10 @@ export class RetainService implements RangeProposerOwner {
     const { cursor, filters } = readLookup(this.reader.over(lookup.body), 1);
     if (isSys(filters[0]!)) this.respond(lookup, this.sys, this.sysEngine);
     else if (cursor.length > 0) this.lookups.push(lookup);
-    else this.options.writeBarrier.after(() => this.lookups.push(lookup));
+    else
+      this.options.writeBarrier.after(isPartial =>
+        this.lookups.push(isPartial ? { ...lookup, isPartial } : lookup),
+      );
   }
 
   // -- Writes --------------------------------------------------------------------------------------------------
@@ -395,9 +406,14 @@ export class RetainService implements RangeProposerOwner {
     return undefined;
   }
 
-  private respond({ peer, callId, body }: Lookup, from: RetainCoprocessor, engine: SnapshotEngine): void {
+  private respond(
+    { peer, callId, body, isPartial }: Lookup,
+    from: RetainCoprocessor,
+    engine: SnapshotEngine,
+  ): void {
     const frame = this.frame.reset().u8(OP.REPLY).u32(callId);
     from.query(this.reader.over(body), engine, frame);
+    if (isPartial) writePartialMark(frame);
     if (frame.bytes[STATUS_AT] === STATUS.NO_QUORUM) this.refuseLater(peer, callId, LOOKUP_RETRY_MS);
     else this.options.send(peer, frame.bytes, 0, frame.length);
     frame.reset();

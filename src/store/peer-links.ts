@@ -79,6 +79,10 @@ export class StoreWire implements WriteBarrierWire {
     return this.firstPeers.filter(peer => !this.options.linkSet.isStalled(peer));
   }
 
+  skipsPeer(): boolean {
+    return this.firstPeers.some(peer => this.options.linkSet.isStalled(peer));
+  }
+
   request(peer: number, round: number): void {
     beginStoreFrame(this.writer, OP.STORE_BARRIER).u32(round);
     this.send(peer);

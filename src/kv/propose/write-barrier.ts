@@ -5,6 +5,8 @@ import type { Marks } from '../../contract/stores.js';
 export interface WriteBarrierWire {
   /** Returns the peer numbers of the other nodes' store threads. */
   peers(): Iterable<number>;
+  /** Returns true if `peers` leaves out a store that has stalled. */
+  skipsPeer?(): boolean;
   /** Asks a peer to answer once all writes that are pending on its node have been applied. */
   request(peer: number, round: number): void;
   respond(peer: number, round: number, marks: Marks): void;
@@ -32,13 +34,17 @@ export interface LocalReplicas {
   lacks(range: number, index: number): boolean;
 }
 
+/** `isPartial` is true if the barrier has not waited for a store that has stalled or lost its link. */
+type Reader = (isPartial: boolean) => void;
+
 interface Round {
   readonly number: number;
   /** The peers that have not answered yet. {@link SELF} stands for this thread. */
   readonly missing: Set<number>;
   /** The index that the local replica of each range must reach. */
   readonly marks: Map<number, number>;
-  readonly runs: readonly (() => void)[];
+  readonly runs: readonly Reader[];
+  isPartial: boolean;
   readonly dueMs: number;
 }
 
@@ -71,7 +77,7 @@ export class WriteBarrier {
   private readonly wire: WriteBarrierWire;
   private readonly store: PendingWrites & LocalReplicas;
   private readonly nowMs: () => number;
-  private gathered: (() => void)[] = [];
+  private gathered: Reader[] = [];
   private round: Round | undefined;
   private lastNumber = 0;
   /** Barrier requests that can be answered only after all rings have been drained. */
@@ -96,7 +102,7 @@ export class WriteBarrier {
   }
 
   /** Calls `run` once all writes that any node has accepted so far can be read locally. */
-  after(run: () => void): void {
+  after(run: Reader): void {
     this.gathered.push(run);
     if (this.round === undefined) this.begin();
   }
@@ -109,7 +115,8 @@ export class WriteBarrier {
     for (const peer of missing) this.wire.request(peer, number);
     missing.add(SELF);
     const dueMs = this.nowMs() + WAIT_MS;
-    this.round = { number, missing, marks: new Map(), runs: this.gathered, dueMs };
+    const isPartial = this.wire.skipsPeer?.() === true;
+    this.round = { number, isPartial, missing, marks: new Map(), runs: this.gathered, dueMs };
     this.gathered = [];
     this.onRequest(SELF, number);
   }
@@ -143,7 +150,9 @@ export class WriteBarrier {
 
   /** Stops waiting for a peer that is gone. */
   lost(peer: number): void {
-    if (this.round !== undefined) this.settle(peer);
+    if (this.round === undefined) return;
+    this.round.isPartial ||= this.round.missing.has(peer);
+    this.settle(peer);
   }
 
   private settle(peer: number): void {
@@ -166,9 +175,9 @@ export class WriteBarrier {
   }
 
   private end(): void {
-    const { runs } = this.round!;
+    const { runs, isPartial } = this.round!;
     this.round = undefined;
-    for (const run of runs) run();
+    for (const run of runs) run(isPartial);
     if (this.round === undefined && this.gathered.length > 0) this.begin();
   }
 }

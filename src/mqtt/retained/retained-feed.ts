@@ -58,7 +58,7 @@ interface Found {
 export class RetainedFeed implements PageReader {
   readonly seen = new SeenMessages();
   /**
-   * True once a lookup was so slow that the store may have stopped waiting for earlier writes. The subscription began too
+   * True once a lookup was slow or partial, so that it may lack earlier writes. The subscription began too
    * late for their live copies, so the feed's messages are compared with the store again (status-checks.ts).
    */
   mayBeOutdated = false;
@@ -213,13 +213,13 @@ export class RetainedFeed implements PageReader {
     this.pump();
   }
 
-  onPage(status: Status, pages: readonly FilterPage[]): void {
+  onPage(status: Status, pages: readonly FilterPage[], isPartial: boolean): void {
     this.isAwaitingPage = false;
     const { current, session } = this;
     if (session.ended) return;
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
-    const isSlow = session.turns.monotonicMs() - this.requestedMs >= REPLY_TIMEOUT_MS;
+    const isSlow = isPartial || session.turns.monotonicMs() - this.requestedMs >= REPLY_TIMEOUT_MS;
     this.mayBeOutdated ||= isSlow;
     if (isSlow && this.cursor.length === 0) session.onSlowLookup(filtersOf(current));
     const page: Found[] = [];

@@ -2,7 +2,7 @@ import { ByteReader } from '../../base/bytes.js';
 import { duplicate } from '../../base/word-copy.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { MessageHead } from '../../contract/message.js';
-import { readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
+import { isAtPartialMark, readPageCount, readPageEnd, writeLookup } from '../../contract/retain.js';
 import type { QueueOwner } from '../delivery/session-queue.js';
 import { Publication } from '../message/publication.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
@@ -36,7 +36,7 @@ export interface FilterPage {
 export interface PageReader {
   readonly tenant: Tenant;
   /** Takes the pages of the first filters, whose publications are its own. There are none unless the status is OK. */
-  onPage(status: Status, pages: readonly FilterPage[]): void;
+  onPage(status: Status, pages: readonly FilterPage[], isPartial: boolean): void;
   onLost(): void;
 }
 
@@ -73,10 +73,11 @@ export class RetainedLookups {
         const pages: FilterPage[] = [];
         if (status === STATUS.OK)
           for (let left = readPageCount(reply); left > 0; left--) pages.push(readFilterPage(reply));
+        const isPartial = isAtPartialMark(reply);
         if (key !== null) this.sendWaiting(lookup, key);
         for (const reader of readers) {
           assertSameTenant(tenant, reader.tenant);
-          reader.onPage(status, readers.length === 1 ? pages : pages.map(clonePage));
+          reader.onPage(status, readers.length === 1 ? pages : pages.map(clonePage), isPartial);
         }
       },
       () => {

@@ -229,9 +229,9 @@ export class StatusChecks {
     const wasSlow = this.startTimer();
     const topics = batch.map(checks => checks[0]!.topic);
     this.lookups++;
-    lookUpStatuses(batch[0]![0]!.watch.session, topics, statuses => {
+    lookUpStatuses(batch[0]![0]!.watch.session, topics, (statuses, isPartial) => {
       this.lookups--;
-      const isSlow = wasSlow();
+      const isSlow = isPartial || wasSlow();
       const mismatches = new Map<Watch, Mismatch[]>();
       for (const [at, status] of statuses.entries())
         for (const check of batch[at]!) {

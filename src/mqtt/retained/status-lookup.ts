@@ -1,6 +1,12 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import { OP, STATUS } from '../../contract/contract.js';
-import { hasStatuses, readStatusHead, type StatusHead, writeStatusLookup } from '../../contract/retain.js';
+import {
+  hasStatuses,
+  isAtPartialMark,
+  readStatusHead,
+  type StatusHead,
+  writeStatusLookup,
+} from '../../contract/retain.js';
 import type { QueueOwner } from '../delivery/session-queue.js';
 import { Publication } from '../message/publication.js';
 import { callback } from '../peers/caller.js';
@@ -26,18 +32,18 @@ export function isLookupFull(count: number, length: number): boolean {
 export function lookUpStatuses(
   { router, turns, tenant }: Pick<QueueOwner, 'router' | 'turns' | 'tenant'>,
   topics: readonly string[],
-  done: (statuses: readonly (RetainedStatus | null)[]) => void,
+  done: (statuses: readonly (RetainedStatus | null)[], isPartial?: boolean) => void,
 ): void {
   const call = callback(
     (status, reply) => {
       if (status !== STATUS.OK) return done([]);
       if (!hasStatuses(reply)) return done(topics.map(() => null));
       const statuses: (RetainedStatus | null)[] = [];
-      while (reply.remaining > 0) {
+      while (reply.remaining > 0 && !isAtPartialMark(reply)) {
         const head = readStatusHead(reply);
         statuses.push(head && { ...head, publication: Publication.read(reply) });
       }
-      done(statuses);
+      done(statuses, isAtPartialMark(reply));
     },
     () => done([]),
   );

@@ -139,19 +139,19 @@ export class StatusScans {
     const { turns } = this.io;
     // Only the first page waits for earlier writes.
     const mustBeQuick = cursor.length === 0 && turns.wallMs() < untilMs + WRITE_MS_MAX;
-    const dueMs = mustBeQuick ? turns.monotonicMs() + REPLY_TIMEOUT_MS : Number.POSITIVE_INFINITY;
-    const end = (page?: FilterPage): void => {
+    const dueMs = turns.monotonicMs() + REPLY_TIMEOUT_MS;
+    const end = (page?: FilterPage, isPartial = false): void => {
       this.running--;
       if (this.scans.get(session) !== scan) return;
-      const isCurrent = scan.filters.get(filter) === untilMs && turns.monotonicMs() < dueMs;
-      if (page === undefined || !isCurrent) return this.postpone(scan);
+      const isSlow = mustBeQuick && (isPartial || turns.monotonicMs() >= dueMs);
+      if (page === undefined || isSlow || scan.filters.get(filter) !== untilMs) return this.postpone(scan);
       this.onPage(scan, filter, untilMs, page);
       this.pump();
     };
     this.running++;
     (stateOfTenant(session.tenant).retainedLookups ??= new RetainedLookups(session)).request(
       { filters: [filter], messagesMax: PAGE_MESSAGES, cursor },
-      { tenant: session.tenant, onPage: (_, [page]) => end(page), onLost: end },
+      { tenant: session.tenant, onPage: (_, [page], isPartial) => end(page, isPartial), onLost: end },
     );
   }
 

@@ -297,6 +297,27 @@ it('a first status that is stored late reaches each new subscriber once', () => 
   }
 });
 
+it('a status that waits in a stalled store reaches a client that has subscribed meanwhile', () => {
+  const { world, time, sick, well } = begin();
+  const known = announce(connect(sick, 'known', willOn('known')), 'known');
+  const fresh = answered(connect(sick, 'fresh', willOn('fresh')), 'connack');
+  const subscriber = answered(connect(well, 'subscriber'), 'connack');
+  time.run(4000);
+  const repair = world.slowDisk(sick, 25_000);
+  subscriber.up({ ...online('other'), qos: 0 });
+  time.run(12_000);
+  repair();
+  known.up({ ...online('known'), payload: 'asleep', qos: 0 });
+  fresh.up({ ...online('fresh'), qos: 0 });
+  time.run(1000);
+  const subscriptions = ['known', 'fresh'].map(topic => ({ topic, qos: 0 }));
+  subscriber.up({ cmd: 'subscribe', messageId: 1, subscriptions });
+  time.run(500);
+  expect(heardBy(subscriber)).toEqual(['known online']);
+  time.run(30_000);
+  expect(heardBy(subscriber).slice(1).sort()).toEqual(['fresh online', 'known asleep']);
+});
+
 describe('a status that is published during a cut', () => {
   const onlineAtQos0 = (at: WholeNode, id: string) =>
     answered(connect(at, id, willOn(id)), 'connack').up({ ...online(id), qos: 0 });

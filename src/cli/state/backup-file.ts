@@ -56,7 +56,7 @@ export class BackupWriter {
     this.file = file;
     this.part = part;
     this.handle = handle;
-    this.deferred = new Spool(part);
+    this.deferred = new Spool(file);
   }
 
   static async create(file: string): Promise<BackupWriter> {

@@ -5,7 +5,7 @@ import { PRIVATE_FILE } from '../../base/io/private-file.js';
 /** Each file is freed once it has been read, so a copy of the spool needs only this much more disk space. */
 const FILE_BYTES = 64 * 1024 * 1024;
 
-/** Keeps bytes on disk until they are read once. Its files are unlinked at once, so that a killed process leaves none. */
+/** Keeps bytes on disk until they are read once. Its files are unlinked at once, so that the end of the process frees them. */
 export class Spool {
   private readonly path: string;
   private readonly fileBytes: number;
@@ -19,7 +19,7 @@ export class Spool {
 
   async write(bytes: Uint8Array): Promise<void> {
     if (this.freeBytes <= 0) {
-      const path = `${this.path}.${randomBytes(4).toString('hex')}`;
+      const path = `${this.path}.${randomBytes(4).toString('hex')}.part`;
       this.handles.push(await open(path, 'wx+', PRIVATE_FILE));
       await rm(path);
       this.freeBytes = this.fileBytes;

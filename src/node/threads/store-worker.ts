@@ -275,7 +275,7 @@ class StoreWorker {
       previousStop: input.previousStop,
       clusterView: () => this.statuses?.view(),
       isDiskFull: () => this.diskGuard?.isFull === true,
-      freeDiskBytes: () => this.diskGuard?.spareBytes ?? 0,
+      freeDiskBytes: () => this.diskGuard?.spareBytes() ?? 0,
       sharedUsage: input.sharedUsage,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
       isLone: !isClustered(input.config),

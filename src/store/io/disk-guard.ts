@@ -66,6 +66,10 @@ export class DiskGuard {
       return;
     if (isNewFailure) this.failedAtMs = nowMs;
     this.failures = failures;
+    this.measure(nowMs);
+  }
+
+  private measure(nowMs: number): void {
     this.checkedAtMs = nowMs;
     this.receivedBytes = 0;
     this.freeSpaceBytes = this.engine.freeBytes?.() ?? Number.POSITIVE_INFINITY;
@@ -74,8 +78,12 @@ export class DiskGuard {
     this.counters.values[STORE_FULL] = this.isFull ? 1 : 0;
   }
 
-  /** The free space above the reserve, or 0 if the system does not report it. */
-  get spareBytes(): number {
+  /**
+   * Returns the free space above the reserve, or 0 if the system does not report it. Backlogs are granted a part of it, so it
+   * must be current: a request can take a multiple of its size if many sessions store its message.
+   */
+  spareBytes(): number {
+    if (this.receivedBytes > 0) this.measure(performance.now());
     return Number.isFinite(this.freeSpaceBytes)
       ? Math.max(0, this.freeSpaceBytes - 2 * this.reserveBytes)
       : 0;

@@ -45,3 +45,13 @@ describe('a store whose disk is nearly full', () => {
     expect(asked()[0]).toBe(true);
   });
 });
+
+it('the spare space is current after a small request has taken much of the disk', () => {
+  let free = 2 ** 50;
+  const guard = new DiskGuard({ freeBytes: () => free }, tmpdir(), new CounterBlock(), { send: () => true });
+  const before = guard.spareBytes();
+  guard.refuses(1, Buffer.of(OP.INBOX_INSERT), 0, 1);
+  free -= 2 ** 30;
+  guard.check(0);
+  expect(before - guard.spareBytes()).toBe(2 ** 30);
+});

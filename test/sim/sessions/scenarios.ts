@@ -255,6 +255,8 @@ function live(world: SessionWorld, scenario: SessionScenario, { forMs }: Session
   world.isCalm = world.isWorking = true;
   time.run(share * CALM_MS);
   world.isWorking = false;
+  // Real links keep their order. Each reordered push restarts its pull, so a backlog with tiny pushes would hardly drain.
+  world.network.settings = { ...world.link, jitterMs: 0 };
   const tookMs = time.runUntil(() => world.difference() === undefined, QUIET_MS, 500);
   if (tookMs === undefined) fail(`in the end ${world.difference()}`);
   return [

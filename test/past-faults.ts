@@ -332,6 +332,12 @@ const OF_PRODUCT: readonly Fault[] = [
     ],
   },
   {
+    about: 'a SUBSCRIBE overtook the later parts of a long UNSUBSCRIBE, which then removed its filter',
+    file: 'test/mqtt/subscriptions/packet-order.test',
+    test: 'the later parts of a long UNSUBSCRIBE',
+    edits: [edit('src/mqtt/subscriptions/control', 'this.isBlocked = true;', '')],
+  },
+  {
     about: 'the handover of a persistent session began before a pipelined subscription had its route',
     file: 'test/mqtt/subscriptions/filter-swap.test',
     test: 'if the handover of its persistent session',

@@ -67,6 +67,8 @@ export class Session extends Publisher implements OrderedSession {
   expirySeconds = 0;
   /** The number of SUBSCRIBE packets whose step has begun and not ended. */
   pendingSubscribes = 0;
+  /** The latest SUBSCRIBE or UNSUBSCRIBE, until all its filters are handled (subscriptions/control.ts). */
+  lastUnhandledControl: OrderedStep | null = null;
   /** Sends retained messages after a SUBSCRIBE. Null while there are none to send. */
   retainedFeed: RetainedFeed | null = null;
   /** Null while no reply or live message has to wait for retained or resumed messages. */

@@ -9,6 +9,9 @@ import type { Session } from '../session/session.js';
  * wait for its acknowledgement, because they may be requests whose response must find the subscription. Its filters are
  * handled in consecutive parts of `filtersPerSubscribeMax`, so that thousands of filters do not block other clients for
  * long.
+ *
+ * A session's packets change its subscriptions in their order: a packet handles its first part only when the previous one
+ * has handled its last. They still wait at the same time for the authorizer, the routes and the store.
  */
 export abstract class Control extends OrderedStep {
   declare protected readonly session: Session;
@@ -17,10 +20,21 @@ export abstract class Control extends OrderedStep {
   onFinished: ((codes: readonly number[]) => void) | null = null;
   private isRunning = false;
   private shouldProceed = false;
+  private readonly filterCount: number;
+  /** True while an earlier packet has unhandled filters. */
+  private isBlocked = false;
+  /** The packet that this one blocks. */
+  private successor: Control | null = null;
 
-  constructor(session: Session, bytes: number) {
+  constructor(session: Session, filterCount: number, bytes: number) {
     super(session);
+    this.filterCount = filterCount;
     this.costBytes += bytes;
+    if (session.lastUnhandledControl instanceof Control) {
+      session.lastUnhandledControl.successor = this;
+      this.isBlocked = true;
+    }
+    session.lastUnhandledControl = this;
     session.connection.controlBegan();
   }
 
@@ -31,16 +45,36 @@ export abstract class Control extends OrderedStep {
   /** Continues with the next part. The previous part, if any, is in effect. */
   protected proceed(): void {
     this.shouldProceed = true;
-    if (this.isRunning) return;
+    for (let control = this.run(); control !== null; ) control = control.run();
+  }
+
+  /** Handles the parts that need not wait. Returns the next packet if that is no longer blocked. */
+  private run(): Control | null {
+    if (this.isRunning || this.isBlocked) return null;
+    const { session, codes, filterCount } = this;
     this.isRunning = true;
     // A part may take effect synchronously. The loop avoids a recursion as deep as the number of parts.
     while (this.shouldProceed) {
       this.shouldProceed = false;
-      const handover = this.session.storedQueue?.handover;
+      const handover = session.storedQueue?.handover;
       if (handover) handover.whenEnded(() => this.proceed());
-      else if (this.session.ended || !this.handlePart(this.codes.length)) this.finish();
+      else if (session.ended || codes.length === filterCount) this.finish();
+      else
+        this.handlePart(
+          codes.length,
+          Math.min(codes.length + session.io.limits.filtersPerSubscribeMax, filterCount),
+        );
     }
     this.isRunning = false;
+    return this.isReady || codes.length === filterCount ? this.unblockSuccessor() : null;
+  }
+
+  private unblockSuccessor(): Control | null {
+    const { session, successor } = this;
+    if (session.lastUnhandledControl === this) session.lastUnhandledControl = null;
+    if (successor !== null) successor.isBlocked = false;
+    this.successor = null;
+    return successor;
   }
 
   private finish(): void {
@@ -54,11 +88,8 @@ export abstract class Control extends OrderedStep {
     session.turns.endTurn();
   }
 
-  /**
-   * Handles the part that begins at filter `start`, and calls `proceed` when it is in effect. Returns false if no
-   * filter is left.
-   */
-  protected abstract handlePart(start: number): boolean;
+  /** Handles the filters from `start` up to `end`, adds their codes, and calls `proceed` when they are in effect. */
+  protected abstract handlePart(start: number, end: number): void;
 
   /** Reports the changes, which are all in effect. The response follows in its turn. */
   protected abstract conclude(): void;

@@ -51,7 +51,7 @@ export class Subscribing extends Control {
   private retained: RetainedRequest | undefined;
 
   constructor(session: Session, packet: SubscribePacket, bytes: number) {
-    super(session, bytes);
+    super(session, packet.subscriptions.length, bytes);
     this.packet = packet;
   }
 
@@ -85,13 +85,11 @@ export class Subscribing extends Control {
     this.packet = { ...this.packet, subscriptions };
   }
 
-  protected handlePart(start: number): boolean {
+  protected handlePart(start: number, end: number): void {
     const { session, codes } = this;
     const { subscriptions, subscriptionId } = this.packet;
     const { limits, topicLimits } = session.connection.policy;
     const { authorizer } = session.connection.access;
-    const end = Math.min(start + session.io.limits.filtersPerSubscribeMax, subscriptions.length);
-    if (start === end) return false;
     const granted: Granted[] = [];
     const change = new SubscriptionChange(session);
     for (let index = start; index < end; index++) {
@@ -121,7 +119,6 @@ export class Subscribing extends Control {
         session.connection.refusedFilter = { filter: request.filter, reasonCode: code };
     }
     this.makeEffective(granted, change);
-    return true;
   }
 
   /** Puts a subscription into the shard's index. Its live messages wait from now on, unless it replaces another. */

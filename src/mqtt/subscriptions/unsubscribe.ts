@@ -18,7 +18,7 @@ export class Unsubscribing extends Control {
   private readonly packet: UnsubscribePacket;
 
   constructor(session: Session, packet: UnsubscribePacket, bytes: number) {
-    super(session, bytes);
+    super(session, packet.filters.length, bytes);
     this.packet = packet;
   }
 
@@ -31,12 +31,10 @@ export class Unsubscribing extends Control {
     return this.session.pendingSubscribes > 0;
   }
 
-  protected handlePart(start: number): boolean {
+  protected handlePart(start: number, end: number): void {
     const { session, codes } = this;
-    const { limits, topicLimits } = session.io;
-    const part = this.packet.filters.slice(start, start + limits.filtersPerSubscribeMax);
-    const texts = part.map(text => subscribedText(session, text));
-    if (texts.length === 0) return false;
+    const { topicLimits } = session.io;
+    const texts = this.packet.filters.slice(start, end).map(text => subscribedText(session, text));
     const change = new SubscriptionChange(session);
     for (const text of texts) {
       const filter = parseFilter(text, topicLimits);
@@ -48,7 +46,6 @@ export class Unsubscribing extends Control {
     }
     const store: Store = (queue, done) => deleteSubscriptions(queue, texts, done);
     change.commit(NO_EFFECT, store, () => this.proceed());
-    return true;
   }
 
   protected respond(): void {

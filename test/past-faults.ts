@@ -332,6 +332,36 @@ const OF_PRODUCT: readonly Fault[] = [
     ],
   },
   {
+    about: 'equal messages of one millisecond cancelled each other while a session left',
+    file: 'test/mqtt/delivery/qos0-paths.test',
+    test: 'the session leaves among them',
+    edits: [edit('src/mqtt/thread/fixed-delay', 'if (this.setTimer === undefined)', 'if (true)')],
+  },
+  {
+    about: 'equal messages of one millisecond cancelled each other while a session returned',
+    file: 'test/mqtt/delivery/qos0-paths.test',
+    test: 'the session returns among them',
+    edits: [edit('src/mqtt/thread/fixed-delay', 'if (this.setTimer === undefined)', 'if (true)')],
+  },
+  {
+    about: 'the store reordered equal messages of one millisecond when it inserted late copies',
+    file: 'test/mqtt/delivery/qos0-paths.test',
+    test: 'the session leaves among them',
+    edits: [edit('src/inbox/state/qos0-queues', '.reverse(), later, writer).reverse()', ', later, writer)')],
+  },
+  {
+    about: 'a higher QoS lost equal messages of one millisecond',
+    file: 'test/mqtt/delivery/handover.test',
+    test: 'one millisecond across a higher QoS',
+    edits: [edit('src/mqtt/delivery/handover', 'store, gap,', 'store,')],
+  },
+  {
+    about: 'a lower QoS lost equal messages of one millisecond',
+    file: 'test/mqtt/delivery/handover.test',
+    test: 'one millisecond across a lower QoS',
+    edits: [edit('src/mqtt/delivery/handover', 'hold, gap,', 'hold,')],
+  },
+  {
     about: 'a SUBSCRIBE overtook the later parts of a long UNSUBSCRIBE, which then removed its filter',
     file: 'test/mqtt/subscriptions/packet-order.test',
     test: 'the later parts of a long UNSUBSCRIBE',

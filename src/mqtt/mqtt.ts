@@ -138,7 +138,7 @@ import type { Links } from './peers/thread-peers.js';
 import type { ThreadFiltersMemory } from './routing/thread-filters.js';
 import type { ServerOptions } from './server/server.js';
 import type { TenantOptions } from './tenants/shard-tenants.js';
-import type { SetTimer } from './thread/resume-holds.js';
+import type { SetTimer } from './thread/fixed-delay.js';
 import type { ReadScope } from './thread/turns.js';
 
 /** The settings and collaborators of a shard. */
@@ -169,7 +169,7 @@ export interface ShardOptions extends ServerOptions {
   readonly schedule: () => void;
   /** Without it, every turn ends through `schedule`. */
   readonly reads?: ReadScope;
-  /** Without it, a resumed queue follows its CONNACK at once. */
+  /** Without it, the delays that are shorter than a tick are skipped (thread/fixed-delay.ts). */
   readonly setTimer?: SetTimer | undefined;
   /** Calls `run` when the event loop has read the sockets that have input now. Without it, the next tick does. */
   readonly afterPoll?: (run: () => void) => void;

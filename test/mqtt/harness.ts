@@ -47,7 +47,7 @@ export class Broker extends InlineNode {
   /** Cuts all clients and expects that nothing of them is left anywhere. */
   close(): void {
     for (const client of this.open) client.socket.cut();
-    this.pump();
+    this.pumpTimers();
     // Nothing carries frames to the other node any more, so its flushes stay unanswered. The second round follows the first.
     for (let round = 0; round < 2 && this.options.remote !== undefined; round++) {
       this.shards[0]!.caller.giveUp(HOST_PEER + 1, op => op === OP.SHARD_FLUSH);

@@ -22,7 +22,6 @@ import { TENANT_SERVICES } from '../../src/kv/keys.js';
 import { wholeService } from '../../src/kv/kv.js';
 import { firstRange } from '../../src/kv/replicated/descriptor.js';
 import { Admission, admissionMemory } from '../../src/mqtt/connection/admission.js';
-import type { ShardOptions } from '../../src/mqtt/mqtt.js';
 import type { Remote } from '../../src/mqtt/peers/remote.js';
 import { Shard } from '../../src/mqtt/shard.js';
 import {
@@ -92,8 +91,8 @@ export interface BrokerOptions {
   readonly isWithoutRanges?: boolean;
   /** Without it, the store has no disk into which backlogs could grow. */
   readonly freeDiskBytes?: () => number;
-  /** Without it, resumed queues are not held. */
-  readonly setTimer?: ShardOptions['setTimer'];
+  /** Gives the shards timers, which `pass` runs. Without them, delays below a tick are skipped. */
+  readonly hasTimers?: boolean;
   /** Makes the shards wait for the event loop where they wait for input. */
   readonly hasRealSockets?: boolean;
   /** The wall clock at the start. */
@@ -154,6 +153,7 @@ export class InlineNode {
   hasDiskSpace = true;
   wallMs = 1_700_000_000_000;
   monotonicMs = 1000;
+  timers: { readonly dueMs: number; readonly run: () => void }[] = [];
   readonly usage = new UsageExchange({
     toThread: (shard, rows) => this.shards[Number(shard)].tenants.setOthers(rows),
     toNode: () => true,
@@ -285,7 +285,9 @@ export class InlineNode {
         () => BigInt(Math.floor(this.monotonicMs)) * 1_000_000n,
       ).takeConnect,
       schedule: () => this.mesh.schedule(peer),
-      setTimer: this.options.setTimer,
+      setTimer: this.options.hasTimers
+        ? (ms, run) => this.timers.push({ dueMs: this.monotonicMs + ms, run })
+        : undefined,
       afterPoll: run => {
         if (this.options.hasRealSockets) return void setImmediate(setImmediate, run);
         this.later.push(() => this.shards[shard] === made && !this.dead.has(peer) && run());
@@ -454,6 +456,21 @@ export class InlineNode {
       }
       this.pump();
     }
+  }
+
+  /** Lets time pass without a tick or a turn, and runs the timers that are due. */
+  pass(ms: number): void {
+    this.wallMs += ms;
+    this.monotonicMs += ms;
+    const due = this.timers.filter(({ dueMs }) => dueMs <= this.monotonicMs);
+    this.timers = this.timers.filter(timer => !due.includes(timer));
+    for (const { run } of due) run();
+  }
+
+  /** Lets the threads work, and time pass, until no timer is left. */
+  pumpTimers(): void {
+    for (this.pump(); this.timers.length > 0; this.pump())
+      this.pass(this.timers[0]!.dueMs - this.monotonicMs);
   }
 
   /** The thread stops: it handles nothing, and nothing that it sent arrives. */

@@ -15,6 +15,8 @@ import { type Growth, policyOf } from './growth.js';
 import type { SessionRecord } from './session-record.js';
 import type { Sessions } from './sessions.js';
 
+type Queued = readonly [seq: number, entry: Uint8Array];
+
 /** The part of `Queue` that holds entries of any QoS. */
 interface Entries {
   readonly growth: Growth;
@@ -127,15 +129,13 @@ export class Qos0Queues {
   /** Inserts the late copies that the queue lacks. The entries from `firstSeq` on were never sent, and move behind them. */
   private insertLate(session: SessionRecord, late: LateCopies, writer: KvWriter): void {
     const { journal } = this.sessions;
-    const queued: (readonly [seq: number, entry: Uint8Array])[] = [];
+    const queued: Queued[] = [];
     journal.scan(session, late.comparedSeq, writer, (seq, entry) => queued.push([seq, copyOf(entry)]) > 0);
-    const missing = without(
-      late.entries,
-      queued.map(([, entry]) => entry),
-      writer,
-    );
+    const earlier = queued.filter(([seq]) => seq < late.firstSeq);
+    const later = queued.slice(earlier.length);
+    // Among equal copies, the earlier entries stand for the first ones, and the later entries for the last ones.
+    const missing = without(without(late.entries, earlier, writer).reverse(), later, writer).reverse();
     if (missing.length === 0) return;
-    const later = queued.filter(([seq]) => seq >= late.firstSeq);
     for (const [seq] of later) this.entries.unqueue(session, seq, writer);
     for (const entry of missing) this.entries.append(session, entry, writer);
     for (const [, entry] of later) {
@@ -151,17 +151,15 @@ export function optionsIn({ qos0Mode }: SessionRecord, options: number): number 
   return qos0Mode === QOS0_MODE.OFF ? options & ~OPTION.QUEUES_QOS0 : options | OPTION.QUEUES_QOS0;
 }
 
-/** Returns the entries that have no equal among the queued ones. Equal entries are counted. */
-function without(
-  entries: readonly Uint8Array[],
-  queued: readonly Uint8Array[],
-  reader: KvReader,
-): Uint8Array[] {
+/** Returns the entries that have no equal among the queued ones. Each queued entry removes the first equal one. */
+function without(entries: readonly Uint8Array[], queued: readonly Queued[], reader: KvReader): Uint8Array[] {
   const counts = new Map<string, number>();
-  for (const entry of queued.filter(isQos0Entry)) {
+  for (const [, entry] of queued) {
+    if (!isQos0Entry(entry)) continue;
     const key = identityOf(expanded(entry, reader));
     counts.set(key, (counts.get(key) ?? 0) + 1);
   }
+  if (counts.size === 0) return [...entries];
   return entries.filter(entry => {
     const key = identityOf(entry);
     const count = counts.get(key) ?? 0;

@@ -11,6 +11,9 @@ const KEPT_MS = 10_000;
  * Lets a persistent session receive a message once although it may come both live and from the inbox (handover.ts): the
  * first copy is sent, and cancels the other. A message is known by its topic, its payload and the millisecond of its
  * arrival, which both copies carry. Equal messages of one millisecond are counted.
+ *
+ * A message that has taken only the old path must not cancel an equal one that takes only the new path. Both paths
+ * therefore stay open for `Turns.timestampGap` and a flush, so that two such messages have different timestamps.
  */
 export class CopyBalance {
   /** The number of live copies that were sent, less the number of copies from the inbox, by message. */

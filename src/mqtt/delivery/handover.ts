@@ -39,6 +39,8 @@ interface Held {
  *    precede the change in the log.
  * 5. The inbox's messages are sent, and then the held ones, which are newer. The client gets its acknowledgement.
  *
+ * The flushes of steps 3 and 4 follow the gap that `CopyBalance` needs.
+ *
  * A session has one handover at a time; its other SUBSCRIBE and UNSUBSCRIBE packets wait.
  */
 export class Handover {
@@ -71,9 +73,10 @@ export class Handover {
   run(addRoutes: Effect, done: () => void): void {
     const { session, queue } = this;
     const flush: Effect = next => session.flusher.cluster(next);
+    const gap: Effect = next => session.turns.timestampGap.after(next);
     const hold: Effect = next => {
       this.held = [];
-      flush(next);
+      next();
     };
     const store: Effect = next => {
       queue.isPaused = true;
@@ -81,7 +84,7 @@ export class Handover {
     };
     queue.handover = this;
     this.balance.open();
-    inSequence([addRoutes, flush, hold, store, flush], () => {
+    inSequence([addRoutes, flush, hold, gap, flush, store, gap, flush], () => {
       if (!session.ended) this.finish();
       this.leave(done);
     });

@@ -25,7 +25,8 @@ interface Held {
 /**
  * Moves the QoS 0 copies of a persistent session (contract/qos0.ts) between the live path and the inbox. As in a
  * `Handover`, the two paths overlap for a while, so that each message takes at least one, and its second copy is dropped.
- * Each *flush* is one of the whole cluster (publish/flusher.ts).
+ * Each *flush* is one of the whole cluster (publish/flusher.ts). The flush that follows the opening of the second path
+ * first waits for the gap that tells equal messages apart (copy-balance.ts).
  *
  * When the client returns, its mode is QUEUED.
  *
@@ -141,14 +142,16 @@ export class Qos0Paths {
   }
 
   private hold(beganMs: number): void {
-    const { session } = this;
     this.discards = false;
-    this.flushWhileConnected(() => {
-      const wasSlow = session.turns.monotonicMs() - beganMs >= REPLY_TIMEOUT_MS;
-      if (!queuesQos0(session)) this.goLive(QOS0_MODE.OFF);
-      else if (wasSlow) this.catchUp(0);
-      else this.goLive(QOS0_MODE.LIVE);
-    });
+    this.session.turns.timestampGap.after(() => this.flushWhileConnected(() => this.chooseMode(beganMs)));
+  }
+
+  private chooseMode(beganMs: number): void {
+    const { session } = this;
+    const wasSlow = session.turns.monotonicMs() - beganMs >= REPLY_TIMEOUT_MS;
+    if (!queuesQos0(session)) this.goLive(QOS0_MODE.OFF);
+    else if (wasSlow) this.catchUp(0);
+    else this.goLive(QOS0_MODE.LIVE);
   }
 
   private goLive(mode: Qos0Mode): void {
@@ -223,12 +226,14 @@ export class Qos0Paths {
     this.balance = balance;
     this.afterLeaving = [];
     const removeFromIndex = keepInIndex(session, subscriptions);
+    const closeLivePath = (firstSeq: number | undefined) =>
+      session.flusher.cluster(() => {
+        removeFromIndex();
+        this.storeLate(comparedSeq, firstSeq);
+      });
     session.flusher.cluster(() =>
       this.change(QOS0_MODE.QUEUED, firstSeq =>
-        session.flusher.cluster(() => {
-          removeFromIndex();
-          this.storeLate(comparedSeq, firstSeq);
-        }),
+        session.turns.timestampGap.after(() => closeLivePath(firstSeq)),
       ),
     );
   }

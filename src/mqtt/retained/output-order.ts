@@ -129,7 +129,7 @@ export class Resuming extends OrderedStep {
  * Its remaining messages then follow later. The waiting packets count against `limits.pendingPublishBytesMax`. A session
  * has this object only while something is unfinished.
  *
- * A resumed queue is first held for a moment (thread/resume-holds.ts), or until the client sends a packet.
+ * A resumed queue is first held for `RESUME_HOLD_MS`, or until the client sends a packet.
  */
 export class OutputOrder {
   readonly held: HeldMessages;
@@ -171,9 +171,9 @@ export class OutputOrder {
   /** Holds the resumed queue. Its messages are fetched meanwhile. */
   beginHold(): void {
     const { turns, connection } = this.session;
-    if (turns.resumeHolds === null) return;
+    if (!turns.resumeHold.isOn) return;
     this.heldAtPackets = connection.receivedPackets;
-    turns.resumeHolds.add(this);
+    turns.resumeHold.after(() => this.endHold());
   }
 
   /** Ends the hold if the client has sent a packet since its CONNACK. */
@@ -181,7 +181,7 @@ export class OutputOrder {
     if (this.heldAtPackets !== this.session.connection.receivedPackets) this.endHold();
   }
 
-  endHold(): void {
+  private endHold(): void {
     const { session } = this;
     if (this.heldAtPackets === NOT_HELD) return;
     this.heldAtPackets = NOT_HELD;

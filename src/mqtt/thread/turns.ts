@@ -1,7 +1,15 @@
 import type { Env } from '../../base/env.js';
 import type { Gatherer } from '../../transport/transport.js';
-import { ResumeHolds, type SetTimer } from './resume-holds.js';
+import { FixedDelay, type SetTimer } from './fixed-delay.js';
 import { ShardInput } from './shard-input.js';
+
+/**
+ * A resumed queue waits this long after the CONNACK. Many programs add their listener only after the connect has
+ * returned, and MQTT.js acknowledges and discards the messages that it reads together with the CONNACK.
+ */
+export const RESUME_HOLD_MS = 20;
+/** Messages that arrive this far apart have different timestamps, even on nodes whose clocks differ by a millisecond. */
+const TIMESTAMP_GAP_MS = 2;
 
 /** Lets a read for which the event loop has called end its turn. */
 export interface ReadScope {
@@ -29,8 +37,8 @@ export class Turns {
   readonly input = new ShardInput(() => this.endTurn());
   readonly reads: ReadScope | undefined;
   readonly schedule: () => void;
-  /** Null if the thread has no timer. */
-  readonly resumeHolds: ResumeHolds | null;
+  readonly resumeHold: FixedDelay;
+  readonly timestampGap: FixedDelay;
   private readonly clock: Env['clock'];
   private readonly onBegin: TurnOptions['onBegin'];
   private readonly requestPoll: (run: () => void) => void;
@@ -48,13 +56,11 @@ export class Turns {
     this.onBegin = onBegin;
     this.requestPoll = afterPoll ?? (run => this.atNextTick(run));
     this.nowMs = clock.wallMs();
-    this.resumeHolds =
-      setTimer === undefined
-        ? null
-        : new ResumeHolds(
-            () => clock.monotonicMs(),
-            (ms, run) => setTimer(ms, () => this.runAsTurn(run)),
-          );
+    const monotonicMs = () => clock.monotonicMs();
+    const setTurnTimer: SetTimer | undefined =
+      setTimer && ((ms, run) => setTimer(ms, () => this.runAsTurn(run)));
+    this.resumeHold = new FixedDelay(RESUME_HOLD_MS, monotonicMs, setTurnTimer);
+    this.timestampGap = new FixedDelay(TIMESTAMP_GAP_MS, monotonicMs, setTurnTimer);
   }
 
   private runAsTurn(work: () => void): void {

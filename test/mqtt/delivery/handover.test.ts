@@ -38,25 +38,26 @@ function race(
   seed: number,
   [before, change, after]: (typeof CHANGES)[string],
   payloadOf: (n: number) => string,
+  messagesPerMs = 1,
 ) {
   const random = new SeededRandom(seed);
   const topic = `t${seed}`;
   const client = broker.connect({ expiry: 100 });
   const publisher = broker.connect({ shard: random.below(2), version: random.pick([4, 5]) });
   for (const action of before) action(client, topic);
-  broker.pump();
+  broker.pumpTimers();
   const slow = random.pick(broker.peers);
   const others = broker.peers.filter(peer => peer !== slow);
   const qos = 1 + random.below(2);
-  const sent = Array.from({ length: 16 }, (_, n) => payloadOf(n));
+  const sent = Array.from({ length: 12 + 4 * messagesPerMs }, (_, n) => payloadOf(n));
   for (const [n, payload] of sent.entries()) {
     if (n === 3) for (const action of change) action(client, topic);
-    broker.wallMs++;
+    if (n % messagesPerMs === 0) broker.pass(1);
     publisher.sendPublish(topic, payload, { qos });
     for (let left = random.below(24); left > 0; left--)
       broker.turn(random.pick(left % 4 ? others : broker.peers));
   }
-  broker.pump();
+  broker.pumpTimers();
   const received = client.messages();
   publisher.sendPublish(topic, 'after', { qos: 2 });
   broker.pump();
@@ -82,6 +83,17 @@ describe('a persistent session that changes its subscriptions while messages flo
         const payloads = received.filter(packet => idOf(packet) === id).map(({ payload }) => `${payload}`);
         expect(payloads, `seed ${seed}`).toEqual(sent);
       }
+    }
+  });
+
+  it.each(['a higher QoS', 'a lower QoS'])('gets all equal messages of one millisecond across %s', name => {
+    broker = new Broker({ shards: 2, hasTimers: true });
+    for (let seed = SEED; seed < SEED + cases(20); seed++) {
+      const { sent, received } = race(seed, CHANGES[name]!, n => `${n % 2}`, seed % 2 === 0 ? 32 : 8);
+      expect(
+        received.map(({ payload }) => `${payload}`),
+        `seed ${seed}`,
+      ).toEqual(sent);
     }
   });
 

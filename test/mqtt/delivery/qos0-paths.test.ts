@@ -1,6 +1,7 @@
 /** `features.queueQos0` on a broker without sockets and clocks. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
+import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/turns.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
 import { cases, SEED } from '../../seed.js';
 import { SeededRandom } from '../../sim/random.js';
@@ -241,19 +242,20 @@ function race(seed: number, backlog: number): void {
     client: broker.connect({ shard, version: random.pick([4, 5]) }),
     qos: granted === 0 ? random.pick([0, 1] as const) : 0,
     // Equal messages of one millisecond must be counted.
-    repeats: random.pick([1, 3]),
+    numberOf: random.pick([n => n, n => Math.floor(n / 3), n => n % 2]),
     sent: [] as string[],
   }));
   const publish = (at: number) => {
-    const { client, qos, repeats, sent } = publishers[at]!;
-    sent.push(`${at} ${Math.floor(sent.length / repeats)}`);
+    const { client, qos, numberOf, sent } = publishers[at]!;
+    sent.push(`${at} ${numberOf(sent.length)}`);
     client.sendPublish(`${topic}/${random.below(2)}`, sent.at(-1)!, { qos });
   };
+  const stillness = random.pick([0.2, 0.5, 0.8]);
   let slow = 0;
   let isAway = false;
   for (let step = 0; step < 80; step++) {
     if (step % 20 === 0) slow = random.pick(broker.peers);
-    broker.wallMs += random.below(2);
+    broker.pass(random.chance(stillness) ? 0 : random.pick([1, 1, 2, RESUME_HOLD_MS]));
     publish(random.below(2));
     if (random.chance(0.1)) {
       const takesOver = !isAway && random.chance(0.3);
@@ -272,8 +274,11 @@ function race(seed: number, backlog: number): void {
     for (let left = random.below(16); left > 0; left--)
       broker.turn(random.pick(left % 4 ? others : broker.peers));
   }
-  broker.pump();
-  connections.push(broker.connect(client));
+  broker.pumpTimers();
+  backend = broker.socket();
+  backend.sendConnect(client);
+  connections.push(backend);
+  broker.pumpTimers();
   const received = connections.flatMap(connection => connection.payloads());
   for (const [at, { sent }] of publishers.entries())
     expect(
@@ -285,13 +290,52 @@ function race(seed: number, backlog: number): void {
 
 describe.each([false, true])('while a session leaves and returns (in a cluster: %s)', isInCluster => {
   it('each message arrives once and in order', () => {
-    start({ isInCluster, pollFramesMax: 1, limits: { queueMessagesMax: 100_000 } });
+    start({ isInCluster, hasTimers: true, pollFramesMax: 1, limits: { queueMessagesMax: 100_000 } });
     for (let at = 0; at < cases(8); at++) race(SEED + at, 0);
   });
 
   it('so it does in more schedules, and behind a long backlog', { tags: ['long'] }, () => {
-    start({ isInCluster, pollFramesMax: 8, limits: { queueMessagesMax: 100_000 } });
+    start({ isInCluster, hasTimers: true, pollFramesMax: 8, limits: { queueMessagesMax: 100_000 } });
     for (let at = 0; at < cases(66); at++) race(SEED + 100 + at, at % 11 === 0 ? 1500 : 0);
+  });
+});
+
+describe('equal messages of one millisecond', () => {
+  /** Publishes three payloads in turn, so fast that a whole change of the path would fit into one millisecond. */
+  function flood(change: () => void): string[] {
+    const publisher = broker.connect({ shard: 1 });
+    const sent = numbers(200).map(n => `${Number(n) % 3}`);
+    for (const [at, payload] of sent.entries()) {
+      if (at === 5) change();
+      if (at % 50 === 0) broker.pass(1);
+      publisher.sendPublish('t/a', payload);
+      for (const peer of broker.peers) broker.turn(peer);
+    }
+    broker.pumpTimers();
+    return sent;
+  }
+
+  it('all arrive in order if the session leaves among them', () => {
+    start({ hasTimers: true });
+    const first = resume();
+    first.subscribe('t/#');
+    const sent = flood(() => first.send({ cmd: 'disconnect' }));
+    const second = resume();
+    broker.pumpTimers();
+    expect([...first.payloads(), ...second.payloads()]).toEqual(sent);
+  });
+
+  it('all arrive in order if the session returns among them', () => {
+    start({ hasTimers: true });
+    leave();
+    broker.pumpTimers();
+    const backend = broker.socket();
+    const sent = flood(() => {
+      backend.sendConnect(STORED);
+      // A packet ends the hold of the resumed queue.
+      backend.send({ cmd: 'pingreq' });
+    });
+    expect(backend.payloads()).toEqual(sent);
   });
 });
 

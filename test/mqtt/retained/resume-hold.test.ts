@@ -1,22 +1,17 @@
 import { afterEach, beforeEach, expect, it } from 'vitest';
-import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/resume-holds.js';
+import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/turns.js';
 import { Broker } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
 let broker: Broker;
-let timers: { readonly dueMs: number; readonly run: () => void }[];
 beforeEach(() => {
-  timers = [];
-  broker = new Broker({ setTimer: (ms, run) => timers.push({ dueMs: broker.monotonicMs + ms, run }) });
+  broker = new Broker({ hasTimers: true });
 });
 afterEach(() => broker.close());
 
 /** Lets time pass without a tick. */
 function pass(ms: number): void {
-  broker.monotonicMs += ms;
-  const due = timers.filter(({ dueMs }) => dueMs <= broker.monotonicMs);
-  timers = timers.filter(timer => !due.includes(timer));
-  for (const { run } of due) run();
+  broker.pass(ms);
   broker.pump();
 }
 
@@ -38,7 +33,7 @@ it('a resumed queue follows its CONNACK after the hold, with the messages that c
   client.expectNothing();
   pass(1);
   expect(client.receive()).toEqual(['1', '2', '3']);
-  expect(timers).toEqual([]);
+  expect(broker.timers).toEqual([]);
 });
 
 it("the client's first packet ends the hold, and is answered after the queue", () => {
@@ -63,18 +58,18 @@ it('a session without queued messages is not held, and sets no timer', () => {
   const client = resumeWith('a', []);
   broker.connect().publish('a', 'live', { qos: 1 });
   expect(client.receive()).toEqual(['live']);
-  expect(timers).toEqual([]);
+  expect(broker.timers).toEqual([]);
 });
 
 it('all clients share one timer, and each is held for its own time', () => {
   const early = ['a', 'b', 'c'].map(id => resumeWith(id, [id]));
   pass(RESUME_HOLD_MS / 2);
   const late = resumeWith('d', ['d']);
-  expect(timers).toHaveLength(1);
+  expect(broker.timers).toHaveLength(1);
   pass(RESUME_HOLD_MS / 2);
   expect(early.flatMap(client => client.receive())).toEqual(['a', 'b', 'c']);
   late.expectNothing();
-  expect(timers).toHaveLength(1);
+  expect(broker.timers).toHaveLength(1);
   pass(RESUME_HOLD_MS / 2);
   expect(late.receive()).toEqual(['d']);
 });

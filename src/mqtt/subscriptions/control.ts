@@ -52,6 +52,7 @@ export abstract class Control extends OrderedStep {
   private run(): Control | null {
     if (this.isRunning || this.isBlocked) return null;
     const { session, codes, filterCount } = this;
+    const { filtersPerSubscribeMax } = session.io.limits;
     this.isRunning = true;
     // A part may take effect synchronously. The loop avoids a recursion as deep as the number of parts.
     while (this.shouldProceed) {
@@ -59,11 +60,7 @@ export abstract class Control extends OrderedStep {
       const handover = session.storedQueue?.handover;
       if (handover) handover.whenEnded(() => this.proceed());
       else if (session.ended || codes.length === filterCount) this.finish();
-      else
-        this.handlePart(
-          codes.length,
-          Math.min(codes.length + session.io.limits.filtersPerSubscribeMax, filterCount),
-        );
+      else this.handlePart(codes.length, Math.min(codes.length + filtersPerSubscribeMax, filterCount));
     }
     this.isRunning = false;
     return this.isReady || codes.length === filterCount ? this.unblockSuccessor() : null;

@@ -2,8 +2,9 @@ import { hashBytes } from '../../topic/hash.js';
 import { hashOfPayload, MESSAGE_KEYS } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 
-/** A copy that cannot be noted any more may be delivered twice. */
-const MESSAGES_MAX = 16_384;
+/** Beyond this, the oldest messages are forgotten. Most of them have no second copy; the others are delivered twice. */
+export const MESSAGES_MAX = 16_384;
+const FORGOTTEN_AT_ONCE = 1024;
 /** A copy from the inbox is expected for this long after the handover, and for as long as the session has a backlog. */
 const KEPT_MS = 10_000;
 
@@ -50,10 +51,19 @@ export class CopyBalance {
     const { balances } = this;
     const balance = balances.get(key) ?? 0;
     const isFirst = balance * step >= 0;
-    const isNoted = this.closedMs === Number.POSITIVE_INFINITY && balances.size < MESSAGES_MAX;
+    const isOpen = this.closedMs === Number.POSITIVE_INFINITY;
     if (balance + step === 0) balances.delete(key);
-    else if (isNoted || !isFirst) balances.set(key, balance + step);
+    else if (isOpen || !isFirst) balances.set(key, balance + step);
+    if (balances.size > MESSAGES_MAX) this.forgetOldest();
     return isFirst;
+  }
+
+  private forgetOldest(): void {
+    const { balances } = this;
+    for (const key of balances.keys()) {
+      if (balances.size <= MESSAGES_MAX - FORGOTTEN_AT_ONCE) return;
+      balances.delete(key);
+    }
   }
 }
 

@@ -25,6 +25,14 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.record({ kind: fc.constant('turn' as const) }),
 );
 
+const PUSH_DURING_DETACH: Step[] = [
+  { kind: 'pull', credit: 1 },
+  { kind: 'congest', on: true },
+  { kind: 'insert', count: 1 },
+  { kind: 'congest', on: false },
+  { kind: 'reattach', restart: false },
+];
+
 const LIMIT = 12;
 
 /** Compares one session's queue with an array. */
@@ -107,11 +115,14 @@ class Model {
       this.store.pass(100);
       this.store = this.store.restarted();
     } else detach(this.store, this.attachment);
+    // The old connection's credit is valid until its detach is applied.
+    this.collect();
     this.attach();
   }
 
   private collect(): void {
-    for (const { seq, payload } of pushed(this.store)) {
+    for (const { attachment, seq, payload } of pushed(this.store)) {
+      expect(attachment).toBe(this.attachment);
       const next = this.queue.find(waiting => waiting >= this.cursor);
       expect(seq).toBe(next);
       expect(payload).toMatch(/^\d+$/);
@@ -138,7 +149,7 @@ describe('an inbox queue', () => {
         for (const action of steps) model.run(action);
         model.drain();
       }),
-      { numRuns: cases(100) },
+      { numRuns: cases(100), examples: [[PUSH_DURING_DETACH]] },
     );
   });
 });

@@ -50,6 +50,8 @@ export async function salvage(
       report.unverified(
         `${RECORDS_FILE}: it ends within a line, so a write was interrupted or its newest changes are lost`,
       ),
+    empty: () =>
+      report.unverified(`${RECORDS_FILE}: it is empty, so all its records were deleted or are lost`),
     unchecked: () =>
       report.unverified(`${RECORDS_FILE}: an earlier release has written it without checksums`),
   });

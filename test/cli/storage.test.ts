@@ -127,6 +127,14 @@ describe('shoalmq storage salvage', () => {
     expect(await salvage()).toEqual({ stdout: expect.stringContaining('version: it is missing'), lost: [] });
   });
 
+  it('says that the file of the records is empty', async () => {
+    writeFileSync(RECORDS, '');
+    expect(await salvage()).toEqual({
+      stdout: expect.stringContaining('records.jsonl: it is empty'),
+      lost: ['<ban>', '<user>'],
+    });
+  });
+
   it('does not rule out damage after a crash, or in records without checksums', async () => {
     appendFileSync(RECORDS, '["$records/user/z","1",true]\n');
     const { stdout } = await salvage();
@@ -141,6 +149,8 @@ describe('shoalmq storage salvage', () => {
       const file = random.pick([DATA, DATA, DATA, DATA, DATA, LOG, LOG, RECORDS, RECORDS, VERSION]);
       const kind = damage(file, random);
       if (file === VERSION && Number(readFileSync(VERSION, 'utf8')) > STORAGE_VERSION) continue;
+      // Such a file is equal to an earlier, intact one.
+      if (file === RECORDS && kind === 'a cut' && readFileSync(RECORDS, 'utf8').endsWith('\n')) continue;
       const { stdout, lost } = await salvage();
       const story = `${kind} in ${file}\n${stdout}`;
       expect(

@@ -26,6 +26,8 @@ export interface JournalDamage {
   unchecked(): void;
   /** The file ends within a line, as after a crash during a change. */
   cutShort(): void;
+  /** The file exists and is empty, as it also is after the deletion of the last record. */
+  empty(): void;
   /** The disk fails to read a part of the file. */
   readonly unreadable: (what: string) => void;
 }
@@ -56,8 +58,9 @@ export class FileJournal implements Journal, Closable {
   static async open(dataDir: string, salvage?: JournalDamage): Promise<FileJournal> {
     const file = join(dataDir, RECORDS_FILE);
     const records = new Map<string, StoredRecord>();
-    const text =
-      (salvage ? readIntactBlocks(file, salvage.unreadable) : readIfPresent(file))?.toString() ?? '';
+    const bytes = salvage ? readIntactBlocks(file, salvage.unreadable) : readIfPresent(file);
+    const text = bytes?.toString() ?? '';
+    if (bytes?.length === 0) salvage?.empty();
     const lines = linesOf(text).map(parse);
     if (!text.endsWith('\n') && text !== '') salvage?.cutShort();
     if (lines.some(({ state }) => state === 'unchecked')) salvage?.unchecked();

@@ -55,6 +55,8 @@ export class CrewMember<Attempt, Address> {
   readonly inFresh: Cursor = { ticket: 0 };
   readonly inSuspects: Cursor = { ticket: 0 };
   readonly inReturned: Cursor = { ticket: 0 };
+  /** The member's place among the returned jobs when it looks for one that has not failed. */
+  readonly inUntried: Cursor = { ticket: 0 };
   acknowledged = 0;
   /** The refusals since the last acknowledgement. */
   refusals = 0;

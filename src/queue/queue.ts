@@ -26,7 +26,8 @@
  * - At most one attempt of a job is open. An acknowledgement still counts after its attempt has timed out.
  * - A member that gives a job back unsent, for lack of rights or capacity, uses up none of its attempts.
  * - A job loses an attempt only if its worker may have begun it. A response renews the time-outs of the jobs sent after it.
- * - Without `attemptsMax`, a job loses one attempt at most while the crew is failing, and pauses grow.
+ * - Without `attemptsMax`, a job loses one attempt at most while the crew is failing, and pauses grow. Its last attempt
+ *   waits until another job has passed, the crew is failing, or no member holds a job that has not failed.
  * - A job is a suspect if its member has died or hung. A member holds one suspect at a time, so a job that kills its
  *   workers does not use up the attempts of those that were sent with it.
  * - A member that has missed a time-out is stalled until it answers. It holds one job at a time, and gets a job that has
@@ -105,6 +106,8 @@ interface Attempt<J, Address> {
   readonly token: number;
   readonly entry: Entry<J, Address>;
   readonly member: Member<J, Address>;
+  /** True if the attempt began as a repeat during an outage. It then costs nothing, even if it fails after the outage. */
+  readonly isFree: boolean;
   dueMs: number;
 }
 
@@ -244,14 +247,28 @@ export class JobQueue<J extends Job, Address> {
     for (const member of this.members.values())
       if (nowMs - member.heardMs > SILENCE_MS_MAX) this.remove(member, SILENT);
     const wallMs = this.clock.wallMs();
+    const mayBeOutage = this.mayBeOutage();
     for (const entry of this.entries.values()) {
       if (entry.attempt !== undefined || this.endIfOld(entry, wallMs) || entry.paused === undefined) continue;
-      if (entry.retryDueMs <= nowMs) entry.retryDueMs = 0;
+      const isHeld = mayBeOutage && entry.failures === ATTEMPTS_DEFAULT - 1 && this.hasFailedSincePass(entry);
+      if (entry.retryDueMs <= nowMs && !isHeld) entry.retryDueMs = 0;
       for (const [id, untilMs] of entry.paused) if (untilMs <= nowMs) entry.paused.delete(id);
     }
     // A job that a member has passed over may suit it now.
     this.suspects.renew();
     this.returned.renew();
+  }
+
+  /** Returns whether several attempts have failed in a row, and open ones will show if the workers are the cause. */
+  private mayBeOutage(): boolean {
+    const { crew, attempts } = this;
+    return (
+      crew.isInDoubt && !crew.isFailing && [...attempts].some(({ entry }) => !this.hasFailedSincePass(entry))
+    );
+  }
+
+  private hasFailedSincePass(entry: Entry<J, Address>): boolean {
+    return entry.passedAtFailure === this.crew.passed;
   }
 
   // -- The end of an attempt -------------------------------------------------------------------------------------
@@ -305,7 +322,7 @@ export class JobQueue<J extends Job, Address> {
     const { attemptsMax } = this.rules;
     this.options.counts.failedAttempts++;
     this.retry(attempt, isSuspect);
-    const isCounted = attemptsMax !== undefined || this.judge(entry, isBlameless);
+    const isCounted = attemptsMax !== undefined || this.judge(entry, isBlameless || attempt.isFree);
     if (isCounted && ++entry.failures >= (attemptsMax ?? ATTEMPTS_DEFAULT))
       this.finish(entry, 'deadLettered', `attempt ${entry.failures} was the last, and ${reason}`);
   }
@@ -314,7 +331,7 @@ export class JobQueue<J extends Job, Address> {
   private judge(entry: Entry<J, Address>, isBlameless: boolean): boolean {
     const { crew } = this;
     crew.onFailed(entry.index);
-    const isOutage = crew.isFailing && entry.passedAtFailure === crew.passed;
+    const isOutage = crew.isFailing && this.hasFailedSincePass(entry);
     entry.passedAtFailure = crew.passed;
     const pauseMs = isOutage ? PAUSE_MS_MAX : growingPauseMs(entry.failures);
     if (pauseMs > 0) entry.retryDueMs = this.clock.monotonicMs() + pauseMs;
@@ -392,7 +409,8 @@ export class JobQueue<J extends Job, Address> {
     if (entry === undefined) return false;
     if (member.isFailing) member.onProbe(this.clock.monotonicMs());
     const dueMs = this.clock.monotonicMs() + this.rules.ackTimeoutSeconds * 1_000;
-    const attempt = { token: ++this.lastToken, entry, member, dueMs };
+    const isFree = this.crew.isFailing && this.hasFailedSincePass(entry);
+    const attempt = { token: ++this.lastToken, entry, member, isFree, dueMs };
     entry.attempt = attempt;
     member.hasSuspect ||= entry.isSuspect;
     member.attempts.set(attempt.token, attempt);
@@ -416,12 +434,19 @@ export class JobQueue<J extends Job, Address> {
     );
   }
 
-  /** Takes the oldest and the newest untried job in turn, so that a long run of bad jobs does not hide the good ones. */
+  /**
+   * Takes the oldest and the newest fresh job in turn, so that a long run of bad jobs does not hide the good ones. Without
+   * a fresh job, it takes a returned one that has not failed since the last pass, such as one that was only sent ahead.
+   */
   private takeProbe(
     member: Member<J, Address>,
     mayTake: (entry: Entry<J, Address>) => boolean,
   ): Entry<J, Address> | undefined {
-    return member.probes % 2 === 0 ? this.fresh.take(member.inFresh, mayTake) : this.fresh.takeLast(mayTake);
+    const { fresh, returned } = this;
+    return (
+      (member.probes % 2 === 0 ? fresh.take(member.inFresh, mayTake) : fresh.takeLast(mayTake)) ??
+      returned.take(member.inUntried, entry => !this.hasFailedSincePass(entry) && mayTake(entry))
+    );
   }
 
   private suits({ id, filter }: Member<J, Address>, { paused, job }: Entry<J, Address>): boolean {

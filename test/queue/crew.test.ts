@@ -131,6 +131,43 @@ describe('workers that fail every job', () => {
     expect([shop.counts.acknowledged, shop.queue.workerProblem]).toEqual([8, undefined]);
   });
 
+  it.each([10, 11, 12, 13])('leave all %i jobs if they hang after most were sent ahead', count => {
+    const shop = new Workshop();
+    shop.react = () => 'ignore';
+    shop.addMany(count);
+    shop.hire();
+    shop.work(1_500_000);
+    expect([shop.finished.size, shop.queue.workerProblem]).toEqual([0, 'failing']);
+  });
+
+  /** A slow worker holds ten jobs, while a fast one fails the eleventh again and again. */
+  function beginUneven(): { shop: Workshop; last: Job } {
+    const shop = new Workshop();
+    shop.react = () => 'refuse';
+    const last = shop.addMany(11).at(-1)!;
+    shop.hire(25_000);
+    shop.hire();
+    shop.work(200_000);
+    return { shop, last };
+  }
+
+  it('give up no job while a slow one of them holds the others', () => {
+    const { shop } = beginUneven();
+    expect([shop.finished.size, shop.queue.workerProblem]).toEqual([0, 'failing']);
+  });
+
+  it('cost a job no attempt that times out after they have recovered', () => {
+    const { shop, last } = beginUneven();
+    const runs = shop.runs.get(last);
+    shop.react = job => (job === last ? 'ignore' : 'refuse');
+    for (let left = 500; left > 0 && shop.runs.get(last) === runs; left--) shop.work(1_000);
+    shop.react = () => 'acknowledge';
+    shop.hire();
+    shop.add();
+    shop.work(300_000);
+    expect(shop.counts).toMatchObject({ acknowledged: 12, deadLettered: 0 });
+  });
+
   it('get a job every eight seconds in the end', () => {
     const shop = new Workshop();
     shop.addMany(100, BAD);

@@ -1,3 +1,6 @@
+/** How a wait with a deadline has ended. After 'timed-out', the awaited work may still be under way. */
+export type WaitOutcome = 'complete' | 'timed-out';
+
 /** Calls a function when all parts of a task are done. */
 export class WaitGroup {
   private readonly done: () => void;

@@ -201,8 +201,8 @@ export class RetainService implements RangeProposerOwner {
     if (isSys(filters[0]!)) this.respond(lookup, this.sys, this.sysEngine);
     else if (cursor.length > 0) this.lookups.push(lookup);
     else
-      this.options.writeBarrier.after(isPartial =>
-        this.lookups.push(isPartial ? { ...lookup, isPartial } : lookup),
+      this.options.writeBarrier.after(outcome =>
+        this.lookups.push(outcome === 'timed-out' ? { ...lookup, isPartial: true } : lookup),
       );
   }
 

@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.js';
+import type { WaitOutcome } from '../../base/wait-group.js';
 import type { Marks } from '../../contract/stores.js';
 
 /** Carries write barrier messages between the store threads of different nodes. */
@@ -34,8 +35,8 @@ export interface LocalReplicas {
   lacks(range: number, index: number): boolean;
 }
 
-/** `isPartial` is true if the barrier has not waited for a store that has stalled or lost its link. */
-type Reader = (isPartial: boolean) => void;
+/** The outcome is 'timed-out' also if the barrier has left out a store that has stalled or lost its link. */
+type Reader = (outcome: WaitOutcome) => void;
 
 interface Round {
   readonly number: number;
@@ -44,7 +45,7 @@ interface Round {
   /** The index that the local replica of each range must reach. */
   readonly marks: Map<number, number>;
   readonly runs: readonly Reader[];
-  isPartial: boolean;
+  skipsPeer: boolean;
   readonly dueMs: number;
 }
 
@@ -71,8 +72,11 @@ const WAIT_MS = 1_000;
  * is still on its way into the range when the range is scanned. The reader therefore waits until all writes in flight
  * have been applied locally. The barrier drains the rings from this node's other threads once more, and asks every
  * other node to do the same. One round serves all readers that arrived during the previous round.
+ * Each round asks for all pending writes, so it includes those for which an earlier one has timed out.
  */
 export class WriteBarrier {
+  /** The number of readers whose wait has timed out. */
+  timeouts = 0;
   private readonly rings: Rings;
   private readonly wire: WriteBarrierWire;
   private readonly store: PendingWrites & LocalReplicas;
@@ -115,8 +119,8 @@ export class WriteBarrier {
     for (const peer of missing) this.wire.request(peer, number);
     missing.add(SELF);
     const dueMs = this.nowMs() + WAIT_MS;
-    const isPartial = this.wire.skipsPeer?.() === true;
-    this.round = { number, isPartial, missing, marks: new Map(), runs: this.gathered, dueMs };
+    const skipsPeer = this.wire.skipsPeer?.() === true;
+    this.round = { number, skipsPeer, missing, marks: new Map(), runs: this.gathered, dueMs };
     this.gathered = [];
     this.onRequest(SELF, number);
   }
@@ -151,7 +155,7 @@ export class WriteBarrier {
   /** Stops waiting for a peer that is gone. */
   lost(peer: number): void {
     if (this.round === undefined) return;
-    this.round.isPartial ||= this.round.missing.has(peer);
+    this.round.skipsPeer ||= this.round.missing.has(peer);
     this.settle(peer);
   }
 
@@ -175,9 +179,13 @@ export class WriteBarrier {
   }
 
   private end(): void {
-    const { runs, isPartial } = this.round!;
+    assert(this.round !== undefined, 'a round of a write barrier ends once');
+    const { runs, skipsPeer, dueMs } = this.round;
+    // A store also answers when its own wait has timed out, which is never before `dueMs`.
+    const outcome = skipsPeer || this.nowMs() >= dueMs ? 'timed-out' : 'complete';
     this.round = undefined;
-    for (const run of runs) run(isPartial);
+    if (outcome === 'timed-out') this.timeouts += runs.length;
+    for (const run of runs) run(outcome);
     if (this.round === undefined && this.gathered.length > 0) this.begin();
   }
 }

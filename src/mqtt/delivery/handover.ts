@@ -1,3 +1,5 @@
+import { assert } from '../../base/assert.js';
+import { TIMINGS } from '../../base/timings.js';
 import { matches, overlaps } from '../../topic/topic.js';
 import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
@@ -39,7 +41,8 @@ interface Held {
  *    precede the change in the log.
  * 5. The inbox's messages are sent, and then the held ones, which are newer. The client gets its acknowledgement.
  *
- * The flushes of steps 3 and 4 follow the gap that `CopyBalance` needs.
+ * The flushes of steps 3 and 4 follow the gap that `CopyBalance` needs. A flush that times out can lose
+ * messages, so the flushes wait for a slow node until the handover has lasted `TIMINGS.refuseAfterMs`.
  *
  * A session has one handover at a time; its other SUBSCRIBE and UNSUBSCRIBE packets wait.
  */
@@ -72,7 +75,9 @@ export class Handover {
 
   run(addRoutes: Effect, done: () => void): void {
     const { session, queue } = this;
-    const flush: Effect = next => session.flusher.cluster(next);
+    assert(queue.handover === null, 'a session has one handover at a time');
+    const untilMs = session.turns.monotonicMs() + TIMINGS.refuseAfterMs;
+    const flush: Effect = next => session.flusher.cluster(next, session.ended ? 0 : untilMs);
     const gap: Effect = next => session.turns.timestampGap.after(next);
     const hold: Effect = next => {
       this.held = [];

@@ -1,8 +1,8 @@
 import { ByteWriter } from '../../base/bytes.js';
+import type { WaitOutcome } from '../../base/wait-group.js';
 import { Message, writeMessage } from '../../contract/message.js';
 import { type LateCopies, QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
 import { writeTargetPart } from '../../contract/queue-entry.js';
-import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
@@ -116,7 +116,7 @@ export class Qos0Paths {
       return this.catchUp(this.queue.resumedSeq);
     }
     this.balance = new CopyBalance();
-    this.hold(this.session.turns.monotonicMs());
+    this.hold();
   }
 
   private catchUp(lastSeq: number): void {
@@ -136,21 +136,23 @@ export class Qos0Paths {
   }
 
   private noteAndHold(): void {
-    const beganMs = this.session.turns.monotonicMs();
     this.balance = new CopyBalance();
-    this.flushWhileConnected(() => this.hold(beganMs));
+    this.flushWhileConnected(outcome => {
+      if (outcome === 'timed-out' && queuesQos0(this.session)) this.catchUp(0);
+      else this.hold();
+    });
   }
 
-  private hold(beganMs: number): void {
+  private hold(): void {
     this.discards = false;
-    this.session.turns.timestampGap.after(() => this.flushWhileConnected(() => this.chooseMode(beganMs)));
+    this.session.turns.timestampGap.after(() =>
+      this.flushWhileConnected(outcome => this.chooseMode(outcome)),
+    );
   }
 
-  private chooseMode(beganMs: number): void {
-    const { session } = this;
-    const wasSlow = session.turns.monotonicMs() - beganMs >= REPLY_TIMEOUT_MS;
-    if (!queuesQos0(session)) this.goLive(QOS0_MODE.OFF);
-    else if (wasSlow) this.catchUp(0);
+  private chooseMode(outcome: WaitOutcome): void {
+    if (!queuesQos0(this.session)) this.goLive(QOS0_MODE.OFF);
+    else if (outcome === 'timed-out') this.catchUp(0);
     else this.goLive(QOS0_MODE.LIVE);
   }
 
@@ -172,9 +174,9 @@ export class Qos0Paths {
     session.turns.endTurn();
   }
 
-  private flushWhileConnected(proceed: () => void): void {
+  private flushWhileConnected(proceed: (outcome: WaitOutcome) => void): void {
     const { session } = this;
-    if (!session.ended) session.flusher.cluster(() => session.ended || proceed());
+    if (!session.ended) session.flusher.cluster(outcome => session.ended || proceed(outcome));
   }
 
   private whenSent(lastSeq: number, proceed: () => void): void {

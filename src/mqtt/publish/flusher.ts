@@ -1,5 +1,6 @@
-import { SHARD_HOPS } from '../../base/metrics.js';
-import { WaitGroup } from '../../base/wait-group.js';
+import { assert } from '../../base/assert.js';
+import { SHARD_HOPS, WAIT, WAIT_TIMEOUTS } from '../../base/metrics.js';
+import { WaitGroup, type WaitOutcome } from '../../base/wait-group.js';
 import { OP, STATUS } from '../../contract/contract.js';
 import { FLUSH } from '../../contract/shard.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
@@ -12,13 +13,19 @@ import type { Router } from '../routing/router.js';
 import type { Cluster } from './cluster.js';
 
 type Done = () => void;
+type OnOutcome = (outcome: WaitOutcome) => void;
+
+const NEVER = Number.POSITIVE_INFINITY;
 
 /**
  * Waits until messages that were dispatched earlier have arrived. Each ring and link keeps its own order, but a message
  * on one can overtake a message on another. A flush sends SHARD_FLUSH behind the messages and waits for the replies, so
  * the messages themselves carry nothing for it.
  *
- * No caller waits longer than REPLY_TIMEOUT_MS, the bound for a slow node.
+ * Only callers time out, by default after REPLY_TIMEOUT_MS. The flush itself goes on, and the next one follows
+ * it, so 'complete' also covers the work for which an earlier caller has stopped waiting. For the same reason,
+ * SHARD_FLUSH is answered only when it is complete. Every flush ends, because a request fails when its thread
+ * is replaced or its node is given up.
  */
 export class Flusher {
   private readonly router: Router;
@@ -26,6 +33,7 @@ export class Flusher {
   private readonly qos0Inserts: Qos0Inserts;
   private readonly retains: Retains;
   private readonly otherNodes: Cluster | null;
+  private readonly nowMs: () => number;
   private readonly ringRounds: Rounds;
   private readonly threadRounds: Rounds;
   private readonly clusterRounds: Rounds;
@@ -44,22 +52,26 @@ export class Flusher {
     this.qos0Inserts = qos0Inserts;
     this.retains = retains;
     this.otherNodes = cluster;
-    this.ringRounds = new Rounds(done => this.flushRings(done), nowMs);
-    this.threadRounds = new Rounds(done => this.flushThread(done), nowMs);
-    this.clusterRounds = new Rounds(done => this.flushCluster(done), nowMs);
+    this.nowMs = nowMs;
+    this.ringRounds = new Rounds(done => this.flushRings(done));
+    this.threadRounds = new Rounds(done => this.flushThread(done));
+    this.clusterRounds = new Rounds(done => this.flushCluster(done));
   }
 
   /**
    * Calls `done`, possibly at once, when the messages that this thread has dispatched so far have reached the sessions
    * of all threads and nodes, and the stores.
    */
-  thread(done: Done): void {
-    this.threadRounds.after(done);
+  thread(done: OnOutcome): void {
+    this.threadRounds.after(done, this.nowMs() + REPLY_TIMEOUT_MS);
   }
 
-  /** Calls `done`, possibly at once, when the same holds for the messages of all mqtt threads of the cluster. */
-  cluster(done: Done): void {
-    this.clusterRounds.after(done);
+  /**
+   * Calls `done`, possibly at once, when the same holds for the messages of all mqtt threads of the cluster.
+   * `untilMs` extends the wait up to that time of the monotonic clock.
+   */
+  cluster(done: OnOutcome, untilMs = 0): void {
+    this.clusterRounds.after(done, Math.max(untilMs, this.nowMs() + REPLY_TIMEOUT_MS));
   }
 
   /** Handles SHARD_FLUSH. `scope` is one of FLUSH. */
@@ -68,21 +80,22 @@ export class Flusher {
     const incarnation = caller.incarnationOf(peer);
     const reply = () => caller.reply(peer, incarnation, callId, STATUS.OK);
     if (scope === FLUSH.NODE) this.flushNode(reply);
-    else if (scope === FLUSH.THREAD) this.thread(reply);
+    else if (scope === FLUSH.THREAD) this.threadRounds.after(reply);
     else if (scope === FLUSH.LINK) this.flushIncoming(peer, reply);
     else reply();
   }
 
   /** Returns the number of unanswered requests for which no closed connection waits any more. */
   get abandonedCalls(): number {
-    return this.threadRounds.isRunning ? 0 : this.pending;
+    return this.threadRounds.hasDeadlines ? 0 : this.pending;
   }
 
   /** Releases the callers that have waited too long. */
   tick(): void {
-    this.ringRounds.tick();
-    this.threadRounds.tick();
-    this.clusterRounds.tick();
+    const nowMs = this.nowMs();
+    const overdue = [...this.threadRounds.takeOverdue(nowMs), ...this.clusterRounds.takeOverdue(nowMs)];
+    this.router.counters.values[WAIT_TIMEOUTS + WAIT.FLUSH]! += overdue.length;
+    for (const { done } of overdue) done('timed-out');
   }
 
   private flushIncoming(peer: number, done: Done): void {
@@ -100,7 +113,7 @@ export class Flusher {
   }
 
   private flushThread(done: Done): void {
-    // A retained will is stored first and dispatched later. Each delays only one round, because its store may not answer.
+    // A retained will is stored first and dispatched later.
     const { undispatched } = this.retains;
     const all = new WaitGroup(() => this.flushDispatched(done));
     for (const step of undispatched) step.onDispatched = all.add();
@@ -128,7 +141,7 @@ export class Flusher {
   private flushNode(done: Done): void {
     const all = new WaitGroup(done);
     this.requestFromThreads(FLUSH.THREAD, all);
-    this.thread(all.add());
+    this.threadRounds.after(all.add());
     all.close();
   }
 
@@ -161,52 +174,55 @@ export class Flusher {
 }
 
 interface Waiter {
-  readonly done: Done;
+  readonly done: OnOutcome;
   readonly dueMs: number;
 }
 
 /** Runs one flush at a time. Each round serves all callers that arrived during the previous one. */
 class Rounds {
   private readonly flush: (done: Done) => void;
-  private readonly nowMs: () => number;
-  /** The callers of the round in progress, oldest first, or null if there is no round. */
-  private served: Waiter[] | null = null;
+  private state: 'idle' | 'flushing' = 'idle';
+  /** The callers that still wait for the round in progress, oldest first. */
+  private served: Waiter[] = [];
   private gathered: Waiter[] = [];
 
-  constructor(flush: (done: Done) => void, nowMs: () => number) {
+  constructor(flush: (done: Done) => void) {
     this.flush = flush;
-    this.nowMs = nowMs;
   }
 
-  get isRunning(): boolean {
-    return this.served !== null;
+  /** True while a caller with a deadline waits. The others are parts of larger flushes. */
+  get hasDeadlines(): boolean {
+    const hasDeadline = ({ dueMs }: Waiter) => dueMs !== NEVER;
+    return this.served.some(hasDeadline) || this.gathered.some(hasDeadline);
   }
 
-  after(done: Done): void {
-    this.gathered.push({ done, dueMs: this.nowMs() + REPLY_TIMEOUT_MS });
-    if (this.served === null) this.begin();
+  after(done: OnOutcome, dueMs = NEVER): void {
+    this.gathered.push({ done, dueMs });
+    if (this.state === 'idle') this.begin();
   }
 
   private begin(): void {
-    const served = this.gathered;
+    assert(this.served.length === 0, 'a flush begins after the previous one has released its callers');
+    this.state = 'flushing';
+    this.served = this.gathered;
     this.gathered = [];
-    this.served = served;
-    this.flush(() => this.end(served));
+    this.flush(() => this.end());
   }
 
-  private end(served: Waiter[]): void {
-    if (this.served !== served) return; // The round has timed out.
-    this.served = null;
-    for (const { done } of served) done();
-    if (this.served === null && this.gathered.length > 0) this.begin();
+  private end(): void {
+    assert(this.state === 'flushing', 'a flush ends once');
+    this.state = 'idle';
+    for (const { done } of this.served.splice(0)) done('complete');
+    if (this.state === 'idle' && this.gathered.length > 0) this.begin();
   }
 
-  tick(): void {
-    const { served } = this;
-    if (served === null) return;
-    const nowMs = this.nowMs();
-    const overdue = served.findLastIndex(({ dueMs }) => dueMs <= nowMs) + 1;
-    if (overdue === served.length) this.end(served);
-    else for (const { done } of served.splice(0, overdue)) done();
+  /** Removes and returns the callers whose deadline has passed. The round goes on without them. */
+  takeOverdue(nowMs: number): Waiter[] {
+    const overdue = [...this.served, ...this.gathered].filter(({ dueMs }) => dueMs <= nowMs);
+    if (overdue.length > 0) {
+      this.served = this.served.filter(({ dueMs }) => dueMs > nowMs);
+      this.gathered = this.gathered.filter(({ dueMs }) => dueMs > nowMs);
+    }
+    return overdue;
   }
 }

@@ -10,13 +10,18 @@ import {
   RETAINED,
   RETAINED_BYTES,
   RETAINED_SYS,
+  WAIT,
+  WAIT_TIMEOUTS,
 } from '../../base/metrics.js';
 import { InboxCoprocessor } from '../../inbox/inbox.js';
 import { Tally } from '../../inbox/state/tallies.js';
 import type { StoreRanges } from '../../store/store.js';
 
 /** Updates the metrics of what a store holds and applies. */
-export function measureStore({ raft: store, inbox, retain }: StoreRanges, counters: CounterBlock): void {
+export function measureStore(
+  { raft: store, inbox, retain, writeBarrier }: StoreRanges,
+  counters: CounterBlock,
+): void {
   inbox.measure(counters);
   const { values } = counters;
   values[RETAINED] = retain.messages;
@@ -32,5 +37,6 @@ export function measureStore({ raft: store, inbox, retain }: StoreRanges, counte
   values[KV_QUEUED_BYTES] = held.bytes;
   values[KV_ENTRIES] = store.applied.entries;
   values[KV_COMMANDS] = store.applied.commands;
+  values[WAIT_TIMEOUTS + WAIT.WRITE_BARRIER] = writeBarrier.timeouts;
   values[KV_APPLY_SECONDS] = store.applied.ms / 1000;
 }

@@ -130,6 +130,28 @@ describe('a persistent session that changes its subscriptions while messages flo
     }
   });
 
+  it.each([
+    [5, true],
+    [15, false],
+  ])('has a thread that is silent for %d s; it still waits: %s', (seconds, waits) => {
+    broker = new Broker({ shards: 2 });
+    const client = broker.connect({ expiry: 100 });
+    client.subscribe('t');
+    client.subscribe('t/#', { qos: 1 });
+    broker.pumpTimers();
+    broker.hold(2);
+    dropWide(client, 't');
+    for (let left = seconds; left > 0; left--) {
+      broker.pumpTimers();
+      broker.advance(1000);
+    }
+    const isAnswered = () => client.socket.packets.some(({ cmd }) => cmd === 'unsuback');
+    expect(isAnswered()).toBe(!waits);
+    broker.release(2);
+    broker.pumpTimers();
+    expect(isAnswered()).toBe(true);
+  });
+
   it('stores a change whose connection ends before it is acknowledged', () => {
     broker = new Broker({ shards: 2 });
     const client = broker.connect({ clientId: 'c', expiry: 100 });

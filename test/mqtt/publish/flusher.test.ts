@@ -1,4 +1,5 @@
 import { afterEach, describe, expect, it } from 'vitest';
+import { WAIT, WAIT_TIMEOUTS } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { WHOLE_TENANT } from '../../../src/contract/spans.js';
 import { HostTarget } from '../../../src/mqtt/message/receivers.js';
@@ -85,6 +86,27 @@ describe('the end of a publisher’s connection', () => {
     broker.pump();
     expect(isAccepted()).toBe(true);
   });
+});
+
+it.each(['thread', 'store', 'node'])('reports time-outs until a slow %s has the message', kind => {
+  const { a, b, carry } = open();
+  const sender = kind === 'thread' ? b : a;
+  const [slow, peer] = kind === 'store' ? [a, a.storePeer] : [b, 2];
+  const publisher = sender.connect();
+  slow.hold(peer);
+  publisher.publish('t', 'x', { retain: kind === 'store' });
+  const { sessions, counters } = sender.shards[0];
+  const outcomes: string[] = [];
+  for (const scope of ['thread', 'thread', 'cluster', 'cluster']) {
+    if (outcomes.length === 3) slow.release(peer);
+    sessions.flusher[scope](outcome => outcomes.push(outcome));
+    for (const broker of [b, a]) {
+      carry();
+      broker.advance(800);
+    }
+  }
+  expect(outcomes).toEqual(['timed-out', 'timed-out', 'timed-out', 'complete']);
+  expect(counters.values[WAIT_TIMEOUTS + WAIT.FLUSH]).toBe(3);
 });
 
 it('flushes the cluster through every thread of another node', { tags: 'long' }, () => {

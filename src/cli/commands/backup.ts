@@ -85,7 +85,7 @@ async function backup(file: string, port: AdminPort, isPartial: boolean): Promis
               lacks.push(refusal);
               continue;
             }
-            count(counts, record.kind);
+            count(counts, record);
             writeRecord(kept, record);
           }
           yield kept.copy();
@@ -160,11 +160,12 @@ export function reportProgress(counts: Counts): NodeJS.Timeout {
   return setInterval(() => complain(`${countsText(counts)} so far`), PROGRESS_INTERVAL_MS);
 }
 
-export function countsText({ sessions, retained, entries, delayed = 0 }: Counts): string {
+export function countsText({ sessions, retained, entries, delayed = 0, wills = 0 }: Counts): string {
   const number = (value: number, one: string, more = `${one}s`) =>
     `${value.toLocaleString('en')} ${value === 1 ? one : more}`;
   const all = [number(sessions, 'session'), number(retained, 'retained message')];
   if (delayed > 0) all.push(number(delayed, 'delayed message'));
+  if (wills > 0) all.push(number(wills, 'will of a clean session', 'wills of clean sessions'));
   if (entries > 0) all.push(number(entries, 'entry of the map', 'entries of the map'));
   return `${all.slice(0, -1).join(', ')} and ${all.at(-1)}`;
 }

@@ -88,7 +88,7 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
           report.damaged(`a damaged record is lost: ${refusal}`);
           continue;
         }
-        count(counts, record.kind);
+        count(counts, record);
         if (writeRecord(piece, record).length >= WRITE_BYTES) await writer.write(piece.take());
       }
       await writer.write(piece.take());

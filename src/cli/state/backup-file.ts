@@ -30,6 +30,8 @@ export interface Counts {
   sessions: number;
   entries: number;
   delayed?: number;
+  /** The wills of clean sessions. */
+  wills?: number;
 }
 
 const MAGIC = /^ShoalMQ backup (\d+)\n/;

@@ -10,6 +10,7 @@ import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { BRIDGE } from '../../records/definitions.js';
 import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
+import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { ofGroup } from '../node-requests.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
@@ -157,7 +158,7 @@ export type Remark = (remark: string) => void;
 
 /**
  * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
- * the rest. Delayed messages are imported in a second pass, because one that is due needs its receivers and its user.
+ * the rest. Delayed messages and wills are imported in a second pass, because one that is due needs its receivers and its user.
  *
  * Queues and bridges are declared after their sessions have been imported. Each would otherwise open a new session, and the import
  * drops the messages of a session that exists but has not subscribed yet.
@@ -182,13 +183,13 @@ export async function importRecords(
       feed = new Feed(ofGroup(port, group), service, placements.importIdOf(source));
       feeds.set(group, feed);
     }
-    count(counts, record.kind);
+    count(counts, record);
     await feed.add(record);
   };
-  let hasDelayed = false;
+  let hasDue = false;
   for await (const record of read()) {
     const { kind, body } = record;
-    if (kind === RECORD.DELAYED) hasDelayed = true;
+    if (mayBeDue(record)) hasDue = true;
     else if (kind === RECORD.ENTRY) {
       counts.entries++;
       await entries.put(body);
@@ -197,16 +198,22 @@ export async function importRecords(
   }
   for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
-  if (hasDelayed) {
+  if (hasDue) {
     if (counts.entries > 0) await sleep(RECORDS_SETTLE_MS);
-    for await (const record of read()) if (record.kind === RECORD.DELAYED) await add(record);
+    for await (const record of read()) if (mayBeDue(record)) await add(record);
     for (const feed of feeds.values()) await feed.finish();
   }
   await placements.confirm();
 }
 
-export function count(counts: Counts, kind: number): void {
+function mayBeDue(record: StateRecord): boolean {
+  return record.kind === RECORD.DELAYED || isCleanWill(record);
+}
+
+export function count(counts: Counts, record: StateRecord): void {
+  const { kind } = record;
   if (kind === RECORD.RETAINED) counts.retained++;
+  else if (isCleanWill(record)) counts.wills = (counts.wills ?? 0) + 1;
   else if (kind === RECORD.SESSION) counts.sessions++;
   else if (kind === RECORD.ENTRY) counts.entries++;
   else if (kind === RECORD.DELAYED) counts.delayed = (counts.delayed ?? 0) + 1;

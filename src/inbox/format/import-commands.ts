@@ -77,11 +77,21 @@ export function writeSessionExport(writer: ByteWriter, session: SessionExport): 
   if (session.queueLimits !== undefined) writeQueueLimits(writer.u16(LIMITS_TAG), session.queueLimits);
 }
 
+/** Reads only the first fields of a session. */
+export function readSessionHead(
+  input: ByteReader,
+): Client & Pick<SessionExport, 'expirySeconds' | 'detachedAtMs'> {
+  return {
+    tenant: input.text(),
+    clientId: input.text(),
+    expirySeconds: input.u32(),
+    detachedAtMs: input.u53(),
+  };
+}
+
 /** Reads a session that {@link writeSessionExport} wrote. Its byte arrays are views of the input. */
 export function readSessionExport(input: ByteReader): SessionExport {
-  const tenant = input.text();
-  const clientId = input.text();
-  const expiry = { expirySeconds: input.u32(), detachedAtMs: input.u53() };
+  const head = readSessionHead(input);
   const numbers = { nextSeq: input.u53(), sentSeq: input.u53() };
   const will =
     input.u8() === 0 ? undefined : { delaySeconds: input.u32(), dueMs: input.u53(), value: input.blob() };
@@ -97,9 +107,7 @@ export function readSessionExport(input: ByteReader): SessionExport {
     else partlyDelivered.set(packetId, readDeliveredSet(input.blob()));
   }
   return {
-    tenant,
-    clientId,
-    ...expiry,
+    ...head,
     ...numbers,
     will,
     subscriptions,

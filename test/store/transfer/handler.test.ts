@@ -17,12 +17,13 @@ import {
   type StateRecord,
   writeRecord,
 } from '../../../src/contract/state.js';
-import { readStoredWill } from '../../../src/contract/will.js';
+import { readStoredWill, writeStoredWill } from '../../../src/contract/will.js';
 import { readSessionExport } from '../../../src/inbox/format/import-commands.js';
 import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
 import { setterOf } from '../../../src/retain/fence.js';
+import { cleanWillRecord } from '../../../src/store/transfer/clean-wills.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
@@ -214,6 +215,17 @@ describe('export and import', () => {
     expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
     const { will } = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
     expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });
+  });
+
+  it('fires the will of a clean session, and leaves no session', () => {
+    const [world, will] = [new World(), new ByteWriter()];
+    writeStoredWill(will, { message: message('gone', 'x') });
+    world.give(SERVICE.SESSIONS, [
+      cleanWillRecord({ key: 'acme\0c', message: will.view().toString('latin1') }),
+    ]);
+    world.store.pass(2000);
+    expect(world.store.ranges.inbox.memory.firedWills.size).toBe(1);
+    expect(world.records(SERVICE.SESSIONS)).toEqual([]);
   });
 
   it('rejects malformed records without changing anything', () => {

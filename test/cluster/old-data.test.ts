@@ -15,7 +15,7 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);

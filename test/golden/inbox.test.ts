@@ -3,6 +3,7 @@ import { expect } from 'vitest';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../src/base/bytes.js';
 import { OP } from '../../src/contract/contract.js';
 import { DELAYED_ADDRESS, writeDelayedId, writeEnvelope } from '../../src/contract/delayed.js';
+import { writeConnectionStamp } from '../../src/contract/fence.js';
 import {
   type AttachRequest,
   queueFlagsOf,
@@ -29,6 +30,7 @@ import {
 import { writePull } from '../../src/contract/inbox-push.js';
 import { type Message, writeMessage } from '../../src/contract/message.js';
 import { PHASE } from '../../src/contract/placement.js';
+import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
 import { SET_BY, writeLookup, writeRetain } from '../../src/contract/retain.js';
 import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
@@ -57,6 +59,7 @@ import { GATEWAY_MESSAGE } from '../../src/kv/propose/gateway-wire.js';
 import { raiseCommand, splitCommand } from '../../src/kv/replicated/commands.js';
 import { ITEM } from '../../src/kv/replicated/frames.js';
 import { RECORD } from '../../src/kv/replicated/records.js';
+import { RETAIN_COMMAND } from '../../src/retain/commands.js';
 import { TransferHandler } from '../../src/store/transfer/handler.js';
 import { Golden } from './golden.js';
 import { type Selector, type Store, Stores } from './stores.js';
@@ -676,7 +679,7 @@ function startAnew(id: number, version = 10): void {
   world.stores.length = 0;
   holder = gateway = world.add(id);
   holder.bootstrap(SERVICE.SESSIONS, SESSIONS_RANGE, { version });
-  holder.bootstrap(SERVICE.RETAINED, RETAINED_RANGE);
+  holder.bootstrap(SERVICE.RETAINED, RETAINED_RANGE, { version: Math.max(version, 10) });
   world.gossip();
   world.forget();
 }
@@ -800,3 +803,48 @@ world.step('a session follows a raised limit of its expiry', () => {
   holder.ranges.expiryLimits.nodeSeconds = 4_600;
   advance(47);
 });
+
+world.step('an absent session queues a message at QoS 0', () => {
+  join('sleeper', 'weather');
+  world.forget();
+  gateway.call(OP.INBOX_SUBSCRIBE, writer =>
+    writeQos0Change(writer, of('sleeper'), undefined, { mode: QOS0_MODE.LIVE }),
+  );
+  detach('sleeper', 48_000, WILL.DISCARD);
+  insert(message('weather', 'rain', { qos: 0 }));
+});
+
+let statusCommands = 0;
+
+/** Proposes a status as a node of release 0.8.0 does. */
+function proposeStatus(
+  topic: string,
+  payload: string,
+  stamp: typeof STAMP,
+  setBy: number,
+  afterMs: number,
+): void {
+  const atMs = STAMP.connectedMs + afterMs;
+  const command = new ByteWriter().u8(RETAIN_COMMAND.SET).u53(4005).u53(5_000_006).text(TENANT);
+  writeMessage(command, message(topic, payload, { publishedAtMs: atMs }));
+  writeConnectionStamp(command.u53(0).u53(49_000).u53(50_000), stamp).u8(setBy).u53(atMs).u53(atMs);
+  holder.ranges.raft.propose(RETAINED_RANGE, 1, 79, ++statusCommands, command.view());
+  world.settle();
+}
+
+// Replicas of release 0.8.0 apply the same commands, so even a decision that is wrong today must stay for them.
+world.step(
+  'the status of an older connection meets that of a newer one',
+  () => {
+    for (const [id, client] of Object.entries({ same: STAMP.client, other: 0xe1e2_e3e4 }))
+      for (const first of [SET_BY.CLIENT, SET_BY.WILL])
+        for (const second of [SET_BY.CLIENT, SET_BY.WILL, SET_BY.LATE_WILL])
+          for (const afterMs of [500, 3000, 20_000]) {
+            const topic = [id, first, second, afterMs].join('/');
+            const newer = { connectedMs: STAMP.connectedMs + 1000, client, nonce: 0xf1f2_f3f4 };
+            proposeStatus(topic, 'newer', newer, first, 2000);
+            proposeStatus(topic, 'older', STAMP, second, afterMs);
+          }
+  },
+  (label, key) => label === 'stored' && key[0] === SERVICE.RETAINED,
+);

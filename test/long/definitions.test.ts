@@ -7,7 +7,6 @@ import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { ANN, addAnn, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
-import { SMOKE } from '../e2e/tiers.js';
 import { lacksProgram } from '../requirements.js';
 import { run, scratchFolder } from './backups.js';
 import { Mosquitto } from './bridge-rig.js';
@@ -146,26 +145,22 @@ it('a node that is absent, new or without a majority admits nobody wrongly', asy
 });
 
 describe.skipIf(lacksCommit(SEVENTH_RELEASE))('release 0.7.0', () => {
-  it(
-    'refuses the directory of an upgraded lone node for as long as that has stored logins',
-    SMOKE,
-    async () => {
-      const broker = new Broker({ set: SET });
-      const [today, earlier] = [broker.cli, commandOf(SEVENTH_RELEASE)];
-      const restartWith = (cli: string) => Object.assign(broker, { cli }).restart();
-      brokers.push(broker);
-      await Object.assign(broker, { cli: earlier }).start();
-      await addAnn(broker);
-      await restartWith(today);
-      await define(broker, 'PUT /chains/login', USERS);
-      await expect(restartWith(earlier)).rejects.toThrow(/SHOAL_STORAGE_VERSION/);
-      await restartWith(today);
-      expect([await loginCode(broker, ANN), await loginCode(broker, WRONG)]).toEqual([0, 0x86]);
-      await run(broker, 'chains', 'delete', 'login', '--yes');
-      await restartWith(earlier);
-      expect(await run(broker, 'users', 'list')).toContain('ann');
-    },
-  );
+  it('refuses the directory of an upgraded lone node for as long as that has stored logins', async () => {
+    const broker = new Broker({ set: SET });
+    const [today, earlier] = [broker.cli, commandOf(SEVENTH_RELEASE)];
+    const restartWith = (cli: string) => Object.assign(broker, { cli }).restart();
+    brokers.push(broker);
+    await Object.assign(broker, { cli: earlier }).start();
+    await addAnn(broker);
+    await restartWith(today);
+    await define(broker, 'PUT /chains/login', USERS);
+    await expect(restartWith(earlier)).rejects.toThrow(/SHOAL_STORAGE_VERSION/);
+    await restartWith(today);
+    expect([await loginCode(broker, ANN), await loginCode(broker, WRONG)]).toEqual([0, 0x86]);
+    await run(broker, 'chains', 'delete', 'login', '--yes');
+    await restartWith(earlier);
+    expect(await run(broker, 'users', 'list')).toContain('ann');
+  });
 
   it('keeps definitions out of its cluster until it is upgraded', async () => {
     const hosts = await makeHosts(2);

@@ -33,6 +33,8 @@ export const FIFTH_RELEASE = '0a99c09';
 export const SIXTH_RELEASE = 'a1bcc2e';
 /** Release 0.7.0. */
 export const SEVENTH_RELEASE = '43aa1a0';
+/** Release 0.8.0. */
+export const EIGHTH_RELEASE = '78d8096';
 
 const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
 

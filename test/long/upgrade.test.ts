@@ -26,6 +26,7 @@ import { Broadcasts } from './broadcasts.js';
 import {
   commandOf,
   commandOfNext,
+  EIGHTH_RELEASE,
   FIFTH_RELEASE,
   FOURTH_RELEASE,
   lacksCommit,
@@ -40,7 +41,14 @@ const ROUNDS = Number(process.env.SHOALMQ_ROUNDS ?? 1);
 const IDLE_CLIENTS = Number(process.env.SHOALMQ_CLIENTS ?? 20);
 /** The balancers of a new node have run several times after this long. Nothing shows that they have decided not to act. */
 const BALANCERS_MS = 5_000;
-const RELEASES = [THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE];
+const RELEASES = [
+  THIRD_RELEASE,
+  FOURTH_RELEASE,
+  FIFTH_RELEASE,
+  SIXTH_RELEASE,
+  SEVENTH_RELEASE,
+  EIGHTH_RELEASE,
+];
 
 /** CI builds only the last release. */
 const tagsOf = (release: string) => (release === RELEASES.at(-1) ? ['smoke'] : []);
@@ -124,7 +132,7 @@ describe.each(RELEASES)('a cluster of release %s', release => {
   );
 });
 
-describe.each([SIXTH_RELEASE, SEVENTH_RELEASE])('a lone node of release %s', release => {
+describe.each([SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE])('a lone node of release %s', release => {
   for (const stores of [1, 2])
     it.skipIf(lacksCommit(release))(
       `goes back with the sessions of ${stores} stores`,

@@ -1,5 +1,6 @@
 /** The tests of earlier releases that today's build must pass, and the exceptions. Add each release here. */
 import {
+  EIGHTH_RELEASE,
   FIFTH_RELEASE,
   FIRST_RELEASE,
   FOURTH_RELEASE,
@@ -172,5 +173,11 @@ export const RELEASES: readonly Release[] = [
     commit: SEVENTH_RELEASE,
     suites: RECENT_SUITES,
     exceptions: [NEW_ROUTES, HIDDEN_REFUSAL],
+  },
+  {
+    version: '0.8.0',
+    commit: EIGHTH_RELEASE,
+    suites: [...RECENT_SUITES, 'e2e/definitions'],
+    exceptions: [NEW_ROUTES],
   },
 ];

@@ -136,8 +136,6 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
   },
 
   async 'go-back'(context) {
-    // Release 0.7.0 erases the retained messages of a tenant that is above its quota.
-    await context.records.setQuotas(SMALL_TENANT, { retainedBytesMax: 1e6, retainedMessagesMax: 1000 });
     await installOnAll(context, 'previous');
     return CRASHED;
   },

@@ -14,7 +14,7 @@ import {
 import { Operator } from '../../e2e/operator.js';
 import { spreadTestSessions } from '../../e2e/shapes.js';
 import { SlowDisk } from '../../e2e/slow-disk.js';
-import { commandOf, SEVENTH_RELEASE } from '../../long/old-releases.js';
+import { commandOf, EIGHTH_RELEASE } from '../../long/old-releases.js';
 import { now } from './client.js';
 import { timeOf } from './oracle.js';
 import { type Plan, TENANTS, type Tenant } from './plan.js';
@@ -118,7 +118,7 @@ export class Site {
 
   /** Chooses the release of a node's next start. */
   install({ broker }: ClusterHost, release: 'previous' | 'today'): void {
-    broker.cli = release === 'today' ? this.todaysCommand : commandOf(SEVENTH_RELEASE);
+    broker.cli = release === 'today' ? this.todaysCommand : commandOf(EIGHTH_RELEASE);
   }
 
   /** Returns false if the node has killed itself at `shutdown.timeoutMs`, as it may on a slow disk or a busy machine. */

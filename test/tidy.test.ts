@@ -102,13 +102,13 @@ const MQTT_ORDER = [
 const MQTT_CIRCLE_FILES_MAX = 6;
 
 /** Packages that pure code may use, and the folder in which it may. */
-const PURE_PACKAGES: Readonly<Record<string, string>> = {
+const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
   'mqtt-packet': 'src/',
   flatbuffers: 'src/schema/',
   protobufjs: 'src/sparkplug/schema.ts',
   zod: 'src/',
   'node:crypto': 'src/base/digest.ts',
-  'node:zlib': 'src/kv/engine/redo-record.ts',
+  'node:zlib': ['src/kv/engine/redo-record.ts', 'src/sparkplug/compression.ts'],
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */
@@ -257,8 +257,8 @@ describe('layers', () => {
     const faults = offenders(product.filter(isPure), function* (file) {
       for (const { from, file: own } of file.imports) {
         if (own !== undefined) continue;
-        const folder = PURE_PACKAGES[from];
-        if (folder === undefined || !file.path.startsWith(folder)) yield `imports ${from}`;
+        const folders = [PURE_PACKAGES[from] ?? []].flat();
+        if (!folders.some(folder => file.path.startsWith(folder))) yield `imports ${from}`;
       }
       for (const used of globalsUsed(file, OUTER_WORLD)) yield `uses ${used}`;
     });

@@ -158,6 +158,13 @@ groups:
         annotations:
           summary: "The backlog of the bridge {{ $labels.bridge }} keeps growing."
           description: Its target is slower than the publishers. Run "shoalmq bridges".
+      - alert: ShoalmqSinkLacksBirths
+        expr: max by (job, bridge) (shoalmq_bridge_missing_births) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The sink {{ $labels.bridge }} writes Sparkplug values without names or types."
+          description: The command "shoalmq bridges" names the edge nodes, and "shoalmq rebirth" asks them for a birth.
       - alert: ShoalmqSinkSlowedByRejections
         expr: max by (job, bridge) (shoalmq_bridge_rejection_lag_seconds) > 60
         for: 5m

@@ -15,6 +15,7 @@ import { addMessageCommands } from './commands/messages.js';
 import { addNodeCommands } from './commands/node.js';
 import { addPasswdCommand } from './commands/passwd.js';
 import { addQueueCommands } from './commands/queues.js';
+import { addRebirthCommand } from './commands/rebirth.js';
 import { addRefusalsCommand } from './commands/refusals.js';
 import { addReloadCommand } from './commands/reload.js';
 import { addServiceCommands } from './commands/services.js';
@@ -43,6 +44,7 @@ export function commandLine(): Command {
   addStatusCommand(program);
   addClientCommands(program);
   addMessageCommands(program);
+  addRebirthCommand(program);
   addRefusalsCommand(program);
   addTraceCommand(program);
   addClusterCommands(program);

@@ -4,7 +4,15 @@ import type { Command } from 'commander';
 const TASKS: Readonly<Record<string, readonly string[]>> = {
   'Run a broker:': ['start', 'check-config', 'config-keys', 'reload'],
   'Find out what happens:': ['status', 'clients', 'explain', 'refusals', 'trace', 'dashboard'],
-  'Send and pass on messages:': ['publish', 'retained', 'delayed', 'bridges', 'queues', 'dead-letters'],
+  'Send and pass on messages:': [
+    'publish',
+    'retained',
+    'delayed',
+    'bridges',
+    'queues',
+    'dead-letters',
+    'rebirth',
+  ],
   'Operate a cluster:': ['cluster', 'node', 'kv', 'services', 'traffic'],
   'Save and move data:': ['backup', 'restore', 'import', 'storage'],
   'Control access:': ['passwd', 'users', 'acl', 'chains', 'ban', 'tenants', 'keys'],

@@ -132,6 +132,10 @@ const keys = z.strictObject({
     .enum(['json', 'rows'])
     .optional()
     .describe('a sink writes Sparkplug B as json, or to PostgreSQL as rows, one for each metric'),
+  sparkplugRebirth: z
+    .boolean()
+    .optional()
+    .describe('a sink asks an edge node for a rebirth when it lacks a valid birth for its data'),
   deadLetterTopic: publishable
     .optional()
     .describe("topic for the messages that a sink's target can never take; by default $dead-letters/NAME"),
@@ -190,6 +194,7 @@ const SINK_KEYS = [
   'whenFull',
   'storeQos0',
   'sparkplug',
+  'sparkplugRebirth',
   'deadLetterTopic',
   'batchMessagesMax',
   'batchBytesMax',
@@ -273,6 +278,10 @@ export const bridgeSchema = keys
     'only sends, and keeps each topic as it is, so its topics take only filter and qos',
   )
   .refine(({ durable, storeQos0 }) => durable || !storeQos0, 'cannot have storeQos0 without being durable')
+  .refine(
+    ({ sparkplug, sparkplugRebirth }) => sparkplug !== undefined || !sparkplugRebirth,
+    'has sparkplugRebirth, so it must decode Sparkplug; set sparkplug',
+  )
   .refine(
     settings => settings.sparkplug !== 'rows' || ['postgres', 'mqtt'].includes(kindOf(settings)),
     'writes rows only to PostgreSQL; set sparkplug: json',

@@ -3,6 +3,9 @@
 /** The local session of a bridge has this prefix before the bridge's name as its client id. No client may use it. */
 export const BRIDGE_ID_PREFIX = '$bridge/';
 
+/** The session with this prefix before a sink's name stores the sink's Sparkplug births. */
+export const BIRTHS_ID_PREFIX = `${BRIDGE_ID_PREFIX}births/`;
+
 /** An MQTT 5 bridge names this user property in CONNECT. It has the meaning of the bridge flag of MQTT 3.1.1. */
 export const BRIDGE_PROPERTY = 'shoalmq-bridge';
 
@@ -63,6 +66,8 @@ export interface BridgeStatus {
   readonly subscribedAtMs?: number | undefined;
   /** The age of a sink's oldest message, while rejected records make it fall behind. */
   readonly rejectionLagMs?: number | undefined;
+  /** The edge nodes whose data a sink writes without names or types, and the first of them by name. */
+  readonly missingBirths?: { readonly count: number; readonly edgeNodes: readonly string[] } | undefined;
   /** A node of release 0.4.0 leaves them out. */
   readonly topics?:
     | readonly { readonly filter: string; readonly direction: string; readonly qos: number }[]

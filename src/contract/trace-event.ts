@@ -14,6 +14,8 @@ export const sparkplugViewSchema = z.object({
         timestamp: integer,
         type: z.string().optional(),
         value: z.unknown().describe('Int64 and UInt64 are strings of digits, and bytes are Base64.'),
+        error: z.string().optional().describe('Says that a malformed part is shown as it was sent.'),
+        declaredType: z.string().optional().describe('The type that the value does not fit.'),
         isHistorical: z.boolean().optional(),
         isTransient: z.boolean().optional(),
         metadata: z.unknown().optional(),

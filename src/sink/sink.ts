@@ -10,7 +10,8 @@
  * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
  * | io/kafka-batch.ts, io/postgres-arrays.ts, io/http-body.ts | the formats of their batches |
  * | sparkplug-stage.ts, io/sparkplug-input.ts, io/sparkplug-decoder.ts | decode Sparkplug B before the sink gets it |
- * | io/checkpoints.ts, io/postgres-metrics.ts | the stored births of such a sink; its rows |
+ * | io/checkpoints.ts, io/certificates.ts | the stored births of such a sink, and those from before its start |
+ * | io/postgres-metrics.ts | its rows |
  *
  * Sinks are configured under `bridges`, and ops/bridges/runner.ts runs both kinds.
  *

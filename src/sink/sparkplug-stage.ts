@@ -8,6 +8,7 @@
  */
 import { Fifo } from '../base/fifo.js';
 import { encodeBatch } from '../connector/sink-record.js';
+import type { Certificates } from '../sparkplug/edge-nodes.js';
 import type { Sink, SinkMessage } from './sink.js';
 
 export interface Checkpoint {
@@ -21,6 +22,8 @@ export interface DecodeRequest {
   readonly restored: readonly Checkpoint[] | undefined;
   readonly batch: Uint8Array;
   readonly places: readonly { readonly position: number; readonly isMoved: boolean }[];
+  /** The certificates that the last result has asked for. Undefined if the tenant keeps none. */
+  readonly certificates: Certificates | undefined;
   /** Asks for a checkpoint after the last decoded message. */
   readonly checkpoint: 'any' | 'snapshot' | undefined;
 }
@@ -29,8 +32,10 @@ export interface Decoded {
   /** The result of each message from the first, as far as the output has room. One without JSON is written as it is. */
   readonly results: readonly { readonly json?: string; readonly error?: string }[];
   readonly checkpoint: Checkpoint | undefined;
-  /** The edge nodes, as `GROUP/EDGE_NODE`, that have sent an unknown alias. */
-  readonly unknown: readonly string[];
+  /** Is true for a `GROUP/EDGE_NODE` whose data lacks a birth, and false after its birth or death. */
+  readonly lacksBirth: ReadonlyMap<string, boolean>;
+  /** The topics of the births whose certificates the remaining messages need, the most urgent first. */
+  readonly wanted: readonly string[];
 }
 
 export interface SparkplugStageOptions {
@@ -44,8 +49,10 @@ export interface SparkplugStageOptions {
   flushSoon(): void;
   /** Called when the stage is no longer full. */
   resume(): void;
-  onUnknown(edgeNode: string): void;
-  /** Called if `load` or `decode` has failed. The session must connect again, with a new stage. */
+  /** Reads at least the first two certificates. Resolves with undefined if the tenant keeps none. */
+  readCertificates(birthTopics: readonly string[]): Promise<Certificates | undefined>;
+  onEdgeNode(edgeNode: string, lacksBirth: boolean): void;
+  /** Called if reading or decoding has failed. The session must connect again, with a new stage. */
   onFailed(reason: string): void;
 }
 
@@ -69,6 +76,7 @@ export class SparkplugStage {
   private open: Segment = { acknowledgements: [], unfinished: 0 };
   /** The segment that has its checkpoint, and is not acknowledged yet. */
   private closed: Segment | undefined;
+  private wanted: readonly string[] = [];
   private isCheckpointDue = false;
   private ticksToSnapshot = Number.POSITIVE_INFINITY;
   private isRestored = false;
@@ -122,17 +130,20 @@ export class SparkplugStage {
   private async decode(takes: boolean, closes: boolean): Promise<void> {
     const { options } = this;
     const restored = this.isRestored ? undefined : await options.load(this.isWanted);
+    const certificates = await options.readCertificates(takes ? this.wanted : []);
     if (this.isEnded) return;
     this.isRestored = true;
     const checkpoint = !closes ? undefined : this.ticksToSnapshot > 0 ? 'any' : 'snapshot';
     const decoded = await options.decode({
       restored,
+      certificates,
       checkpoint,
       ...this.nextBatch(takes ? BATCH_MESSAGES_MAX : 0),
     });
     if (this.isEnded) return;
     for (const result of decoded.results) this.pass(this.waiting.shift()!, result);
-    for (const edgeNode of decoded.unknown) options.onUnknown(edgeNode);
+    for (const [edgeNode, lacksBirth] of decoded.lacksBirth) options.onEdgeNode(edgeNode, lacksBirth);
+    this.wanted = decoded.wanted;
     if (decoded.checkpoint !== undefined) this.close(decoded.checkpoint);
     if (!this.isFull) options.resume();
   }

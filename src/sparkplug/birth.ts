@@ -49,9 +49,9 @@ export class Birth {
 }
 
 function definitionsOf(metrics: readonly Metric[]): Definition[] {
-  return metrics.flatMap(({ name, alias = null, type = null, value }): Definition[] => {
+  return metrics.flatMap(({ name, alias = null, type, declaredType = null, value }): Definition[] => {
     if (name === undefined) return [];
-    if (type !== 'Template' || value === null) return [[name, alias, type]];
+    if (type !== 'Template' || value === null) return [[name, alias, type ?? declaredType]];
     return [[name, alias, type, definitionsOf((value as Template).metrics)]];
   });
 }

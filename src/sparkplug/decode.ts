@@ -1,5 +1,6 @@
 /** Decodes a payload. This file loads the protobuf library, so import it with `import()`. */
 import type { Birth } from './birth.js';
+import { COMPRESSED, unpack } from './compression.js';
 import {
   readPayload,
   type Uint64,
@@ -11,14 +12,12 @@ import {
   type WireValue,
 } from './schema.js';
 import { type Metric, type Payload, PayloadError, type Template, type Value } from './sparkplug.js';
-import { integerOf, plainValueOf, typeOf } from './values.js';
+import { impliedTypeOf, integerOf, plainValueOf, typeOf } from './values.js';
 
 export const PAYLOAD_BYTES_MAX = 16 * 1024 * 1024;
 export const VALUES_MAX = 1_000_000;
 /** A name counts as one value for this many characters, because an alias of two bytes can stand for a long name. */
 const CHARACTERS_PER_VALUE = 64;
-/** Eclipse Tahu marks a compressed payload with this UUID. The specification has no compression. */
-const COMPRESSED = 'SPBV1.0_COMPRESSED';
 
 const optional = (long: Uint64 | undefined) => long && integerOf(long);
 
@@ -27,14 +26,21 @@ export class PayloadDecoder {
   private readonly valuesMax: number;
   private readonly wire: WirePayload;
   private values = 0;
+  /** The first fault of the metric that is being decoded. */
+  private fault: string | undefined;
 
   /** @throws PayloadError. */
   constructor(bytes: Buffer, valuesMax = VALUES_MAX) {
     if (bytes.length > PAYLOAD_BYTES_MAX) throw new PayloadError('it is larger than 16 MiB');
     this.valuesMax = valuesMax;
-    this.wire = readPayload(bytes, this.count);
-    if (this.wire.uuid === COMPRESSED)
-      throw new PayloadError('it is compressed; switch compression off at the edge node');
+    const outer = (this.wire = readPayload(bytes, this.count));
+    if (outer.uuid !== COMPRESSED) return;
+    const inner = readPayload(unpack(outer.body, PAYLOAD_BYTES_MAX), this.count);
+    if (inner.uuid === COMPRESSED) throw new PayloadError('it is compressed twice');
+    this.wire = Object.assign(inner, {
+      seq: inner.seq ?? outer.seq,
+      timestamp: inner.timestamp ?? outer.timestamp,
+    });
   }
 
   /** Undefined unless the payload has a sequence number from 0 to 255. */
@@ -66,27 +72,45 @@ export class PayloadDecoder {
     const alias = optional(wire.alias);
     const defined = birth?.find(wire.name || undefined, alias);
     const name = wire.name || defined?.name;
-    const type = typeOf(wire.type) ?? defined?.type;
+    const declared = typeOf(wire.type) ?? defined?.type ?? impliedTypeOf(wire);
     const length = parentLength + (name?.length ?? 0) + 1;
     this.count(length / CHARACTERS_PER_VALUE);
-    const isTemplate = template !== undefined && !wire.isNull && (type ?? 'Template') === 'Template';
-    return {
+    const parentFault = this.fault;
+    this.fault = undefined;
+    const { type, value } =
+      template === undefined || wire.isNull
+        ? this.typedValueOf(wire, declared)
+        : {
+            type: (declared ?? 'Template') === 'Template' ? declared : this.noteMisfit(declared),
+            value: this.templateOf(template, defined?.members, length),
+          };
+    const metric = {
       name,
       alias,
       timestamp: optional(wire.timestamp),
       type,
-      value: isTemplate ? this.templateOf(template, defined?.members, length) : this.valueOf(wire, type),
+      value,
       isHistorical: wire.isHistorical,
       isTransient: wire.isTransient,
       metadata: metadata && { ...metadata, size: optional(metadata.size), seq: optional(metadata.seq) },
       properties: properties && this.propertiesOf(properties),
+      error: this.fault,
+      declaredType: type === declared ? undefined : declared,
     };
+    this.fault = parentFault;
+    return metric;
   }
 
-  private valueOf(wire: WireValue, type: string | undefined): Value {
+  /** A value that does not fit its type is returned without one, so that readers can rely on each type. */
+  private typedValueOf(wire: WireValue, type: string | undefined): Pick<Metric, 'type' | 'value'> {
     const value = wire.isNull ? null : this.fittingValueOf(wire, type);
-    if (value === undefined) throw new PayloadError(`a value does not fit its type ${type}`);
-    return value;
+    if (value !== undefined) return { type, value };
+    this.noteMisfit(type);
+    return { value: this.fittingValueOf(wire, undefined)! };
+  }
+
+  private noteMisfit(type: string | undefined): undefined {
+    this.fault ??= `a value does not fit its type ${type}`;
   }
 
   private fittingValueOf(wire: WireValue, type: string | undefined): Value | undefined {
@@ -96,28 +120,24 @@ export class PayloadDecoder {
     if (set !== undefined) return is('PropertySet') ? this.propertiesOf(set) : undefined;
     if (list !== undefined)
       return is('PropertySetList') ? list.sets.map(one => this.propertiesOf(one)) : undefined;
-    return wire.template === undefined ? plainValueOf(wire, type, this.count) : undefined;
+    return plainValueOf(wire, type, this.count);
   }
 
-  private typedValueOf(wire: WireValue & { readonly type?: number }): object {
-    const type = typeOf(wire.type);
-    return { type, value: this.valueOf(wire, type) };
-  }
-
-  private propertiesOf({ keys, values }: WirePropertySet): object {
-    if (keys.length !== values.length)
-      throw new PayloadError('a PropertySet does not have one value for each key');
-    return Object.fromEntries(keys.map((key, at) => [key, this.typedValueOf(values[at]!)]));
+  private propertiesOf({ keys, values: wires }: WirePropertySet): object {
+    const values = wires.map(one => this.typedValueOf(one, typeOf(one.type)));
+    if (keys.length === values.length) return Object.fromEntries(keys.map((key, at) => [key, values[at]]));
+    this.fault ??= 'a PropertySet does not have one value for each key';
+    return { keys, values };
   }
 
   private dataSetOf({ columns, types: numbers, rows }: WireDataSet): object {
     if (numbers.length !== columns.length || rows.some(({ cells }) => cells.length !== columns.length))
-      throw new PayloadError('a DataSet does not have one type, and one value in each row, for each column');
+      this.fault ??= 'a DataSet does not have one type, and one value in each row, for each column';
     const types = numbers.map(typeOf);
     return {
       columns,
       types,
-      rows: rows.map(({ cells }) => cells.map((cell, at) => this.valueOf(cell, types[at]))),
+      rows: rows.map(({ cells }) => cells.map((cell, at) => this.typedValueOf(cell, types[at]).value)),
     };
   }
 
@@ -127,7 +147,7 @@ export class PayloadDecoder {
       version,
       templateRef,
       isDefinition,
-      parameters: parameters.map(one => ({ name: one.name, ...this.typedValueOf(one) })),
+      parameters: parameters.map(one => ({ name: one.name, ...this.typedValueOf(one, typeOf(one.type)) })),
       metrics: metrics.map(metric => this.metricOf(metric, members, nameLength)),
     };
   }

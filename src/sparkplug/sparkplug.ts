@@ -6,9 +6,11 @@
  * | --- | --- |
  * | topics.ts | the topics |
  * | decode.ts, schema.ts, values.ts | a payload from its bytes; only these load the protobuf library |
+ * | compression.ts | the bytes of a compressed payload |
  * | birth.ts | the names and types that a birth defines |
  * | edge-nodes.ts | the births that are valid at one place in a stream of messages |
  * | message-counts.ts | the counts by which the reader of a stream recognises a lost birth |
+ * | rebirths.ts | the edge nodes that lack a valid birth, and the command that asks for one |
  * | words.ts | metrics as text |
  * | bounded-map.ts | the bound for what is kept about edge nodes |
  *
@@ -38,9 +40,13 @@ export interface Metric {
   readonly name?: string | undefined;
   readonly alias?: Integer | undefined;
   readonly timestamp?: Integer | undefined;
-  /** Undefined if neither the message nor a birth names it. */
+  /** Undefined if neither the message nor a birth tells it, or if the value does not fit it. */
   readonly type?: string | undefined;
   readonly value: Value;
+  /** Says that the value, or a part of the metric, is malformed. That part is kept as it was sent. */
+  readonly error?: string | undefined;
+  /** The type that the value does not fit. */
+  readonly declaredType?: string | undefined;
   readonly isHistorical?: boolean | undefined;
   readonly isTransient?: boolean | undefined;
   readonly metadata?: object | undefined;
@@ -91,6 +97,7 @@ function memberOf(parent: Metric, member: Metric): Metric {
     ...member,
     name: `${parent.name}/${member.name}`,
     timestamp: member.timestamp ?? parent.timestamp,
+    error: member.error ?? parent.error,
     isHistorical: member.isHistorical || parent.isHistorical,
     isTransient: member.isTransient || parent.isTransient,
   };

@@ -1,6 +1,6 @@
 /** Converts the scalars and arrays of section 6.4.16 and 6.4.17 of the specification to JSON. */
 import type { Uint64, WireValue } from './schema.js';
-import { type Integer, PayloadError, type Value } from './sparkplug.js';
+import type { Integer, Value } from './sparkplug.js';
 
 /** The data types by their numbers, from 1. */
 const TYPES = [
@@ -33,6 +33,13 @@ const SIGNED_BITS: Readonly<Record<string, number>> = { Int8: 8, Int16: 16, Int3
 /** Returns undefined for a number that the specification does not define. */
 export function typeOf(number: number | undefined): string | undefined {
   return number === undefined ? undefined : TYPES[number - 1];
+}
+
+/** Returns the type that the field of a value implies. The other fields serve several types each. */
+export function impliedTypeOf({ single, double, boolean }: WireValue): string | undefined {
+  if (single !== undefined) return 'Float';
+  if (double !== undefined) return 'Double';
+  return boolean === undefined ? undefined : 'Boolean';
 }
 
 export function integerOf(long: Uint64): Integer {
@@ -97,22 +104,21 @@ function arrayOf(bytes: Buffer, type: string, count: (values: number) => void): 
     return Array.from({ length }, (_, index) => at(index));
   };
   if (type === 'BooleanArray') {
-    if (bytes.length < 4 || bytes.readUInt32LE(0) > 8 * (bytes.length - 4))
-      throw new PayloadError('a BooleanArray has fewer values than it announces');
+    if (bytes.length < 4 || bytes.readUInt32LE(0) > 8 * (bytes.length - 4)) return undefined;
     return elements(bytes.readUInt32LE(0), index => (bytes[4 + (index >> 3)]! & (0x80 >> (index & 7))) !== 0);
   }
   const packed = PACKED[type];
   if (packed === undefined) return undefined;
   const [size, read] = packed;
-  if (bytes.length % size !== 0) throw new PayloadError(`a value of the type ${type} ends within an element`);
+  if (bytes.length % size !== 0) return undefined;
   return elements(bytes.length / size, index => read(bytes, index * size));
 }
 
-function stringsOf(bytes: Buffer, count: (values: number) => void): string[] {
+function stringsOf(bytes: Buffer, count: (values: number) => void): string[] | undefined {
   const strings: string[] = [];
   for (let start = 0; start < bytes.length; ) {
     const end = bytes.indexOf(0, start);
-    if (end < 0) throw new PayloadError('a StringArray does not end with a null byte');
+    if (end < 0) return undefined;
     count(1);
     strings.push(bytes.toString('utf8', start, end));
     start = end + 1;

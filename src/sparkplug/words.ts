@@ -1,7 +1,9 @@
 /** Metrics as the command and the dashboard show them. The caller must make control characters visible. */
 import type { Metric } from './sparkplug.js';
 
-type Shown = Pick<Metric, 'name' | 'alias' | 'type' | 'isHistorical'> & { readonly value?: unknown };
+type Shown = Pick<Metric, 'name' | 'alias' | 'type' | 'isHistorical' | 'error'> & {
+  readonly value?: unknown;
+};
 
 export function metricName({ name, alias }: Shown): string {
   return name ?? (alias === undefined ? 'no name' : `alias ${alias}`);
@@ -14,8 +16,8 @@ export function metricValue({ type = '', value }: Shown, lengthMax: number): str
   return text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text;
 }
 
-export function metricType({ type, isHistorical }: Shown): string {
-  return [type, isHistorical && 'historical'].filter(Boolean).join(', ');
+export function metricType({ type, isHistorical, error }: Shown): string {
+  return [type, isHistorical && 'historical', error].filter(Boolean).join(', ');
 }
 
 /** Returns a line for each metric of a message in a trace, and for those that it lacks. */

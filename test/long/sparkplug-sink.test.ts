@@ -2,6 +2,8 @@
 import { once } from 'node:events';
 import { newClient } from 'sparkplug-client';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { METRICS_TABLE } from '../../src/sink/io/postgres-metrics.js';
+import { createTable } from '../../src/sink/io/postgres-statement.js';
 import { bridgeSettings } from '../bridge/settings.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { connect } from '../e2e/client/client.js';
@@ -147,6 +149,29 @@ describe.skipIf(lacksPostgres())('Sparkplug metrics in PostgreSQL', () => {
         name: 'total',
         number: '18446744073709551615',
       });
+    });
+
+    it('include a death without metrics, unless a table or a statement may not expect it', async () => {
+      for (const table of ['strict', 'stated'])
+        await postgres.query(createTable(table, METRICS_TABLE).replace('name text', 'name text not null'));
+      const sinkOf = (table: string) => ({ ...postgres.settings(table), ...ROWS });
+      const broker = await start({
+        deaths: sinkOf('deaths'),
+        strict: sinkOf('strict'),
+        stated: { ...sinkOf('stated'), statement: 'insert into stated select * from batch' },
+      });
+      await expectConnected(broker, 3);
+      const edge = await connect(broker);
+      edge.post('spBv1.0/g/DDEATH/e/fan', encode({ seq: 1, timestamp: 1e12 }));
+      const door = { name: 'door', datatype: 11, intValue: 1 };
+      edge.post('spBv1.0/g/NDATA/e', encodeFields({ seq: 2, metrics: [door] }));
+      expect(await rowsWhenThere('select * from deaths order by "timestamp"', 2)).toMatchObject([
+        { message_type: 'DDEATH', device: 'fan', timestamp: new Date(1e12), name: null, value: null },
+        { name: 'door', value: 1, type: null, details: { error: 'a value does not fit its type Boolean' } },
+      ]);
+      await eventually(async () =>
+        expect((await bridgesOf(broker)).map(({ out }) => out.forwarded)).toEqual([2, 2, 2]),
+      );
     });
 
     it('have their names after a restart, for 150 edge nodes with 15 MB of births', async () => {

@@ -17,7 +17,8 @@ function connection(restored = []) {
     save: checkpoint => new Promise(answer => saving.push({ checkpoint, answer })),
     flushSoon: () => stage.flush(),
     resume: () => undefined,
-    onUnknown: () => undefined,
+    readCertificates: async () => undefined,
+    onEdgeNode: () => undefined,
     onFailed: reason => expect.fail(reason),
   });
   async function deliver(seq: number, type: string, payload: Buffer) {

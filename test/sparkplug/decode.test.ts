@@ -1,4 +1,5 @@
 import { execFileSync } from 'node:child_process';
+import { deflateSync, gzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import protobuf from 'protobufjs';
 import { describe, expect, it } from 'vitest';
@@ -232,17 +233,49 @@ describe('a Sparkplug payload', () => {
   );
 
   it.each([
-    [{ datatype: 9, stringValue: '1' }, 'does not fit its type Float'],
-    [{ datatype: 3, bytesValue: Buffer.alloc(4) }, 'does not fit its type Int32'],
-    [{ datatype: 24, bytesValue: Buffer.alloc(5) }, 'ends within an element'],
-    [{ datatype: 32, bytesValue: Buffer.from('ffffffff00', 'hex') }, 'fewer values'],
-    [{ datatype: 33, bytesValue: Buffer.from('a') }, 'null byte'],
-    [{ properties: { keys: ['a'] } }, 'one value for each key'],
-    [{ datasetValue: { columns: ['a'], types: [3], rows: [{}] } }, 'for each column'],
-  ])('is refused with %j', (fields, reason) => expect(() => valueIn(fields)).toThrow(reason));
+    [{ datatype: 11, intValue: 1 }, 'does not fit its type Boolean', 1],
+    [{ datatype: 9, stringValue: '1' }, 'does not fit its type Float', '1'],
+    [{ datatype: 19, stringValue: '1' }, 'does not fit its type Template', '1'],
+    [{ datatype: 3, templateValue: {} }, 'does not fit its type Int32', { parameters: [], metrics: [] }],
+    [{ datatype: 3, bytesValue: Buffer.alloc(4) }, 'does not fit its type Int32', 'AAAAAA=='],
+    [{ datatype: 24, bytesValue: Buffer.alloc(5) }, 'Int32Array', 'AAAAAAA='],
+    [{ datatype: 32, bytesValue: Buffer.from('ffffffff00', 'hex') }, 'BooleanArray', '/////wA='],
+    [{ datatype: 33, bytesValue: Buffer.from('a') }, 'StringArray', 'YQ=='],
+    [{ properties: { keys: ['a'] } }, 'one value for each key', null],
+    [{ properties: { keys: ['a'], values: [{ type: 11, intValue: 1 }] } }, 'Boolean', null],
+    [{ datasetValue: { columns: ['a'], types: [3], rows: [{}] } }, 'for each column', { rows: [[]] }],
+  ])('marks only the metric with %j', (fields, reason, value) => {
+    const metrics = [
+      { name: 'odd', ...fields },
+      { name: 'good', datatype: 3, intValue: 1 },
+    ];
+    const [odd, good] = flatMetrics(decode(encodeFields({ metrics })).metrics);
+    expect(odd).toMatchObject({ name: 'odd', value, error: expect.stringContaining(reason) });
+    expect([odd.type, good]).toEqual([undefined, { name: 'good', type: 'Int32', value: 1 }]);
+  });
 
-  it('is refused when it is compressed or nested too deeply', () => {
-    expect(() => decode(encode({ uuid: 'SPBV1.0_COMPRESSED' }))).toThrow('switch compression off');
+  it('takes a type from the field of a value only if that field has no other', () => {
+    const metrics = [{ floatValue: 1 }, { doubleValue: 1 }, { booleanValue: false }, { intValue: 1 }];
+    const types = decode(encodeFields({ metrics })).metrics.map(({ type }) => type);
+    expect(types).toEqual(['Float', 'Double', 'Boolean', undefined]);
+  });
+
+  const packed = (body, seq?) => encodeFields({ uuid: 'SPBV1.0_COMPRESSED', body, seq });
+
+  it.each([gzipSync, deflateSync])('is unpacked, with its inner or else its outer sequence number', pack => {
+    expect(decode(packed(pack(dataOf(7, 1, 5)), 0))).toEqual(decode(dataOf(7, 1, 5)));
+    expect(decode(packed(pack(dataOf(undefined, 1, 5)), 7))).toEqual(decode(dataOf(7, 1, 5)));
+  });
+
+  it('is refused when its compressed body is damaged, too large or compressed again', () => {
+    for (const body of [undefined, Buffer.from('plain'), gzipSync('cut').subarray(0, 12)])
+      expect(() => decode(packed(body))).toThrow('not valid GZIP or DEFLATE');
+    const large = Buffer.concat(Array(17).fill(gzipSync(Buffer.alloc(2 ** 20))));
+    expect(() => decode(packed(large))).toThrow('larger than 16 MiB');
+    expect(() => decode(packed(gzipSync(packed(gzipSync('')))))).toThrow('compressed twice');
+  });
+
+  it('is refused when it is nested too deeply', () => {
     let nested = new Uint8Array();
     for (let depth = 0; depth < 1_000; depth++)
       nested = protobuf.Writer.create().uint32(18).fork().uint32(146).bytes(nested).ldelim().finish();
@@ -291,6 +324,15 @@ describe('a birth', () => {
       { name: 'rpm', alias: 1, type: 'Int32', value: -5 },
     ]);
     expect(decode(dataOf(1, 2, -5), birth).metrics).toEqual([{ alias: 2, value: 2 ** 32 - 5 }]);
+  });
+
+  it('defines the type of a metric whose first value does not fit it', () => {
+    const birth = birthIn(
+      encodeFields({ metrics: [{ name: 'rpm', alias: 1, datatype: 3, stringValue: '' }] }),
+    );
+    expect(decode(dataOf(1, 1, -5), birth).metrics).toEqual([
+      { name: 'rpm', alias: 1, type: 'Int32', value: -5 },
+    ]);
   });
 
   it('tells the alias 0 from none, and resolves no alias that it has twice', () => {

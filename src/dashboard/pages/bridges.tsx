@@ -136,7 +136,7 @@ function BridgeCard({
   readonly letters: VNode;
   readonly footer: VNode;
 }): VNode {
-  const { name, state, problem, remedy, backlog, rejectionLagMs } = bridge;
+  const { name, state, problem, remedy, backlog, rejectionLagMs, missingBirths } = bridge;
   const drops = dropsOf(bridge).map(([reason, messages]) => (
     <div key={reason} class="bad text">
       {count(messages)} {reason}
@@ -148,6 +148,13 @@ function BridgeCard({
         <Notice tone={state === 'connected' ? 'warn' : 'bad'}>
           {visible(problem)}
           {remedy && <div>{visible(remedy)}</div>}
+        </Notice>
+      )}
+      {missingBirths !== undefined && missingBirths.count > 0 && (
+        <Notice tone="warn">
+          The sink writes values without names or types, because it has no valid birth of{' '}
+          {plural(missingBirths.count, 'edge node')}: <Name text={missingBirths.edgeNodes.join(', ')} />. Ask
+          for one with <code>shoalmq rebirth GROUP/EDGE_NODE</code>.
         </Notice>
       )}
       {rejectionLagMs !== undefined && (

@@ -10,6 +10,16 @@ const DIRECTIONS = ['in', 'out'] as const;
 
 type Drops = Values<'direction' | 'reason'>;
 
+const one = (value: number | undefined): Values => (value === undefined ? [] : [[{}, value]]);
+
+function dropsOf(row: BridgeRow): Drops {
+  const byBridge = DIRECTIONS.flatMap(
+    (direction): Drops => BRIDGE_DROPS.map(reason => [{ direction, reason }, row[direction].dropped[reason]]),
+  );
+  if (row.backlog === undefined) return byBridge;
+  return [...byBridge, [{ direction: 'out', reason: 'queue_full' }, row.backlog.dropped]];
+}
+
 /** Returns the `shoalmq_bridge_*` metrics. Only the node that runs a bridge has its series, but every node has those of a removed one. */
 export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
   let reading: Promise<readonly BridgeRow[]> | undefined;
@@ -41,7 +51,6 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     };
     return { name, help, type, labelNames, get };
   };
-  const one = (value: number | undefined): Values => (value === undefined ? [] : [[{}, value]]);
   return [
     family('gauge', 'connected', '1 while the bridge is connected.', [], row =>
       one(Number(row.state === 'connected')),
@@ -50,22 +59,20 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     family('counter', 'messages_total', 'Messages passed on.', ['direction'], row =>
       DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
     ),
-    family('counter', 'drops_total', 'Messages not passed on.', ['direction', 'reason'], row => [
-      ...DIRECTIONS.flatMap(
-        (direction): Drops =>
-          BRIDGE_DROPS.map(reason => [{ direction, reason }, row[direction].dropped[reason]]),
-      ),
-      ...one(row.backlog?.dropped).map(([, value]): Drops[number] => [
-        { direction: 'out', reason: 'queue_full' },
-        value,
-      ]),
-    ]),
+    family('counter', 'drops_total', 'Messages not passed on.', ['direction', 'reason'], dropsOf),
     family(
       'gauge',
       'rejection_lag_seconds',
       'How far rejected records have put a sink behind, or 0.',
       [],
       row => one((row.rejectionLagMs ?? 0) / 1_000),
+    ),
+    family(
+      'gauge',
+      'missing_births',
+      'Sparkplug edge nodes whose data a sink writes without names or types.',
+      [],
+      row => one(row.missingBirths?.count),
     ),
     collected(
       'gauge',

@@ -141,7 +141,7 @@ const SESSIONS_MAX = 1_000;
 export function bridgeFindings({ items, leftovers = [] }: BridgesReport, atMs: number): Finding[] {
   const ofRows = items.flatMap(row => {
     const [state, loss] = [stateFinding(row, atMs), lossFinding(row, atMs)];
-    const found = [state && { ...state, sinceMs: row.sinceMs }, loss, lagFinding(row)];
+    const found = [state && { ...state, sinceMs: row.sinceMs }, loss, lagFinding(row), birthsFinding(row)];
     return found.flatMap(one => (one === undefined ? [] : { ...one, node: row.node }));
   });
   return [...ofRows, ...leftovers.map(leftoverFinding)];
@@ -152,6 +152,17 @@ function leftoverFinding({ tenant, name, backlog }: Leftover): Finding {
   return (backlog.messages === 0 ? note : wrong)(
     `No bridge reads the queue of the former bridge ${name}, which holds ${counted(backlog.messages, 'message')} and collects further ones.`,
     `Put the bridge back, give the messages to a sink with "shoalmq bridges hand-over ${name} SINK${option}", or discard them with "shoalmq clients kick --end-session '${BRIDGE_ID_PREFIX}${name}'${option}".`,
+  );
+}
+
+function birthsFinding({ name, tenant, missingBirths }: BridgeRow): Finding | undefined {
+  if (!missingBirths?.count) return undefined;
+  const { count, edgeNodes } = missingBirths;
+  const more = count > edgeNodes.length ? ` and ${count - edgeNodes.length} more` : '';
+  const option = tenant === DEFAULT_TENANT ? '' : ` --tenant ${clean(tenant)}`;
+  return note(
+    `The sink ${name} writes Sparkplug values without names or types, because it has no valid birth of ${clean(edgeNodes.join(', '))}${more}.`,
+    `Ask for one with "shoalmq rebirth GROUP/EDGE_NODE${option}", or set sparkplugRebirth, so that the sink asks by itself. A birth must define every metric of the later data.`,
   );
 }
 

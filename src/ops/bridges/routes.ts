@@ -47,6 +47,12 @@ const bridge = z.object({
     .number()
     .optional()
     .describe("The age of a sink's oldest message, while rejected records make it fall behind."),
+  missingBirths: z
+    .object({ count: z.number(), edgeNodes: z.array(z.string()) })
+    .optional()
+    .describe(
+      'The Sparkplug edge nodes whose data a sink writes without names or types. At most 20 are named.',
+    ),
   topics: z.array(z.object({ filter: z.string(), direction: z.string(), qos: z.number() })).optional(),
 });
 

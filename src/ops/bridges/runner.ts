@@ -47,6 +47,7 @@ export class BridgeRunner {
   private readonly closing = new Set<Promise<void>>();
   private readonly sinkThread: SinkThread;
   private readonly counter: MessageCounter;
+  private configured: Bridges = {};
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
 
@@ -65,6 +66,10 @@ export class BridgeRunner {
       if (!isDeepStrictEqual(settings, wanted[name])) this.retire(name, wanted[name]);
     for (const [name, settings] of Object.entries(wanted))
       if (!running.has(name)) running.set(name, { bridge: this.create(name, settings), settings });
+    for (const [name, before] of Object.entries(this.configured))
+      if (!countsSameMessages(before, configured[name])) this.counter.forget(name);
+    // A reload changes the configuration in place.
+    this.configured = structuredClone(configured);
     this.options.shard.dispatcher.taps.set('bridges', [
       ...all.flatMap(([name, one]) =>
         isSink(one) && one.durable ? tapsOfDurable(name, one, this.counter) : [],
@@ -153,6 +158,12 @@ export class BridgeRunner {
     });
     return bridge;
   }
+}
+
+function countsSameMessages(before: BridgeSettings, after: BridgeSettings | undefined): boolean {
+  return (['tenant', 'topics', 'sparkplug'] as const).every(key =>
+    isDeepStrictEqual(before[key], after?.[key]),
+  );
 }
 
 function isSink({ url }: BridgeSettings): boolean {

@@ -8,7 +8,7 @@ import { sinkKindOf } from '../../config/bridge-urls.js';
 import { BRIDGES_MAX, type BridgeSettings, bridgeSchema } from '../../config/bridges.js';
 import { withReadFields } from '../../config/readings.js';
 import { readSecrets } from '../../connector/io/secrets.js';
-import { BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
+import { BIRTHS_ID_PREFIX, BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
 import { tenantId } from '../../control/invoke.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { BRIDGE, type Settings } from '../../records/definitions.js';
@@ -187,6 +187,11 @@ export async function deleteBridge(
         warnings.push(
           `The backlog remains, because ${error.message}. "shoalmq bridges" says how to discard it.`,
         );
+    });
+  // A later sink of this name must begin with the certificates. Births that remain expire by themselves.
+  if (!isInFile && row?.missingBirths !== undefined)
+    await clients.endSession({ tenant, clientId: BIRTHS_ID_PREFIX + name }).catch(error => {
+      if (!(error instanceof ClientsError)) throw error;
     });
   return { dropped, warnings };
 }

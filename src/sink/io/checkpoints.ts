@@ -5,7 +5,7 @@ import { ownLimits } from '../../base/queue-limits.js';
 import { refused } from '../../clients/forecast.js';
 import { isQueued } from '../../clients/raw-entries.js';
 import { type Delivery, OwnSession } from '../../connector/io/own-session.js';
-import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { BIRTHS_ID_PREFIX } from '../../contract/bridges.js';
 import { Message } from '../../contract/message.js';
 import { append } from '../../mqtt/operator/stored-queues.js';
 import type { Shard } from '../../mqtt/shard.js';
@@ -36,7 +36,7 @@ export class Checkpoints {
   private problem: string | undefined;
 
   constructor(shard: Shard, env: Env, tenant: string, sinkName: string) {
-    const clientId = `${BRIDGE_ID_PREFIX}births/${sinkName}`;
+    const clientId = BIRTHS_ID_PREFIX + sinkName;
     const forecast = () =>
       refused('bridge-drops', "the session only keeps a sink's births", 'Ask about the sink.');
     this.shard = shard;

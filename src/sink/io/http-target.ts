@@ -32,7 +32,10 @@ const READ_LENGTH_MAX = 16_384;
 const TOKEN_LENGTH_MIN = 8;
 const PUBLIC_HEADER = /^(content-|accept|user-agent$)/i;
 
-/** Posts each batch in one request, unless a line could run into the next. It follows no redirection, which would take the login to another server. */
+/**
+ * Posts each batch in one request. A line with an unclosed quote or bracket ends its request, so that it cannot
+ * absorb the next record. The target follows no redirection, which would take the login to another server.
+ */
 export class HttpTarget implements Target {
   private readonly options: TargetOptions;
   private readonly agent: HttpAgent;

@@ -1,5 +1,6 @@
 /** The table in PostgreSQL that has a row for each Sparkplug metric. The rows of a message travel as a JSON array. */
 import { flatMetrics, type Metric, type Payload } from '../../sparkplug/sparkplug.js';
+import type { SparkplugTopic } from '../../sparkplug/topics.js';
 import type { Table } from './postgres-statement.js';
 
 export const METRICS_TABLE: Table = {
@@ -25,10 +26,23 @@ export const METRICS_TABLE: Table = {
     details: ['jsonb', 'details'],
   },
   join: `, jsonb_to_recordset(convert_from(payload, 'UTF8')::jsonb) as metrics
-    (position integer, metric_ms int8, name text, alias numeric, type text, value jsonb, number numeric, details jsonb)`,
+    (position integer, metric_ms int8, name text, alias numeric, type text, value jsonb, number numeric, details jsonb,
+    is_event boolean)`,
 };
 
-export function rowsOf({ metrics, timestamp: sentAt }: Payload): string {
+/** Leaves out the rows of births and deaths without metrics, which a user's statement or table may not expect. */
+export const METRICS_WITHOUT_EVENTS: Table = {
+  ...METRICS_TABLE,
+  join: `${METRICS_TABLE.join} where is_event is null`,
+};
+
+/** Returns a row if the table `$1` demands a column that the row of an event leaves empty. */
+export const REFUSES_EVENTS = `select from pg_attribute where attrelid = to_regclass($1) and attnotnull
+  and attname in ('name', 'alias', 'type', 'value', 'number', 'details')`;
+
+export function rowsOf({ metrics, timestamp: sentAt }: Payload, topic: SparkplugTopic): string {
+  if (metrics.length === 0 && /BIRTH|DEATH/.test(topic.type))
+    return JSON.stringify([{ position: 0, metric_ms: timeOf(sentAt), is_event: true }]);
   const rows = flatMetrics(metrics).map((metric, position) => {
     const { name, alias, type, value, timestamp, isHistorical, isTransient, metadata, properties } = metric;
     const details = {
@@ -36,11 +50,11 @@ export function rowsOf({ metrics, timestamp: sentAt }: Payload): string {
       isTransient: isTransient || undefined,
       metadata,
       properties,
+      error: metric.error,
     };
     return {
       position,
-      // A time that is too large for a number is also too large for PostgreSQL.
-      metric_ms: [timestamp, sentAt].find(one => typeof one === 'number'),
+      metric_ms: timeOf(timestamp) ?? timeOf(sentAt),
       name,
       alias,
       type,
@@ -51,6 +65,11 @@ export function rowsOf({ metrics, timestamp: sentAt }: Payload): string {
   });
   // PostgreSQL cannot store U+0000 in a text, and controllers pad their strings with it.
   return JSON.stringify(rows).replace(/\\(\\|u0000)/g, (whole, rest) => (rest === '\\' ? whole : '\ufffd'));
+}
+
+/** A time that is too large for a number is also too large for PostgreSQL. */
+function timeOf(timestamp: Payload['timestamp']): number | undefined {
+  return typeof timestamp === 'number' ? timestamp : undefined;
 }
 
 /** An integer of an unknown type may be a negative one, so it has no number. */

@@ -4,7 +4,7 @@ import { PostgresConnection } from '../../base/io/postgres-connection.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { byteaArray, textArray } from './postgres-arrays.js';
-import { METRICS_TABLE } from './postgres-metrics.js';
+import { METRICS_TABLE, METRICS_WITHOUT_EVENTS, REFUSES_EVENTS } from './postgres-metrics.js';
 import { createTable, insertInto, MESSAGES_TABLE, type Table, withBatch } from './postgres-statement.js';
 import { loginRemedy, MESSAGES_KEPT, STORED, type Target, type TargetOptions } from './target.js';
 
@@ -33,7 +33,7 @@ export class PostgresTarget implements Target {
   /** Undefined with a statement of the user's. */
   private readonly table: string | undefined;
   private readonly layout: Table;
-  private readonly statement: string;
+  private statement: string;
   private readonly ownStatement: string | undefined;
   /** Whether a record may be stored without the JSON that `jsonb` refuses. It is undefined until that is first needed. */
   private mayOmitJson: boolean | undefined;
@@ -41,7 +41,8 @@ export class PostgresTarget implements Target {
 
   constructor(options: TargetOptions) {
     const { statement, table, sparkplug } = options.settings;
-    const layout = (this.layout = sparkplug === 'rows' ? METRICS_TABLE : MESSAGES_TABLE);
+    const metrics = statement === undefined ? METRICS_TABLE : METRICS_WITHOUT_EVENTS;
+    const layout = (this.layout = sparkplug === 'rows' ? metrics : MESSAGES_TABLE);
     const quoted = (table === MESSAGES_TABLE.name ? layout.name : table)
       .split('.')
       .map(pg.escapeIdentifier)
@@ -61,7 +62,7 @@ export class PostgresTarget implements Target {
   prepare(records: readonly SinkRecord[]): () => Promise<Outcome> {
     const hasJson = this.mayOmitJson ? fitsJsonb : isJson;
     // The rows of metrics are always JSON.
-    const parameters = parametersOf(records, this.layout === METRICS_TABLE ? () => true : hasJson);
+    const parameters = parametersOf(records, this.layout === MESSAGES_TABLE ? hasJson : () => true);
     return () => this.write(records, parameters);
   }
 
@@ -124,8 +125,11 @@ export class PostgresTarget implements Target {
   }
 
   private async open(): Promise<void> {
-    await this.connection.open();
+    const { connection, layout, table } = this;
+    await connection.open();
     await this.createTableIfMissing();
+    if (layout === METRICS_TABLE && (await connection.query(REFUSES_EVENTS, [table])).rows.length > 0)
+      this.statement = withBatch(insertInto(table!, layout), METRICS_WITHOUT_EVENTS);
   }
 
   /** Looks for the table first, because even `if not exists` needs the right to create one. */

@@ -8,6 +8,8 @@ import { BRIDGE_ID_PREFIX, type BridgeStatus } from '../../contract/bridges.js';
 import { encodeUserProperty } from '../../contract/origin.js';
 import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Publication } from '../../mqtt/message/publication.js';
+import type { Source } from '../../mqtt/message/source.js';
+import { Session } from '../../mqtt/session/session.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { COUNTS_PROPERTY, type MessageCounter } from '../../sparkplug/message-counts.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
@@ -37,7 +39,7 @@ export function tapsOfDurable(name: string, settings: BridgeSettings, counter: M
     .map(({ filter }) => filter);
   const owner = { tenant, clientId: BRIDGE_ID_PREFIX + name };
   const propertyOf: Tap['propertyOf'] = (topic, source) => {
-    const counts = counter.count(name, source, topic.name);
+    const counts = counter.count(name, source, topic.name, isLossless(source));
     return counts === undefined ? undefined : encodeUserProperty(COUNTS_PROPERTY, counts);
   };
   return [
@@ -50,6 +52,11 @@ export function tapsOfDurable(name: string, settings: BridgeSettings, counter: M
     },
     { ...owner, filters: awaited, waitsWhenFull: awaited.length > 0 },
   ];
+}
+
+/** Returns whether a publisher is a client that is no bridge, and of which the broker has refused no message. */
+function isLossless(source: Source): boolean {
+  return source instanceof Session && !source.isRemoteBridge && source.connection.receivedDropped === 0;
 }
 
 /** Returns the filters whose QoS 0 messages are stored. */
@@ -110,6 +117,7 @@ export class SinkBridge {
         env,
         sink,
         target,
+        asksForRebirths: settings.sparkplugRebirth === true && !settings.paused,
         session: () => this.session!,
       });
     const receive = (publication: Publication) =>
@@ -123,7 +131,7 @@ export class SinkBridge {
   }
 
   get status(): BridgeStatus {
-    return this.sink.status;
+    return { ...this.sink.status, missingBirths: this.sparkplug?.missingBirths };
   }
 
   tick(): void {

@@ -3,9 +3,10 @@ import { randomUUID } from 'node:crypto';
 import { constants, deflateSync, inflateSync } from 'node:zlib';
 import { bufferOf } from '../../base/bytes.js';
 import { decodeBatch, type SinkRecord } from '../../connector/sink-record.js';
-import { type Change, EdgeNodes } from '../../sparkplug/edge-nodes.js';
+import { type Certificates, type Change, EdgeNodes, type StreamMessage } from '../../sparkplug/edge-nodes.js';
 import { COUNTS_PROPERTY, parseCounts } from '../../sparkplug/message-counts.js';
-import { edgeNodeOf, NAMESPACE, parseTopic } from '../../sparkplug/topics.js';
+import type { Metric } from '../../sparkplug/sparkplug.js';
+import { edgeNodeOf, isBirth, NAMESPACE, parseTopic } from '../../sparkplug/topics.js';
 import type { Checkpoint, Decoded, DecodeRequest } from '../sparkplug-stage.js';
 import { rowsOf } from './postgres-metrics.js';
 
@@ -17,9 +18,13 @@ interface StoredCheckpoint {
   readonly changes: readonly Change[];
 }
 
+type Result = Decoded['results'][number];
+
 /** A request ends after the message that exceeds this much JSON. */
 const JSON_LENGTH_MAX = 4 * 1024 * 1024;
-/** A snapshot follows when the changes since the last one are this many times as large, or this many. */
+/** A result asks for the certificates of at most this many messages. */
+const LOOKAHEAD = 256;
+/** A snapshot follows after `count` changes, or when they reach `factor` times the last snapshot's size. */
 const CHANGES_PER_SNAPSHOT = { factor: 4, count: 10_000 };
 const NO_SPARKPLUG_TOPIC =
   'the topic is not spBv1.0/GROUP/TYPE/EDGE_NODE, with a device for the types that begin with D';
@@ -42,45 +47,46 @@ export class SparkplugDecoder {
     }
   }
 
-  decode({ batch, places, checkpoint }: DecodeRequest): Decoded {
-    const results: Decoded['results'][number][] = [];
-    const unknown = new Set<string>();
+  decode({ batch, places, checkpoint, certificates }: DecodeRequest): Decoded {
+    const records = decodeBatch(bufferOf(batch), '', '', () => 0);
+    const messages = records.map((record, at) => messageOf(record, places[at]!));
+    const needsOf = (message: StreamMessage | undefined) =>
+      message && certificates ? this.nodes.certificatesFor(message) : [];
+    const results: Result[] = [];
+    const lacksBirth = new Map<string, boolean>();
     let length = 0;
-    for (const record of decodeBatch(bufferOf(batch), '', '', () => 0)) {
-      if (length > JSON_LENGTH_MAX) break;
-      results.push(this.resultOf(record, places[results.length]!, unknown));
+    for (const [at, message] of messages.entries()) {
+      if (length > JSON_LENGTH_MAX || needsOf(message).some(topic => !certificates!.has(topic))) break;
+      results.push(
+        message ? this.resultOf(message, certificates, lacksBirth) : this.resultOfOther(records[at]!),
+      );
       length += results.at(-1)!.json?.length ?? 0;
     }
     return {
       results,
-      unknown: [...unknown],
+      lacksBirth,
+      wanted: [...new Set(messages.slice(results.length, results.length + LOOKAHEAD).flatMap(needsOf))],
       checkpoint: checkpoint && this.checkpoint(checkpoint === 'snapshot'),
     };
   }
 
+  private resultOfOther({ topic }: SinkRecord): Result {
+    if (!topic.startsWith(`${NAMESPACE}STATE/`)) return { error: NO_SPARKPLUG_TOPIC };
+    return this.form === 'rows' ? { json: '[]' } : {};
+  }
+
   private resultOf(
-    record: SinkRecord,
-    place: DecodeRequest['places'][number],
-    unknown: Set<string>,
-  ): Decoded['results'][number] {
-    const topic = parseTopic(record.topic);
-    const isRows = this.form === 'rows';
-    if (topic === undefined) {
-      if (!record.topic.startsWith(`${NAMESPACE}STATE/`)) return { error: NO_SPARKPLUG_TOPIC };
-      return isRows ? { json: '[]' } : {};
-    }
-    const [name, text] = record.properties.userProperties?.[0] ?? [];
-    const counts = name === COUNTS_PROPERTY ? parseCounts(text!) : undefined;
+    message: StreamMessage,
+    certificates: Certificates | undefined,
+    lacksBirth: Map<string, boolean>,
+  ): Result {
+    const { topic, isMoved } = message;
     try {
-      const payload = this.nodes.decode({
-        ...place,
-        topic,
-        counts,
-        payload: record.payload,
-        publishedAtMs: record.timestamp,
-      });
-      if (payload.metrics.some(one => one.name === undefined)) unknown.add(edgeNodeOf(topic));
-      return { json: isRows ? rowsOf(payload) : JSON.stringify(payload) };
+      const payload = this.nodes.decode(message, certificates);
+      const isLacking = topic.type.endsWith('DATA') && payload.metrics.some(needsBirth);
+      const isSettled = isBirth(topic) || topic.type === 'NDEATH';
+      if (!isMoved && (isLacking || isSettled)) lacksBirth.set(edgeNodeOf(topic), isLacking);
+      return { json: this.form === 'rows' ? rowsOf(payload, topic) : JSON.stringify(payload) };
     } catch (error) {
       return { error: (error as Error).message };
     }
@@ -98,6 +104,17 @@ export class SparkplugDecoder {
       : { bytes: left.bytes - bytes.length, count: left.count - 1 };
     return { isSnapshot, bytes };
   }
+}
+
+function messageOf(record: SinkRecord, place: DecodeRequest['places'][number]): StreamMessage | undefined {
+  const topic = parseTopic(record.topic);
+  const [name, text] = record.properties.userProperties?.[0] ?? [];
+  const counts = name === COUNTS_PROPERTY ? parseCounts(text!) : undefined;
+  return topic && { ...place, topic, counts, payload: record.payload, publishedAtMs: record.timestamp };
+}
+
+function needsBirth({ name, type, declaredType, value }: Metric): boolean {
+  return name === undefined || (value !== null && (type ?? declaredType) === undefined);
 }
 
 /** An operator can make the session collect other messages, which must not stop the sink. */

@@ -143,13 +143,14 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
   });
 
   it('sparkplug: the data of an edge node gets its names, and its birth is retained', async () => {
-    const [start, trace, certificates] = blocks('docs/sparkplug.md');
+    const [start, trace, rebirth, certificates] = blocks('docs/sparkplug.md');
     writeFileSync(join(directory, 'edge.mjs'), blocks('docs/sparkplug.md', 'js')[0]!);
     const output = await paste(`ln -s ${resolve('node_modules')} .
       (${start}) >broker.log 2>&1 &
       up
       node edge.mjs &
-      ${certificates}${trace}`);
+      ${certificates}${rebirth}${trace}`);
+    expect(output).toMatch(/^published the request to spBv1.0\/plant\/NCMD\/oven$/m);
     expect(output).toMatch(/^\$sparkplug\/certificates\/spBv1.0\/plant\/NBIRTH\/oven$.*Temperature = 180/ms);
   });
 

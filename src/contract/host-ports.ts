@@ -6,7 +6,8 @@ import type { StoreGroup, StorePort } from './hosts.js';
  * fields at the end, where this release ignores them.
  *
  * Layout, little-endian: u8 frame version, text address, u16 match port, u16 n, n × u16 mqtt port, u16 store port, u8
- * modules, u8 g, g × (text group, u16 store port, u8 modules), u8 s, s × (u8 thread, u16 store port).
+ * modules, u8 g, g × (text group, u16 store port, u8 modules), u8 s, s × (u8 thread, u16 store port). A node
+ * that has stored chains appends u8 c, c × text chain.
  */
 export interface HostPorts {
   /** The highest frame version that the node reads and writes. A frame has the lowest among its sender and receivers. */
@@ -24,6 +25,8 @@ export interface HostPorts {
   /** The store threads for groups of tenants (`storage.groups`). */
   readonly groups: readonly StoreGroup[];
   readonly extra: readonly StorePort[];
+  /** The names of the stored chains in the node's copy of the records. Release 0.8.0 announces none. */
+  readonly chains?: readonly string[];
 }
 
 /** The overlay agents that every cluster node joins: one for its stores, and one for its threads that have links. */
@@ -45,6 +48,9 @@ export function writeHostPorts(writer: ByteWriter, ports: HostPorts): void {
   for (const { name, port, modules } of ports.groups) writer.text(name).u16(port).u8(modules);
   writer.u8(ports.extra.length);
   for (const { thread, port } of ports.extra) writer.u8(thread).u16(port);
+  if (!ports.chains?.length) return;
+  writer.u8(ports.chains.length);
+  for (const name of ports.chains) writer.text(name);
 }
 
 export function readHostPorts(reader: ByteReader): HostPorts {
@@ -60,5 +66,7 @@ export function readHostPorts(reader: ByteReader): HostPorts {
   const extra = Array.from({ length: reader.u8() }, () => {
     return { thread: reader.u8(), port: reader.u16() };
   });
-  return { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, extra };
+  const ports = { frameVersion, address, matchPort, mqttPorts, storePort, modules, groups, extra };
+  if (reader.remaining === 0) return ports;
+  return { ...ports, chains: Array.from({ length: reader.u8() }, () => reader.text()) };
 }

@@ -42,6 +42,13 @@ export interface ClusterPart {
   leftCluster?(): void;
 }
 
+/** Each node announces its stored chains with its ports, so no node links to it without hearing of them. */
+export interface ChainAnnouncements {
+  announceChains(names: readonly string[]): void;
+  /** Receives the chains of all other nodes. If it returns a promise, no new link opens until that resolves. */
+  onChainsHeard: (names: readonly string[]) => Promise<unknown> | undefined;
+}
+
 /** This node's membership, for reports and metrics. node/cluster/cluster.ts implements it. */
 export interface ClusterState {
   readonly underlay: Underlay;

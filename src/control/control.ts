@@ -30,7 +30,7 @@ import { type Closable, Scope } from '../base/scope.js';
 import type { Config } from '../config/config.js';
 import type { HostList } from '../contract/hosts.js';
 import type { StoreGroups } from '../store/relay/store-groups.js';
-import type { ClusterState } from './cluster.js';
+import type { ChainAnnouncements, ClusterState } from './cluster.js';
 import type { Finding } from './finding.js';
 import type { CollectedMetric } from './metrics.js';
 import type { Nodes } from './nodes.js';
@@ -82,6 +82,7 @@ export interface FeatureContext {
   /** Undefined on a standalone node. */
   readonly cluster: ClusterState | undefined;
   readonly node: LocalNode;
+  readonly announcements: ChainAnnouncements;
   /** Returns the modules and store groups of the other nodes. */
   hosts(): HostList;
   /** Returns the part of another feature. During `start`, that feature must come earlier in the list. */

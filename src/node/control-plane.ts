@@ -136,6 +136,7 @@ export class ControlPlane implements Closable {
       groups,
       cluster,
       node: options.node,
+      announcements: remote,
       hosts,
     });
   }

@@ -606,6 +606,18 @@ golden.format('ports of a node', fields(writeHostPorts, readHostPorts), {
   ],
 });
 
+golden.format('ports of a node with stored chains', fields(writeHostPorts, readHostPorts), {
+  frameVersion: 4,
+  address: 'node.example',
+  matchPort: 5,
+  mqttPorts: [6],
+  storePort: 7,
+  modules: 8,
+  groups: [],
+  extra: [],
+  chains: ['login', 'rights'],
+});
+
 golden.codes('thread of a link', SOLE_THREAD);
 golden.codes('kind of a frame on a link', link.KIND);
 

@@ -1,4 +1,6 @@
 /** Stored bridges and chains in a cluster, in backups, and beside the release before them. */
+
+import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
@@ -6,7 +8,7 @@ import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { ClusterHost, expectReplicated, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { ANN, addAnn, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
+import { ANN, addAnn, alarmsOf, define, expectWritten, loginCode, RULES, USERS } from '../e2e/definitions.js';
 import { lacksProgram } from '../requirements.js';
 import { run, scratchFolder } from './backups.js';
 import { Mosquitto } from './bridge-rig.js';
@@ -142,6 +144,41 @@ it('a node that is absent, new or without a majority admits nobody wrongly', asy
   c.changed = { 'auth.staleRecords': 'use' };
   await expectNeverOpen(c, c.launch());
   expect(await loginCode(c, ANN)).toBe(0);
+});
+
+it('an emptied node ends the clients that it has admitted alone, and passes nothing of theirs on', async () => {
+  const hosts = await startThree();
+  const [a, b, c] = hosts.map(({ broker }) => broker);
+  await addAnn(a);
+  await define(a, 'PUT /chains/login', USERS);
+  const owner = await connect(a, { ...ANN, keepalive: 0 });
+  await owner.subscribe('door/#', { qos: 0 });
+  const session = { ...ANN, clientId: 'absent', clean: false, expiry: 3_600 };
+  const absent = await connect(a, session);
+  await absent.subscribe('door/#', { qos: 1 });
+  await absent.disconnect();
+  await Promise.all([b.kill9(), c.kill9()]);
+  rmSync(hosts[1].dataDir, { recursive: true });
+  hosts[0].signal('SIGSTOP');
+  onTestFinished(() => hosts[0].signal('SIGCONT'));
+  b.changed = { 'auth.staleRecords': 'use' };
+  await b.launch();
+  const will = { topic: 'door/will', payload: Buffer.from('stranger'), retain: true };
+  (await connect(b, { will })).drop();
+  const stranger = await connect(b, { version: 4, will });
+  for (const qos of [0, 1] as const) stranger.post(`door/${qos}`, 'stranger', { qos, retain: true });
+  await stranger.ping();
+  hosts[0].signal('SIGCONT');
+  await stranger.expectClosed();
+  await eventually(async () => expect(await alarmsOf(b)).toContain('cannot read without a majority'));
+  expect([await loginCode(b), await loginCode(b, ANN)]).toEqual([0x88, 0x88]);
+  await expectNeverOpen(b, c.launch());
+  await expectReplicated(hosts);
+  const ann = await connect(b, ANN);
+  await ann.subscribe('door/#', { qos: 1 });
+  await ann.publish('door/last', 'ann', { qos: 1 });
+  for (const reader of [owner, ann, await connect(a, session)]) await reader.receive({ topic: 'door/last' });
+  await eventually(async () => expect(await alarmsOf(b)).toBe('[]'));
 });
 
 describe.skipIf(lacksCommit(SEVENTH_RELEASE))('release 0.7.0', () => {

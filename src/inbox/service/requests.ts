@@ -57,6 +57,8 @@ interface ServiceParts {
  * applied, refused or too late. `Claims` handles ATTACH, and `ChunkedFanout` the messages for very many sessions.
  */
 export class InboxRequests implements RangeProposerOwner {
+  /** While this is false, even a message whose publisher cannot hear a refusal times out. */
+  mayWait = true;
   readonly attachLines = new AttachLines(({ caller, callId }) =>
     this.reply(caller, callId, STATUS.NO_QUORUM),
   );
@@ -91,7 +93,7 @@ export class InboxRequests implements RangeProposerOwner {
         writeChunk(this.proposer.begin(SELF, number), from, to).raw(body);
         this.proposer.end();
       },
-      waits: body => waitsForRanges(new ByteReader(body), this.attachments),
+      waits: body => this.mayWait && waitsForRanges(new ByteReader(body), this.attachments),
       reads: () => this.parts.reads,
       boundariesIn: span => this.proposer.boundariesIn(span),
       sessions: () => this.parts.sessions(),
@@ -283,7 +285,9 @@ export class InboxRequests implements RangeProposerOwner {
   /** Returns true for a message, or a chunk of one, that must not time out. `body` is positioned behind the kind. */
   private waits(peer: number, callId: number, kind: CommandKind, body: ByteReader): boolean {
     if (kind === INBOX_COMMAND.INSERT_CHUNK) return peer === SELF && this.fanout.waits(callId);
-    return kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.attachments);
+    return (
+      this.mayWait && kind === INBOX_COMMAND.INSERT && peer !== SELF && waitsForRanges(body, this.attachments)
+    );
   }
 
   /**

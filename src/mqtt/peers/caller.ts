@@ -1,6 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import { OP, type Op, type Status } from '../../contract/contract.js';
+import { OP, type Op, STATUS, type Status } from '../../contract/contract.js';
 import { isRemote } from '../../contract/hosts.js';
 import type { WorkLimit } from '../thread/work-limit.js';
 import { CallTable } from './call-table.js';
@@ -64,6 +64,8 @@ interface Watch {
 
 /** Requests to other threads and their replies (the layout is in contract/contract.ts). */
 export class Caller {
+  /** While this is above 0, a message that finds no majority fails as UNAVAILABLE, so that it is not repeated. */
+  repeatBlocks = 0;
   private readonly wire: Wire;
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
@@ -196,7 +198,9 @@ export class Caller {
     if (waiting?.peer !== peer) return; // The reply predates the peer's replacement.
     const { watches } = this;
     this.forget(waiting);
-    waiting.call.onReply(reader.u8() as Status, reader);
+    const status = reader.u8() as Status;
+    const isFinal = status === STATUS.NO_QUORUM && this.repeatBlocks > 0 && waiting.message !== 0;
+    waiting.call.onReply(isFinal ? STATUS.UNAVAILABLE : status, reader);
     if (watches.length > 0) this.unwatch(waiting, watches);
   }
 

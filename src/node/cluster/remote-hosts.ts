@@ -18,7 +18,13 @@ import {
   SOLE_THREAD,
   type StoreGroup,
 } from '../../contract/hosts.js';
-import type { BrokenLink, ClusterContext, ClusterPart, LateHost } from '../../control/cluster.js';
+import type {
+  BrokenLink,
+  ChainAnnouncements,
+  ClusterContext,
+  ClusterPart,
+  LateHost,
+} from '../../control/cluster.js';
 import type { LinkState } from '../../links/links.js';
 import type { Agent, AgentOutput } from '../../overlay/agent.js';
 import type { Laggard } from '../../routes/host-stream.js';
@@ -46,7 +52,9 @@ const DISCOVERY_MS_MAX = 3_000;
  * A host that announces no ports is not listed. It has just started, and serves no client yet. Nor is a host listed
  * whose release is too old.
  */
-export class RemoteHosts implements ClusterPart {
+export class RemoteHosts implements ClusterPart, ChainAnnouncements {
+  onChainsHeard: ChainAnnouncements['onChainsHeard'] = () => undefined;
+  private chains: readonly string[] = [];
   private readonly notify: (control: LinksControl) => void;
   private readonly log: Log;
   private readonly modules: number;
@@ -125,6 +133,11 @@ export class RemoteHosts implements ClusterPart {
     this.announce();
   }
 
+  announceChains(names: readonly string[]): void {
+    this.chains = names;
+    this.announce();
+  }
+
   /** Records the state of one local thread's links to other nodes. */
   setLinkStates(shard: number, states: readonly LinkState[]): void {
     const nowMs = Date.now();
@@ -195,6 +208,7 @@ export class RemoteHosts implements ClusterPart {
         thread,
         port: ownPorts.get(SOLE_THREAD.STORE - 1 - this.groups.length - at) ?? 0,
       })),
+      chains: this.chains,
     });
     agent.register(MEMBER, writer.copy());
     context.overlayUsed();
@@ -225,6 +239,9 @@ export class RemoteHosts implements ClusterPart {
       hosts.push({ number, id, name, ...ports, extra });
     }
     for (const id of numbers.keys()) if (!listed.has(id)) numbers.delete(id);
+    const closing = this.onChainsHeard(hosts.flatMap(({ chains = [] }) => chains));
+    const hasNewHost = hosts.some(({ number }) => number > list.newest);
+    if (closing !== undefined && hasNewHost) return void closing.then(() => this.refresh());
     const fingerprint = JSON.stringify(hosts);
     if (fingerprint === this.lastPublished) return;
     this.lastPublished = fingerprint;

@@ -24,6 +24,7 @@ import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
+import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
 import { EXPIRY_LIMITS, USAGE } from '../../ops/tenants/thread.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { DiskGuard } from '../../store/io/disk-guard.js';
@@ -162,6 +163,7 @@ class StoreWorker {
     checkStartMemory(input, engine, this.env.log);
     this.ranges = this.openRanges(input, metered);
     this.ranges.expiryLimits.nodeSeconds = config.limits.sessionExpirySecondsMax;
+    this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
     for (const envelope of input.state ?? []) void this.main.receive(envelope);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
@@ -179,6 +181,11 @@ class StoreWorker {
     if (this.ranges.raft.failures > 0)
       this.fail(new ShoalError('SHOAL_STORAGE_FULL', `not enough disk space to start in ${node.dataDir}`));
     else post(this.port, { kind: 'ready' });
+  }
+
+  private setMayWait(mayWait: boolean): void {
+    this.ranges.inbox.requests.mayWait = mayWait;
+    this.network?.proxy.setMayWait(mayWait);
   }
 
   async startMigration(): Promise<void> {

@@ -8,6 +8,8 @@
  * - A thread admits nobody between receiving a chain and having it in force. A chain that cannot be applied closes the
  *   listeners that would use it.
  * - A first chain is stored only while all nodes answer, because a node that has not seen it would stay open when cut off.
+ * - A node that hears of a chain which it has not read ends that chain's clients before it links to another
+ *   node, and admits none until its records are current (ops/records/unknown-chains.ts).
  * - Secrets leave the cluster only for their target and in backups (secrets.ts).
  */
 import { z } from 'zod';
@@ -99,6 +101,11 @@ export class Definitions {
 
   /** Describes the definitions that this node cannot apply. */
   get alarm(): Pick<Finding, 'what' | 'remedy'> | undefined {
+    if (this.context.use(recordsFeature).unknownChains.length > 0)
+      return {
+        what: 'The node refuses clients, because its cluster has stored logins or rights that it cannot read without a majority.',
+        remedy: 'Start the missing nodes or repair the network; "shoalmq cluster doctor" names them.',
+      };
     const ofChain = this.chainProblems.find(Boolean);
     if (ofChain !== undefined)
       return {

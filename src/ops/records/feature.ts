@@ -1,13 +1,16 @@
 /** Keeps this node's copy of the records (records/records.ts) in its journal, in its mqtt threads, and current. */
 import { SteadyClock } from '../../base/io/steady-clock.js';
 import { hasDataFiles } from '../../config/cluster.js';
-import { strictListenersOf } from '../../config/listeners.js';
+import { listenersUsing, strictListenersOf } from '../../config/listeners.js';
 import { type FeatureContext, feature } from '../../control/control.js';
+import { CHAIN } from '../../records/definitions.js';
 import { FileJournal } from '../../records/io/journal.js';
 import { type RecordChange, Records } from '../../records/records.js';
 import { storedChainNames } from '../definitions/stored.js';
 import type { ImportCheck } from './routes.js';
 import { RECORD_CHANGES, RECORDS_STATUS } from './thread.js';
+import { END_UNCHECKED_CLIENTS, MESSAGES_MAY_WAIT } from './thread-messages.js';
+import { UnknownChains } from './unknown-chains.js';
 
 export const recordsFeature = feature({
   name: 'records',
@@ -19,13 +22,20 @@ export const recordsFeature = feature({
     const all = () => Array.from(records.stored, ([key, { text }]): RecordChange => [key, text]);
     threads.publish(RECORD_CHANGES, [], all);
     records.onChange = change => threads.publish(RECORD_CHANGES, [change], all);
-    const { replicator, publishStatus } = cluster ? await replicate(records, context) : {};
+    const { replicator, publishStatus, unknown } = cluster ? await replicate(records, context) : {};
     return {
       records,
       journal,
       all,
       importChecks: [] as ImportCheck[],
       reload: publishStatus,
+      /** The chains whose clients the node refuses, because it has heard of them and cannot read them. */
+      get unknownChains() {
+        const names = replicator?.state === 'stale' ? unknown!.names : [];
+        return names.filter(
+          name => config.services.mqtt.enabled && listenersUsing(config, [name]).length > 0,
+        );
+      },
       get unready() {
         return replicator?.reason;
       },
@@ -42,14 +52,36 @@ export const recordsFeature = feature({
     (await import('./routes.js')).recordRoutes(records, importChecks),
 });
 
-async function replicate(records: Records, { config, env, origin, nodes, threads, groups }: FeatureContext) {
+async function replicate(records: Records, context: FeatureContext) {
+  const { config, env, origin, nodes, threads, groups, announcements } = context;
   const { RecordReplicator } = await import('./record-replicator.js');
   const clock = new SteadyClock(origin);
+  const unknown = new UnknownChains(storedChainNames(records));
+  let announced: readonly string[] = [];
+  /** Resolves when no thread has a client left that an unknown chain should have judged. */
+  let ending: Promise<void> | undefined;
+  const endClients = (listeners: readonly string[]): void => {
+    for (const store of threads.stores) threads.send(store, MESSAGES_MAY_WAIT, false);
+    // A request fails only if its thread is down, and that thread has no clients.
+    const requests = threads.mqtt.map(thread => threads.request(thread, END_UNCHECKED_CLIENTS, listeners));
+    const ended = Promise.allSettled(requests).then(() => {
+      if (ending !== ended) return;
+      ending = undefined;
+      for (const store of threads.stores) threads.send(store, MESSAGES_MAY_WAIT, true);
+      publishStatus();
+    });
+    ending = ended;
+  };
   const publishStatus = (): void => {
     const { status } = replicator;
     const chains = config.admin.definitions ? storedChainNames(records) : [];
-    const strictListeners = status.state === 'stale' ? strictListenersOf(config, chains) : [];
-    threads.publish(RECORDS_STATUS, { ...status, strictListeners });
+    const hasMoreUnknown = unknown.update(status.state === 'current', chains, announced);
+    const closed = listenersUsing(config, unknown.names);
+    const strictListeners = status.state === 'stale' ? [...strictListenersOf(config, chains), ...closed] : [];
+    // A client that is admitted before the links open would miss the messages of other nodes.
+    const state = ending !== undefined && status.state === 'current' ? 'reading' : status.state;
+    threads.publish(RECORDS_STATUS, { ...status, state, strictListeners });
+    if (hasMoreUnknown && closed.length > 0) endClients(closed);
   };
   const nowMs = () => clock.elapsedMs();
   const replicator = new RecordReplicator({
@@ -61,5 +93,14 @@ async function replicate(records: Records, { config, env, origin, nodes, threads
   });
   nodes.follow(replicator);
   publishStatus();
-  return { replicator, publishStatus };
+  records.watch(CHAIN, () => {
+    announcements.announceChains(storedChainNames(records));
+    publishStatus();
+  });
+  announcements.onChainsHeard = names => {
+    announced = config.admin.definitions ? names : [];
+    if (announced.length > 0) publishStatus();
+    return ending;
+  };
+  return { replicator, publishStatus, unknown };
 }

@@ -4,6 +4,8 @@ import { type ThreadFeature, threadMessage } from '../../control/worker.js';
 import { RecordsGate, type RecordsStatus } from '../../mqtt/auth/records-gate.js';
 import { applyAccess } from '../../records/access.js';
 import type { RecordChange } from '../../records/records.js';
+import { END_UNCHECKED_CLIENTS } from './thread-messages.js';
+import { endUncheckedClients } from './unchecked-clients.js';
 
 export const RECORD_CHANGES = threadMessage<readonly RecordChange[]>('record-changes');
 /** Says whether the records that were sent so far are current. Only a cluster node sends it. */
@@ -21,4 +23,5 @@ export const recordsInThread: ThreadFeature = context => {
     applyAccess(context.auth.stored, changes);
   });
   main.on(RECORDS_STATUS, status => shard.server.records.gate?.setStatus(status));
+  main.on(END_UNCHECKED_CLIENTS, listeners => endUncheckedClients(context, listeners));
 };

@@ -66,6 +66,8 @@ const ROUND_BASE = 0x8000_0000;
  * The class is pure. Call `tick` several times a second.
  */
 export class StoreProxyClient implements PendingWrites {
+  /** See `InboxRequests.mayWait`. */
+  mayWait = true;
   readonly module: number;
   private readonly options: StoreProxyClientOptions;
   private candidates: readonly RemoteHost[] = [];
@@ -355,7 +357,7 @@ export class StoreProxyClient implements PendingWrites {
   private timeOut(one: Waiting): void {
     this.heldBytes -= one.frame.length;
     if (one.barrier !== undefined) one.barrier();
-    else if (mustWait(one.frame) || !this.refuse(one.peer, one.frame))
+    else if ((this.mayWait && mustWait(one.frame)) || !this.refuse(one.peer, one.frame))
       this.hold({ ...one, dueMs: this.options.clock.monotonicMs() + TIMINGS.refuseAfterMs });
   }
 }

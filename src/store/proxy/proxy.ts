@@ -83,6 +83,10 @@ export class StoreProxy implements PendingWrites {
 
   // -- From threads of this node -------------------------------------------------------------------------------
 
+  setMayWait(mayWait: boolean): void {
+    for (const proxyClient of this.proxyClients) proxyClient.mayWait = mayWait;
+  }
+
   /** Offers a local thread's frame to the proxy clients. Returns true if one of them has consumed it. */
   takes(peer: number, bytes: Uint8Array, start: number, end: number): boolean {
     const { proxyClients, reader } = this;

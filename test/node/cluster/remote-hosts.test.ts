@@ -110,6 +110,23 @@ describe('threads are told of the other nodes', () => {
     expect(nodes[0]!.remote.list.newest).toBe(after.get('c'));
   });
 
+  it('only after the node has acted on their stored chains', async () => {
+    nodes[0]!.remote.announceChains(['rights']);
+    const late = join('d');
+    nodes.push(late);
+    let release: (() => void) | undefined;
+    let closing: Promise<void> | undefined;
+    late.remote.onChainsHeard = names => {
+      if (names.includes('rights') && !release) closing = new Promise(resolve => (release = resolve));
+      return closing;
+    };
+    cluster.runUntil(() => !!release && late.host.overlay.host('links').members().length === 4, SOON_MS);
+    expect(named(late)).not.toContain('a');
+    closing = undefined;
+    await release!();
+    expect(named(late)).toEqual(['a', 'b', 'c']);
+  });
+
   it('no more when this node is in no cluster', () => {
     const { remote, lists } = nodes[0]!;
     remote.leftCluster();

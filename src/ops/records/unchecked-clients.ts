@@ -1,0 +1,46 @@
+/** Ends the clients that an mqtt thread has admitted without the stored chains. Any of them may be a stranger. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
+import { TIMINGS } from '../../base/timings.js';
+import { REASON } from '../../codec/codec.js';
+import type { ThreadContext } from '../../control/worker.js';
+import type { Shard } from '../../mqtt/shard.js';
+
+const UNCHECKED = 'this node has not read the stored logins and rights yet';
+/** A will, or a message that follows a refused one, may reach the store only after the first round. */
+const ROUNDS = 2;
+/** The node must join its cluster in the end, even if a store never answers. */
+const WAIT_MS_MAX = 6 * TIMINGS.refuseAfterMs;
+
+/**
+ * Drops the unread input and the wills of the listeners' clients. It resolves when the stores have refused the
+ * messages that wait for a majority, which would otherwise be stored as soon as the node links to its cluster.
+ */
+export async function endUncheckedClients(
+  { shard, env }: Pick<ThreadContext, 'shard' | 'env'>,
+  listeners: readonly string[],
+): Promise<void> {
+  shard.turns.beginTurn();
+  for (const connection of [...shard.server.connections.all()]) {
+    if (!listeners.includes(connection.access.name)) continue;
+    if (connection.session === null) connection.connect?.refuse(REASON.serverUnavailable, UNCHECKED);
+    else connection.disconnect(REASON.useAnotherServer, UNCHECKED, 'drop-will');
+  }
+  shard.turns.endTurn();
+  if (shard.counters.values[AUTH_RESULTS + AUTH_RESULT.ACCEPTED] === 0) return;
+  env.log.warn(
+    { listeners },
+    `${UNCHECKED}, so it ends its clients, and drops their wills and unstored messages`,
+  );
+  shard.router.caller.repeatBlocks++;
+  const isLate = await Promise.race([awaitStores(shard), sleep(WAIT_MS_MAX, true, { ref: false })]);
+  shard.router.caller.repeatBlocks--;
+  if (isLate)
+    env.log.error({}, 'a store still holds messages of those clients, and may pass them to the cluster');
+}
+
+async function awaitStores({ turns, router }: Shard): Promise<void> {
+  // A refused status may be waiting for the next tick.
+  for (let round = 0; round < ROUNDS; round++)
+    await new Promise<void>(resolve => turns.atNextTick(() => router.caller.whenStored(resolve)));
+}

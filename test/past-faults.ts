@@ -74,7 +74,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a will that had waited on a link was the last status of a subscriber',
     file: 'test/sim/devices/scripts.test',
     test: 'is followed by the true status',
-    edits: [edit('src/mqtt/session/sessions', 'this.statusChecks.tick();', '')],
+    edits: [edit('src/mqtt/session/sessions', 'this.statuses.tick();', '')],
   },
   {
     about: 'a QoS 0 status without a majority left its device offline',
@@ -92,7 +92,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a client that subscribed between two attempts at a stored will kept the old status',
     file: 'test/mqtt/session/will-once.test',
     test: 'between two attempts',
-    edits: [edit('src/mqtt/dispatch/status-writes', 'stamp !== null', 'false')],
+    edits: [edit('src/mqtt/dispatch/status-writes', 'stamp !== null &&', 'false &&')],
   },
   {
     about: 'the repeat of a stored will replaced a later status, and subscribers dropped it as a duplicate',
@@ -122,7 +122,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a status did not reach the subscribers on the other side of a cut',
     file: 'test/sim/devices/scripts.test',
     test: 'reaches the subscribers of both sides once',
-    edits: [edit('src/mqtt/shard', 'this.statusReplays?.tick();', '')],
+    edits: [edit('src/mqtt/status/statuses', 'this.replays?.tick();', '')],
   },
   {
     about: 'a node that was cut off before a late write served the previous status for good',
@@ -134,13 +134,13 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a new subscriber never got the first status of a topic that was stored late',
     file: 'test/sim/devices/scripts.test',
     test: 'reaches each new subscriber once',
-    edits: [edit('src/mqtt/retained/status-checks', 'this.scans.pump();', '')],
+    edits: [edit('src/mqtt/status/statuses', 'this.scans.pump();', '')],
   },
   {
     about: 'a node dropped the replay of a will that a new subscriber lacked',
     file: 'test/sim/devices/scripts.test',
     test: 'has delivered it as a will',
-    edits: [edit('src/mqtt/retained/status-replays', '!mayKnowId(outage, logged)', 'true')],
+    edits: [edit('src/mqtt/status/replays', '!mayKnowId(outage, logged)', 'true')],
   },
   {
     about: 'a lookup that had skipped a stalled store was trusted',
@@ -150,9 +150,9 @@ const OF_PRODUCT: readonly Fault[] = [
   },
   {
     about: 'a subscriber waited in vain for the second attempt of a will',
-    file: 'test/mqtt/retained/statuses.test',
+    file: 'test/mqtt/status/statuses.test',
     test: 'has dropped as a duplicate',
-    edits: [edit('src/mqtt/retained/status-checks', 'check.expectedTick ||=', 'check.expectedTick =')],
+    edits: [edit('src/mqtt/status/checks', 'check.expectedTick ||=', 'check.expectedTick =')],
   },
   {
     about: 'the delay of a first batch let an older connection take over',

@@ -89,6 +89,7 @@ const MQTT_ORDER = [
   'auth',
   'delivery',
   'retained',
+  'status',
   'session',
   'subscriptions',
   'server',

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
+import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { loginLinks, rightsLinks } from './auth-links.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
@@ -310,6 +311,18 @@ function section<Keys extends Readonly<Record<string, Setting>>>(keys: Keys) {
   return z.strictObject(Object.fromEntries(shape) as Shape).prefault({} as never);
 }
 
+const wills = z.strictObject({
+  deviceTopics: z
+    .array(
+      text.refine(
+        filter => parseFilter(filter, PROTOCOL_TOPIC_LIMITS).kind === 'plain',
+        'must be a topic filter, such as devices/+/status',
+      ),
+    )
+    .default([])
+    .describe('filters of the status topics that each belong to one device, whatever its client id is'),
+});
+
 const EVENT_NAMES = [
   'connected',
   'disconnected',
@@ -526,6 +539,7 @@ export const configSchema = z.strictObject({
       intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),
     })
     .prefault({}),
+  wills: wills.prefault({}),
   bridges: live(bridges).prefault({}),
   queues: live(queues).prefault({}),
   events: events.prefault({}),

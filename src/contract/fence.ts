@@ -14,9 +14,10 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * | the delivery of a will | session-dict/will-checks.ts | the connections of all nodes that answer |
  * | a status | retain/fence.ts | the connection that set the topic last |
  *
- * A *status* is a retained will, or a retained message of the same connection on the will's topic. The topic stands for the
- * device, which may return under another client id. The retained store alone decides which status is true, and subscribers
- * follow it (mqtt/retained/status-checks.ts). A lone node stamps only the connections that have a retained will.
+ * A *status* is a retained will, or a retained message of the same connection on the will's topic. Several clients may
+ * share that topic, unless `wills.deviceTopics` says that it belongs to one device. The retained store alone decides which
+ * status is the latest, and subscribers follow it (mqtt/status/statuses.ts). A lone node stamps only the connections that
+ * have a retained will.
  */
 export interface ConnectionStamp {
   /** The cluster time at which the CONNECT arrived. */
@@ -28,12 +29,20 @@ export interface ConnectionStamp {
 }
 
 export interface StatusStamp extends ConnectionStamp {
-  /** The latest time at which the connection is known to have been alive. For a stored will, only `connectedMs` is known. */
-  readonly aliveMs?: number;
+  readonly clientId: string;
+  /** The latest time at which the connection is known to have been alive. For a stored will, that is `connectedMs`. */
+  readonly aliveMs: number;
+  /** The time at which the message was published, or the will was due. */
+  readonly dueMs: number;
 }
 
 /** The cluster times of two nodes differ by the delay between them (base/common-time.ts). */
 export const SKEW_MS = 250;
+/**
+ * A cluster's time travels with its gossip, so an event never has a much earlier time than one that has caused it.
+ * Events of different clients that are further apart than this are ordered by their times.
+ */
+export const ORDER_SKEW_MS = 10;
 
 /** Returns true if a time is later than another by more than the clocks differ. Closer effects apply as they arrive. */
 export function isNewer(oneMs: number, otherMs: number): boolean {

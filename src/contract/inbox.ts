@@ -113,7 +113,7 @@
  * - The publisher's PUBREL has arrived, so the packet id's received mark is removed.
  *
  * INBOX_WILL
- *   push: tenant, Message, [WillOrigin (contract/will.ts), [ConnectionStamp (contract/fence.ts)]]
+ *   push: tenant, StoredWill (contract/will.ts)
  * - The mqtt thread replies once it has published the will, or has dropped it because its client has lost the right.
  *
  * INBOX_RETURNED

@@ -1,5 +1,6 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.js';
 import { NO_BYTES } from '../base/bytes.js';
+import { TIME_MAX_MS } from '../base/common-time.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
@@ -11,13 +12,14 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *
  * RETAIN_SET
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
- *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant, [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs]]]]
+ *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant,
+ *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs]]]]]
  *   reply:   u8 STATUS, [u8 the exceeded quota]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
- * - The status is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
+ * - The reply is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
  *   after its reply.
- * - The status is GONE if a newer connection with the same client id has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
+ * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
  *
  * RETAIN_LOOKUP
  *   request: text tenant, u53 nowMs, u32 messagesMax, u32 bytesMax, cursor of the first filter (empty at first),
@@ -32,12 +34,13 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   `$` [MQTT-4.7.2-1].
  * - Each node keeps its own `$SYS/` topics, so either all filters of a lookup are below `$SYS/` or none is.
  *
- * RETAIN_LOOKUP of statuses (fence.ts)
+ * RETAIN_LOOKUP of device statuses (fence.ts)
  *   request: the same, with topics as filters, and then u8 1
  *   reply:   u8 STATUS, u32 0, and for each of the first topics: u8 0, or u8 1, u53 decidedMs, u32 client, Message
+ * - A concurrent status has u8 3 in place of u8 1. Release 0.8.0 reads both alike.
  * - Releases up to 0.7.0 send their ordinary reply, in which d is never 0.
  *
- * Both replies end with u8 2 if the store has not waited for the writes of a stalled node. Releases up to 0.7.0 ignore that.
+ * Both replies end with u8 2 if the store's wait for earlier writes has timed out. Releases up to 0.7.0 ignore that.
  */
 
 /** No client can send this filter. In a lookup it matches every topic, including those that begin with `$`. */
@@ -54,14 +57,32 @@ export type RetainQuota = (typeof QUOTAS)[number];
 /** A LATE_WILL has waited for its turn or for a majority. It does not replace what others have published meanwhile. */
 export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
 
+/** The `aliveMs` of a status whose topic is no device topic. No connection counts as its successor. */
+export const NO_DEVICE = Number.MAX_SAFE_INTEGER;
+
 /** Names the connection that sets the topic of its retained will. */
 export interface RetainFence {
   readonly stamp: ConnectionStamp;
   /** One of {@link SET_BY}. */
   readonly setBy: number;
   readonly sentMs: number;
-  /** The latest time at which the connection is known to have been alive. Releases up to 0.7.0 omit it. */
+  /** The latest time at which the connection is known to have been alive, or NO_DEVICE. Releases up to 0.7.0 omit it. */
   readonly aliveMs?: number | undefined;
+  /** The time at which the message was published, or the will was due. Releases up to 0.8.0 omit it. */
+  readonly dueMs?: number | undefined;
+}
+
+/**
+ * Returns the fence of a *departure*, which says that a connection has ended without its will. Its Message is empty
+ * and has the time 0. It is thus the oldest possible will, which a range below version 13 refuses.
+ */
+export function departureFence({ client, nonce }: ConnectionStamp): RetainFence {
+  const stamp = { connectedMs: 0, client, nonce };
+  return { stamp, setBy: SET_BY.LATE_WILL, sentMs: TIME_MAX_MS, aliveMs: 0, dueMs: 0 };
+}
+
+export function isDeparture({ sentMs, dueMs }: RetainFence): boolean {
+  return sentMs === TIME_MAX_MS && dueMs === 0;
 }
 
 export function writeRetain(
@@ -83,7 +104,9 @@ export function writeRetain(
     quotas ?? {};
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
-  if (fence?.aliveMs !== undefined) writer.u53(fence.aliveMs);
+  if (fence?.aliveMs === undefined) return;
+  writer.u53(fence.aliveMs);
+  if (fence.dueMs !== undefined) writer.u53(fence.dueMs);
 }
 
 /** Reads RETAIN_SET requests in place. One instance is reused for request after request. */
@@ -126,6 +149,7 @@ export class RetainReader {
             setBy: reader.u8(),
             sentMs: reader.u53(),
             aliveMs: reader.remaining > 0 ? reader.u53() : undefined,
+            dueMs: reader.remaining > 0 ? reader.u53() : undefined,
           };
     return this;
   }
@@ -216,12 +240,13 @@ export function hasStatuses(reader: ByteReader): boolean {
 }
 
 const PARTIAL_MARK = 2;
+const CONCURRENT_MARK = 3;
 
 export function writePartialMark(reply: ByteWriter): void {
   reply.u8(PARTIAL_MARK);
 }
 
-/** Returns true if the rest of a reply says that it may lack the writes of a stalled node. */
+/** Returns true if the rest of a reply says that it may lack earlier writes. */
 export function isAtPartialMark(reply: ByteReader): boolean {
   return reply.remaining === 1 && reply.bytes[reply.position] === PARTIAL_MARK;
 }
@@ -231,16 +256,24 @@ export interface StatusHead {
   readonly decidedMs: number;
   /** The `ConnectionStamp.client` of the publisher. */
   readonly client: number;
+  /** True if the status does not outdate the other recent messages of its topic (retain/fence.ts). */
+  readonly isConcurrent: boolean;
 }
 
 /** The Message must follow, unless `head` is null because the topic has no status. */
 export function writeStatusHead(writer: ByteWriter, head: StatusHead | null): void {
   if (head === null) writer.u8(0);
-  else writer.u8(1).u53(head.decidedMs).u32(head.client);
+  else
+    writer
+      .u8(head.isConcurrent ? CONCURRENT_MARK : 1)
+      .u53(head.decidedMs)
+      .u32(head.client);
 }
 
 export function readStatusHead(reader: ByteReader): StatusHead | null {
-  return reader.u8() === 0 ? null : { decidedMs: reader.u53(), client: reader.u32() };
+  const mark = reader.u8();
+  if (mark === 0) return null;
+  return { decidedMs: reader.u53(), client: reader.u32(), isConcurrent: mark === CONCURRENT_MARK };
 }
 
 /** Returns, as text, the cursor with which a lookup continues at a topic (retain/scan.ts). */

@@ -10,7 +10,7 @@ import { type Placement, readPlacement, writePlacement } from './placement.js';
  *
  * | kind | body |
  * | --- | --- |
- * | RETAINED | tenant, Message, [in a move: the setter of a status (retain/fence.ts)] |
+ * | RETAINED | tenant, Message, [in a move: the setter of a status (retain/setter.ts)] |
  * | SESSION | see `writeSessionExport` |
  * | QUEUE | see `writeQueueExport`; it continues the queue of the preceding session |
  * | DELAYED | tenant, DelayedMessage (contract/delayed.ts); it belongs to the stream of sessions |

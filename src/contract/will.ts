@@ -1,6 +1,7 @@
-import type { ByteReader, ByteWriter } from '../base/bytes.js';
+import { savedStampOf } from '../auth/saved-login.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
-import { Message, readMessage, writeMessage } from './message.js';
+import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
 
 /**
  * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
@@ -26,6 +27,11 @@ export function willIdOf({ publishedAtMs }: Message): number {
 
 /** The ids of messages that members have returned to their shared groups lie between this and {@link WILL_ID_MIN}. */
 export const RETURNED_ID_MIN = WILL_ID_MIN / 2;
+
+/** Returns true for the id of a status that is sent again after an outage (mqtt/status/replays.ts). */
+export function isReplayId(id: number): boolean {
+  return id > 0 && id < RETURNED_ID_MIN;
+}
 
 export function isReturnedId(id: number): boolean {
   return id >= RETURNED_ID_MIN && id < WILL_ID_MIN;
@@ -68,23 +74,42 @@ export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
   return { ...names, address: reader.text(), listener: reader.text(), login: reader.text() };
 }
 
-/** A will as a session, a backup file and another node keep it: Message, [WillOrigin, [ConnectionStamp]]. */
+/** A will as a session, a backup file and another node keep it: Message, [WillOrigin, [ConnectionStamp, [u53 dueMs]]]. */
 export interface StoredWill {
   readonly message: Message;
   readonly origin?: WillOrigin | undefined;
   /** Only the nodes of a cluster write a stamp. */
   readonly stamp?: ConnectionStamp | null;
+  /** The time at which a retained will has become due, on its way to an mqtt thread. Releases up to 0.8.0 ignore it. */
+  readonly dueMs?: number | undefined;
 }
 
-export function writeStoredWill(writer: ByteWriter, { message, origin, stamp }: StoredWill): void {
+export function writeStoredWill(writer: ByteWriter, { message, origin, stamp, dueMs }: StoredWill): void {
   writeMessage(writer, message);
   if (origin === undefined) return;
   writeWillOrigin(writer, origin);
-  if (stamp) writeConnectionStamp(writer, stamp);
+  if (!stamp) return;
+  writeConnectionStamp(writer, stamp);
+  if (dueMs !== undefined) writer.u53(dueMs);
 }
 
 /** Reads a will that ends with the reader's bytes. The arrays of its message are views of them. */
 export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   const message = readMessage(reader, new Message());
-  return { message, origin: readWillOrigin(reader), stamp: readConnectionStamp(reader) };
+  const [origin, stamp] = [readWillOrigin(reader), readConnectionStamp(reader)];
+  return { message, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
+}
+
+/** Returns the connection of a will. A lone node keeps that of a retained will in its login. */
+export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionStamp | null {
+  return stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
+}
+
+/** Returns an encoded will with the time at which it has become due, if it is retained and has none yet. */
+export function withDueTime(bytes: Uint8Array, dueMs: number): Uint8Array {
+  if ((bytes[0]! & FLAG_RETAIN) === 0) return bytes;
+  const will = readStoredWill(new ByteReader(bytes));
+  const writer = new ByteWriter(bytes.length + 32);
+  writeStoredWill(writer, { ...will, stamp: stampOfWill(will), dueMs: will.dueMs ?? Math.ceil(dueMs) });
+  return writer.view();
 }

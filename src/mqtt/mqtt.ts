@@ -11,6 +11,7 @@
  * | server/ | `Server`: accepting connections, the order of their packets, CONNECT and DISCONNECT |
  * | subscriptions/ | SUBSCRIBE and UNSUBSCRIBE |
  * | session/ | `Session`, the messages from its client, and the ownership of its client id |
+ * | status/ | repeating a status that the broker has delivered out of order, or has lost |
  * | retained/ | sending retained messages, and keeping later output behind them |
  * | delivery/ | `SessionQueue`: the messages to a client, in memory or in the store |
  * | auth/ | logins, bans, and the rights to publish |
@@ -144,6 +145,10 @@ import type { ReadScope } from './thread/turns.js';
 /** The settings and collaborators of a shard. */
 export interface ShardOptions extends ServerOptions {
   readonly features: Features;
+  /** The filters of `wills.deviceTopics`. */
+  readonly deviceTopics?: readonly string[] | undefined;
+  /** The node's memory, divided by its mqtt threads. Without it, no bound follows the memory. */
+  readonly memoryBytes?: number | undefined;
   readonly links: Links;
   readonly wire: Wire;
   /** The links to other nodes. Left out on a node that is not in a cluster. */

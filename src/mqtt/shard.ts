@@ -33,12 +33,13 @@ import type { Links, StorePeers } from './peers/thread-peers.js';
 import { BrokerPublisher } from './publish/broker-publisher.js';
 import { Cluster } from './publish/cluster.js';
 import { Flusher } from './publish/flusher.js';
-import { StatusReplays } from './retained/status-replays.js';
 import { Router } from './routing/router.js';
 import { Server } from './server/server.js';
 import { ClusterIds } from './session/client-ids.js';
 import { ShardSessions } from './session/sessions.js';
 import { StandaloneIds } from './session/standalone-ids.js';
+import { statusBoundsFor } from './status/bounds.js';
+import { Statuses } from './status/statuses.js';
 import { ShardTenants, type TenantHooks } from './tenants/shard-tenants.js';
 import { Turns } from './thread/turns.js';
 import { WorkLimits } from './thread/work-limits.js';
@@ -71,7 +72,6 @@ export class Shard {
   /** Undefined in a cluster. */
   private readonly standaloneIds: StandaloneIds | undefined;
   private readonly slowMembers: SlowMembers;
-  private readonly statusReplays: StatusReplays | null;
   /** Null unless a control group limits the node's memory. */
   private socketGuard: SocketGuard | null = null;
 
@@ -98,14 +98,13 @@ export class Shard {
     });
     const drops = new Drops(counters, new LossLog(env.log));
     const dropLog = new DropLog(env.log, tenant => this.tenants.accountOf(tenant), monotonicMs);
-    const dispatcher = this.openDispatcher(router, drops, dropLog, new DeduplicationIds(env.random));
+    const dispatcher = this.openDispatcher(router, drops, dropLog, options);
     this.router = router;
     this.drops = drops;
     this.dispatcher = dispatcher;
     const cluster = remote === undefined ? null : this.openCluster(remote, outbox);
     const flusher = new Flusher(dispatcher, cluster, monotonicMs);
     this.cluster = cluster;
-    this.statusReplays = cluster && new StatusReplays(cluster, dispatcher, turns);
     this.broker = new BrokerPublisher(dispatcher);
     this.slowMembers = new SlowMembers(router);
 
@@ -130,6 +129,7 @@ export class Shard {
       tenants,
       willRights,
       clientIds,
+      statuses: new Statuses(io, dispatcher, cluster, keys, statusBoundsFor(options.memoryBytes)),
       stored,
       keys,
       sharedUsage,
@@ -139,13 +139,15 @@ export class Shard {
     this.frames = new FrameDispatcher(this.server, this.broker, this.standaloneIds);
   }
 
-  private openDispatcher(router: Router, drops: Drops, dropLog: DropLog, ids: DeduplicationIds): Dispatcher {
+  private openDispatcher(router: Router, drops: Drops, dropLog: DropLog, options: ShardOptions): Dispatcher {
     const { turns } = this;
     return new Dispatcher({
       router,
       drops,
       dropLog,
-      deduplicationIds: ids,
+      deduplicationIds: new DeduplicationIds(options.env.random),
+      deviceTopics: options.deviceTopics ?? [],
+      unstoredBytesMax: statusBoundsFor(options.memoryBytes).writes,
       wallMs: () => turns.wallMs(),
       monotonicMs: () => turns.monotonicMs(),
       atNextTick: run => turns.atNextTick(run),
@@ -248,7 +250,6 @@ export class Shard {
       this.slowMembers.search();
     }
     this.cluster?.tick(nowMs);
-    this.statusReplays?.tick();
     this.sessions.flusher.tick();
     this.io.pressure.tick();
     this.io.workLimits.tick(nowMs);

@@ -13,9 +13,9 @@ import type { KvReader } from '../kv/engine/engine.js';
 import { KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import type { RangeProposer } from '../kv/propose/range-proposer.js';
 import type { RetainLimits } from './commands.js';
-import { messageBytesOf } from './fence.js';
 import { Leeway, type Usage } from './leeway.js';
 import type { RetainCoprocessor } from './retain.js';
+import { messageBytesOf } from './setter.js';
 import { topicKey } from './topic-key.js';
 
 /** The value of a limit that a SET does not apply. */

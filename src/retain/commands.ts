@@ -5,7 +5,7 @@ import type { Placement } from '../contract/placement.js';
 import { writePlacement } from '../contract/placement.js';
 import { writeRetain } from '../contract/retain.js';
 import { writeStep } from '../kv/coprocessor/import-progress.js';
-import { readSetter } from './fence.js';
+import { readSetter } from './setter.js';
 
 export const RETAIN_COMMAND = { SET: 1, EXPIRE: 2, ADD: 3, PLACE: 4 } as const;
 
@@ -42,7 +42,8 @@ export function writeAdd(
   const reader = new ByteReader(value);
   const message = readMessage(reader, new Message());
   const setter = readSetter(reader, message.publishedAtMs);
-  writeRetain(writer, tenant, message, 0, undefined, setter && { ...setter, sentMs: setter.decidedMs });
+  const fence = setter && { stamp: setter.stamp, setBy: setter.setBy, sentMs: setter.decidedMs };
+  writeRetain(writer, tenant, message, 0, undefined, fence);
 }
 
 export interface Due {

@@ -1,130 +1,144 @@
 /**
- * Decides which message a status topic keeps (contract/fence.ts).
+ * Decides which message the topic of a status keeps (contract/fence.ts).
  *
- * The stored Message of a status is followed by ConnectionStamp, u8 SET_BY, [u53 decidedMs]. Releases up to 0.7.0 ignore
- * the last field, so a lone node can go back to them.
+ * Statuses reach the store in any order. The topic ends as it would on a broker that handles them in the order
+ * in which they were due. On a device topic, the order of the connections decides instead (successors.ts).
  */
-import { ByteReader, type ByteWriter } from '../base/bytes.js';
-import { STATUS, type Status } from '../contract/contract.js';
-import {
-  type ConnectionStamp,
-  isNewer,
-  readConnectionStamp,
-  writeConnectionStamp,
-} from '../contract/fence.js';
-import { Message, MessageHead, readMessage } from '../contract/message.js';
-import { type RetainFence, SET_BY } from '../contract/retain.js';
+import { ByteReader } from '../base/bytes.js';
+import { isNewer, ORDER_SKEW_MS } from '../contract/fence.js';
+import { Message, readMessage } from '../contract/message.js';
+import { NO_DEVICE, type RetainFence, SET_BY } from '../contract/retain.js';
+import { readSetter, type Setter } from './setter.js';
+import { laterOfWills, yieldsOnDeviceTopic } from './successors.js';
 
-/** No request takes this long. A stored time that is further ahead shows that the time has gone back. */
-export const AHEAD_MS_MAX = { CLUSTER: 60_000, LONE: 1000 } as const;
-/** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
-const OVERLAP_MS_MAX = 15_000;
+export interface ClockBounds {
+  /** No request takes this long. A stored time that is further ahead shows that the time has gone back. */
+  readonly aheadMsMax: number;
+  /** Statuses of different clients that are closer than this apply as they arrive. */
+  readonly skewMs: number;
+}
+
+export const CLUSTER_CLOCKS: ClockBounds = { aheadMsMax: 60_000, skewMs: ORDER_SKEW_MS };
+export const LONE_CLOCK: ClockBounds = { aheadMsMax: 1000, skewMs: 0 };
+
+/** With 'keep', the topic has a later message. With 'superseded', the client id has a newer connection. */
+export type Verdict = 'replace' | 'keep' | 'superseded';
+
+export interface Decision {
+  readonly verdict: Verdict;
+  /** The setter of the message that the topic has afterwards, or undefined if that is no status. */
+  readonly setter: Setter | undefined;
+}
 
 const READER = new ByteReader();
-const HEAD = new MessageHead();
 const STORED = new Message();
 
-/** The connection that has set a status. */
-export interface Setter {
-  readonly stamp: ConnectionStamp;
-  readonly setBy: number;
-  /** The time of the latest message that the topic has taken or refused. */
-  readonly decidedMs: number;
-}
-
-/** Appends the setter to a stored Message. */
-export function writeSetter(value: ByteWriter, { stamp, setBy, decidedMs }: Setter): void {
-  HEAD.read(READER.over(value.bytes));
-  writeConnectionStamp(value, stamp).u8(setBy);
-  if (decidedMs > HEAD.publishedAtMs) value.u53(decidedMs);
-}
-
-/** Returns undefined if a stored value is no status. */
-export function setterOf(value: Uint8Array): Setter | undefined {
-  HEAD.read(READER.over(value));
-  return readSetter(READER, HEAD.publishedAtMs);
-}
-
-/** Reads the rest of a stored value after its Message. */
-export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | undefined {
-  const stamp = readConnectionStamp(reader);
-  if (stamp === null) return undefined;
-  return { stamp, setBy: reader.u8(), decidedMs: reader.remaining > 0 ? reader.u53() : publishedAtMs };
-}
-
-/** Returns the size of the Message in a stored value. */
-export function messageBytesOf(value: Uint8Array): number {
-  HEAD.read(READER.over(value));
-  return HEAD.payloadEnd;
-}
-
-/** Returns the status of a SET that must leave the stored `value` as it is, or undefined if it may replace it. */
-export function fencedStatus(
+/** Decides on a status for a topic that has the stored value `previous`. A repeated will never replaces it. */
+export function decide(
   fence: RetainFence,
   message: Message,
-  value: Uint8Array,
-  aheadMsMax: number,
-): Status | undefined {
-  const { stamp, setBy, sentMs } = fence;
-  const stored = readMessage(READER.over(value), STORED);
-  if (stored.publishedAtMs > sentMs + aheadMsMax) return undefined;
-  const setter = setterOf(value);
-  if (setter?.stamp.client === stamp.client) {
-    // The will is the last message of its connection, also if another node has published it.
-    const followsWill =
-      setter.stamp.nonce === stamp.nonce && setter.setBy !== SET_BY.CLIENT && setBy === SET_BY.CLIENT;
-    if (followsWill || isNewer(setter.stamp.connectedMs, stamp.connectedMs)) return STATUS.GONE;
-  } else if (setBy === SET_BY.LATE_WILL && isNewer(stored.publishedAtMs, message.publishedAtMs))
-    return laterOfWills(fence, setter) === stamp ? undefined : STATUS.OK;
-  return setter !== undefined && yieldsToSuccessor(fence, message, setter, stored) ? STATUS.OK : undefined;
+  previous: Uint8Array | undefined,
+  isRepeated: boolean,
+  clocks: ClockBounds,
+): Decision {
+  const stored = previous && readMessage(READER.over(previous), STORED);
+  const setter = stored && readSetter(READER, stored.publishedAtMs);
+  const isComparable = stored !== undefined && stored.publishedAtMs <= fence.sentMs + clocks.aheadMsMax;
+  const judged = isComparable ? verdictOn(fence, message, setter, stored, clocks.skewMs) : 'replace';
+  const verdict = isRepeated && judged === 'replace' ? 'keep' : judged;
+  const isConcurrent = isComparable && areConcurrent(fence, setter, stored, verdict);
+  if (verdict === 'replace') return { verdict, setter: nextSetter(fence, setter, isConcurrent, clocks) };
+  // Subscribers may get the refused message all the same, and wait until the store has decided on it.
+  const decidedMs = Math.max(setter?.decidedMs ?? 0, message.publishedAtMs);
+  return { verdict, setter: setter && { ...setter, decidedMs, isConcurrent } };
 }
 
-/** Returns the connection that is recorded as the setter when a status replaces the `previous` value. */
-export function nextSetter(
+function verdictOn(
   fence: RetainFence,
-  previous: Uint8Array | undefined,
-  aheadMsMax: number,
-): ConnectionStamp {
-  const later = previous && laterOfWills(fence, setterOf(previous));
-  return later !== undefined && later.connectedMs <= fence.sentMs + aheadMsMax ? later : fence.stamp;
+  message: Message,
+  setter: Setter | undefined,
+  stored: Message,
+  skewMs: number,
+): Verdict {
+  if (setter !== undefined && isSuperseded(fence, setter)) return 'superseded';
+  const yields = followsConnections(fence, setter)
+    ? yieldsOnDeviceTopic(fence, message, setter, stored)
+    : wasDueEarlier(fence, setter, stored, skewMs);
+  return yields ? 'keep' : 'replace';
+}
+
+function isSuperseded(fence: RetainFence, setter: Setter): boolean {
+  const { client, nonce, connectedMs } = fence.stamp;
+  if (setter.stamp.client !== client) return false;
+  // The will is the last message of its connection, also if another node has published it.
+  const followsWill = setter.stamp.nonce === nonce && isWill(setter) && !isWill(fence);
+  return followsWill || isNewer(setter.stamp.connectedMs, connectedMs);
+}
+
+/** Returns true on a device topic, and for a command that a replica of release 0.8.0 or older may apply too. */
+function followsConnections({ aliveMs, dueMs }: RetainFence, setter: Setter | undefined): boolean {
+  return dueMs === undefined || (aliveMs !== NO_DEVICE && setter !== undefined && !setter.hasLeft);
+}
+
+/** Returns true if a status was due before the stored message. */
+function wasDueEarlier(
+  fence: RetainFence,
+  setter: Setter | undefined,
+  stored: Message,
+  skewMs: number,
+): boolean {
+  const { client, connectedMs } = fence.stamp;
+  const dueMs = fence.dueMs!;
+  const beganMs = setter?.stamp.connectedMs ?? 0;
+  // A connection ends when the next one with its client id begins, however late its node learns of that.
+  if (setter?.stamp.client === client) return beganMs > connectedMs && (isWill(fence) || beganMs > dueMs);
+  return beganMs > dueMs || dueMsOf(setter, stored) > dueMs + skewMs;
+}
+
+/** Returns the earliest time at which the stored message can have been due. */
+function dueMsOf(setter: Setter | undefined, stored: Message): number {
+  if (setter === undefined || !isWill(setter)) return stored.publishedAtMs;
+  return setter.dueMs ?? setter.stamp.connectedMs;
 }
 
 /**
- * Returns the later connection if a will meets a stored will. The topic must remember that this connection has ended, because
- * its own status may still be on its way.
+ * Returns true if neither of two messages outdates the other. That holds if they are too close for the clocks
+ * to tell, and for the wills of clients that were connected side by side, each of which must arrive once.
  */
-function laterOfWills(
-  { stamp, setBy, aliveMs }: RetainFence,
+function areConcurrent(
+  fence: RetainFence,
   setter: Setter | undefined,
-): ConnectionStamp | undefined {
-  if (setter === undefined || aliveMs === undefined) return undefined;
-  if (setBy === SET_BY.CLIENT || setter.setBy === SET_BY.CLIENT) return undefined;
-  return setter.stamp.connectedMs > stamp.connectedMs ? setter.stamp : stamp;
-}
-
-/** Returns true if the stored status comes from a later connection of the same device, whatever its client id is. */
-function yieldsToSuccessor(
-  { stamp, setBy, aliveMs }: RetainFence,
-  message: Message,
-  setter: Setter,
   stored: Message,
+  verdict: Verdict,
 ): boolean {
-  const { connectedMs } = setter.stamp;
-  if (aliveMs === undefined || connectedMs <= Math.max(stamp.connectedMs, aliveMs - OVERLAP_MS_MAX))
-    return false;
-  if (setBy !== SET_BY.CLIENT) return setter.setBy === SET_BY.CLIENT;
-  // The will of the message's own connection may have overtaken it, and left the topic with the successor.
-  if (setter.setBy !== SET_BY.CLIENT && isNewer(setter.decidedMs, message.publishedAtMs)) return true;
-  // A message that changes nothing leaves the topic with the successor, so that the will behind it yields too.
-  return connectedMs > aliveMs || isSameForEver(message, stored);
+  if (followsConnections(fence, setter)) return false;
+  const { client, connectedMs } = fence.stamp;
+  const dueMs = fence.dueMs!;
+  const areWills = setter !== undefined && isWill(setter) && isWill(fence);
+  if (areWills && setter.isConcurrent) return true;
+  if (setter?.stamp.client === client) return false;
+  if (verdict === 'replace' && dueMsOf(setter, stored) > dueMs) return true;
+  return areWills && setter.stamp.connectedMs < dueMs && connectedMs < (setter.dueMs ?? stored.publishedAtMs);
 }
 
-function isSameForEver(one: Message, other: Message): boolean {
-  return (
-    one.qos === other.qos &&
-    one.expirySeconds < 0 &&
-    other.expirySeconds < 0 &&
-    Buffer.compare(one.payload, other.payload) === 0 &&
-    Buffer.compare(one.properties, other.properties) === 0
-  );
+function nextSetter(
+  fence: RetainFence,
+  previous: Setter | undefined,
+  isConcurrent: boolean,
+  { aheadMsMax }: ClockBounds,
+): Setter {
+  const { stamp, setBy, sentMs, dueMs } = fence;
+  const later = followsConnections(fence, previous) ? laterOfWills(fence, previous) : undefined;
+  const decidedMs = previous?.decidedMs ?? 0;
+  return {
+    stamp: later !== undefined && later.connectedMs <= sentMs + aheadMsMax ? later : stamp,
+    setBy,
+    decidedMs: decidedMs > sentMs + CLUSTER_CLOCKS.aheadMsMax ? 0 : decidedMs,
+    dueMs: isWill(fence) ? dueMs : undefined,
+    isConcurrent,
+  };
+}
+
+function isWill({ setBy }: Setter | RetainFence): boolean {
+  return setBy !== SET_BY.CLIENT;
 }

@@ -8,6 +8,7 @@ import { PHASE, type Placement, readPlacement } from '../contract/placement.js';
 import {
   beginPage,
   endPage,
+  isDeparture,
   isStatusLookup,
   type RetainFence,
   RetainReader,
@@ -40,12 +41,13 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { FENCE_VERSION, SUCCESSOR_VERSION } from '../kv/replicated/records.js';
+import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
-import { AHEAD_MS_MAX, fencedStatus, messageBytesOf, nextSetter, setterOf, writeSetter } from './fence.js';
+import { CLUSTER_CLOCKS, decide, LONE_CLOCK } from './fence.js';
 import { Scan } from './scan.js';
+import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
 import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
 
@@ -59,7 +61,7 @@ import { FilterWalk, topicKey, writeLevels } from './topic-key.js';
  *
  * | key | value |
  * | --- | --- |
- * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection (fence.ts)]; 0x00 separates the levels of the topic in the key |
+ * | `t tenant 0 t topic` | Message (contract/message.ts), [its connection (setter.ts)]; 0x00 separates the levels of the topic in the key |
  * | `t tenant 0 x due topic` | empty; marks an expiry time, if the key lies in the message's range (otherwise see expiry.ts) |
  * | `L t range 0x63` | u53 messages, u53 bytes: the range's totals, written once per transaction |
  *
@@ -167,10 +169,13 @@ export class RetainCoprocessor implements Coprocessor {
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
     const isRepeated = this.isRepeated(deduplicationId, message, writer);
     const previous = writer.get(key);
-    const fenced = fence && previous && fencedStatus(fence, message, previous, this.aheadMsMax);
-    if (fenced !== undefined || isRepeated) {
-      if (fence !== undefined && previous !== undefined) this.confirm(tenant, key, previous, writer);
-      return fenced ?? STATUS.OK;
+    if (fence !== undefined && isDeparture(fence)) return this.depart(tenant, key, fence, writer);
+    const decision =
+      fence && decide(fence, message, previous, isRepeated, this.isLone ? LONE_CLOCK : CLUSTER_CLOCKS);
+    if (isRepeated || (decision !== undefined && decision.verdict !== 'replace')) {
+      if (decision?.setter !== undefined && this.knows(SUCCESSOR_VERSION))
+        this.replaceSetter(tenant, key, previous!, decision.setter, writer);
+      return decision?.verdict === 'superseded' ? STATUS.GONE : STATUS.OK;
     }
     if (
       previous !== undefined &&
@@ -189,12 +194,11 @@ export class RetainCoprocessor implements Coprocessor {
     }
     this.value.reset().raw(request.bytes, request.messageAt, request.messageEnd);
     const grows = previous === undefined || this.value.length > messageBytesOf(previous);
-    if (fence !== undefined)
-      writeSetter(this.value, {
-        stamp: nextSetter(fence, previous, this.aheadMsMax),
-        setBy: fence.setBy,
-        decidedMs: limits === undefined ? fence.sentMs : this.decidedMsOf(previous, fence),
-      });
+    if (decision !== undefined)
+      writeSetter(
+        this.value,
+        this.storable(decision.setter!, limits === undefined ? fence!.sentMs : undefined),
+      );
     const newBytes = key.length + this.value.length;
     const { messagesMax, bytesMax } = limits ?? NO_LIMITS;
     if (previous === undefined && this.messages >= messagesMax) return STATUS.LIMIT;
@@ -210,34 +214,43 @@ export class RetainCoprocessor implements Coprocessor {
   }
 
   /** A lone node keeps its range version, but has no replica of an older release that could decide otherwise. */
-  private get knowsSuccessors(): boolean {
-    return this.isLone || this.version >= SUCCESSOR_VERSION;
-  }
-
-  private get aheadMsMax(): number {
-    return this.isLone ? AHEAD_MS_MAX.LONE : AHEAD_MS_MAX.CLUSTER;
+  private knows(version: number): boolean {
+    return this.isLone || this.version >= version;
   }
 
   /** Returns the part of a fence that all replicas understand. */
   private supported(fence: RetainFence | undefined): RetainFence | undefined {
     if (fence === undefined || this.version < FENCE_VERSION) return undefined;
-    return this.knowsSuccessors ? fence : { ...fence, aliveMs: undefined };
+    if (this.knows(DUE_ORDER_VERSION)) return fence;
+    return { ...fence, aliveMs: this.knows(SUCCESSOR_VERSION) ? fence.aliveMs : undefined, dueMs: undefined };
   }
 
-  /** Returns the time of the last decision that a new status takes over from the `previous` value, or 0. */
-  private decidedMsOf(previous: Uint8Array | undefined, { sentMs }: RetainFence): number {
-    const decidedMs = (this.knowsSuccessors && previous && setterOf(previous)?.decidedMs) || 0;
-    return decidedMs > sentMs + AHEAD_MS_MAX.CLUSTER ? 0 : decidedMs;
+  /** Returns the part of a setter that the range's version can store. An import brings its own time of decision. */
+  private storable(setter: Setter, importedMs: number | undefined): Setter {
+    const decidedMs = importedMs ?? (this.knows(SUCCESSOR_VERSION) ? setter.decidedMs : 0);
+    return { ...setter, decidedMs, dueMs: this.version >= DUE_ORDER_VERSION ? setter.dueMs : undefined };
   }
 
-  /** Records that a stored status has prevailed over the message of `request`, which subscribers may get all the same. */
-  private confirm(tenant: string, key: Uint8Array, stored: Uint8Array, writer: KvWriter): void {
-    const setter = this.knowsSuccessors ? setterOf(stored) : undefined;
-    const decidedMs = this.request.message.publishedAtMs;
-    if (setter === undefined || setter.decidedMs >= decidedMs) return;
-    writeSetter(this.value.reset().raw(stored, 0, messageBytesOf(stored)), { ...setter, decidedMs });
-    this.countTopic(tenant, key, 0, this.value.length - stored.length);
-    this.put(key, this.value.view(), writer);
+  /** Records that a connection has ended without its will, so that no other will yields to it any longer. */
+  private depart(tenant: string, key: Uint8Array, { stamp }: RetainFence, writer: KvWriter): number {
+    const stored = writer.get(key);
+    const setter = stored && setterOf(stored);
+    if (setter?.stamp.client === stamp.client && setter.stamp.nonce === stamp.nonce)
+      this.replaceSetter(tenant, key, stored!, { ...setter, hasLeft: true }, writer);
+    return STATUS.OK;
+  }
+
+  private replaceSetter(
+    tenant: string,
+    key: Uint8Array,
+    stored: Uint8Array,
+    setter: Setter,
+    writer: KvWriter,
+  ): void {
+    const value = writeSetter(this.value.reset().raw(stored, 0, messageBytesOf(stored)), setter).view();
+    if (compareKeys(value, stored) === 0) return;
+    this.countTopic(tenant, key, 0, value.length - stored.length);
+    this.put(key, value, writer);
   }
 
   /**

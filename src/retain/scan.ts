@@ -6,7 +6,7 @@ import { MessageHead, remainingSeconds } from '../contract/message.js';
 import { beginPage, endPage, writeStatusHead } from '../contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
-import { setterOf } from './fence.js';
+import { setterOf } from './setter.js';
 import type { FilterWalk } from './topic-key.js';
 
 /** The budget of one scan, in visited entries. */
@@ -82,7 +82,8 @@ export class Scan {
     const value = reader.get(key);
     const setter = value && setterOf(value);
     if (setter === undefined || this.hasExpired(value!)) return writeStatusHead(this.output, null);
-    writeStatusHead(this.output, { decidedMs: setter.decidedMs, client: setter.stamp.client });
+    const isConcurrent = setter.isConcurrent === true;
+    writeStatusHead(this.output, { decidedMs: setter.decidedMs, client: setter.stamp.client, isConcurrent });
     this.take(value!);
   }
 

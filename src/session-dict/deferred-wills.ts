@@ -1,4 +1,5 @@
 import { FLAG_RETAIN } from '../contract/message.js';
+import { withDueTime } from '../contract/will.js';
 import type { WillQuota } from './will-quota.js';
 
 export interface DeferredWill {
@@ -11,6 +12,16 @@ export interface DeferredWill {
 /** Returns for how long a stop defers a will. A retained will does not wait, so that no device stays "online". */
 export function waitAtStopMs(message: string, unretainedMs: number): number {
   return (message.charCodeAt(0) & FLAG_RETAIN) === 0 ? unretainedMs : 0;
+}
+
+/** Returns a will with the cluster time at which its connection has ended. */
+export function dueSince(message: string, endedMs: number): string {
+  try {
+    return Buffer.from(withDueTime(Buffer.from(message, 'latin1'), endedMs)).toString('latin1');
+  } catch {
+    // Bytes from another host must not stop the main thread, which otherwise only passes them on.
+    return message;
+  }
 }
 
 /** The due wills are searched for at this interval. */

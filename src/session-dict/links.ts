@@ -105,6 +105,8 @@ export class InboundLink {
   isClosed = false;
   sequence = 0;
   response: Uint8Array = NO_BYTES;
+  /** The earliest time at which the host is known to have stopped serving its clients. */
+  endedMs = Number.POSITIVE_INFINITY;
   /** The local clock minus the sender's clock, plus the shortest transit time seen. */
   private offsetMs = Number.POSITIVE_INFINITY;
   private receivedMs = 0;
@@ -175,11 +177,18 @@ export class HostLinks {
     const ids = new Set(hosts.map(({ id }) => id));
     for (const [id, link] of this.links) {
       if (ids.has(id)) continue;
+      if (link.inFlight !== null) this.noteEnded(id, link.firstSentMs);
       this.links.delete(id);
       this.close(link);
     }
     for (const [id, inbound] of this.inboundLinks) if (!ids.has(id)) this.forget(inbound);
     for (const { id } of hosts) if (!this.links.has(id)) this.open(id);
+  }
+
+  /** Notes that a host has announced its stop, or has left a batch unanswered for good, at `atMs`. */
+  noteEnded(host: number, atMs: number): void {
+    const inbound = this.inboundLinks.get(host);
+    if (inbound !== undefined) inbound.endedMs = Math.min(inbound.endedMs, atMs);
   }
 
   private open(host: number): void {

@@ -277,8 +277,10 @@ export class Registrars {
 
   private onControlMessage(host: number, message: DictMessage): void {
     if (message.kind === MESSAGE.CLOSED) this.local.onClosed(message.claim);
-    else if (message.kind === MESSAGE.STOPPING) this.willBackup.onStopping(host, message.claim);
-    else this.events.onControlMessage(host, message);
+    else if (message.kind === MESSAGE.STOPPING) {
+      this.links.noteEnded(host, this.nowMs);
+      this.willBackup.onStopping(host, message.claim);
+    } else this.events.onControlMessage(host, message);
   }
 
   /** Handles the messages from this host to itself, including any that they cause. */

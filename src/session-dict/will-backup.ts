@@ -1,7 +1,7 @@
 import type { Clock } from '../base/env.js';
 import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
-import { waitAtStopMs } from './deferred-wills.js';
+import { dueSince, waitAtStopMs } from './deferred-wills.js';
 import { InboundLink } from './links.js';
 import type { DictMessage } from './messages.js';
 import type { WillQuota } from './will-quota.js';
@@ -136,6 +136,7 @@ export class WillBackup {
   /** Voids the wills of a closed link. If the host `isAbsent` from the view, they are kept until its fate is known. */
   onInboundClosed(inbound: InboundLink, isAbsent: boolean): void {
     if (!isAbsent) return this.requestSweep();
+    inbound.endedMs = Math.min(inbound.endedMs, this.clock.monotonicMs());
     const waitMs = this.stopping.get(inbound.host);
     if (waitMs === undefined) return void this.absent.set(inbound.host, inbound);
     this.stopping.delete(inbound.host);
@@ -225,11 +226,17 @@ export class WillBackup {
       if (!isDue && (!inbound.isClosed || this.absent.get(inbound.host) === inbound)) continue;
       this.drop(key, copy);
       const waitMs = this.stopped.get(inbound);
-      if (isDue) publish(key, message, inbound === this.unstored);
+      if (isDue) publish(key, this.dated(copy), inbound === this.unstored);
       else if (waitMs !== undefined)
-        this.defer(key, message, copy.sinceMs, Math.max(SETTLE_MS, waitAtStopMs(message, waitMs)));
+        this.defer(key, this.dated(copy), copy.sinceMs, Math.max(SETTLE_MS, waitAtStopMs(message, waitMs)));
     }
     return true;
+  }
+
+  /** A will was due when its host went away, and must not replace what has been retained since. */
+  private dated({ inbound, message }: WillCopy): string {
+    const { clock } = this;
+    return dueSince(message, clock.wallMs() - Math.max(0, clock.monotonicMs() - inbound.endedMs));
   }
 
   /** Keeps a will whose publication failed for one more attempt. */

@@ -4,8 +4,7 @@ import { Member } from '../e2e/crash-load.js';
 import { eventually } from '../e2e/deadline.js';
 import type { Choice } from './roaming-clients.js';
 
-/** Each will has its own topic below this one. On a shared topic, the broker would repeat the retained will that has won. */
-const PREFIX = 'crash/wills';
+const TOPIC = 'crash/wills';
 const CONCURRENT = 4;
 const CONNECTED_MS = 100;
 
@@ -13,7 +12,7 @@ const CONNECTED_MS = 100;
 export class WillClients {
   private readonly received = new Map<string, Set<number>>();
   /** The caller keeps this subscriber connected. */
-  readonly watcher = new Member('watcher', `${PREFIX}/+`, this.received);
+  readonly watcher = new Member('watcher', TOPIC, this.received);
   /** The numbers of the clients that were accepted and have dropped their connection. */
   readonly dropped: number[] = [];
   private count = 0;
@@ -31,8 +30,7 @@ export class WillClients {
 
   private async connectAndDrop(number: number, where: Choice): Promise<void> {
     const properties = { willDelayInterval: number % 2 };
-    const topic = `${PREFIX}/${number}`;
-    const will = { topic, payload: `will ${number}`, qos: 2, retain: number % 3 === 0, properties };
+    const will = { topic: TOPIC, payload: `will ${number}`, qos: 2, retain: number % 3 === 0, properties };
     // The first letter spreads the sessions over the ranges of a split key space.
     const clientId = `${'aoz'[number % 3]}-will${number}`;
     const client = await connect(where(), { version: 5, clientId, expiry: 5, will }).catch(() => undefined);

@@ -52,7 +52,9 @@ import {
   writeHostPublish,
 } from '../../src/contract/remote.js';
 import {
+  departureFence,
   isStatusLookup,
+  NO_DEVICE,
   type RetainFence,
   RetainReader,
   readLookup,
@@ -67,10 +69,11 @@ import { FLUSH } from '../../src/contract/shard.js';
 import { readInsertSpans, writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 import { BACKEND_STATE } from '../../src/contract/store-proxy.js';
 import { OPTION } from '../../src/contract/subscription.js';
+import { readStoredWill, writeStoredWill } from '../../src/contract/will.js';
 import * as link from '../../src/links/frames.js';
 import { KeyProver } from '../../src/links/io/key-prover.js';
 import { LinkSet } from '../../src/links/links.js';
-import { type Setter, setterOf, writeSetter } from '../../src/retain/fence.js';
+import { type Setter, setterOf, writeSetter } from '../../src/retain/setter.js';
 import { ClassTable } from '../../src/routes/classes.js';
 import { Interest } from '../../src/routes/interest.js';
 import { Origin } from '../../src/routes/origin.js';
@@ -216,6 +219,50 @@ golden.format(
   ),
   { stamp: STATUS_STAMP, setBy: SET_BY.CLIENT, decidedMs: NOW_MS + 5 },
 );
+
+golden.format(
+  'request to retain a status with its due time',
+  fields(
+    (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
+    reader => new RetainReader().over(reader).readRest().fence,
+  ),
+  { stamp: STATUS_STAMP, setBy: SET_BY.WILL, sentMs: NOW_MS + 1, aliveMs: NO_DEVICE, dueMs: NOW_MS - 3 },
+);
+
+golden.format(
+  'fence of a departure',
+  fields(
+    (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
+    reader => new RetainReader().over(reader).readRest().fence,
+  ),
+  departureFence(STATUS_STAMP),
+);
+
+for (const flag of ['hasLeft', 'isConcurrent'])
+  golden.format(
+    `stored status with its due time and ${flag === 'hasLeft' ? 'a departure' : 'a concurrent one'}`,
+    fields(
+      (writer, setter: Setter) => {
+        writeMessage(writer, ONLINE);
+        writeSetter(writer, setter);
+      },
+      reader => setterOf(reader.raw(reader.remaining)),
+    ),
+    { stamp: STATUS_STAMP, setBy: SET_BY.WILL, decidedMs: NOW_MS + 5, dueMs: NOW_MS - 3, [flag]: true },
+  );
+
+golden.format('head of a concurrent status', fields(writeStatusHead, readStatusHead), {
+  decidedMs: NOW_MS,
+  client: 3,
+  isConcurrent: true,
+});
+
+golden.format('stored will with its due time', fields(writeStoredWill, readStoredWill), {
+  message: ONLINE,
+  origin: { clientId: 'panel', user: 'anna', address: '::1', listener: 'tcp', login: '' },
+  stamp: STATUS_STAMP,
+  dueMs: NOW_MS - 3,
+});
 
 golden.format(
   'lookup of statuses',

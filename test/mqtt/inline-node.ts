@@ -74,6 +74,8 @@ export interface BrokerOptions {
     connectRatePerSecondMax?: number;
   };
   readonly features?: Partial<Features>;
+  readonly deviceTopics?: readonly string[];
+  readonly memoryBytes?: number;
   readonly serverReference?: string;
   readonly authenticator?: Authenticator;
   readonly authorizer?: Authorizer;
@@ -245,6 +247,8 @@ export class InlineNode {
       limits: this.limits,
       sharedUsage: new Admission(this.admission, shard, this.limits, () => 0n),
       features: { ...DEFAULTS.features, ...this.options.features },
+      deviceTopics: this.options.deviceTopics,
+      memoryBytes: this.options.memoryBytes,
       serverReference: this.options.serverReference,
       links: {
         node: NODE,

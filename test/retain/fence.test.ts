@@ -1,22 +1,22 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { SET_BY, writeRetain } from '../../src/contract/retain.js';
+import { departureFence, NO_DEVICE, SET_BY, writeRetain } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/replicated/records.js';
+import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';
 
 const { CLIENT, WILL, LATE_WILL } = SET_BY;
 const FIRST = { client: 1, nonce: 1, connectedMs: 100_000, atMs: 101_000, setBy: CLIENT as number };
-type Setter = Partial<typeof FIRST & { sentMs: number; aliveMs: number }>;
+type Setter = Partial<typeof FIRST & { sentMs: number; aliveMs: number; dueMs: number }>;
 
 function set(store: StoreHarness, payload: string, setter: Setter, topic = 'state'): number {
-  const { atMs, setBy, sentMs = atMs, aliveMs, ...stamp } = { ...FIRST, ...setter };
+  const { atMs, setBy, sentMs = atMs, aliveMs, dueMs, ...stamp } = { ...FIRST, ...setter };
   const sent = message(topic, payload, { publishedAtMs: atMs });
   return store
     .call(1, OP.RETAIN_SET, writer =>
-      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs, aliveMs }),
+      writeRetain(writer, TENANT, sent, 0, undefined, { stamp, setBy, sentMs, aliveMs, dueMs }),
     )
     .u8();
 }
@@ -126,6 +126,53 @@ describe('the topic of a retained will', () => {
     );
     expect(statuses).toEqual([STATUS.OK, STATUS.OK, STATUS.UNAVAILABLE]);
   });
+});
+
+describe('a topic that clients share', () => {
+  const event = (client, connectedMs, dueMs, setBy) => {
+    const atMs = setBy === CLIENT ? dueMs : 120_000;
+    return { client, nonce: client, connectedMs, dueMs, atMs, setBy, sentMs: 120_000, aliveMs: NO_DEVICE };
+  };
+
+  it.each([3, 4, 5])('ends with the last of %i events, in whatever order they arrive', count => {
+    const store = new StoreHarness();
+    const events = [
+      event(1, 100_000, 100_100, CLIENT),
+      event(2, 101_000, 101_100, CLIENT),
+      event(1, 100_000, 101_150, WILL),
+      event(3, 90_000, 101_200, CLIENT),
+      event(2, 101_000, 101_250, WILL),
+    ];
+    for (const order of permutations([...events.keys()].slice(0, count))) {
+      for (const at of order) set(store, `${at}`, events[at], order.join());
+      expect(retainedIn(store, order.join()), order.join()).toEqual([`${count - 1}`]);
+    }
+  });
+
+  it.each([FENCE_VERSION, SUCCESSOR_VERSION, DUE_ORDER_VERSION])(
+    'takes the will of an older client, and survives a departure, at range version %i',
+    version => {
+      const store = new StoreCluster(1, version).stores[0];
+      const depart = client =>
+        store.call(1, OP.RETAIN_SET, writer =>
+          writeRetain(
+            writer,
+            TENANT,
+            message('state', '', { publishedAtMs: 0 }),
+            0,
+            undefined,
+            departureFence({ client, nonce: client }),
+          ),
+        );
+      set(store, 'RUN', event(2, 101_000, 101_100, CLIENT));
+      set(store, 'STOP', event(1, 100_000, 102_000, WILL));
+      for (const client of [1, 2]) depart(client);
+      expect(retainedIn(store)).toEqual(['STOP']);
+      set(store, 'RUN', event(2, 101_000, 121_000, CLIENT));
+      for (const client of [1, 2]) depart(client);
+      expect(retainedIn(store)).toEqual(['RUN']);
+    },
+  );
 });
 
 it('a learner retains messages again when the leader that it had lost is back', () => {

@@ -1,5 +1,6 @@
 import { TIMINGS } from '../../base/timings.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
+import { withDueTime } from '../../contract/will.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { NO_CALLER } from '../../kv/propose/proposal-queue.js';
 import type { Replica } from '../../kv/replicated/replica.js';
@@ -161,10 +162,12 @@ export class Sweeper {
     if (stored === undefined) return;
     this.retryTicks.set(idOf(will), Number.POSITIVE_INFINITY);
     const { bytes, position, end } = readWillValue(stored).will;
+    const encoded = bytes.subarray(position, end);
+    const dated = will.dueMs === undefined ? encoded : withDueTime(encoded, will.dueMs);
     const deduplicationId = deduplicationIdOfWill(stored);
     this.context.threads.request(
       OP.INBOX_WILL,
-      body => body.text(will.tenant).raw(bytes, position, end),
+      body => body.text(will.tenant).raw(dated),
       status => this.onResponse(will, deduplicationId, status),
     );
   }

@@ -355,13 +355,14 @@ export class SessionLifecycle {
    */
   private fireWill(session: SessionRecord, writer: KvWriter): void {
     const { tenant, clientId, instance, isByClient } = session;
+    const dueMs = dueMsOfWill(session);
     const will = copyOf(writer.get(this.willKey(KIND.WILL, session))!);
     writer.remove(this.willKey(KIND.WILL, session));
     writer.put(this.willKey(KIND.FIRED_WILL, session), will);
     this.unscheduleWill(session, writer);
     session.hasWill = session.isWillDeferred = false;
     this.sessions.touch(session);
-    this.sessions.addFiredWill({ tenant, clientId, instance, isByClient });
+    this.sessions.addFiredWill({ tenant, clientId, instance, isByClient, dueMs });
   }
 
   /** Applies WILLS_DUE: fires the wills of the listed `v` entries if they are still due, and removes stale entries. */
@@ -452,6 +453,16 @@ export class SessionLifecycle {
     const hasDelayed = this.meta.holds({ tenant, clientId: DELAYED_ADDRESS });
     return (!hasDelayed || this.sessions.delayed.clear(tenant, writer)) && some.length < CLEARED_MAX;
   }
+}
+
+/** Returns undefined for a will that is due now. So it does after an import, whose statuses may be younger than its sessions. */
+function dueMsOfWill({
+  isAttached,
+  lastAttachment,
+  willDueMs,
+  detachedAtMs,
+}: SessionRecord): number | undefined {
+  return isAttached || lastAttachment === 0 ? undefined : willDueMs || detachedAtMs;
 }
 
 function isSuperseded(session: SessionRecord, seen: number, connectedMs: number): boolean {

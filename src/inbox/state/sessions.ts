@@ -36,7 +36,10 @@ import { UndeletedEntries } from './undeleted-entries.js';
 const DETACHED_MAX = 50_000; // @tiny 1 4
 
 /** A will that has fired and is being published. Its client id cannot attach until the will has been published. */
-export type FiredWill = SessionAddress;
+export interface FiredWill extends SessionAddress {
+  /** The time at which the will was due. Only the memory keeps it, and no command depends on it. */
+  readonly dueMs?: number | undefined;
+}
 
 /**
  * Caches the sessions of all ranges of a store, writes changed records once per transaction, and keeps totals. It

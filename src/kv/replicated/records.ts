@@ -56,11 +56,12 @@ export const RECORDS_VERSION = 2;
  *      one command may insert a burst of messages (contract/inbox-messages.ts)
  *  11  the sessions of a dead node are detached in steps (inbox/background/gone-gateways.ts)
  *  12  the stop of a node is recorded once for all its sessions (contract/stop.ts),
- *      a status yields to a later connection with any client id (retain/fence.ts),
+ *      a status yields to a later connection with any client id (retain/successors.ts),
  *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts), and
  *      a queue may hold messages at QoS 0 (contract/qos0.ts)
+ *  13  the statuses of different clients apply in the order in which they were due (retain/fence.ts)
  */
-export const RANGE_VERSION = 12;
+export const RANGE_VERSION = 13;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;
@@ -70,6 +71,7 @@ export const FOREIGN_HASHES_VERSION = 9;
 /** Sessions, and the topics of retained wills, name their newest connections (contract/fence.ts). */
 export const FENCE_VERSION = 9;
 export const SUCCESSOR_VERSION = 12;
+export const DUE_ORDER_VERSION = 13;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;

@@ -1,10 +1,9 @@
-import { savedStampOf } from '../../auth/saved-login.js';
 import type { ByteReader } from '../../base/bytes.js';
 import { WILLS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
-import { readStoredWill, willIdOf } from '../../contract/will.js';
+import { readStoredWill, stampOfWill, willIdOf } from '../../contract/will.js';
 import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
@@ -22,7 +21,8 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   const { message, origin } = will;
   const publication = Publication.of(message);
   const incarnation = router.caller.incarnationOf(peer);
-  const stamp = will.stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
+  const stamp = stampOfWill(will);
+  const dueMs = Math.min(will.dueMs ?? Number.POSITIVE_INFINITY, dispatcher.wallMs());
   const reply = (status: Status) => router.caller.reply(peer, incarnation, callId, status);
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
@@ -35,7 +35,8 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     router.counters.values[WILLS]! += 1;
     parts.hooks.monitor?.published(name, origin?.clientId, publication, 'will');
     wrapIfDelayed(tenants, name, publication, () => origin);
-    if (publication.retain) publication.stamp = stamp;
+    if (publication.retain && stamp !== null)
+      publication.stamp = { ...stamp, clientId: origin!.clientId, aliveMs: stamp.connectedMs, dueMs };
     // The reply lets the will's client connect again, and its messages must not overtake the will.
     const flushAndReply = (status: Status) => flusher.thread(() => reply(status));
     const isRepeatedHere =

@@ -6,6 +6,7 @@ import { FAILURE } from '../message/failure.js';
 import { TARGET } from '../message/kind.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
+import type { Subscription } from '../message/subscription.js';
 import { assertSameTenant, type Tenant } from '../message/tenant.js';
 import type { Topic } from '../message/topic.js';
 import type { TopicGroup } from '../message/topic-group.js';
@@ -22,14 +23,20 @@ import { Qos0Inserts } from './qos0-inserts.js';
 import { QueueGates } from './queue-gates.js';
 import { Retains } from './retains.js';
 import { SharedRouter } from './shared-router.js';
-import type { StatusLog } from './status-log.js';
 import { StatusWrites, type StatusWritesOptions } from './status-writes.js';
 import { Taps } from './taps.js';
 
 /** The part of a cluster through which a message leaves this thread. */
 export interface ClusterOutput {
   readonly egress: Egress;
-  readonly statusLog: StatusLog;
+}
+
+/** The part of status/statuses.ts that hears of dispatched messages. */
+export interface StatusListener {
+  /** Returns those of this thread's subscriptions that get a live message. */
+  onLive(publication: Publication, subscriptions: readonly Subscription[]): readonly Subscription[];
+  onPublished(status: Publication): void;
+  onStoredLate(status: Publication): void;
 }
 
 export interface DispatcherOptions extends StatusWritesOptions {
@@ -38,6 +45,7 @@ export interface DispatcherOptions extends StatusWritesOptions {
   readonly dropLog: DropLog;
   readonly deduplicationIds: DeduplicationIds;
   readonly wallMs: () => number;
+  readonly deviceTopics: readonly string[];
 }
 
 /** Hands a routed message to its target: sessions, shared groups, other threads and nodes, and the stores. */
@@ -56,10 +64,20 @@ export class Dispatcher {
   readonly shared: SharedRouter;
   /** Null on a standalone node. */
   cluster: ClusterOutput | null = null;
+  /** It is set after construction, because it needs this dispatcher. */
+  statuses!: StatusListener;
   private readonly forwarder: Forwarder;
   private readonly parts = new BurstParts();
 
-  constructor({ router, drops, dropLog, deduplicationIds, wallMs, ...thread }: DispatcherOptions) {
+  constructor({
+    router,
+    drops,
+    dropLog,
+    deduplicationIds,
+    wallMs,
+    deviceTopics,
+    ...thread
+  }: DispatcherOptions) {
     this.router = router;
     this.drops = drops;
     this.dropLog = dropLog;
@@ -68,7 +86,13 @@ export class Dispatcher {
     this.gates = new QueueGates(router, this.taps);
     this.inserts = new Inserts(router, drops, dropLog, this.gates);
     this.qos0Inserts = new Qos0Inserts(router, drops, dropLog);
-    this.retains = new Retains(router, drops, wallMs, status => this.cluster?.statusLog.renew(status));
+    this.retains = new Retains(
+      router,
+      drops,
+      wallMs,
+      status => this.statuses.onStoredLate(status),
+      deviceTopics,
+    );
     this.statusWrites = new StatusWrites(this.retains, thread);
     this.shared = new SharedRouter(
       router,
@@ -117,7 +141,7 @@ export class Dispatcher {
     if (served.length > 0) this.toGroups(publication, served, source);
     if (retainsNow && threadFilters === null) this.retain(publication, source);
     if (topic.isReserved) return;
-    if (publication.retain && publication.stamp !== null) this.cluster?.statusLog.add(publication);
+    if (publication.retain && publication.stamp !== null) this.statuses.onPublished(publication);
     const isFenced = this.cluster !== null && isRetainedWill(publication);
     // A will whose retained store had no majority is queued when its source repeats it.
     if (publication.qos > 0 && !(isFenced && publication.status === STATUS.NO_QUORUM)) {
@@ -151,8 +175,9 @@ export class Dispatcher {
     if (this.deduplicationIds.isRepeated(publication.deduplicationId)) return;
     if (deniedReaders > 0)
       this.drops.count('read_denied', count * (qos === 0 ? deniedReaders : deniedLiveReaders));
-    if (count === 1) deliver(publication, subscriptions, source);
-    else deliverBurst(publication, subscriptions, source, this.parts);
+    const receivers = this.statuses.onLive(publication, subscriptions);
+    if (count === 1) deliver(publication, receivers, source);
+    else deliverBurst(publication, receivers, source, this.parts);
   }
 
   /** Lets each group choose a member. A QoS 2 message is inserted for all of them, and marked, in one transaction. */

@@ -82,14 +82,24 @@ export class Fence {
   checkWill(
     tenant: string,
     clientId: string,
-    { connectedMs }: ConnectionStamp,
+    stamp: ConnectionStamp,
     proceed: (isSuperseded: boolean) => void,
   ): void {
+    this.findNewer(tenant, clientId, stamp, isSuperseded => {
+      if (isSuperseded) this.options.drops.count('superseded');
+      proceed(isSuperseded);
+    });
+  }
+
+  /** Finds out whether any node has a newer connection with a client id. */
+  findNewer(
+    tenant: string,
+    clientId: string,
+    { connectedMs }: ConnectionStamp,
+    proceed: (isFound: boolean) => void,
+  ): void {
     const { caller, links } = this.options.router;
-    const onReply = (status: Status) => {
-      if (status === STATUS.GONE) this.options.drops.count('superseded');
-      proceed(status === STATUS.GONE);
-    };
+    const onReply = (status: Status) => proceed(status === STATUS.GONE);
     const call = callback(onReply, () => proceed(false));
     writeOwnership(caller.begin(OP.DICT_CHECK, call), { tenant, clientId, connection: 0, connectedMs });
     caller.send(links.main);

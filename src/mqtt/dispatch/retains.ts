@@ -1,14 +1,22 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
-import { isNewer } from '../../contract/fence.js';
+import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
 import { Message } from '../../contract/message.js';
-import { type RetainFence, readExceededQuota, SET_BY, writeRetain } from '../../contract/retain.js';
+import {
+  departureFence,
+  NO_DEVICE,
+  type RetainFence,
+  readExceededQuota,
+  SET_BY,
+  writeRetain,
+} from '../../contract/retain.js';
+import { matches } from '../../topic/topic.js';
 import type { Drops } from '../message/drops.js';
 import { overQuota } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
-import { quotaReached } from '../message/tenant.js';
+import { quotaReached, type Tenant } from '../message/tenant.js';
 import { type Call, callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { AckCall, countRefusal } from './ack-call.js';
@@ -26,6 +34,7 @@ export class Retains {
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
   private readonly wallMs: () => number;
   private readonly onStoredLate: (status: Publication) => void;
+  private readonly deviceTopics: readonly string[];
   private readonly message = new Message();
 
   constructor(
@@ -33,7 +42,9 @@ export class Retains {
     drops: Drops,
     wallMs: () => number,
     onStoredLate: Retains['onStoredLate'],
+    deviceTopics: readonly string[],
   ) {
+    this.deviceTopics = deviceTopics;
     this.router = router;
     this.drops = drops;
     this.wallMs = wallMs;
@@ -69,7 +80,7 @@ export class Retains {
     const message = publication.toMessage(this.message);
     message.origin = null;
     if (message.payload.length > 0) retainedPrefixes?.add(name, message.topic);
-    const fence = fenceOf(publication, this.wallMs());
+    const fence = this.fenceOf(publication);
     writeRetain(
       caller.begin(OP.RETAIN_SET, call),
       name,
@@ -81,6 +92,25 @@ export class Retains {
     // The store must get this before this turn's other frames: a confirmed change of routes may trigger a retained lookup.
     caller.sendAhead(retainStore);
     this.sentCount++;
+  }
+
+  sendDeparture(tenant: Tenant, topic: string, stamp: ConnectionStamp, call: Call): void {
+    const { caller } = this.router;
+    const message = Object.assign(new Message(), { topic: Buffer.from(topic) });
+    writeRetain(caller.begin(OP.RETAIN_SET, call), tenant.name, message, 0, undefined, departureFence(stamp));
+    caller.sendAhead(tenant.retainStore);
+  }
+
+  isDeviceTopic(topic: string): boolean {
+    return this.deviceTopics.some(filter => matches(filter, topic));
+  }
+
+  private fenceOf({ stamp, kind, topic, publishedAtMs }: Publication): RetainFence | undefined {
+    if (stamp === null) return undefined;
+    const sentMs = this.wallMs();
+    const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
+    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : NO_DEVICE;
+    return { stamp, setBy: kind.isWill ? byWill : SET_BY.CLIENT, sentMs, aliveMs, dueMs: stamp.dueMs };
   }
 }
 
@@ -117,15 +147,4 @@ class RetainCall extends AckCall {
   protected override repeat(): void {
     this.retains.send(this.publisher.newestRetained(this.publication), this);
   }
-}
-
-function fenceOf({ stamp, kind, publishedAtMs }: Publication, sentMs: number): RetainFence | undefined {
-  if (stamp === null) return undefined;
-  const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
-  return {
-    stamp,
-    setBy: kind.isWill ? byWill : SET_BY.CLIENT,
-    sentMs,
-    aliveMs: stamp.aliveMs ?? stamp.connectedMs,
-  };
 }

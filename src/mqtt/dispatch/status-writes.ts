@@ -1,19 +1,22 @@
+import { assert } from '../../base/assert.js';
 import { STATUS, type Status } from '../../contract/contract.js';
+import type { ConnectionStamp } from '../../contract/fence.js';
 import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
 import type { Source } from '../message/source.js';
-import { callback } from '../peers/caller.js';
+import type { Tenant } from '../message/tenant.js';
+import { type Call, callback } from '../peers/caller.js';
 import { countRefusal } from './ack-call.js';
 import type { Retains } from './retains.js';
 
 /** A status that is refused within this time is repeated at the next tick, and otherwise at once. */
 const REPEAT_MS_MIN = 100;
-/** The memory of the statuses that wait for a majority. Further ones are counted as dropped. */
-const REPEATED_BYTES_MAX = 64 * 1024 * 1024;
-/** The approximate memory of the ended session that such a status keeps alive. */
+/** The approximate memory of the ended session that a waiting status keeps alive. */
 const SESSION_BYTES = 2048;
 
 export interface StatusWritesOptions {
+  /** The memory of the statuses that wait for a majority. Further ones are counted as dropped. */
+  readonly unstoredBytesMax: number;
   readonly monotonicMs: () => number;
   readonly atNextTick: (run: () => void) => void;
   /** Returns true once the thread shuts down. */
@@ -61,31 +64,56 @@ export class StatusWrites {
       this.retainWithRetries(will, deduplicationId, () => undefined);
   }
 
-  private retainWithRetries(status: Publication, key: Source | number, done: (result: Status) => void): void {
-    const { atNextTick, isDraining, monotonicMs } = this.options;
-    const isLatest = () => this.unstored.get(key) === status;
-    let heldBytes = 0;
-    let sentMs = 0;
-    const send = (): void => {
-      sentMs = monotonicMs();
-      if (isLatest()) this.retains.send(status, call);
-      else onReply(STATUS.UNAVAILABLE);
+  /** Tells the store that a connection has left a device topic without its will. */
+  depart(tenant: Tenant, topic: string, stamp: ConnectionStamp): void {
+    const send = (call: Call) => {
+      this.retains.sendDeparture(tenant, topic, stamp, call);
+      return true;
     };
-    const onReply = (result: Status): void => {
-      this.repeatedBytes -= heldBytes;
-      if (result === STATUS.NO_QUORUM && !isDraining() && this.repeatedBytes < REPEATED_BYTES_MAX) {
-        heldBytes = status.costBytes + SESSION_BYTES;
-        this.repeatedBytes += heldBytes;
-        // A new subscriber's lookup waits only for the writes that a store has, so a time-out must leave no gap.
-        return monotonicMs() - sentMs >= REPEAT_MS_MIN ? send() : atNextTick(send);
-      }
+    this.sendWithRetries(topic.length, send, () => undefined);
+  }
+
+  private retainWithRetries(status: Publication, key: Source | number, done: (result: Status) => void): void {
+    assert(status.stamp !== null, 'a status names its connection');
+    const isLatest = () => this.unstored.get(key) === status;
+    const send = (call: Call) => {
+      if (!isLatest()) return false;
+      this.retains.send(status, call);
+      return true;
+    };
+    this.unstored.set(key, status);
+    this.sendWithRetries(status.costBytes, send, result => {
       if (isLatest()) this.unstored.delete(key);
       if (result === STATUS.OK) this.retains.onStored(status);
       done(result);
+    });
+  }
+
+  /** Repeats a request while the store has no majority. `send` returns false if the request has become needless. */
+  private sendWithRetries(
+    bytes: number,
+    send: (call: Call) => boolean,
+    done: (result: Status) => void,
+  ): void {
+    const { atNextTick, isDraining, monotonicMs, unstoredBytesMax } = this.options;
+    let heldBytes = 0;
+    let sentMs = 0;
+    const attempt = (): void => {
+      sentMs = monotonicMs();
+      if (!send(call)) onReply(STATUS.UNAVAILABLE);
+    };
+    const onReply = (result: Status): void => {
+      this.repeatedBytes -= heldBytes;
+      if (result !== STATUS.NO_QUORUM || isDraining() || this.repeatedBytes >= unstoredBytesMax)
+        return done(result);
+      heldBytes = bytes + SESSION_BYTES;
+      this.repeatedBytes += heldBytes;
+      // A new subscriber's lookup waits only for the writes that a store has, so a time-out must leave no gap.
+      if (monotonicMs() - sentMs >= REPEAT_MS_MIN) attempt();
+      else atNextTick(attempt);
     };
     const call = callback(onReply, () => onReply(STATUS.NO_QUORUM));
-    this.unstored.set(key, status);
-    send();
+    attempt();
   }
 }
 

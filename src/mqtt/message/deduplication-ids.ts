@@ -22,6 +22,10 @@ export class DeduplicationIds {
     return RETURNED_ID_MIN + (this.next() % RETURNED_ID_MIN);
   }
 
+  nextReplay(): number {
+    return this.next() % RETURNED_ID_MIN;
+  }
+
   /** Returns whether this thread has delivered the message with this id, and remembers the id. An id of 0 never repeats. */
   isRepeated(id: number): boolean {
     if (id === 0) return false;

@@ -2,7 +2,6 @@ import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { ClusterOutput, Dispatcher } from '../dispatch/dispatcher.js';
 import { Egress } from '../dispatch/egress.js';
 import { Fence } from '../dispatch/fence.js';
-import { StatusLog } from '../dispatch/status-log.js';
 import type { Remote } from '../peers/remote.js';
 import { Ingress } from './ingress.js';
 
@@ -23,7 +22,6 @@ export class Cluster implements ClusterOutput {
   readonly egress: Egress;
   readonly ingress: Ingress;
   readonly fence: Fence;
-  readonly statusLog = new StatusLog();
   private readonly dispatcher: Dispatcher;
 
   /** Connects the dispatcher to the other nodes, and makes the router's cache depend on its lease. */

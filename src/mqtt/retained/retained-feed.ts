@@ -8,7 +8,6 @@ import { isLivePart, isStoredPart } from '../delivery/handover.js';
 import { markQueueEnd, type QueueMark } from '../delivery/inbox-requests.js';
 import { MemoryQueue } from '../delivery/memory-queue.js';
 import { countDenied } from '../delivery/read-acl.js';
-import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { Tenant } from '../message/tenant.js';
@@ -58,8 +57,8 @@ interface Found {
 export class RetainedFeed implements PageReader {
   readonly seen = new SeenMessages();
   /**
-   * True once a lookup was slow or partial, so that it may lack earlier writes. The subscription began too
-   * late for their live copies, so the feed's messages are compared with the store again (status-checks.ts).
+   * True once a lookup was partial, so that it may lack earlier writes. The subscription began too
+   * late for their live copies, so the feed's messages are compared with the store again (status/checks.ts).
    */
   mayBeOutdated = false;
   private readonly session: OrderedSession;
@@ -72,7 +71,6 @@ export class RetainedFeed implements PageReader {
   private current: readonly Start[] = [];
   private cursor: Buffer = NO_BYTES;
   private isAwaitingPage = false;
-  private requestedMs = 0;
   /** A page that waits until the session has been sent the messages of its inbox up to `mark`. */
   private marked: { readonly page: readonly Found[]; readonly mark: QueueMark } | null = null;
   /** The messages that do not pass through the inbox, and wait for their SUBACK. */
@@ -185,7 +183,6 @@ export class RetainedFeed implements PageReader {
     }
     if (!session.queue.canSendNow(current[0]!.subscription.qos)) return;
     this.isAwaitingPage = true;
-    this.requestedMs = session.turns.monotonicMs();
     const { tenant } = session;
     const { messagesMax, cursor } = this;
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
@@ -219,9 +216,8 @@ export class RetainedFeed implements PageReader {
     if (session.ended) return;
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
-    const isSlow = isPartial || session.turns.monotonicMs() - this.requestedMs >= REPLY_TIMEOUT_MS;
-    this.mayBeOutdated ||= isSlow;
-    if (isSlow && this.cursor.length === 0) session.onSlowLookup(filtersOf(current));
+    this.mayBeOutdated ||= isPartial;
+    session.onLookedUp(isPartial ? filtersOf(current) : []);
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
       const start = current[at]!;

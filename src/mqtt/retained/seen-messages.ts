@@ -34,6 +34,10 @@ export class SeenMessages {
   /** The keys of the messages that the session has published to its own subscriptions, oldest first. */
   private own: Set<string> | null = null;
 
+  get topics(): Iterable<string> {
+    return this.latest?.keys() ?? [];
+  }
+
   /** Notes that the session received a message that was published with RETAIN. `seq` is its number in the inbox, if any. */
   note(publication: Publication, ids: readonly number[] | null, seq = 0): void {
     if (seq !== 0 && seq <= this.lastSeq) return; // The message was noted when it was held.

@@ -22,6 +22,8 @@ const WILL_WRITER = new ByteWriter(256);
 export function endSession(session: Session, willPolicy: WillPolicy): void {
   const { sessions, connection } = session;
   if (session.opened) sessions.count(session, -1);
+  // The time of this moment orders the will among the messages of its topic.
+  if (session.will?.retain) session.turns.readWallClock();
   const end = new SessionEnd(session, willPolicy);
   removeSession(session);
   // The will is judged at once, because a plugin may forget its client after the disconnection.
@@ -125,6 +127,7 @@ class SessionEnd implements UnfinishedEnd {
     const detachWith = (will: number) => session.queue.detach(will, session.expirySeconds, closedMs, done);
     if (fate === 'publish') publishWill(session, closedMs, detachWith);
     else session.whenPublished(() => detachWith(fate));
+    if (fate === WILL.DISCARD) reportDeparture(session);
     session.whenDelivered(all.add());
     all.close();
   }
@@ -141,7 +144,7 @@ function removeSession(session: Session): void {
   sessions.remove(session);
   session.published?.clear();
   sessions.queueMembers?.onEnded(session);
-  sessions.statusChecks.onEnded(session);
+  sessions.statuses.onEnded(session);
   session.storedQueue?.qos0Paths?.leave(session.expirySeconds > 0 && sessions.closing.stopPlan === null);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
@@ -181,7 +184,7 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
   );
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
-    publication.stamp = session.stampAt(turns.wallMs() - silentMs);
+    publication.stamp = session.stampAt(turns.wallMs() - silentMs, closedMs);
     // The wait for its turn must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
@@ -196,6 +199,13 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
   session.publishWill(publication, () =>
     done(publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD),
   );
+}
+
+/** Tells a device topic that its connection has ended without the will, behind that connection's statuses. */
+function reportDeparture(session: Session): void {
+  const { will, stamp, tenant, dispatcher } = session;
+  if (will?.retain && stamp !== null && dispatcher.retains.isDeviceTopic(will.topic))
+    session.whenDispatched(() => dispatcher.statusWrites.depart(tenant, will.topic, stamp));
 }
 
 /** Appends the will of a clean session as a LeftWill. */

@@ -28,8 +28,9 @@ import { haveSameQueueLimits, type Policy, tenantPolicyOf } from '../policy/poli
 import type { Flusher } from '../publish/flusher.js';
 import { Publisher } from '../publish/publisher.js';
 import { submitByKind } from '../publish/retain-step.js';
-import { type OrderedSession, type OrderedStep, OutputOrder } from '../retained/output-order.js';
+import { type OrderedStep, OutputOrder } from '../retained/output-order.js';
 import type { RetainedFeed } from '../retained/retained-feed.js';
+import type { Watch, WatchedSession } from '../status/watches.js';
 import type { Turns } from '../thread/turns.js';
 import { deliverBurstTo, deliverSharedTo, deliverTo } from './deliver.js';
 import type { InflightIn } from './inflight-in.js';
@@ -49,7 +50,7 @@ export interface InboxAttachment {
  * client's messages in order (publish-in.ts), and as a `Subscriber` it takes messages for the client (deliver.ts). The
  * object lasts as long as the connection. The durable state of a persistent session is in its inbox.
  */
-export class Session extends Publisher implements OrderedSession {
+export class Session extends Publisher implements WatchedSession {
   readonly sessions: ShardSessions;
   readonly tenant: Tenant;
   readonly connection: Connection;
@@ -73,6 +74,8 @@ export class Session extends Publisher implements OrderedSession {
   retainedFeed: RetainedFeed | null = null;
   /** Null while no reply or live message has to wait for retained or resumed messages. */
   outputOrder: OutputOrder | null = null;
+  statusWatch: Watch | null = null;
+  lookupTick = -1;
   /** True once CONNACK has been sent. */
   opened = false;
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
@@ -94,7 +97,7 @@ export class Session extends Publisher implements OrderedSession {
   mayHaveOrphans = false;
   /** Filters deliveries if the session may meet a message that its client may not read. Null otherwise. */
   readAcl: ReadAcl | null = null;
-  /** The ticket of the limit of store requests while a message waits for its routes, and otherwise 0. */
+  /** The slot that this session has reserved for a store request while a message waits for its routes, or 0. */
   private ticket = 0;
   /** After the connection has ended: the session's last message, and the callback that waits for it to finish. */
   private finalMessage: { readonly publication: Publication; readonly done: () => void } | null = null;
@@ -211,15 +214,16 @@ export class Session extends Publisher implements OrderedSession {
   override stampFor({ topicBytes, publishedAtMs }: Publication): StatusStamp | null {
     const { will } = this;
     if (!will?.retain || Buffer.byteLength(will.topic) !== topicBytes.length) return null;
-    return topicBytes.toString() === will.topic ? this.stampAt(publishedAtMs) : null;
+    return topicBytes.toString() === will.topic ? this.stampAt(publishedAtMs, publishedAtMs) : null;
   }
 
-  /** Returns the stamp for a status, given the cluster time at which the client's last packet was read. */
-  stampAt(readMs: number): StatusStamp | null {
+  /** Returns the stamp for a status, given the cluster times at which the client's last packet was read and the status was due. */
+  stampAt(readMs: number, dueMs: number): StatusStamp | null {
     if (this.stamp === null) return null;
     const { connectedMs, client, nonce } = this.stamp;
-    const aliveMs = this.sessions.cluster?.fence.sentAfterMs(readMs) ?? readMs;
-    return { connectedMs, client, nonce, aliveMs: Math.max(connectedMs, Math.floor(aliveMs)) };
+    const sentMs = this.sessions.cluster?.fence.sentAfterMs(readMs) ?? readMs;
+    const aliveMs = Math.max(connectedMs, Math.floor(sentMs));
+    return { connectedMs, client, nonce, clientId: this.clientId, aliveMs, dueMs };
   }
 
   override onSuperseded(): void {
@@ -403,8 +407,8 @@ export class Session extends Publisher implements OrderedSession {
   }
 
   /**
-   * Appends a PUBLISH to the output. Returns false if it is expired or too large for the client, and so counts as
-   * delivered unsent.
+   * Appends a PUBLISH to the output. Returns false if it is expired, too large for the client or an outdated repeat,
+   * and so counts as delivered unsent.
    */
   write(
     publication: Publication,
@@ -415,6 +419,9 @@ export class Session extends Publisher implements OrderedSession {
     ids: readonly number[] | null,
   ): boolean {
     const { overflow } = this.connection;
+    // A message without a topic comes from a queue or from the store.
+    if (publication.topic === null && !this.sessions.statuses.admits(this, publication, retain, dup))
+      return false;
     const isSent =
       overflow === null
         ? this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids)
@@ -428,15 +435,22 @@ export class Session extends Publisher implements OrderedSession {
   writeStored(bytes: Uint8Array, message: MessageHead, entry: EntryHead, packetId: number): boolean {
     const { connection } = this;
     if (connection.overflow !== null || message.retain || entry.retain === 1) return false;
+    this.sessions.statuses.topics.onUnretained(
+      this.tenant,
+      bytes,
+      message.topicStart,
+      message.topicEnd,
+      message.publishedAtMs,
+    );
     return connection.io.sender.sendStored(bytes, message, entry, connection, packetId);
   }
 
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
-    this.sessions.statusChecks.onSent(this, publication, ids, mayBeDiscarded);
+    this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
   }
 
-  onSlowLookup(filters: readonly string[]): void {
-    this.sessions.statusChecks.onSlowLookup(this, filters);
+  onLookedUp(partialFilters: readonly string[]): void {
+    this.sessions.statuses.onLookedUp(this, partialFilters);
   }
 
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */

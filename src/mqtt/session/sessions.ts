@@ -15,8 +15,8 @@ import { Publication } from '../message/publication.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import type { Cluster } from '../publish/cluster.js';
 import type { Flusher } from '../publish/flusher.js';
-import { StatusChecks } from '../retained/status-checks.js';
 import type { Router } from '../routing/router.js';
+import type { Statuses } from '../status/statuses.js';
 import type { ShardTenants } from '../tenants/shard-tenants.js';
 import type { Turns } from '../thread/turns.js';
 import type { ClientIds } from './client-ids.js';
@@ -30,7 +30,16 @@ const TEXT_LENGTH_BYTES = 4;
 
 type Parts = Pick<
   ShardSessions,
-  'io' | 'hooks' | 'dispatcher' | 'cluster' | 'flusher' | 'tenants' | 'willRights' | 'clientIds' | 'stored'
+  | 'io'
+  | 'hooks'
+  | 'dispatcher'
+  | 'cluster'
+  | 'flusher'
+  | 'tenants'
+  | 'willRights'
+  | 'clientIds'
+  | 'stored'
+  | 'statuses'
 > & {
   readonly keys: HashKeys;
   readonly sharedUsage: SharedUsage | undefined;
@@ -52,7 +61,7 @@ export class ShardSessions extends SessionIndex<Session> {
   readonly closing = new ClosingSessions();
   readonly memoryQueues: MemoryQueues;
   readonly inboxQueues: InboxQueues;
-  readonly statusChecks: StatusChecks;
+  readonly statuses: Statuses;
   /** These two are null until the node has a queue of jobs. */
   queues: QueueFilters | null = null;
   queueMembers: QueueMembers | null = null;
@@ -77,7 +86,7 @@ export class ShardSessions extends SessionIndex<Session> {
     const budget = new QueueBudget(io.limits, io.counters, parts.sharedUsage);
     this.memoryQueues = { budget, moves: new GroupMoves(io, budget) };
     this.inboxQueues = new InboxQueues(io.turns, io.pressure);
-    this.statusChecks = new StatusChecks(io);
+    this.statuses = parts.statuses;
   }
 
   get turns(): Turns {
@@ -117,6 +126,6 @@ export class ShardSessions extends SessionIndex<Session> {
     this.memoryQueues.budget.tick();
     this.io.overflows.tick(this.memoryQueues.budget.freeShare());
     this.inboxQueues.tick();
-    this.statusChecks.tick();
+    this.statuses.tick();
   }
 }

@@ -12,6 +12,7 @@ import type { Closable } from '../../base/scope.js';
 import { REASON } from '../../codec/codec.js';
 import type { Config } from '../../config/config.js';
 import { authSettingsOf } from '../../config/listeners.js';
+import { usableMemoryBytesOf } from '../../config/memory.js';
 import type { StopPlan } from '../../contract/stop.js';
 import {
   type Envelope,
@@ -23,6 +24,7 @@ import {
 import type { LinkPort } from '../../links/io/link-port.js';
 import { Admission } from '../../mqtt/connection/admission.js';
 import type { WillPolicy } from '../../mqtt/connection/connection.js';
+import type { ShardOptions } from '../../mqtt/mqtt.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import { listWills } from '../../mqtt/server/thread-stop.js';
 import { Shard } from '../../mqtt/shard.js';
@@ -167,6 +169,19 @@ function admissionOf({ admission, config, links }: MqttWorkerInput): Admission {
   return new Admission(admission.memory, links.shard, limits, process.hrtime.bigint);
 }
 
+function shardSettingsOf(
+  config: Config,
+  threads: number,
+): Pick<ShardOptions, 'limits' | 'features' | 'deviceTopics' | 'memoryBytes' | 'serverReference'> {
+  return {
+    limits: config.limits,
+    features: config.features,
+    deviceTopics: config.wills.deviceTopics,
+    memoryBytes: usableMemoryBytesOf(config.node.memoryBytesMax) / threads,
+    serverReference: config.shutdown.serverReference,
+  };
+}
+
 class MqttWorker implements ThreadContext {
   readonly stopped: Promise<void>;
   private readonly port: MessagePort;
@@ -236,9 +251,7 @@ class MqttWorker implements ThreadContext {
     const keys = hashKeys(input.hashSeed);
     this.shard = new Shard({
       env,
-      limits: config.limits,
-      features: config.features,
-      serverReference: config.shutdown.serverReference,
+      ...shardSettingsOf(config, links.shards.length),
       links,
       wire: this.claims ?? this.mesh,
       remote: this.links?.linkSet,

@@ -25,6 +25,7 @@ import {
 } from '../../kv/keys.js';
 import { type Boundary, intersection, overlap, wholeService } from '../../kv/kv.js';
 import { readStored } from '../../kv/map/map-codec.js';
+import { movedValueOf } from '../../retain/setter.js';
 import type { Notes } from './notes.js';
 
 /** Describes the parts of the storage layout that differ between releases. */
@@ -175,7 +176,7 @@ export class StoredState {
     }
   }
 
-  /** With `takesSetters`, each status is followed by the connection that has set it (retain/fence.ts). */
+  /** With `takesSetters`, each status is followed by the connection that has set it (retain/setter.ts). */
   *retained(takesSetters = false): Generator<{ readonly tenant: string; readonly message: Uint8Array }> {
     const message = new Message();
     const { retained } = this.layout;
@@ -184,7 +185,10 @@ export class StoredState {
         const { topic } = readMessage(this.reader.over(value), message);
         // Skip `$SYS/` messages, because each node publishes its own again.
         if (Buffer.compare(topic.subarray(0, SYS.length), SYS) !== 0)
-          yield { tenant, message: takesSetters ? value : value.subarray(0, this.reader.position) };
+          yield {
+            tenant,
+            message: takesSetters ? movedValueOf(value) : value.subarray(0, this.reader.position),
+          };
       }
   }
 

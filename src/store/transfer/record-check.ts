@@ -23,7 +23,7 @@ import {
 } from '../../inbox/format/import-commands.js';
 import { readWillValue } from '../../inbox/format/values.js';
 import { referenceTo } from '../../inbox/state/bodies.js';
-import { readSetter } from '../../retain/fence.js';
+import { readSetter } from '../../retain/setter.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter, TOPIC_ERROR, topicNameError } from '../../topic/topic.js';
 
 export type QueuePart = Pick<SessionExport, 'tenant' | 'clientId' | 'queue'>;

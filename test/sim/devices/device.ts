@@ -9,6 +9,9 @@ const KEEP_ALIVE_SECONDS = 6;
 const STEP_MS = 500;
 const ECHO_MS = 3000;
 
+/** Only `wills.deviceTopics` tells the broker that different client ids are one device. */
+export const DEVICE_TOPICS = ['state/+/declared'];
+
 /** One connection of a device. */
 class Attempt {
   readonly socket: ClientSocket;
@@ -56,13 +59,13 @@ export class Device {
 
   constructor(world: DeviceWorld, id: string, isPersistent: boolean) {
     this.id = id;
-    this.topic = `state/${id}`;
     this.#world = world;
     this.#random = world.random.fork(id);
     this.#isPersistent = isPersistent;
     this.#version = this.#random.pick([4, 5, 5] as const);
     this.#timeoutMs = this.#random.pick([1500, 3000, 6000, 30_000]);
     this.#keepsId = this.#random.chance(0.6);
+    this.topic = this.#keepsId && this.#random.chance(0.8) ? `state/${id}` : `state/${id}/declared`;
     this.#willDelaySeconds = this.#random.pick([0, 0, 3]);
     this.willQos = this.#random.below(3);
     this.onlineQos = this.#random.below(3);

@@ -1,6 +1,6 @@
 import { edit, type Mutation } from '../mutation.js';
 
-const CHECKS = 'src/mqtt/retained/status-checks';
+const STATUSES = 'src/mqtt/status/statuses';
 
 /** Mutants of the rule that the newest connection wins. */
 export const MUTATIONS: readonly Mutation[] = [
@@ -15,11 +15,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the last status of a persistent subscriber is not compared with the store',
     scenario: 'device-statuses',
     edits: [
-      edit(
-        CHECKS,
-        'check === undefined && !isConfirmed',
-        'check === undefined && !isConfirmed && session.storedQueue === null',
-      ),
+      edit(STATUSES, 'session.ended || isSys', 'session.ended || session.storedQueue !== null || isSys'),
     ],
   },
   {
@@ -27,11 +23,7 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the last status of a clean subscriber is not compared with the store',
     scenario: 'device-statuses',
     edits: [
-      edit(
-        CHECKS,
-        'check === undefined && !isConfirmed',
-        'check === undefined && !isConfirmed && session.storedQueue !== null',
-      ),
+      edit(STATUSES, 'session.ended || isSys', 'session.ended || session.storedQueue === null || isSys'),
     ],
   },
   {
@@ -44,13 +36,19 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'late-will-overwrites-online',
     about: 'a will replaces the status of a later connection that has another client id',
     scenario: 'device-statuses',
-    edits: [edit('src/retain/fence', 'aliveMs === undefined ||', 'true ||')],
+    edits: [edit('src/retain/successors', 'aliveMs === undefined ||', 'true ||')],
+  },
+  {
+    name: 'repeat-undoes-will',
+    about: 'every topic is taken for that of one device',
+    scenario: 'shared-topics',
+    edits: [edit('src/mqtt/dispatch/retains', 'stamp.aliveMs : NO_DEVICE', 'stamp.aliveMs : stamp.aliveMs')],
   },
   {
     name: 'cut-hides-status',
     about: 'a node that returns is not sent the statuses that it has missed',
     scenario: 'device-cuts',
-    edits: [edit('src/mqtt/retained/status-replays', 'isSame || logged.hasPredecessor', 'false')],
+    edits: [edit('src/mqtt/status/replays', 'isSame ? hasReturned : !logged.hasPredecessor', 'true')],
   },
   {
     name: 'abandoned-connect-wins',

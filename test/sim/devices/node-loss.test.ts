@@ -46,12 +46,13 @@ function begin(name: string) {
 }
 
 /** Stops a node after it has used up the ends that it does itself, so that all devices are left. */
-function stopWith(names: readonly string[], defersWills: boolean) {
+function stopWith(names: readonly string[], defersWills: boolean, beforeStop = _scene => {}) {
   const scene = begin('stop');
   const { world, lost } = scene;
   for (let at = 0; at < ENDS_AT_STOP_MAX; at++) connect(lost, `filler ${at}`);
   for (const name of names) device(lost, name);
   world.time.run(3000);
+  beforeStop(scene);
   const policy = defersWills ? 'defer-any-will' : 'keep-will';
   lost.store.manager.setStop({ defersWills });
   lost.dict.announceStop(defersWills);
@@ -178,4 +179,34 @@ it('a stop that runs out of time still tells a plugin of every client', () => {
   const stop = lost.shard.server.drain('defer-any-will', { stores: [PEER.STORE], cleanWills: 'directory' });
   expect(stop.end().connected).toBe(0);
   expect(ended.filter(id => id.startsWith('client'))).toHaveLength(STOP_SLICE + 1);
+});
+
+it.each(['stop', 'death'])('the wills that a %s leaves yield only to what was retained after it', loss => {
+  const names = ['assigned back', 'assigned shared'];
+  const retain = (at, name) =>
+    device(at, name).up({ cmd: 'publish', topic: name, payload: 'online', qos: 0, retain: true });
+  const share = ({ world, other }) => {
+    retain(other, 'assigned shared');
+    world.time.run(1000);
+  };
+  const scene = loss === 'stop' ? stopWith(names, true, share) : begin('death');
+  const { world, lost, other } = scene;
+  if (loss === 'death') {
+    for (const name of names) device(lost, name);
+    world.time.run(3000);
+    share(scene);
+  }
+  world.freeze(lost);
+  // The claims of the returning fleet show both other nodes that the lost one is silent.
+  for (const node of world.others([lost])) for (let at = 0; at < 40; at++) connect(node, '');
+  world.time.run(100);
+  retain(other, 'assigned back');
+  world.time.run(NOTICED_MS);
+  const reader = connect(other, 'reader');
+  reader.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '#', qos: 0 }] });
+  world.time.run(2000);
+  expect(reader.received.flatMap(({ topic, payload }) => (topic ? `${payload}` : []))).toEqual([
+    'online',
+    'offline',
+  ]);
 });

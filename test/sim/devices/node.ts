@@ -275,7 +275,8 @@ export class WholeNode {
     const shard: Shard = new Shard({
       env,
       limits: { ...limits, ...this.world.settings.limits },
-      features,
+      features: { ...features, ...this.world.settings.features },
+      deviceTopics: this.world.settings.deviceTopics,
       counters,
       keys,
       remote,

@@ -5,7 +5,8 @@ import type { RunSettings } from '../playable.js';
 import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import type { Figure } from '../underlay/story.js';
-import { Device } from './device.js';
+import { DEVICE_TOPICS, Device } from './device.js';
+import { SharedTopics } from './shared-topics.js';
 import { Subscriber } from './subscriber.js';
 import { DeviceWorld, type Repair } from './world.js';
 
@@ -15,6 +16,8 @@ interface Scenario {
   readonly faults: readonly Fault[];
   /** The number of devices that first connect during the faults. */
   readonly arrivals?: number;
+  /** True if several clients share each topic, in place of the devices. */
+  readonly isShared?: boolean;
 }
 
 const anyOf = ({ random, nodes }: DeviceWorld) => random.pick(nodes);
@@ -96,6 +99,12 @@ export const DEVICE_SCENARIOS = [
     faults: [slowDisk, slowDisks, stalls, cut, freeze],
     arrivals: 12,
   },
+  {
+    name: 'shared-topics',
+    about: 'the wills, commands and unretained messages of several clients meet on one topic',
+    faults: [stalls, stalls, slowDisk, slowDisks, cut, freeze],
+    isShared: true,
+  },
 ];
 
 const DEVICES = 12;
@@ -114,9 +123,46 @@ export function playDevices(
   follow?: (line: string) => void,
 ): Outcome {
   const random = new SeededRandom(seed).fork('settings');
-  const world = new DeviceWorld(seed, hosts || random.pick([3, 5]), random.pick([LAN.delayMs, 15]));
+  const world = new DeviceWorld(seed, hosts || random.pick([3, 5]), random.pick([LAN.delayMs, 15]), {
+    deviceTopics: DEVICE_TOPICS,
+    features: { queueQos0: random.chance(0.3) },
+  });
   world.time.trace.follow = follow;
-  return played(world.time, () => live(world.form(), scenario, forMs));
+  return played(world.time, () => (scenario.isShared ? share : live)(world.form(), scenario, forMs));
+}
+
+/** Plays faults one after the other for a time. */
+function playFaults(world: DeviceWorld, faults: readonly Fault[], forMs: number): void {
+  const { time, random } = world;
+  const healMs = time.nowMs + forMs;
+  while (healMs - time.nowMs > 1) {
+    time.run(random.between(0, Math.min(5000, (healMs - time.nowMs) / 2)));
+    const repair = random.pick(faults)(world);
+    time.run(
+      Math.min(random.pick([2000, 5000, 12_000, 25_000]) * random.between(0.8, 1.2), healMs - time.nowMs),
+    );
+    repair();
+  }
+}
+
+function share(world: DeviceWorld, { faults }: Scenario, forMs: number): readonly Figure[] {
+  const topics = new SharedTopics(world);
+  const noted = faults.map(
+    (fault): Fault =>
+      () => {
+        if (fault === cut || fault === freeze) topics.onOutage();
+        return fault(world);
+      },
+  );
+  // Only the last events of a round decide what is retained, so there are several, and the first has no fault.
+  for (const round of [0, 1, 2]) {
+    topics.actFor(forMs / 2);
+    if (round === 0) world.time.run(forMs / 2);
+    else playFaults(world, noted, forMs / 2);
+    world.time.run(round === 0 ? RECONNECT_MS : SERVED_MS + WATCHED_MS);
+    world.until(() => topics.error, TRUE_MS);
+  }
+  return topics.figures;
 }
 
 function live(world: DeviceWorld, { faults, arrivals = 0 }: Scenario, forMs: number): readonly Figure[] {
@@ -140,14 +186,7 @@ function live(world: DeviceWorld, { faults, arrivals = 0 }: Scenario, forMs: num
     for (let moves = random.below(3); moves > 0; moves--)
       time.after(random.between(0, forMs), () => subscriber.leave());
   const healMs = time.nowMs + forMs;
-  while (healMs - time.nowMs > 1) {
-    time.run(random.between(0, Math.min(5000, (healMs - time.nowMs) / 2)));
-    const repair = random.pick(faults)(world);
-    time.run(
-      Math.min(random.pick([2000, 5000, 12_000, 25_000]) * random.between(0.8, 1.2), healMs - time.nowMs),
-    );
-    repair();
-  }
+  playFaults(world, faults, forMs);
   const servedMs = world.until(() => unserved(devices, healMs), SERVED_MS);
   time.run(WATCHED_MS);
   const living = devices.filter(({ isDead }) => !isDead);

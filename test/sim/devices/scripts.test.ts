@@ -11,8 +11,8 @@ const LONG = { tags: ['long'] };
 const PERSISTENT = { clean: false, properties: { sessionExpiryInterval: 3600 } };
 const FRESH = { ...PERSISTENT, clean: true };
 
-function begin() {
-  const world = new DeviceWorld(1, 3).form();
+function begin(deviceTopics = []) {
+  const world = new DeviceWorld(1, 3, undefined, { deviceTopics }).form();
   const [sick, well, third] = world.nodes as [WholeNode, WholeNode, WholeNode];
   return { world, time: world.time, sick, well, third };
 }
@@ -148,7 +148,7 @@ describe('the will of an old connection', () => {
   });
 
   it('yields to another client id if its last packet has waited out an earlier stall', () => {
-    const { world, time, sick, well } = begin();
+    const { world, time, sick, well } = begin(['a']);
     const old = announce(connect(sick, 'old', willOn('a')), 'a');
     sick.threads[PEER.MQTT]!.block(20_000);
     old.up({ cmd: 'pingreq' });
@@ -384,6 +384,42 @@ describe('a status that is published during a cut', () => {
     repair();
     time.run(20_000);
     expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
+  });
+
+  it('is not replayed as a will behind the unretained announcement of its returned device', () => {
+    const { world, time, sick, well, third } = begin();
+    const watcher = watch(sick, 'watcher');
+    const arrive = (at, id) => {
+      const socket = answered(connect(at, id, willOn(id)), 'connack');
+      socket.up({ ...online(id), qos: 0, retain: false });
+      time.run(300);
+      return socket;
+    };
+    const [before, during, renamed] = ['before', 'during', 'renamed'].map(id => arrive(well, id));
+    for (const socket of [before, renamed]) socket.hangUp();
+    time.run(300);
+    arrive(third, 'before').up({ ...online('renamed'), qos: 0, retain: false });
+    time.run(300);
+    const heard = heardBy(watcher);
+    const repair = world.cut([sick]);
+    time.run(15_000);
+    during.hangUp();
+    time.run(2000);
+    arrive(third, 'during');
+    repair();
+    time.run(20_000);
+    expect([heard.length, heardBy(watcher)]).toEqual([7, heard]);
+  });
+
+  it('is not replayed to a subscriber that has got it just before the cut', () => {
+    const { world, time, sick, well } = begin();
+    const watcher = watch(sick, 'watcher');
+    time.run(1000);
+    announce(connect(well, 'a', willOn('a')), 'a');
+    time.run(1000);
+    time.after(15_000, world.cut([sick]));
+    time.run(35_000);
+    expect(heardBy(watcher)).toEqual(['a online']);
   });
 
   it.each(['before', 'during'])('reaches a subscription once that is made %s a short cut', when => {

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
-import type { Limits } from '../../../src/config/limits.js';
+import type { Features, Limits } from '../../../src/config/limits.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { KIND_TOPIC, SERVICE } from '../../../src/kv/keys.js';
 import { keyOf } from '../../../src/ops/storage/ranges.js';
@@ -19,6 +19,8 @@ const VOTERS = 3;
 /** The settings in which all nodes differ from the defaults. */
 export interface NodeSettings {
   readonly limits?: Partial<Limits>;
+  readonly features?: Partial<Features>;
+  readonly deviceTopics?: readonly string[];
   readonly authenticator?: Authenticator;
 }
 

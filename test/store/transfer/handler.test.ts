@@ -22,7 +22,7 @@ import { readSessionExport } from '../../../src/inbox/format/import-commands.js'
 import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
-import { setterOf } from '../../../src/retain/fence.js';
+import { setterOf } from '../../../src/retain/setter.js';
 import { cleanWillRecord } from '../../../src/store/transfer/clean-wills.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';

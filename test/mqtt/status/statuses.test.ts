@@ -1,4 +1,4 @@
-/** A device's status ends true on a lone node, in the retained store and for each subscriber. */
+/** A device's status ends true on a lone node with `wills.deviceTopics`, in the retained store and for each subscriber. */
 import { afterEach, describe, expect, it, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
@@ -16,7 +16,7 @@ function open(
   subscription: SubscribeOptions = { qos: 1 },
   filter = 'state',
 ): TestClient {
-  broker = new Broker({ shards: 2 });
+  broker = new Broker({ shards: 2, deviceTopics: ['state'] });
   const subscriber = broker.connect(options);
   subscriber.subscribe(filter, subscription);
   return subscriber;
@@ -101,6 +101,29 @@ describe.each([
     ]);
   });
 
+  it.each(
+    [0, 1].flatMap(qos => [
+      [qos, 'before'],
+      [qos, 'after'],
+    ]),
+  )('gets no repeat behind an unretained message at QoS %i %s the late will', (qos, when) => {
+    const subscriber = open(options);
+    const [old, device] = [announce(), announce()];
+    const steps = [() => device.publish('state', 'printing', { qos }), () => old.cut()];
+    settled(subscriber);
+    for (const step of when === 'before' ? steps : steps.reverse()) step();
+    expect(settled(subscriber).sort()).toEqual(['offline', 'printing']);
+  });
+
+  it('gets no repeat of a status that it has looked up, behind an unretained message', () => {
+    const subscriber = open(options, {}, 'other');
+    const [old, device] = [announce(), announce()];
+    subscriber.subscribe('state', { qos: 1 });
+    device.publish('state', 'printing', { qos: 1 });
+    old.cut();
+    expect(settled(subscriber)).toEqual(['online', 'printing', 'offline']);
+  });
+
   it('gets no repeat after it has unsubscribed', () => {
     const subscriber = open(options);
     returnBeforeWill();
@@ -127,17 +150,17 @@ it('a thread that is short of memory counts the checks that it skips, and frees 
   const subscriber = open({}, { qos: 0 }, '#');
   const publisher = broker.connect();
   broker.shards[0]!.io.pressure.mayReadAhead = false;
-  for (let left = 50; left > 0; left--) broker.connect().subscribe('long/#');
-  for (let at = 0; at < 60; at++)
+  for (let at = 0; at < 800; at++)
     publisher.publish(`long/${at}${'/level-of-a-long-topic'.repeat(10)}`, 'x', { retain: true });
-  expect(settled(subscriber)).toHaveLength(60);
+  expect(settled(subscriber)).toHaveLength(800);
   expect(broker.counter(STATUS_CHECKS_SKIPPED)).toBeGreaterThan(0);
   returnBeforeWill();
   expect(settled(subscriber).at(-1)).toBe('online');
 });
 
-describe('after a slow lookup', () => {
+describe('after a lookup whose wait for writes has timed out', () => {
   function subscribeSlowly(clients: TestClient[], filters: string[]): void {
+    const barrier = vi.spyOn(broker.store.writeBarrier, 'after').mockImplementation(run => run('timed-out'));
     broker.hold(broker.storePeer);
     for (const client of clients)
       client.send({
@@ -148,6 +171,7 @@ describe('after a slow lookup', () => {
     broker.advance(1000);
     broker.release(broker.storePeer);
     for (const client of clients) client.take('suback');
+    barrier.mockRestore();
   }
 
   it.each([
@@ -179,6 +203,25 @@ describe('after a slow lookup', () => {
     expect(skippedWith(40)).toBeGreaterThan(0);
   });
 });
+
+it.each([false, true])(
+  'a repeat is dropped if a message has passed it on its way through the queue (RETAIN: %s)',
+  retain => {
+    const subscriber = open(PERSISTENT);
+    const device = returnBeforeWill();
+    subscriber.receive();
+    const { router } = broker.shards[0];
+    // The repeat is the next message whose topic this thread sets.
+    vi.spyOn(router, 'setTopic').mockImplementationOnce((...given) => {
+      broker.hold(broker.storePeer);
+      router.setTopic(...given);
+    });
+    broker.advance(2000);
+    device.publish('state', 'printing', { retain });
+    broker.release(broker.storePeer);
+    expect([settled(subscriber), broker.counter(STATUS_REPEATS)]).toEqual([['printing'], 1]);
+  },
+);
 
 describe('a resumed session', () => {
   it('gets the QoS 0 status that has replaced the will in its queue', () => {
@@ -231,12 +274,24 @@ describe('the retained status', () => {
   it('is replaced by the will of a client that has lived on beside its publisher', () => {
     const subscriber = open();
     const first = announce();
-    announce().disconnect();
+    announce();
     broker.advance(16_000);
     first.publish('reading', '1');
     first.cut();
     expect([settled(subscriber).slice(2), retained()]).toEqual([['offline'], ['offline']]);
   });
+
+  it.each([0, 2])(
+    'is replaced by a will with a delay of %i s if its publisher has left',
+    willDelayInterval => {
+      const subscriber = open();
+      const first = announce({ expiry: 100, will: { ...WILL, properties: { willDelayInterval } } });
+      announce().disconnect();
+      broker.advance(1000);
+      first.cut();
+      expect([settled(subscriber, 6).slice(2), retained()]).toEqual([['offline'], ['offline']]);
+    },
+  );
 
   it('is not repeated behind a will that the store has refused', () => {
     const subscriber = open();

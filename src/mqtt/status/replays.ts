@@ -1,20 +1,17 @@
+import { WaitGroup } from '../../base/wait-group.js';
 import type { LinkIdentity } from '../../contract/hosts.js';
 import type { Dispatcher } from '../dispatch/dispatcher.js';
-import type { LoggedStatus, StatusLog } from '../dispatch/status-log.js';
 import { hashOfPayload } from '../message/payload-hash.js';
+import type { Publication } from '../message/publication.js';
 import type { Cluster } from '../publish/cluster.js';
-import type { Turns } from '../thread/turns.js';
-import { isLookupFull, lookUpStatuses, type RetainedStatus } from './status-lookup.js';
+import { TICKS } from './bounds.js';
+import type { LoggedStatus, StatusLog } from './log.js';
+import { type DeviceStatus, isLookupFull, type StatusLookups } from './lookup.js';
+import { isOutdated } from './repeat.js';
+import type { NotedTopics } from './topics.js';
 
-/** A link shows an outage within this many ticks of 100 ms. */
-const DETECTION_TICKS = 30;
-/** The link that brings a node's subscriptions may recover this much later than this thread's link. */
-const RECOVERY_TICKS = 50;
-/** A node that has been gone for a day is forgotten. */
-const ABSENT_TICKS_MAX = 864_000;
-/** The wait for the store doubles in each round, and all rounds take about ten minutes. */
-const WAIT_TICKS_MIN = 6;
-const ROUNDS_MAX = 10;
+/** The wait for the store doubles in each round, until all rounds have taken about as long as a write may. */
+const ROUNDS_MAX = Math.floor(Math.log2(TICKS.write / TICKS.settle));
 
 /** The process of another node. */
 interface Host {
@@ -49,30 +46,49 @@ interface Replay {
  *
  * Live messages are lost with a link, and are not routed to a subscription whose announcement has not arrived. When a link has
  * recovered, this thread therefore looks up the statuses that it has published meanwhile, and sends those that are still
- * retained. Any other status is left to the thread that has published it. The receiver checks them as usual (status-checks.ts).
+ * retained. Any other status is left to the thread that has published it. The receiver checks them as usual (checks.ts).
+ *
+ * A device may announce itself without RETAIN, so that its will stays retained. A will is therefore not sent if its client
+ * has connected again, and no status is sent if its topic has had a later message.
  */
 export class StatusReplays {
+  readonly log: StatusLog;
   private readonly cluster: Cluster;
   private readonly dispatcher: Dispatcher;
-  private readonly turns: Turns;
-  private readonly log: StatusLog;
+  private readonly lookups: StatusLookups;
+  private readonly topics: NotedTopics;
   private readonly hosts = new Map<number, Host>();
+  private hasOutage = false;
 
-  constructor(cluster: Cluster, dispatcher: Dispatcher, turns: Turns) {
+  constructor(
+    cluster: Cluster,
+    log: StatusLog,
+    dispatcher: Dispatcher,
+    lookups: StatusLookups,
+    topics: NotedTopics,
+  ) {
     this.cluster = cluster;
+    this.log = log;
     this.dispatcher = dispatcher;
-    this.turns = turns;
-    this.log = cluster.statusLog;
+    this.lookups = lookups;
+    this.topics = topics;
+  }
+
+  onPublished(status: Publication): void {
+    this.log.add(status);
+    if (this.hasOutage) this.topics.of(status.topic!.tenant, status.topicBytes);
   }
 
   tick(): void {
     const { ticks } = this.log;
-    let neededTick = ticks - DETECTION_TICKS;
+    let neededTick = ticks - TICKS.detection;
     for (const link of this.cluster.remote.identities()) this.observe(link);
+    this.hasOutage = false;
     for (const host of this.hosts.values()) {
       if (host.listedTick < ticks) this.extendOutage(host, true);
-      if (host.listedTick < ticks - ABSENT_TICKS_MAX) this.hosts.delete(host.link.id);
+      if (host.listedTick < ticks - TICKS.absence) this.hosts.delete(host.link.id);
       if (host.outage === null) continue;
+      this.hasOutage = true;
       neededTick = Math.min(neededTick, host.outage.fromTick);
       if (host.outage.dueTick <= ticks) this.advance(host, host.outage);
     }
@@ -100,14 +116,14 @@ export class StatusReplays {
   private extendOutage(host: Host, hasLostFrames: boolean): void {
     const { ticks, evictedCount } = this.log;
     host.outage ??= {
-      fromTick: ticks - DETECTION_TICKS,
+      fromTick: ticks - TICKS.detection,
       lostTick: -1,
       lostPeers: new Set(),
       evictedCount,
       dueTick: 0,
       replay: null,
     };
-    host.outage.dueTick = ticks + RECOVERY_TICKS;
+    host.outage.dueTick = ticks + TICKS.delay;
     host.outage.replay = null;
     if (!hasLostFrames) return;
     // The link may refuse frames until just before the next tick.
@@ -135,34 +151,62 @@ export class StatusReplays {
   }
 
   private lookUp(host: Host, outage: Outage, replay: Replay): void {
-    const { router } = this.dispatcher;
     const batch = takeBatch(replay.pending);
-    const owner = { router, turns: this.turns, tenant: router.tenant(batch[0]!.tenant) };
-    const topics = batch.map(({ topic }) => topic);
+    const returned = new Set<LoggedStatus>();
     outage.dueTick = Number.POSITIVE_INFINITY;
-    lookUpStatuses(owner, topics, statuses => {
+    const onStatuses = (statuses: readonly (DeviceStatus | null)[]) => {
       if (outage.replay !== replay) return;
       for (const [at, logged] of batch.entries()) {
-        if (at >= statuses.length && statuses.length > 0) replay.pending.push(logged);
-        else if (statuses.length === 0 || !this.send(logged, statuses[at]!, host.link.peer, outage))
-          replay.undecided.push(logged);
+        const stored = statuses[at];
+        if (stored === undefined && statuses.length > 0) replay.pending.push(logged);
+        else if (!isDecided(logged, stored)) replay.undecided.push(logged);
+        else if (stored) this.send(logged, stored.publication, returned.has(logged), host, outage);
       }
       outage.dueTick = this.log.ticks;
       if (replay.pending.length > 0) this.advance(host, outage);
       else outage.dueTick += endRound(replay);
-    });
+    };
+    const topics = batch.map(({ topic }) => topic);
+    this.findReturned(batch, returned, () => this.lookups.request(batch[0]!.tenant, topics, onStatuses));
   }
 
-  /** Sends a status if it is still retained. Returns false if the store has not decided on it yet. */
-  private send(logged: LoggedStatus, stored: RetainedStatus | null, peer: number, outage: Outage): boolean {
-    if (stored === null) return logged.isEmpty;
-    if (stored.decidedMs < logged.publishedAtMs) return false;
-    const { publication } = stored;
-    const isSame = hashOfPayload(publication) === logged.hash;
-    if (isSame && !mayKnowId(outage, logged)) publication.deduplicationId = logged.deduplicationId;
-    if (isSame || logged.hasPredecessor) this.cluster.egress.replay(publication, logged.tenant, peer);
-    return true;
+  /** Adds the wills whose clients have connected again to `returned`. */
+  private findReturned(batch: readonly LoggedStatus[], returned: Set<LoggedStatus>, done: () => void): void {
+    const all = new WaitGroup(done);
+    for (const logged of batch) {
+      const { tenant, willStamp } = logged;
+      if (willStamp === null) continue;
+      const answered = all.add();
+      this.cluster.fence.findNewer(tenant, willStamp.clientId, willStamp, isFound => {
+        if (isFound) returned.add(logged);
+        answered();
+      });
+    }
+    all.close();
   }
+
+  /** Sends the stored status, if it may be this thread's and is still the latest news of its topic. */
+  private send(
+    logged: LoggedStatus,
+    stored: Publication,
+    hasReturned: boolean,
+    host: Host,
+    outage: Outage,
+  ): void {
+    const { router, deduplicationIds } = this.dispatcher;
+    const isSame = hashOfPayload(stored) === logged.hash;
+    if (isSame ? hasReturned : !logged.hasPredecessor) return;
+    const topic = this.topics.find(router.tenant(logged.tenant), stored.topicBytes);
+    if (topic !== undefined && isOutdated(topic, stored)) return;
+    const ownId = isSame && !mayKnowId(outage, logged) ? logged.deduplicationId : 0;
+    stored.deduplicationId = ownId || deduplicationIds.nextReplay();
+    this.cluster.egress.replay(stored, logged.tenant, host.link.peer);
+  }
+}
+
+/** Returns false if the lookup has failed, or the store has not decided on a status yet. */
+function isDecided(logged: LoggedStatus, stored: DeviceStatus | null | undefined): boolean {
+  return stored === null ? logged.isEmpty : stored !== undefined && stored.decidedMs >= logged.publishedAtMs;
 }
 
 /**
@@ -187,7 +231,7 @@ function takeBatch(pending: LoggedStatus[]): LoggedStatus[] {
 
 /** Prepares the next round, and returns the ticks until it or the end of the outage is due. */
 function endRound(replay: Replay): number {
-  if (replay.undecided.length === 0 || replay.rounds === ROUNDS_MAX) return DETECTION_TICKS;
+  if (replay.undecided.length === 0 || replay.rounds === ROUNDS_MAX) return TICKS.detection;
   replay.pending = replay.undecided.splice(0);
-  return WAIT_TICKS_MIN << replay.rounds++;
+  return TICKS.settle << replay.rounds++;
 }

@@ -1,15 +1,17 @@
-/** Sends a retained status to one session whose last message on that topic was another (status-checks.ts). */
+/** Sends a retained status to one session whose last message on that topic was another (checks.ts). */
 import { OP, STATUS } from '../../contract/contract.js';
 import { readInserted, writeInsertForOne } from '../../contract/inbox-messages.js';
 import { recipientOf } from '../../contract/inbox-push.js';
 import { Message } from '../../contract/message.js';
 import { markQueueEnd } from '../delivery/inbox-requests.js';
 import { subscriptionsTo } from '../delivery/read-acl.js';
+import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import { merge, type Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
-import type { OrderedSession } from './output-order.js';
-import type { RetainedStatus } from './status-lookup.js';
+import type { OrderedSession } from '../retained/output-order.js';
+import type { DeviceStatus } from './lookup.js';
+import type { NotedTopic } from './topics.js';
 
 /** Reports whether a connected session has been sent all messages that are queued for it now. */
 export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolean) => void): void {
@@ -33,34 +35,78 @@ export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolea
 
 /** The copies of a topic's messages that a session gets with the same subscription identifiers. */
 export interface Copies {
-  readonly topic: string;
+  readonly topic: NotedTopic;
   readonly ids: readonly number[] | null;
 }
 
 export type RepeatResult = 'sent' | 'unwanted' | 'failed';
 
+/** Returns true if a message without RETAIN may have been published after a status, which must then not be repeated. */
+export function isOutdated({ unretainedMs }: NotedTopic, { publishedAtMs }: Publication): boolean {
+  return unretainedMs >= publishedAtMs;
+}
+
 /** Sends or queues a status, if the session still subscribes to it. */
 export function repeatStatus(
   session: OrderedSession,
   copies: Copies,
-  status: RetainedStatus,
+  status: DeviceStatus,
   done: (result: RepeatResult) => void,
 ): void {
   const { publication } = status;
+  const { topic } = copies;
+  if (isOutdated(topic, publication)) return done('unwanted');
   session.router.setTopic(publication, session.tenant);
   const isOwn = status.client === recipientOf(session.tenant.name, session.clientId);
-  if (session.ended) return isOwn ? done('unwanted') : insert(session, publication, done);
+  // This thread cannot see the later messages in the queue of an ended connection, so the topic must have only statuses.
+  if (session.ended)
+    return isOwn || topic.unretainedMs > 0 ? done('unwanted') : insert(session, publication, done);
   const subscription = subscriptionFor(session, copies, isOwn);
   if (subscription === undefined) return done('unwanted');
-  if (session.queue.isStored && publication.qos > 0 && subscription.qos > 0)
+  if (session.queue.isStored && publication.qos > 0 && subscription.qos > 0) {
+    noteQueued(session, topic, status);
     return insert(session, publication, done);
+  }
   done(session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed');
+}
+
+function noteQueued(
+  session: OrderedSession,
+  topic: NotedTopic,
+  { publication, decidedMs }: DeviceStatus,
+): void {
+  const sessions = isQueuedRepeat(topic, publication) ? topic.queuedRepeat!.sessions : new WeakSet();
+  const { publishedAtMs } = publication;
+  topic.queuedRepeat = {
+    publishedAtMs,
+    hash: hashOfPayload(publication),
+    decidedMs,
+    sessions: sessions.add(session),
+  };
+}
+
+function isQueuedRepeat({ queuedRepeat }: NotedTopic, publication: Publication): boolean {
+  return (
+    queuedRepeat?.publishedAtMs === publication.publishedAtMs &&
+    queuedRepeat.hash === hashOfPayload(publication)
+  );
+}
+
+/** Returns false for a repeat that a later message has passed on its way through the session's queue. */
+export function admitsQueued(
+  session: OrderedSession,
+  topic: NotedTopic | undefined,
+  publication: Publication,
+): boolean {
+  if (topic === undefined || !isQueuedRepeat(topic, publication)) return true;
+  const { sessions, decidedMs } = topic.queuedRepeat!;
+  return !sessions.delete(session) || (topic.retainedMs <= decidedMs && !isOutdated(topic, publication));
 }
 
 /** A member of a shared group gets only some messages of a topic, so only ordinary subscriptions count. */
 function subscriptionFor(
   session: OrderedSession,
-  { topic, ids }: Copies,
+  { topic: { name: topic }, ids }: Copies,
   isOwn: boolean,
 ): Subscription | undefined {
   const matching = subscriptionsTo(session, topic).filter(({ group }) => group === null);

@@ -1,21 +1,21 @@
 /** The bounds of the statuses that wait for another node. sim/devices/scripts.test.ts shows their replay on whole nodes. */
 import { describe, expect, it } from 'vitest';
-import { StatusLog } from '../../../src/mqtt/dispatch/status-log.js';
 import { Publication } from '../../../src/mqtt/message/publication.js';
-import { StatusReplays } from '../../../src/mqtt/retained/status-replays.js';
+import { StatusLog } from '../../../src/mqtt/status/log.js';
+import { StatusReplays } from '../../../src/mqtt/status/replays.js';
 
 const LINK = { id: 7, name: 'b', peer: 1, incarnation: 1 };
 
 function begin() {
   const state = { links: [LINK], lost: 0 };
-  const statusLog = new StatusLog();
+  const statusLog = new StatusLog(16 * 1024 * 1024);
   const remote = {
     identities: () => state.links,
     has: peer => state.links.some(link => link.peer === peer),
     isLate: () => false,
     congested: () => true,
   };
-  const replays = new StatusReplays({ statusLog, remote, egress: { countLost: n => (state.lost += n) } });
+  const replays = new StatusReplays({ remote, egress: { countLost: n => (state.lost += n) } }, statusLog);
   const publish = name => {
     const topic = { name, tenant: { name: 'acme' }, receivers: { hosts: [] } };
     statusLog.add(Object.assign(new Publication(), { topic }));
@@ -45,7 +45,7 @@ describe('the log of statuses', () => {
   });
 
   it('does not take a will that may be a duplicate for a delivery of the status before it', () => {
-    const log = new StatusLog();
+    const log = new StatusLog(16 * 1024 * 1024);
     const topic = { name: 'a', tenant: { name: 'acme' }, receivers: { hosts: [{ peer: 1 }] } };
     const reached = [5, 0, 5].map(deduplicationId => {
       log.add(Object.assign(new Publication(), { topic, deduplicationId }));

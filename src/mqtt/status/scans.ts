@@ -1,31 +1,28 @@
+import { assert } from '../../base/assert.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { STATUS_CHECKS_SKIPPED } from '../../base/metrics.js';
-import type { Io } from '../connection/connection-output.js';
-import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
-import type { OrderedSession } from './output-order.js';
-import { type FilterPage, RetainedLookups } from './retained-lookups.js';
-import { stateOfTenant } from './tenant-state.js';
+import { type FilterPage, RetainedLookups } from '../retained/retained-lookups.js';
+import { stateOfTenant } from '../retained/tenant-state.js';
+import { boundNow, TICK_MS, TICKS } from './bounds.js';
+import type { StatusIo, WatchedSession } from './watches.js';
 
-/** A scan waits for this long before it begins, and after a slow or failed lookup. */
-const WAIT_MS = 1000;
-/** No write is expected to take longer. A scan ignores older messages, and trusts slow replies after this time. */
-const WRITE_MS_MAX = 600_000;
+/** A scan waits for this long before it begins, and after a partial or failed lookup. */
+const WAIT_MS = 2 * TICKS.settle * TICK_MS;
+/** A scan ignores older messages, and trusts partial replies after this time. */
+const WRITE_MS_MAX = TICKS.write * TICK_MS;
 /** Few scans run at once, because the store was overloaded a moment ago. */
 const RUNNING_MAX = 16; // @tiny 1 2
 /** A feed has smaller pages, so its lookups never wait for those of a scan. */
 const PAGE_MESSAGES = 256; // @tiny 1 4
-/** The memory of a thread's scans, and the bound near the node's memory limit. A scan that exceeds it is counted and ends. */
-const BYTES_MAX = 32 * 1024 * 1024;
-const SCARCE_BYTES_MAX = 1024 * 1024;
 /** The approximate memory of an empty scan, and of a filter or a topic without its text. */
 const SCAN_BYTES = 500;
 const ENTRY_BYTES = 64;
 
 /** The filters of one session whose retained messages are looked up again. */
 interface Scan {
-  readonly session: OrderedSession;
-  /** The cluster time of each filter's slow reply. Later messages reach its subscription live. */
+  readonly session: WatchedSession;
+  /** The cluster time of each filter's partial reply. Later messages reach its subscription live. */
   readonly filters: Map<string, number>;
   /** The topics on which the session was sent a message that was published after `fromMs`. */
   readonly sentTopics: Set<string>;
@@ -33,31 +30,33 @@ interface Scan {
   bytes: number;
 }
 
-export type OnMissed = (session: OrderedSession, topic: string, ids: readonly number[] | null) => void;
+export type OnMissed = (session: WatchedSession, topic: Buffer, ids: readonly number[] | null) => void;
 
 /**
  * Finds the topics that a new subscription has missed altogether.
  *
- * A slow lookup may have stopped waiting for earlier writes (kv/propose/write-barrier.ts). If such a write is the first of its
- * topic, the session gets no message that could be checked (status-checks.ts). The filter is therefore looked up again once the
+ * A partial lookup has stopped waiting for earlier writes (kv/propose/write-barrier.ts). If such a write is the first of its
+ * topic, the session gets no message that could be checked (checks.ts). The filter is therefore looked up again once the
  * store answers in time, and each topic that the session was not sent is reported.
  */
 export class StatusScans {
-  private readonly io: Pick<Io, 'turns' | 'counters' | 'pressure'>;
+  private readonly io: StatusIo;
+  private readonly bytesMax: number;
   private readonly onMissed: OnMissed;
-  private readonly scans = new Map<OrderedSession, Scan>();
+  private readonly scans = new Map<WatchedSession, Scan>();
   /** The scans that are not running, in the order of the monotonic times at which they are due. */
   private readonly waiting = new Map<Scan, number>();
   private running = 0;
   private bytes = 0;
 
-  constructor(io: StatusScans['io'], onMissed: OnMissed) {
+  constructor(io: StatusIo, bytesMax: number, onMissed: OnMissed) {
+    this.bytesMax = bytesMax;
     this.io = io;
     this.onMissed = onMissed;
   }
 
-  /** `sent` holds the messages that the session got live during the lookup. */
-  add(session: OrderedSession, filters: readonly string[], sent: Iterable<{ readonly topic: string }>): void {
+  /** `sent` holds the topics of the messages that the session got live during the lookup. */
+  add(session: WatchedSession, filters: readonly string[], sent: Iterable<string>): void {
     const nowMs = this.io.turns.wallMs();
     let scan = this.scans.get(session);
     if (scan === undefined) {
@@ -65,7 +64,7 @@ export class StatusScans {
       this.scans.set(session, scan);
       this.postpone(scan);
       this.charge(scan, SCAN_BYTES);
-      for (const { topic } of sent) this.noteTopic(scan, topic);
+      for (const topic of sent) this.noteTopic(scan, topic);
     }
     for (const filter of filters) {
       if (!scan.filters.has(filter)) this.charge(scan, ENTRY_BYTES + filter.length);
@@ -75,7 +74,7 @@ export class StatusScans {
   }
 
   /** Notes a message that was published or sent with RETAIN. */
-  onSent(session: OrderedSession, { topicBytes, publishedAtMs }: Publication): void {
+  onSent(session: WatchedSession, { topicBytes, publishedAtMs }: Publication): void {
     const scan = this.scans.size === 0 ? undefined : this.scans.get(session);
     if (scan === undefined) return;
     const topic = topicBytes.toString('utf8');
@@ -85,12 +84,13 @@ export class StatusScans {
     this.enforceBound(scan);
   }
 
-  remove(session: OrderedSession): void {
+  remove(session: WatchedSession): void {
     const scan = this.scans.get(session);
     if (scan === undefined) return;
     this.scans.delete(session);
     this.waiting.delete(scan);
     this.bytes -= scan.bytes;
+    assert(this.scans.size > 0 || this.bytes === 0, 'the last scan frees all memory');
   }
 
   /** Starts the scans that are due. */
@@ -117,7 +117,7 @@ export class StatusScans {
   }
 
   private enforceBound({ session }: Scan): void {
-    if (this.bytes <= (this.io.pressure.mayReadAhead ? BYTES_MAX : SCARCE_BYTES_MAX)) return;
+    if (this.bytes <= boundNow(this.bytesMax, this.io.pressure)) return;
     this.io.counters.values[STATUS_CHECKS_SKIPPED]! += 1;
     this.remove(session);
   }
@@ -136,15 +136,12 @@ export class StatusScans {
 
   private lookUp(scan: Scan, filter: string, untilMs: number, cursor: Buffer): void {
     const { session } = scan;
-    const { turns } = this.io;
-    // Only the first page waits for earlier writes.
-    const mustBeQuick = cursor.length === 0 && turns.wallMs() < untilMs + WRITE_MS_MAX;
-    const dueMs = turns.monotonicMs() + REPLY_TIMEOUT_MS;
+    const mustBeComplete = this.io.turns.wallMs() < untilMs + WRITE_MS_MAX;
     const end = (page?: FilterPage, isPartial = false): void => {
       this.running--;
       if (this.scans.get(session) !== scan) return;
-      const isSlow = mustBeQuick && (isPartial || turns.monotonicMs() >= dueMs);
-      if (page === undefined || isSlow || scan.filters.get(filter) !== untilMs) return this.postpone(scan);
+      if (page === undefined || (isPartial && mustBeComplete) || scan.filters.get(filter) !== untilMs)
+        return this.postpone(scan);
       this.onPage(scan, filter, untilMs, page);
       this.pump();
     };
@@ -161,8 +158,8 @@ export class StatusScans {
     if (subscription !== undefined) {
       for (const { topicBytes, publishedAtMs } of messages) {
         if (publishedAtMs < fromMs || publishedAtMs > untilMs) continue;
-        const topic = topicBytes.toString('utf8');
-        if (!sentTopics.has(topic)) this.onMissed(session, topic, subscription.ids);
+        if (!sentTopics.has(topicBytes.toString('utf8')))
+          this.onMissed(session, topicBytes, subscription.ids);
       }
       if (cursor !== undefined) return this.lookUp(scan, filter, untilMs, cursor);
     }

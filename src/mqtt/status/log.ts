@@ -1,12 +1,11 @@
+import type { StatusStamp } from '../../contract/fence.js';
 import { WANTS } from '../../contract/interest.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { HostTarget } from '../message/receivers.js';
 
-/** The memory of a thread's log. Each tick evicts the oldest entries beyond it. */
-const BYTES_MAX = 16 * 1024 * 1024;
 /** The approximate memory of an entry without its names. */
-const ENTRY_BYTES = 200;
+const ENTRY_BYTES = 300;
 
 export class LoggedStatus {
   readonly tenant: string;
@@ -18,6 +17,8 @@ export class LoggedStatus {
   readonly hash: number;
   readonly isEmpty: boolean;
   readonly deduplicationId: number;
+  /** The connection, if the status is a will. */
+  readonly willStamp: StatusStamp | null;
   /** True if this entry has replaced one, whose status the store may have kept instead. */
   hasPredecessor = false;
   private readonly qos: number;
@@ -31,6 +32,7 @@ export class LoggedStatus {
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);
     this.deduplicationId = status.deduplicationId;
+    this.willStamp = status.kind.isWill ? status.stamp : null;
     this.isEmpty = status.payloadStart === status.payloadEnd;
     this.qos = status.qos;
     this.hosts = receivers.hosts;
@@ -48,14 +50,19 @@ export class LoggedStatus {
   }
 }
 
-/** Lists the latest status that this thread has published on each topic, while another node may lack it (retained/status-replays.ts). */
+/** Lists the latest status that this thread has published on each topic, while another node may lack it (replays.ts). */
 export class StatusLog {
   ticks = 0;
   /** The number of entries that were removed for lack of memory. */
   evictedCount = 0;
   /** The oldest entry is the first. */
   private readonly entries = new Map<string, LoggedStatus>();
+  private readonly bytesMax: number;
   private bytes = 0;
+
+  constructor(bytesMax: number) {
+    this.bytesMax = bytesMax;
+  }
 
   add(status: Publication): void {
     const entry = new LoggedStatus(status, this.ticks);
@@ -83,7 +90,7 @@ export class StatusLog {
   tick(neededTick: number): void {
     this.ticks++;
     for (const [key, { lastTick }] of this.entries) {
-      if (lastTick >= neededTick && this.bytes <= BYTES_MAX) return;
+      if (lastTick >= neededTick && this.bytes <= this.bytesMax) return;
       if (lastTick >= neededTick) this.evictedCount++;
       this.entries.delete(key);
       this.bytes -= bytesOf(key);

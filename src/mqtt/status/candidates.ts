@@ -1,0 +1,134 @@
+import { assert } from '../../base/assert.js';
+import { Fifo } from '../../base/fifo.js';
+import { hashOfPayload } from '../message/payload-hash.js';
+import { TICKS } from './bounds.js';
+import type { StatusChecks } from './checks.js';
+import type { LookupResult, StatusLookups } from './lookup.js';
+import type { NotedTopic, NotedTopics } from './topics.js';
+import type { Sent, Watch, WatchedSession, Watches } from './watches.js';
+
+/** The approximate memory of a delivery without its receivers, and of each receiver. */
+const DELIVERY_BYTES = 250;
+const RECEIVER_BYTES = 10;
+/** Other retained messages leave this share of the bound to the checks of known statuses. */
+const SHARE_OF_BOUND = 0.5;
+const CANDIDATES_PER_TICK = 32_768; // @tiny 16 64
+
+/** A message, and the sessions that were sent it one after the other. */
+interface Delivery {
+  readonly topic: NotedTopic;
+  readonly sent: Sent;
+  readonly receivers: Watch[];
+}
+
+interface Candidate {
+  readonly topic: NotedTopic;
+  readonly deliveries: Delivery[];
+  /** The number of deliveries that precede the running lookup. */
+  coveredCount: number;
+  queuedTick: number;
+}
+
+/**
+ * Finds out which topics have a status, because a message does not say so.
+ *
+ * A topic is looked up once for all its receivers, who are only listed meanwhile. They get checks (checks.ts) if the
+ * store has a status, unless all of them were sent just that.
+ */
+export class Candidates {
+  private readonly topics: NotedTopics;
+  private readonly watches: Watches;
+  private readonly lookups: StatusLookups;
+  private readonly checks: StatusChecks;
+  private readonly byTopic = new Map<NotedTopic, Candidate>();
+  private readonly queue = new Fifo<Candidate>();
+  /** The delivery that may get further receivers. */
+  private open: Delivery | null = null;
+
+  constructor(topics: NotedTopics, watches: Watches, lookups: StatusLookups, checks: StatusChecks) {
+    this.topics = topics;
+    this.watches = watches;
+    this.lookups = lookups;
+    this.checks = checks;
+  }
+
+  /** Returns true if a topic's deliveries are listed here, and false if they go to the checks. */
+  takes(topic: NotedTopic): boolean {
+    return topic === this.open?.topic || (topic.uses === 0 ? !topic.isStatus : this.byTopic.has(topic));
+  }
+
+  add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
+    const { watches, open } = this;
+    if (!watches.admits(SHARE_OF_BOUND)) return this.abandon(topic);
+    const watch = watches.use(session);
+    watches.bytes += RECEIVER_BYTES;
+    if (open?.sent === sent && open.topic === topic) return void open.receivers.push(watch);
+    watches.bytes += DELIVERY_BYTES;
+    this.open = { topic, sent, receivers: [watch] };
+    if (this.byTopic.get(topic)?.deliveries.push(this.open) !== undefined) return;
+    const candidate = { topic, deliveries: [this.open], coveredCount: 0, queuedTick: 0 };
+    this.topics.use(topic);
+    this.byTopic.set(topic, candidate);
+    this.enqueue(candidate);
+  }
+
+  /** An incomplete list would name the wrong message as a session's last one. */
+  private abandon(topic: NotedTopic): void {
+    const candidate = this.byTopic.get(topic);
+    if (candidate !== undefined) this.forget(candidate, candidate.deliveries.length);
+  }
+
+  private enqueue(candidate: Candidate): void {
+    candidate.queuedTick = this.topics.ticks;
+    this.queue.push(candidate);
+  }
+
+  tick(): void {
+    const { queue } = this;
+    if (queue.length === 0 || this.lookups.isFull) return;
+    const due: Candidate[] = [];
+    this.open = null;
+    while (queue.length > 0 && due.length < CANDIDATES_PER_TICK) {
+      if (queue.at(0)!.queuedTick + TICKS.settle > this.topics.ticks) break;
+      const candidate = queue.shift()!;
+      candidate.coveredCount = candidate.deliveries.length;
+      due.push(candidate);
+    }
+    this.lookups.run(due, results => {
+      for (const result of results) this.conclude(result);
+    });
+  }
+
+  private conclude({ item: candidate, status, isPartial }: LookupResult<Candidate>): void {
+    const { topic, deliveries } = candidate;
+    assert(this.byTopic.get(topic) === candidate, 'a topic has one candidate, and that one lookup');
+    if (status) {
+      const hash = hashOfPayload(status.publication);
+      const isStored = ({ sent }: Delivery) => sent.hash === hash && sent.publishedAtMs <= status.decidedMs;
+      topic.isStatus = true;
+      if (isPartial || !deliveries.every(isStored))
+        for (const { sent, receivers } of deliveries)
+          for (const { session } of receivers) this.checks.add(session, topic, sent);
+      this.forget(candidate, deliveries.length);
+    } else if (status === null && (!isPartial || this.hasWaitedLong(candidate)))
+      this.forget(candidate, candidate.coveredCount);
+    if (deliveries.length > 0) return this.enqueue(candidate);
+    this.byTopic.delete(topic);
+    this.topics.release(topic);
+  }
+
+  private hasWaitedLong({ deliveries }: Candidate): boolean {
+    return this.topics.ticks - (deliveries.at(-1)?.sent.sentTick ?? 0) > TICKS.slowStore;
+  }
+
+  /** Removes the first deliveries of a candidate. */
+  private forget(candidate: Candidate, count: number): void {
+    const { watches } = this;
+    this.open = null;
+    candidate.coveredCount = 0;
+    for (const { receivers } of candidate.deliveries.splice(0, count)) {
+      watches.bytes -= DELIVERY_BYTES + receivers.length * RECEIVER_BYTES;
+      for (const watch of receivers) watches.release(watch);
+    }
+  }
+}

@@ -1,0 +1,257 @@
+import { assert } from '../../base/assert.js';
+import { Fifo } from '../../base/fifo.js';
+import { STATUS_REPEATS } from '../../base/metrics.js';
+import type { WaitOutcome } from '../../base/wait-group.js';
+import { isNewer } from '../../contract/fence.js';
+import { hashOfPayload } from '../message/payload-hash.js';
+import type { Publication } from '../message/publication.js';
+import { TICKS } from './bounds.js';
+import { addTo, type DeviceStatus, type LookupResult, type StatusLookups } from './lookup.js';
+import { type Copies, checkCaughtUp, isOutdated, type RepeatResult, repeatStatus } from './repeat.js';
+import type { NotedTopic, NotedTopics } from './topics.js';
+import type { Sent, StatusIo, Watch, WatchedSession, Watches } from './watches.js';
+
+/** The approximate memory of a check. */
+const CHECK_BYTES = 250;
+const CHECKS_PER_TICK = 32_768; // @tiny 16 64
+
+/**
+ * | state | the check |
+ * | --- | --- |
+ * | waiting | is in the queue until its topic is quiet |
+ * | comparing | waits for its lookup, or for the repeat that follows |
+ * | outdated | is comparing, but a further message was sent, so that it has to wait again |
+ * | closed | has ended |
+ */
+type State = 'waiting' | 'comparing' | 'outdated' | 'closed';
+type Verdict = 'close' | 'retry' | 'repeat';
+
+/** The last message with RETAIN that a session was sent on a topic, until the store has confirmed it. */
+class Check implements Copies {
+  readonly watch: Watch;
+  readonly topic: NotedTopic;
+  readonly ids: readonly number[] | null;
+  /** The cluster time at which the first message was sent. */
+  readonly openedMs: number;
+  state: State = 'waiting';
+  /** The latest time of publication among the messages. */
+  newestMs = 0;
+  /** The hash of the last payload that the client has taken, or null if it has taken none, or either of two. */
+  hash: number | null = null;
+  isLastLive = false;
+  /** The tick from which a newer status has been expected in the ordinary way, or 0. */
+  expectedTick = 0;
+  /** True once a message was sent that the client cannot discard as a duplicate. */
+  hasCertainMessage = false;
+  sentTick: number;
+  queuedTick = 0;
+  dueTick = 0;
+
+  constructor(watch: Watch, topic: NotedTopic, { ids, sentMs, sentTick }: Sent) {
+    this.watch = watch;
+    this.topic = topic;
+    this.ids = ids;
+    this.openedMs = sentMs;
+    this.sentTick = sentTick;
+  }
+
+  note({ hash, mayBeDiscarded, publishedAtMs, isLive, sentTick }: Sent): void {
+    this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? null : hash;
+    this.isLastLive = isLive;
+    this.expectedTick = 0;
+    this.hasCertainMessage ||= !mayBeDiscarded;
+    this.newestMs = Math.max(this.newestMs, publishedAtMs);
+    this.sentTick = sentTick;
+    this.dueTick = sentTick + TICKS.settle;
+    if (this.state === 'comparing') this.state = 'outdated';
+  }
+}
+
+/** The checks that one lookup of a topic serves. */
+interface TopicChecks {
+  readonly topic: NotedTopic;
+  readonly checks: readonly Check[];
+}
+
+type Mismatch = readonly [Check, DeviceStatus];
+
+/**
+ * Compares the last message with RETAIN that a session was sent on a topic with the store, once the topic is quiet. It
+ * sends the stored message behind it if all of this holds:
+ *
+ * - The stored message is a status, has another payload, and is not concurrent with the others (retain/fence.ts).
+ * - The store has decided on a message at least as recent as those that were sent. A replica that lags, or a write that
+ *   has failed, therefore brings no old status back.
+ * - The topic has had no later message without RETAIN.
+ * - The stored message is not on its way: the cluster has been flushed, and the session has caught up with its queue.
+ *
+ * A repeated status is checked like any other message.
+ */
+export class StatusChecks {
+  private readonly io: StatusIo;
+  private readonly topics: NotedTopics;
+  private readonly watches: Watches;
+  private readonly lookups: StatusLookups;
+  private readonly repeatedBytesMax: number;
+  private readonly bySession = new Map<WatchedSession, Map<string, Check>>();
+  private readonly queue = new Fifo<Check>();
+  private repeatedBytes = 0;
+
+  constructor(
+    io: StatusIo,
+    topics: NotedTopics,
+    watches: Watches,
+    lookups: StatusLookups,
+    repeatedBytesMax: number,
+  ) {
+    this.io = io;
+    this.topics = topics;
+    this.watches = watches;
+    this.lookups = lookups;
+    this.repeatedBytesMax = repeatedBytesMax;
+  }
+
+  add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
+    const check = this.bySession.get(session)?.get(keyOf(topic, sent.ids)) ?? this.open(session, topic, sent);
+    if (sent.hash !== null) check?.note(sent);
+  }
+
+  private open(session: WatchedSession, topic: NotedTopic, sent: Sent): Check | undefined {
+    if (!this.watches.admits(1)) return undefined;
+    const check = new Check(this.watches.use(session), topic, sent);
+    this.bySession.set(
+      session,
+      (this.bySession.get(session) ?? new Map()).set(keyOf(topic, sent.ids), check),
+    );
+    this.topics.use(topic);
+    this.watches.bytes += CHECK_BYTES;
+    this.enqueue(check);
+    return check;
+  }
+
+  private close(check: Check): void {
+    const { watch, topic, ids } = check;
+    assert(check.state !== 'closed', 'a check ends once');
+    check.state = 'closed';
+    const ofSession = this.bySession.get(watch.session)!;
+    ofSession.delete(keyOf(topic, ids));
+    if (ofSession.size === 0) this.bySession.delete(watch.session);
+    this.watches.bytes -= CHECK_BYTES;
+    this.watches.release(watch);
+    this.topics.release(topic);
+  }
+
+  private enqueue(check: Check): void {
+    check.state = 'waiting';
+    check.queuedTick = this.topics.ticks;
+    this.queue.push(check);
+  }
+
+  /** A check without a result waits as long as it has lasted, up to a bound. */
+  private retry(check: Check): void {
+    const { ticks } = this.topics;
+    assert(check.state === 'comparing' || check.state === 'outdated', 'a check is in the queue once');
+    if (check.state === 'comparing') check.dueTick = ticks + Math.min(ticks - check.sentTick, TICKS.delay);
+    this.enqueue(check);
+  }
+
+  tick(): void {
+    const { queue } = this;
+    const { ticks } = this.topics;
+    if (queue.length === 0) return;
+    const due = new Map<NotedTopic, Check[]>();
+    for (let left = Math.min(queue.length, CHECKS_PER_TICK); left > 0; left--) {
+      if (queue.at(0)!.queuedTick + TICKS.settle > ticks) break;
+      const check = queue.shift()!;
+      check.state = 'comparing';
+      if (check.watch.isGone) this.close(check);
+      else if (check.dueTick > ticks || this.lookups.isFull) this.enqueue(check);
+      else addTo(due, check.topic, check);
+    }
+    const items = Array.from(due, ([topic, checks]) => ({ topic, checks }));
+    this.lookups.run(items, results => this.compare(results));
+  }
+
+  // -- Comparing -----------------------------------------------------------------------------------------------
+
+  private compare(results: readonly LookupResult<TopicChecks>[]): void {
+    const mismatches = new Map<Watch, Mismatch[]>();
+    for (const { item, status, isPartial } of results) {
+      if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
+      for (const check of item.checks) {
+        const verdict = status === undefined ? 'retry' : this.judge(check, status);
+        if (verdict === 'retry' || !this.mayConclude(check, verdict, isPartial)) this.retry(check);
+        else if (verdict === 'close') this.close(check);
+        else if (this.reserve(status!)) addTo(mismatches, check.watch, [check, status!]);
+        else this.retry(check);
+      }
+    }
+    for (const [{ session }, some] of mismatches) this.repeatWhenCaughtUp(session, some);
+  }
+
+  /** A wrong repeat is checked again, and a wrong end is final, so a repeat trusts a time-out sooner. */
+  private mayConclude(
+    { state, sentTick }: Check,
+    verdict: 'close' | 'repeat',
+    hasTimedOut: boolean,
+  ): boolean {
+    const waitTicks = verdict === 'close' ? TICKS.slowStore : TICKS.delay;
+    return state === 'comparing' && (!hasTimedOut || this.topics.ticks - sentTick > waitTicks);
+  }
+
+  private judge(check: Check, status: DeviceStatus | null): Verdict {
+    if (status === null) return 'close';
+    const { ticks } = this.topics;
+    const { publication, decidedMs, isConcurrent } = status;
+    if (decidedMs < check.newestMs) return ticks - check.sentTick > TICKS.write ? 'close' : 'retry';
+    if (hashOfPayload(publication) === check.hash) return 'close';
+    if ((isConcurrent && check.isLastLive) || isOutdated(check.topic, publication)) return 'close';
+    if (!isStillToCome(publication, check)) return 'repeat';
+    if (check.watch.session.ended) return 'close';
+    // A link may have lost the status, or this thread may have dropped it as a repeated will.
+    check.expectedTick ||= ticks;
+    return ticks - check.expectedTick < TICKS.delay ? 'retry' : 'repeat';
+  }
+
+  // -- Repeating -----------------------------------------------------------------------------------------------
+
+  private reserve({ publication }: DeviceStatus): boolean {
+    if (this.repeatedBytes >= this.repeatedBytesMax) return false;
+    this.repeatedBytes += publication.costBytes;
+    return true;
+  }
+
+  private repeatWhenCaughtUp(session: WatchedSession, mismatches: readonly Mismatch[]): void {
+    const repeatAll = (isCaughtUp: boolean, flush: WaitOutcome) => {
+      for (const [check, status] of mismatches) {
+        const end = (result: RepeatResult) => this.endRepeat(check, status, result);
+        if (isCaughtUp && this.mayConclude(check, 'repeat', flush === 'timed-out'))
+          repeatStatus(session, check, status, end);
+        else end('failed');
+      }
+    };
+    if (session.ended) repeatAll(session.storedQueue !== null, 'complete');
+    else session.flusher.cluster(flush => checkCaughtUp(session, isCaughtUp => repeatAll(isCaughtUp, flush)));
+  }
+
+  private endRepeat(check: Check, { publication }: DeviceStatus, result: RepeatResult): void {
+    this.repeatedBytes -= publication.costBytes;
+    if (result === 'sent') this.io.counters.values[STATUS_REPEATS]! += 1;
+    if (result === 'failed' || check.state === 'outdated') this.retry(check);
+    else this.close(check);
+  }
+}
+
+/** Returns true if a session should yet get a status in the ordinary way. */
+function isStillToCome(status: Publication, { newestMs, openedMs, watch }: Check): boolean {
+  const { publishedAtMs, qos } = status;
+  if (publishedAtMs <= newestMs) return false;
+  if (!watch.session.ended || qos === 0) return publishedAtMs > openedMs;
+  // An ended connection cannot catch up, so a status that may be in its queue is left to that queue.
+  return !isNewer(Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
+}
+
+/** A subscription with an identifier gets its own copies, which may take another path. */
+function keyOf({ name }: NotedTopic, ids: readonly number[] | null): string {
+  return ids === null || ids.length === 0 ? name : `${name}\0${Math.min(...ids)}`;
+}

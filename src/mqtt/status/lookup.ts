@@ -1,0 +1,122 @@
+import { NO_BYTES } from '../../base/bytes.js';
+import { OP, STATUS } from '../../contract/contract.js';
+import {
+  hasStatuses,
+  isAtPartialMark,
+  readStatusHead,
+  type StatusHead,
+  writeStatusLookup,
+} from '../../contract/retain.js';
+import { Publication } from '../message/publication.js';
+import { callback } from '../peers/caller.js';
+import type { Router } from '../routing/router.js';
+import type { Turns } from '../thread/turns.js';
+
+/** No check begins while this many lookups are unanswered. */
+const LOOKUPS_MAX = 256; // @tiny 1 4
+const LOOKUP_TOPICS_MAX = 256; // @tiny 1 2
+const LOOKUP_LENGTH_MAX = 64 * 1024; // @tiny 8 32
+const REPLY_BYTES_MAX = 256 * 1024; // @tiny 128 2048
+
+/** The retained message of a status topic (contract/fence.ts). */
+export interface DeviceStatus extends StatusHead {
+  readonly publication: Publication;
+}
+
+/** Returns true if a lookup of this many topics, with this total length, takes no further one. */
+export function isLookupFull(count: number, length: number): boolean {
+  return count >= LOOKUP_TOPICS_MAX || length >= LOOKUP_LENGTH_MAX;
+}
+
+interface OfTopic {
+  readonly topic: { readonly tenant: string; readonly name: string };
+}
+
+export interface LookupResult<Item> {
+  readonly item: Item;
+  /** Null if the topic has no status, and undefined if the lookup has failed. */
+  readonly status: DeviceStatus | null | undefined;
+  /** True if the store's wait for earlier writes has timed out. */
+  readonly isPartial: boolean;
+}
+
+type OnResults<Item> = (results: readonly LookupResult<Item>[]) => void;
+
+/** Reads statuses from the retained store. */
+export class StatusLookups {
+  private readonly router: Router;
+  private readonly turns: Turns;
+  private unanswered = 0;
+
+  constructor(router: Router, turns: Turns) {
+    this.router = router;
+    this.turns = turns;
+  }
+
+  get isFull(): boolean {
+    return this.unanswered >= LOOKUPS_MAX;
+  }
+
+  /** Looks up the topics of any number of items. `done` is called for each reply, and gets each item once. */
+  run<Item extends OfTopic>(items: readonly Item[], done: OnResults<Item>): void {
+    const byTenant = new Map<string, Item[]>();
+    for (const item of items) addTo(byTenant, item.topic.tenant, item);
+    for (const ofTenant of byTenant.values()) {
+      const batch: Item[] = [];
+      let length = 0;
+      for (const item of ofTenant) {
+        length += item.topic.name.length;
+        if (!isLookupFull(batch.push(item), length)) continue;
+        this.runBatch(batch.splice(0), done);
+        length = 0;
+      }
+      if (batch.length > 0) this.runBatch(batch, done);
+    }
+  }
+
+  private runBatch<Item extends OfTopic>(batch: readonly Item[], done: OnResults<Item>): void {
+    const topics = batch.map(({ topic }) => topic.name);
+    this.unanswered++;
+    this.request(batch[0]!.topic.tenant, topics, (statuses, isPartial = false) => {
+      const count = statuses.length || batch.length;
+      this.unanswered--;
+      done(batch.slice(0, count).map((item, at) => ({ item, status: statuses[at], isPartial })));
+      if (count < batch.length) this.runBatch(batch.slice(count), done);
+    });
+  }
+
+  /**
+   * Sends one lookup. `done` gets the statuses of the first topics, with null for a topic that has none. The list is
+   * empty if the lookup has failed.
+   */
+  request(
+    tenant: string,
+    topics: readonly string[],
+    done: (statuses: readonly (DeviceStatus | null)[], isPartial?: boolean) => void,
+  ): void {
+    const { router, turns } = this;
+    const call = callback(
+      (status, reply) => {
+        if (status !== STATUS.OK) return done([]);
+        if (!hasStatuses(reply)) return done(topics.map(() => null));
+        const statuses: (DeviceStatus | null)[] = [];
+        while (reply.remaining > 0 && !isAtPartialMark(reply)) {
+          const head = readStatusHead(reply);
+          statuses.push(head && { ...head, publication: Publication.read(reply) });
+        }
+        done(statuses, isAtPartialMark(reply));
+      },
+      () => done([]),
+    );
+    const limits = { messagesMax: topics.length, bytesMax: REPLY_BYTES_MAX };
+    const request = { tenant, nowMs: turns.wallMs(), cursor: NO_BYTES, ...limits };
+    writeStatusLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, topics);
+    router.caller.send(router.retainStoreOf(tenant));
+  }
+}
+
+export function addTo<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
+  const list = lists.get(key);
+  if (list === undefined) lists.set(key, [value]);
+  else list.push(value);
+}

@@ -1,0 +1,216 @@
+/**
+ * Makes a subscriber end with the latest status of a topic (contract/fence.ts), where the broker's own delay or loss has
+ * left it with an older one.
+ *
+ * The messages of a topic reach a session over different rings, links and queues, in any order. None is held back or
+ * dropped for that reason. The retained store decides which status is the latest (retain/fence.ts), and that one is
+ * repeated. Messages carry nothing for this, so it also covers those of older releases, and those in a stored queue.
+ *
+ * | the broker has | remedy |
+ * | --- | --- |
+ * | had no majority to store a status | dispatch/status-writes.ts tries again |
+ * | sent a session an older status last | checks.ts compares it with the store, once candidates.ts has found the topic |
+ * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
+ * | lost a status with a link | replays.ts sends it to that node, from log.ts |
+ *
+ * No repeat may follow a later message of its topic, with or without RETAIN. topics.ts remembers those messages.
+ *
+ * The times are in bounds.ts, and each is much longer than the one before:
+ *
+ * - `settle` is the wait before any comparison. A message that arrives within it costs no repeat.
+ * - A replay covers `detection` before an outage, and begins `delay` after it, when the subscriptions are known again.
+ *   A check waits for `delay` too before it takes a status for lost, or repeats one after a wait that has timed out.
+ * - `slowStore` bounds the wait for a complete lookup.
+ * - `write` bounds how late a status can be. Checks, scans and replays give up after it, and a quiet topic is forgotten.
+ * - `absence` bounds the outages that the log covers.
+ */
+import { isReplayId } from '../../contract/will.js';
+import type { HashKeys } from '../../topic/hash.js';
+import type { Dispatcher, StatusListener } from '../dispatch/dispatcher.js';
+import { hashOfPayload } from '../message/payload-hash.js';
+import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
+import type { Cluster } from '../publish/cluster.js';
+import { type StatusBounds, TICK_MS, TICKS } from './bounds.js';
+import { Candidates } from './candidates.js';
+import { StatusChecks } from './checks.js';
+import { StatusLog } from './log.js';
+import { StatusLookups } from './lookup.js';
+import { admitsQueued, isOutdated } from './repeat.js';
+import { StatusReplays } from './replays.js';
+import { StatusScans } from './scans.js';
+import { type NotedTopic, NotedTopics } from './topics.js';
+import { type Sent, type StatusIo, type WatchedSession, Watches } from './watches.js';
+
+const SYS = Buffer.from('$SYS/');
+
+export class Statuses implements StatusListener {
+  readonly topics: NotedTopics;
+  private readonly io: StatusIo;
+  private readonly watches: Watches;
+  private readonly candidates: Candidates;
+  private readonly checks: StatusChecks;
+  private readonly scans: StatusScans;
+  /** Null on a standalone node. */
+  private readonly replays: StatusReplays | null;
+  private lastSent: Sent | null = null;
+
+  /** Connects itself to the dispatcher. */
+  constructor(
+    io: StatusIo,
+    dispatcher: Dispatcher,
+    cluster: Cluster | null,
+    keys: HashKeys,
+    bounds: StatusBounds,
+  ) {
+    const topics = new NotedTopics(keys, bounds.topics);
+    const lookups = new StatusLookups(dispatcher.router, io.turns);
+    this.io = io;
+    this.topics = topics;
+    this.watches = new Watches(io, topics, bounds.checks);
+    this.checks = new StatusChecks(io, topics, this.watches, lookups, bounds.repeats);
+    this.candidates = new Candidates(topics, this.watches, lookups, this.checks);
+    this.scans = new StatusScans(io, bounds.scans, (session, topicBytes, ids) =>
+      this.add(session, topics.of(session.tenant, topicBytes), this.sentOf(null, 0, ids, false, false)),
+    );
+    this.replays =
+      cluster && new StatusReplays(cluster, new StatusLog(bounds.log), dispatcher, lookups, topics);
+    dispatcher.statuses = this;
+  }
+
+  // -- Messages of this thread's publishers --------------------------------------------------------------------
+
+  onPublished(status: Publication): void {
+    this.replays?.onPublished(status);
+  }
+
+  onStoredLate(status: Publication): void {
+    this.replays?.log.renew(status);
+  }
+
+  // -- Messages to this thread's sessions ----------------------------------------------------------------------
+
+  onLive(publication: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
+    if (!publication.retain) {
+      if (!this.topics.isEmpty) this.onLiveUnretained(publication);
+      return subscriptions;
+    }
+    if (this.replays === null || subscriptions.length === 0 || isSys(publication)) return subscriptions;
+    return this.onLiveRetained(publication, subscriptions);
+  }
+
+  /** Such a message may not bring its time of publication, which is no later than now. */
+  private onLiveUnretained({ topic, topicBytes }: Publication): void {
+    this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, this.io.turns.wallMs());
+  }
+
+  /** If this thread has had a replayed status, only a session that has read the store since can lack it. */
+  private onLiveRetained(
+    publication: Publication,
+    subscriptions: readonly Subscription[],
+  ): readonly Subscription[] {
+    const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
+    const { liveMs, liveHash, liveTick } = topic;
+    const isReplay = isReplayId(publication.deduplicationId);
+    if (isReplay && isOutdated(topic, publication)) return [];
+    topic.liveMs = publication.publishedAtMs;
+    topic.liveHash = hashOfPayload(publication);
+    topic.liveTick = this.topics.ticks;
+    if (!isReplay || topic.liveMs !== liveMs || topic.liveHash !== liveHash) return subscriptions;
+    return subscriptions.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+  }
+
+  /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */
+  admits(session: WatchedSession, publication: Publication, retain: number, dup: number): boolean {
+    const { topics } = this;
+    if (topics.isEmpty) return true;
+    const { topicBytes, publishedAtMs } = publication;
+    if (publication.retain)
+      return dup === 1 || admitsQueued(session, topics.find(session.tenant, topicBytes), publication);
+    if (retain === 0) topics.onUnretained(session.tenant, topicBytes, 0, topicBytes.length, publishedAtMs);
+    return true;
+  }
+
+  /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */
+  onSent(
+    session: WatchedSession,
+    publication: Publication,
+    ids: readonly number[] | null,
+    mayBeDiscarded: boolean,
+  ): void {
+    const { retain: isLive, publishedAtMs } = publication;
+    this.scans.onSent(session, publication);
+    if (session.ended || isSys(publication)) return;
+    const isConfirmed = !isLive && session.retainedFeed?.mayBeOutdated === false;
+    if (isConfirmed && !this.concernsCheck(session, publication)) return;
+    const topic = this.topics.of(session.tenant, publication.topicBytes);
+    if (publishedAtMs > topic.retainedMs) topic.retainedMs = publishedAtMs;
+    this.add(
+      session,
+      topic,
+      this.sentOf(hashOfPayload(publication), publishedAtMs, ids, isLive, mayBeDiscarded),
+    );
+  }
+
+  /**
+   * A message that was just read from the store needs no check, but may follow one that has. The topic of a recent one is
+   * noted, because a late will may yet have it repeated.
+   */
+  private concernsCheck(
+    { tenant, statusWatch }: WatchedSession,
+    { topicBytes, publishedAtMs }: Publication,
+  ): boolean {
+    const { topics } = this;
+    const isRecent = this.io.turns.wallMs() - publishedAtMs < TICKS.write * TICK_MS;
+    if (isRecent && topics.hasCapacity) topics.of(tenant, topicBytes);
+    return statusWatch !== null && (topics.find(tenant, topicBytes)?.uses ?? 0) > 0;
+  }
+
+  private sentOf(
+    hash: number | null,
+    publishedAtMs: number,
+    ids: readonly number[] | null,
+    isLive: boolean,
+    mayBeDiscarded: boolean,
+  ): Sent {
+    const { lastSent: last } = this;
+    const isSameMessage =
+      last?.hash === hash && last.publishedAtMs === publishedAtMs && last.isLive === isLive;
+    if (isSameMessage && last.ids === ids && last.mayBeDiscarded === mayBeDiscarded) return last;
+    const [sentMs, sentTick] = [this.io.turns.wallMs(), this.topics.ticks];
+    return (this.lastSent = { hash, publishedAtMs, ids, isLive, mayBeDiscarded, sentMs, sentTick });
+  }
+
+  private add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
+    if (this.candidates.takes(topic)) this.candidates.add(session, topic, sent);
+    else this.checks.add(session, topic, sent);
+  }
+
+  // -- Sessions ------------------------------------------------------------------------------------------------
+
+  /** Notes a lookup for new subscriptions. It may have missed topics of `partialFilters`. */
+  onLookedUp(session: WatchedSession, partialFilters: readonly string[]): void {
+    session.lookupTick = this.topics.ticks;
+    if (partialFilters.length > 0) this.scans.add(session, partialFilters, session.retainedFeed!.seen.topics);
+  }
+
+  /** Must be called before an ended session closes its queue. The checks of a persistent session go on. */
+  onEnded(session: WatchedSession): void {
+    this.scans.remove(session);
+    this.watches.onEnded(session);
+  }
+
+  tick(): void {
+    this.lastSent = null;
+    this.topics.tick();
+    this.replays?.tick();
+    this.scans.pump();
+    this.checks.tick();
+    this.candidates.tick();
+  }
+}
+
+/** Each node keeps its own messages below `$SYS/`, and none of them is a status. */
+function isSys({ topicBytes }: Publication): boolean {
+  return topicBytes[0] === SYS[0] && SYS.equals(topicBytes.subarray(0, SYS.length));
+}

@@ -1,0 +1,76 @@
+/**
+ * Encodes the connection that has set a status (contract/fence.ts).
+ *
+ * The stored Message of a status is followed by ConnectionStamp, u8 SET_BY, [u53 decidedMs, [u53 dueMs]].
+ * Releases up to 0.7.0 ignore the optional fields, and `dueMs` is written only from range version 13 on.
+ */
+import { ByteReader, ByteWriter } from '../base/bytes.js';
+import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from '../contract/fence.js';
+import { MessageHead } from '../contract/message.js';
+
+/** These flags share the byte of SET_BY. A lone node that goes back takes such a status for a will. */
+const HAS_LEFT = 0x40;
+const IS_CONCURRENT = 0x80;
+
+const READER = new ByteReader();
+const HEAD = new MessageHead();
+
+export interface Setter {
+  readonly stamp: ConnectionStamp;
+  readonly setBy: number;
+  /** The time of the latest message that the topic has taken or refused. */
+  readonly decidedMs: number;
+  /** The time at which a will was due, if that is known. */
+  readonly dueMs?: number | undefined;
+  /** True once the connection has ended without its will. Only device topics record that. */
+  readonly hasLeft?: boolean;
+  /** True if subscribers may rightly end with the message of another client, so that none gets a repeat. */
+  readonly isConcurrent?: boolean;
+}
+
+/** Appends the setter to a stored Message. */
+export function writeSetter(value: ByteWriter, setter: Setter): ByteWriter {
+  const { stamp, setBy, decidedMs, dueMs, hasLeft, isConcurrent } = setter;
+  HEAD.read(READER.over(value.bytes));
+  writeConnectionStamp(value, stamp).u8(
+    setBy | (hasLeft ? HAS_LEFT : 0) | (isConcurrent ? IS_CONCURRENT : 0),
+  );
+  if (dueMs !== undefined) return value.u53(Math.max(decidedMs, HEAD.publishedAtMs)).u53(dueMs);
+  return decidedMs > HEAD.publishedAtMs ? value.u53(decidedMs) : value;
+}
+
+/** Returns undefined if a stored value is no status. */
+export function setterOf(value: Uint8Array): Setter | undefined {
+  HEAD.read(READER.over(value));
+  return readSetter(READER, HEAD.publishedAtMs);
+}
+
+/** Reads the rest of a stored value after its Message. */
+export function readSetter(reader: ByteReader, publishedAtMs: number): Setter | undefined {
+  const stamp = readConnectionStamp(reader);
+  if (stamp === null) return undefined;
+  const flags = reader.u8();
+  return {
+    stamp,
+    setBy: flags & ~(HAS_LEFT | IS_CONCURRENT),
+    hasLeft: (flags & HAS_LEFT) !== 0,
+    isConcurrent: (flags & IS_CONCURRENT) !== 0,
+    decidedMs: reader.remaining > 0 ? reader.u53() : publishedAtMs,
+    dueMs: reader.remaining > 0 ? reader.u53() : undefined,
+  };
+}
+
+/** Returns the size of the Message in a stored value. */
+export function messageBytesOf(value: Uint8Array): number {
+  HEAD.read(READER.over(value));
+  return HEAD.payloadEnd;
+}
+
+/** Returns a stored value as a range of version 12 can import it. */
+export function movedValueOf(value: Uint8Array): Uint8Array {
+  const setter = setterOf(value);
+  const moved = new ByteWriter(value.length).raw(value, 0, messageBytesOf(value));
+  if (setter === undefined || setter.hasLeft) return moved.view();
+  const { stamp, setBy, decidedMs } = setter;
+  return writeSetter(moved, { stamp, setBy, decidedMs }).view();
+}

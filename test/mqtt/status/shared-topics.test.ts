@@ -1,0 +1,114 @@
+/** By default, a topic that clients share ends as it would on a broker with one thread. */
+import { afterEach, describe, expect, it } from 'vitest';
+import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { Broker } from '../harness.js';
+
+const PERSISTENT = { clean: false, expiry: 1000 };
+
+let broker;
+afterEach(() => broker.close());
+
+function open(options = {}) {
+  broker = new Broker({ shards: 2 });
+  const pump = broker.connect({ clientId: 'pump', shard: 0, ...options });
+  pump.subscribe('pump', { qos: 2 });
+  return pump;
+}
+
+function panel(options = {}, will = {}) {
+  broker.advance(100);
+  return broker.connect({
+    shard: 1,
+    ...options,
+    will: { topic: 'pump', payload: 'STOP', qos: 2, retain: true, ...will },
+  });
+}
+
+function run(client, qos = 2) {
+  client.publish('pump', 'RUN', { qos, retain: true });
+  broker.advance(100);
+  return client;
+}
+
+/** Returns what a subscriber gets until traffic has settled, and what is retained then. */
+function outcome(subscriber) {
+  const payloads = [];
+  for (let left = 8; left > 0; left--) {
+    payloads.push(...subscriber.receive());
+    broker.advance(1000);
+  }
+  const reader = broker.connect();
+  reader.subscribe('pump');
+  return [payloads.join(' '), ...reader.receive()];
+}
+
+describe.each([
+  ['clean', {}],
+  ['persistent', PERSISTENT],
+])('with %s sessions', (_, options) => {
+  it.each([0, 2])(
+    'a will with a delay of %i s is not undone by the command of a younger client',
+    willDelayInterval => {
+      const pump = open(options);
+      const older = panel({ clientId: 'older', ...options }, { properties: { willDelayInterval } });
+      run(panel());
+      older.cut();
+      expect(outcome(pump)).toEqual(['RUN STOP', 'STOP']);
+    },
+  );
+
+  it('a will is retained after a younger client has left in order', () => {
+    const pump = open(options);
+    const older = panel({ clientId: 'older', ...options });
+    run(panel()).disconnect();
+    older.cut();
+    expect(outcome(pump)).toEqual(['RUN STOP', 'STOP']);
+  });
+
+  it('the wills of two clients arrive once, also if one passes the other', () => {
+    const pump = open({ ...options, properties: { receiveMaximum: 1 } });
+    const panels = [panel({}, { payload: 'first' }), panel({}, { payload: 'second', qos: 0 })];
+    run(panels[0]);
+    for (const one of panels) one.cut();
+    expect(outcome(pump)).toEqual(['RUN second first', 'second']);
+  });
+
+  it('a command is repeated behind an older will that it has passed', () => {
+    const pump = open({ ...options, properties: { receiveMaximum: 1 } });
+    run(panel()).cut();
+    run(panel(), 0);
+    expect(outcome(pump)).toEqual(['RUN RUN STOP RUN', 'RUN']);
+  });
+});
+
+it.each([
+  ['before', 1000, ['RUN STOP', 'STOP']],
+  ['after', 3000, ['RUN STOP RUN', 'RUN']],
+])(
+  'a stored will that the broker has delayed meets a command from %s its due time',
+  (_, waitMs, expected) => {
+    const pump = open();
+    const other = panel();
+    panel({ clientId: 'older', ...PERSISTENT }, { properties: { willDelayInterval: 2 } }).cut();
+    const { sweeper } = broker.store.inbox;
+    sweeper.publish = () => undefined;
+    broker.advance(waitMs);
+    run(other);
+    broker.advance(3000);
+    delete sweeper.publish;
+    expect(outcome(pump)).toEqual(expected);
+  },
+);
+
+it('retained values take no memory of a check for each subscriber, and leave nothing behind', () => {
+  broker = new Broker({ shards: 1, memoryBytes: 512 * 1024 });
+  for (let left = 20; left > 0; left--) broker.connect().subscribe('plant/#');
+  const gateway = broker.connect();
+  for (let at = 0; at < 15; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
+  broker.advance(1000);
+  const { topics, watches } = broker.shards[0].sessions.statuses;
+  expect([topics.isEmpty, topics.usedBytes, watches.bytes]).toEqual([true, 0, 0]);
+  expect([STATUS_CHECKS_SKIPPED, STATUS_REPEATS].map(one => broker.counter(one))).toEqual([0, 0]);
+  for (let at = 0; at < 30; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
+  expect(broker.counter(STATUS_CHECKS_SKIPPED)).toBeGreaterThan(0);
+});

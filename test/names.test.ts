@@ -13,6 +13,7 @@ import { readPublishTenant } from '../src/contract/shard.js';
 import { type CollectedMetric, collectFamilies } from '../src/control/metrics.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
+import { backupMetrics } from '../src/ops/backups/last-backup.js';
 import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
 import { deadLetterMetrics } from '../src/ops/dead-letters/metrics.js';
 import { clusterMetrics } from '../src/ops/members/metrics.js';
@@ -93,6 +94,7 @@ function metrics(): string {
     Queues: queueMetrics(NOBODY),
     'Bridges and sinks': bridgeMetrics(NOBODY),
     'Dead letters': deadLetterMetrics(NOBODY),
+    Backups: backupMetrics(NOBODY, NOBODY),
     Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };
   return Object.entries(sections)

@@ -212,6 +212,14 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} is full, and refuses jobs."
           description: Start more workers, or give the queue more room.
+      - alert: ShoalmqBackupOverdue
+        # Without backup.ageSecondsMax, a cluster that has ever had a backup is expected to get one each night.
+        expr: max by (job) (shoalmq_backup_overdue) == 1 or (min by (job) (shoalmq_backup_age_seconds) > 26 * 3600 unless on (job) shoalmq_backup_overdue)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster has no recent backup.
+          description: Run "shoalmq backup", and read the log of the timer or the job that should have run it.
       - alert: ShoalmqDeadLetters
         expr: max by (job, tenant, source) (shoalmq_dead_letters_messages) > 0
         labels: { severity: warning }

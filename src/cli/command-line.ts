@@ -1,7 +1,7 @@
 import { Command } from 'commander';
 import { packageVersion } from '../base/io/version.js';
 import { addAccessCommands } from './commands/access.js';
-import { addBackupCommands } from './commands/backup.js';
+import { addBackupCommand } from './commands/backup.js';
 import { addBanCommands } from './commands/ban.js';
 import { addBridgesCommand } from './commands/bridges.js';
 import { addClientCommands } from './commands/clients.js';
@@ -18,6 +18,7 @@ import { addQueueCommands } from './commands/queues.js';
 import { addRebirthCommand } from './commands/rebirth.js';
 import { addRefusalsCommand } from './commands/refusals.js';
 import { addReloadCommand } from './commands/reload.js';
+import { addRestoreCommand } from './commands/restore.js';
 import { addServiceCommands } from './commands/services.js';
 import { addStartCommand, CONFIG_HELP } from './commands/start.js';
 import { addStatusCommand } from './commands/status.js';
@@ -52,7 +53,8 @@ export function commandLine(): Command {
   addKvCommands(program);
   addNodeCommands(program);
   addReloadCommand(program);
-  addBackupCommands(program);
+  addBackupCommand(program);
+  addRestoreCommand(program);
   addImportCommand(program);
   addStorageCommands(program);
   addBridgesCommand(program);

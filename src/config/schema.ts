@@ -534,6 +534,13 @@ export const configSchema = z.strictObject({
         .prefault({}),
     })
     .prefault({}),
+  backup: z
+    .strictObject({
+      ageSecondsMax: live(
+        whole(0, 0, 31_536_000, 'age of the last backup above which the status warns; 0 never warns'),
+      ),
+    })
+    .prefault({}),
   sys: z
     .strictObject({
       intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),

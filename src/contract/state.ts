@@ -91,9 +91,9 @@ function endOf(bytes: Uint8Array, at: number): number {
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
  *   request: u53 0, blob from, [as in READ]
- * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held` and `steps`.
+ * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held`, `steps` and the last two.
  *   request: u53 source, u53 at, piece
- *   answer:  u8 STATE, u53 held, u53 steps, u53 taken
+ *   answer:  u8 STATE, u53 held, u53 steps, u53 taken, [u53 expired, u53 present]
  * PLACE asks the ranges to take one step of a tenant's move.
  *   request: Placement
  *   answer:  as for PLACEMENTS, with the tenant's current placement
@@ -246,13 +246,22 @@ export interface ImportStatus {
   readonly steps: number;
   /** The byte offset at which the stream must continue. */
   readonly taken: number;
+  /** Only the store that receives the stream reports this. */
+  readonly skipped?: SkippedRecords | undefined;
+}
+
+/** The sessions or retained messages of an import that had expired, and those that the cluster had already. */
+export interface SkippedRecords {
+  expired: number;
+  present: number;
 }
 
 export function writeImportStatus(
   writer: ByteWriter,
-  { state, held, steps, taken }: ImportStatus,
+  { state, held, steps, taken, skipped }: ImportStatus,
 ): ByteWriter {
-  return writer.u8(state).u53(held).u53(steps).u53(taken);
+  writer.u8(state).u53(held).u53(steps).u53(taken);
+  return skipped === undefined ? writer : writer.u53(skipped.expired).u53(skipped.present);
 }
 
 export function readImportStatus(reader: ByteReader): ImportStatus {
@@ -261,6 +270,7 @@ export function readImportStatus(reader: ByteReader): ImportStatus {
     held: reader.u53(),
     steps: reader.u53(),
     taken: reader.u53(),
+    ...(reader.remaining > 0 && { skipped: { expired: reader.u53(), present: reader.u53() } }),
   };
 }
 

@@ -98,7 +98,7 @@ export class InboxCoprocessor implements Coprocessor {
   private readonly insertion: Insertion;
   readonly importProgress: ImportProgress;
   readonly pins: BodyPins;
-  private readonly importer: SessionImporter;
+  readonly importer: SessionImporter;
   private lastHints = NO_HINTS;
 
   constructor(rangeId: number, sessions: Sessions) {

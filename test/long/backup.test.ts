@@ -13,7 +13,14 @@ import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { KIND_TOPIC, SERVICE } from '../../src/kv/keys.js';
 import { databasesOfStopped } from '../../src/offline/offline.js';
 import { topicKey } from '../../src/retain/topic-key.js';
-import { COPIES, expectEntries, expectStored, SHORT_EXPIRY_MS, store } from '../cluster/stored/contents.js';
+import {
+  COPIES,
+  expectEntries,
+  expectRestored,
+  expectStored,
+  SHORT_EXPIRY_MS,
+  store,
+} from '../cluster/stored/contents.js';
 import { unpack, unpackBackup } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
 import { ApiClient } from '../e2e/api-client.js';
@@ -72,7 +79,7 @@ describe("a cluster's sessions with every optional field", () => {
   async function expectTaken(target: Broker, ...command: string[]): Promise<void> {
     await run(target, ...command);
     await expectBusy(target);
-    await expectStored(target, 'all', 0);
+    await expectStored(target, 'all', 0, command[0] === 'restore');
   }
 
   it('are restored from a backup', { tags: 'smoke' }, async () => {
@@ -99,7 +106,7 @@ describe('a backup', () => {
       unpackBackup(release, file);
       const broker = await openAlone();
       await run(broker, 'restore', file);
-      await expectStored(broker, release, 0);
+      await expectRestored(broker, release, 0);
     });
 
   it('has each will that becomes due meanwhile, in its session or retained', { tags: 'smoke' }, async () => {
@@ -178,9 +185,9 @@ describe('a backup', () => {
     await expectStored(first, '2', 0);
     const second = await openAlone();
     await run(second, 'restore', file);
-    await expectStored(second, '2', 0);
+    await expectRestored(second, '2', 0);
     await second.restart();
-    await expectStored(second, '2', 1);
+    await expectRestored(second, '2', 1);
     expect(readdirSync(folder)).toEqual(['all']);
   });
 
@@ -191,7 +198,7 @@ describe('a backup', () => {
     expect(await run(first!.broker, 'backup', file)).toMatch(/retained messages and \d+ entries of the map/);
     const hosts = await openCluster([undefined, undefined, undefined]);
     await run(hosts[1]!.broker, 'restore', file);
-    for (const copy of COPIES) await expectStored(hosts[copy]!.broker, '2', copy);
+    for (const copy of COPIES) await expectRestored(hosts[copy]!.broker, '2', copy);
     await expectEntries(dataOf(hosts[0]!.broker), '2');
     expect((await hosts[2]!.kv('rules')).stdout).toMatch(/settleMs +4321/);
   });

@@ -452,6 +452,12 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await open('Cluster');
     await page.getByRole('table').getByRole('img', { name: 'leader' }).nth(2).waitFor();
     await card("The doctor's findings").locator('.notice').first().waitFor();
+    await card('Last backup').getByText('No backup is recorded').waitFor();
+    await new ApiClient(hosts[1]!.broker).send('PUT /api/v1/backups/last', {
+      file: '/backups/<b>',
+      bytes: 5000,
+    });
+    await card('Last backup').getByText('/backups/<b>').waitFor();
     await picture('cluster');
     fleet.close();
     await confirm('Drain', card('c'), { 'Notice in seconds': '1' });

@@ -2,7 +2,7 @@
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, it } from 'vitest';
-import { EVERYWHERE, expectStored } from '../cluster/stored/contents.js';
+import { EVERYWHERE, expectRestored, expectStored } from '../cluster/stored/contents.js';
 import { unpack } from '../cluster/stored/data.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
@@ -21,7 +21,7 @@ describe('the data directory of a stopped node', () => {
     await run(broker, 'import', oldDir);
     await expectStored(broker, name, 0);
     // A second import finds everything present and changes nothing.
-    await run(broker, 'import', oldDir);
+    expect(await run(broker, 'import', oldDir)).toContain('Nothing was changed');
     await expectStored(broker, name, 1);
   });
 
@@ -66,7 +66,7 @@ describe('a tenant with stores of its own', () => {
     const second = await openAlone(undefined, { 'storage.groups': 'silver' });
     await run(second, 'traffic', 'place', 'default', 'silver');
     await run(second, 'restore', file);
-    await expectStored(second, '2', 0);
+    await expectRestored(second, '2', 0);
     await first.stop();
     const third = await openAlone();
     await run(third, 'import', dataOf(first));

@@ -20,7 +20,8 @@ import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../offline/
 import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';
 import { print } from '../node-requests.js';
 import { complain } from '../report.js';
-import { reportProgress } from './backup.js';
+import { countsText } from '../state/contents.js';
+import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
 import { checkAddress, interfaceAddresses } from './import-addresses.js';
 
 /** Runs `shoalmq import` for a mosquitto.conf or a mosquitto.db. */
@@ -253,7 +254,7 @@ async function importDatabase(
 ): Promise<void> {
   const { importMosquitto } = await import('../../offline/mosquitto-import.js');
   const counts = { retained: 0, sessions: 0, entries: 0 };
-  const progress = reportProgress(counts);
+  const progress = setInterval(() => complain(`${countsText(counts)} so far`), PROGRESS_INTERVAL_MS);
   try {
     const log = createLog(config.log, 'import');
     const { left, bridges } = await importMosquitto(found, { config, log, isBridge, counts });

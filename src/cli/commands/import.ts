@@ -2,12 +2,12 @@ import { statSync } from 'node:fs';
 import type { Command } from 'commander';
 import type { AdminPort } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
+import type { StateRecord } from '../../contract/state.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
-import { complain } from '../report.js';
-import type { Counts } from '../state/backup-file.js';
-import { importRecords } from '../state/cluster-state.js';
-import { firstRefusal } from '../state/restorable.js';
-import { countsText, reportProgress } from './backup.js';
+import { Contents, countsText } from '../state/contents.js';
+import { examineTarget, type LoadOptions, load, withLoadOptions } from '../state/load.js';
+import { Progress } from '../state/progress.js';
+import { StreamCheck } from '../state/restorable.js';
 import { importFromMosquitto } from './import-mosquitto.js';
 
 const HELP = `
@@ -32,7 +32,7 @@ that it already has: an existing session only gains the imported queued messages
 
 A node of a cluster may hold only some ranges of sessions. Then name the directories of all its nodes at once.`;
 
-interface ImportOptions extends NodeRequestOptions {
+interface ImportOptions extends NodeRequestOptions, LoadOptions {
   output: string;
   dataDir: string;
   force?: true;
@@ -44,13 +44,14 @@ export function addImportCommand(program: Command): void {
     .description(
       'import the configuration and data of mosquitto, or the data directory of another ShoalMQ node',
     );
-  withNodeOptions(command)
+  withLoadOptions(withNodeOptions(command))
     .option('-o, --output <file>', 'from mosquitto: configuration to write', 'shoalmq.yaml')
     .option('--data-dir <directory>', 'from mosquitto: node.dataDir of the new configuration', './data')
     .option('--force', 'overwrite an existing configuration')
     .addHelpText('after', HELP)
     .action((file: string, more: string[], options: ImportOptions) => {
-      if (isDirectory(file)) return importDirectories([file, ...more], portOf(options));
+      if (isDirectory(file)) return importDirectories([file, ...more], portOf(options), options);
+      if (options.pauseBridges) command.error('error: --pause-bridges applies only to data directories');
       if (more.length > 0) command.error('error: only data directories can be imported together');
       const isGiven = (name: string) => command.getOptionValueSource(name) === 'cli';
       return importFromMosquitto(file, {
@@ -68,25 +69,41 @@ function isDirectory(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
-async function importDirectories(paths: readonly string[], port: AdminPort): Promise<void> {
+async function importDirectories(
+  paths: readonly string[],
+  port: AdminPort,
+  options: LoadOptions,
+): Promise<void> {
   const { StoppedNodeDirs } = await import('../../offline/offline.js');
+  const where = paths.join(', ');
   const dataDir = await StoppedNodeDirs.open(paths);
-  const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
-  const progress = reportProgress(counts);
   try {
-    const refusal = await firstRefusal(dataDir.records());
-    if (refusal !== undefined)
-      throw new ShoalError(
-        'SHOAL_DATA_DIR_UNUSABLE',
-        `${paths.join(', ')} cannot be imported because of ${refusal}`,
-        {
-          remedy: 'Nothing was changed. "shoalmq storage salvage" writes all other data into a backup.',
-        },
-      );
-    await importRecords(port, dataDir.source, () => dataDir.records(), counts, complain);
+    const read = () => dataDir.records();
+    const contents = await Progress.during(async progress => checkRecords(where, read(), progress));
+    const source = { id: dataDir.source, contents, read };
+    const target = await examineTarget(port, source);
+    if (target.earlier === 'finished')
+      return print(`Nothing was changed, because the cluster has imported ${where} before.`);
+    const { taken, notes } = await load(port, source, target, options);
+    print(`${countsText(taken)} of ${where} are taken over`);
+    for (const note of notes) print(note);
   } finally {
-    clearInterval(progress);
     await dataDir.close();
   }
-  print(`${countsText(counts)} of ${paths.join(', ')} are taken over`);
+}
+
+function checkRecords(where: string, records: Iterable<StateRecord>, progress: Progress): Contents {
+  const check = new StreamCheck();
+  const contents = new Contents();
+  progress.begin('checking the records');
+  for (const record of records) {
+    const refusal = check.refusalOf(record);
+    if (refusal !== undefined)
+      throw new ShoalError('SHOAL_DATA_DIR_UNUSABLE', `${where} cannot be imported because of ${refusal}`, {
+        remedy: 'Nothing was changed. "shoalmq storage salvage" writes all other data into a backup.',
+      });
+    contents.add(record);
+    progress.add(record.body.length);
+  }
+  return contents;
 }

@@ -7,7 +7,7 @@ import { clean } from '../../control/finding.js';
 import { groupWords } from '../../ops/places/places.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
-import { placesText } from '../tables/services.js';
+import { copiedText, placesText } from '../tables/services.js';
 
 /** Defines the commands `shoalmq traffic place` and `places`, which assign tenants to store groups. */
 
@@ -48,13 +48,13 @@ async function place(port: AdminPort, tenant: string, group: string): Promise<vo
   await call(port, 'POST /traffic/place', { body: { tenant, group } });
   for (let printedMs = performance.now(); ; await sleep(POLL_MS)) {
     const { places } = await call(port, 'GET /traffic/places');
-    const { group: now = '', to, copied = 0 } = places.find(one => one.tenant === tenant) ?? {};
+    const { group: now = '', to, ...progress } = places.find(one => one.tenant === tenant) ?? {};
     if (to === undefined && now === group) break;
     if (to !== group)
       throw new ShoalError('SHOAL_ADMIN_REFUSED', `${clean(tenant)} was placed elsewhere meanwhile`);
     if (performance.now() - printedMs < PROGRESS_INTERVAL_MS) continue;
     printedMs = performance.now();
-    complain(`${copied.toLocaleString('en')} records so far`);
+    complain(copiedText(progress));
   }
   print(`${clean(tenant)} is kept by the stores of ${groupWords(group)}`);
 }

@@ -1,13 +1,14 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import type { Command } from 'commander';
 import { ByteWriter } from '../../base/bytes.js';
-import { writeRecord } from '../../contract/state.js';
+import { type StateRecord, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
+import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
 import { type ConfigOptions, configOf, print, withConfig } from '../node-requests.js';
-import { BackupWriter, type Counts } from '../state/backup-file.js';
-import { count } from '../state/cluster-state.js';
+import { BackupWriter } from '../state/backup-file.js';
+import { Contents, countsText, isLastBackup } from '../state/contents.js';
+import { Progress } from '../state/progress.js';
 import { checkRestorable, StreamCheck } from '../state/restorable.js';
-import { countsText } from './backup.js';
 
 const COMPACT_HELP = `
   $ shoalmq storage compact --config shoalmq.yaml
@@ -63,7 +64,7 @@ async function compact(dataDir: string): Promise<void> {
 
 async function salvageInto(file: string, dataDir: string): Promise<void> {
   const { salvage } = await import('../../offline/salvage.js');
-  const counts: Counts = { retained: 0, sessions: 0, entries: 0 };
+  const contents = new Contents();
   let isDamaged = false;
   let isVerified = true;
   const report = {
@@ -79,25 +80,42 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
   const writer = await BackupWriter.create(file);
   const work = mkdtempSync(`${file}.work-`);
   try {
-    await salvage(dataDir, work, report, async records => {
-      const piece = new ByteWriter();
-      const check = new StreamCheck();
-      for (const record of records) {
-        const refusal = check.refusalOf(record);
-        if (refusal !== undefined) {
-          report.damaged(`a damaged record is lost: ${refusal}`);
-          continue;
-        }
-        count(counts, record);
-        if (writeRecord(piece, record).length >= WRITE_BYTES) await writer.write(piece.take());
-      }
-      await writer.write(piece.take());
+    await Progress.during(async progress => {
+      await salvage(dataDir, work, report, async records => {
+        for (const piece of intactPieces(records, contents, progress, report.damaged))
+          await writer.defer(piece);
+      });
+      if (contents.hasChains) await writer.record(CHAIN_GUARD);
+      await writer.writeDeferred(progress);
+      const lacks = isDamaged ? [`what was damaged in ${dataDir}`] : [];
+      await writer.finish(contents.counts, lacks, part => checkRestorable(part, progress));
     });
-    await writer.finish(counts, isDamaged ? [`what was damaged in ${dataDir}`] : [], checkRestorable);
   } finally {
     rmSync(work, { recursive: true });
     await writer.close();
   }
   const verdict = isVerified ? '; no damage was found' : '; all that could be checked is intact';
-  print(`${file} has ${countsText(counts)}${isDamaged ? '' : verdict}`);
+  print(`${file} has ${countsText(contents.counts)}${isDamaged ? '' : verdict}`);
+}
+
+/** Yields the records that can be restored in pieces, and adds them to `contents`. */
+function* intactPieces(
+  records: Iterable<StateRecord>,
+  contents: Contents,
+  progress: Progress,
+  damaged: (words: string) => void,
+): Generator<Uint8Array> {
+  const piece = new ByteWriter();
+  const check = new StreamCheck();
+  progress.begin('reading');
+  for (const record of records) {
+    const refusal = check.refusalOf(record);
+    progress.add(record.body.length);
+    if (refusal !== undefined) damaged(`a damaged record is lost: ${refusal}`);
+    else if (!isLastBackup(record)) {
+      contents.add(record);
+      if (writeRecord(piece, record).length >= WRITE_BYTES) yield piece.take();
+    }
+  }
+  yield piece.take();
 }

@@ -6,6 +6,7 @@ import { ShoalError } from '../../base/errors.js';
 import { renameDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
+import type { Progress } from './progress.js';
 import { Spool } from './spool.js';
 
 /**
@@ -52,6 +53,7 @@ export class BackupWriter {
   private readonly handle: FileHandle;
   private readonly hash: Hash = createHash('sha256');
   private readonly deferred: Spool;
+  private deferredBytes = 0;
   private isDone = false;
 
   private constructor(file: string, part: string, handle: FileHandle) {
@@ -88,21 +90,28 @@ export class BackupWriter {
 
   /** Keeps bytes that belong behind others which have not been read yet. */
   defer(bytes: Uint8Array): Promise<void> {
+    this.deferredBytes += bytes.length;
     return this.deferred.write(bytes).catch(error => Promise.reject(writeError(this.file, error)));
   }
 
-  async writeDeferred(): Promise<void> {
+  async writeDeferred(progress: Progress): Promise<void> {
+    progress.begin('writing', this.deferredBytes);
     try {
-      for await (const bytes of this.deferred.drain()) await this.write(bytes);
+      for await (const bytes of this.deferred.drain()) {
+        await this.write(bytes);
+        progress.add(bytes.length);
+      }
     } catch (error) {
       throw error instanceof ShoalError ? error : writeError(this.file, error);
     }
   }
 
+  record(record: StateRecord): Promise<void> {
+    return this.write(writeRecord(new ByteWriter(), record).view());
+  }
+
   json(kind: number, value: object): Promise<void> {
-    return this.write(
-      writeRecord(new ByteWriter(), { kind, body: Buffer.from(JSON.stringify(value)) }).view(),
-    );
+    return this.record({ kind, body: Buffer.from(JSON.stringify(value)) });
   }
 
   private async put(bytes: Uint8Array): Promise<void> {
@@ -175,16 +184,22 @@ export interface Backup {
 
 /**
  * Verifies a whole backup file. It throws SHOAL_BACKUP_FILE for a damaged or foreign file, and SHOAL_STORAGE_VERSION
- * for a newer format.
+ * for a newer format. `visit` sees each record once the checksum has been found right.
  */
-export async function checkBackup(file: string): Promise<Backup> {
+export async function checkBackup(
+  file: string,
+  progress?: Progress,
+  visit?: (record: StateRecord) => void,
+): Promise<Backup> {
   const size = await sizeOf(file);
   const hash = createHash('sha256');
   let first: Buffer | undefined;
   let digest = Buffer.alloc(0);
+  progress?.begin('verifying the checksum', size);
   for await (const piece of readPieces(file, 0, size - DIGEST_BYTES)) {
     first ??= firstLineOf(file, piece);
     hash.update(piece);
+    progress?.add(piece.length);
   }
   for await (const piece of readPieces(file, size - DIGEST_BYTES, size))
     digest = Buffer.concat([digest, piece]);
@@ -193,7 +208,11 @@ export async function checkBackup(file: string): Promise<Backup> {
     throw damaged(file, 'its checksum is wrong: it was cut short or altered');
   let head: BackupHead | undefined;
   let end: (Counts & Partial<Pick<Backup, 'lacks'>>) | undefined;
-  for await (const { kind, body } of readBackup(file)) {
+  progress?.begin('checking the records', size);
+  for await (const record of readBackup(file)) {
+    const { kind, body } = record;
+    visit?.(record);
+    progress?.add(body.length);
     if (kind === FILE_RECORD.HEAD) head = readJson(body);
     else if (kind === FILE_RECORD.END) end = readJson(body);
   }

@@ -3,53 +3,26 @@ import type { InputOf } from '../../api/calls.js';
 import { type AdminPort, call } from '../../api/io/client.js';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { RECORD, type StateRecord, writeRecord } from '../../contract/state.js';
+import { RECORD, type SkippedRecords, type StateRecord, writeRecord } from '../../contract/state.js';
 import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/backups/commands.js';
-import { QUEUE } from '../../ops/queues/record.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
-import { BRIDGE } from '../../records/definitions.js';
-import { prefixOf, RECORD_PREFIX } from '../../records/records.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
 import { ofGroup } from '../node-requests.js';
+import { Backoff } from './backoff.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
+import { count, noCounts, type RecordStream } from './contents.js';
+import { EntryImport, type Remark } from './entry-import.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
-import { type ImportedRecord, RecordImport } from './record-import.js';
-import { readEntry } from './restorable.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
 
 export type Service = ImportedService | 'map';
 type ImportedService = 'retained' | 'sessions';
 
-const PAUSE_MS = 10;
-const PAUSE_MS_MAX = 250;
-/** A transfer fails after this long without progress. A new cluster needs about ten seconds to create its ranges. */
-const STALL_MS_MAX = 60_000;
-const STALL_REMEDY =
-  '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.';
 const HOLE_REMEDY = 'Start the nodes that have them, or add --partial to save all other data.';
-const ENTRIES_AT_ONCE = 16;
 /** Imported users and rules are in effect on all nodes after this time. */
 const RECORDS_SETTLE_MS = 2_000;
-
-/** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
-class Backoff {
-  private pauseMs = PAUSE_MS;
-  private sinceMs = performance.now();
-
-  reset(): void {
-    this.pauseMs = PAUSE_MS;
-    this.sinceMs = performance.now();
-  }
-
-  async wait(what: string, remedy = STALL_REMEDY): Promise<void> {
-    if (performance.now() - this.sinceMs > STALL_MS_MAX)
-      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, { remedy });
-    await sleep(this.pauseMs);
-    this.pauseMs = Math.min(this.pauseMs * 2, PAUSE_MS_MAX);
-  }
-}
 
 /**
  * Yields the record stream of a service in pieces, which may end in the middle of a record. With `skip`, it leaves out the keys
@@ -99,8 +72,10 @@ export async function importStatus(
 }
 
 /** Streams the records of one service to a node for import. */
-class Feed {
+export class Feed {
   readonly service: ImportedService;
+  /** The records that the cluster has not taken. A node of release 0.8.0 or earlier does not report them. */
+  skipped: SkippedRecords = { expired: 0, present: 0 };
   private readonly port: AdminPort;
   private readonly source: number;
   private readonly backoff = new Backoff();
@@ -142,6 +117,7 @@ class Feed {
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
     this.steps = Math.max(this.steps, imported.steps);
+    this.skipped = imported.skipped ?? this.skipped;
     return imported;
   }
 
@@ -153,12 +129,18 @@ class Feed {
   }
 }
 
-/** Reports something that the import has skipped. */
-export type Remark = (remark: string) => void;
+export interface ImportOutcome {
+  readonly expired: Counts;
+  /** The records for which the cluster has kept its own. */
+  readonly present: Counts;
+  /** The keys of the queues and bridges that were declared. */
+  readonly connectors: readonly string[];
+}
 
 /**
- * Imports records into the cluster, and adds them to `counts`. Retained messages must come first, then sessions, then
- * the rest. Delayed messages and wills are imported in a second pass, because one that is due needs its receivers and its user.
+ * Imports records into the cluster, and adds those that it takes to `counts`. Retained messages must come first, then sessions,
+ * then the rest. Delayed messages and the wills of clean sessions are imported in a second pass, because one that is due needs
+ * its receivers and its user.
  *
  * Queues and bridges are declared after their sessions have been imported. Each would otherwise open a new session, and the import
  * drops the messages of a session that exists but has not subscribed yet.
@@ -166,14 +148,15 @@ export type Remark = (remark: string) => void;
 export async function importRecords(
   port: AdminPort,
   source: number,
-  read: () => Iterable<StateRecord> | AsyncIterable<StateRecord>,
+  read: () => RecordStream,
   counts: Counts,
   remark: Remark,
-): Promise<void> {
+): Promise<ImportOutcome> {
   const placements = await PlacementSnapshot.request(port);
   /** The current import stream of each store group. */
   const feeds = new Map<string, Feed>();
-  const entries = new Entries(port, remark);
+  const allFeeds: Feed[] = [];
+  const entries = new EntryImport(port, readState(port, 'map'), remark);
   const add = async (record: StateRecord) => {
     const service = record.kind === RECORD.RETAINED ? 'retained' : 'sessions';
     const group = placements.groupOf(record);
@@ -182,6 +165,7 @@ export async function importRecords(
       await feed?.finish();
       feed = new Feed(ofGroup(port, group), service, placements.importIdOf(source));
       feeds.set(group, feed);
+      allFeeds.push(feed);
     }
     count(counts, record);
     await feed.add(record);
@@ -190,86 +174,36 @@ export async function importRecords(
   for await (const record of read()) {
     const { kind, body } = record;
     if (mayBeDue(record)) hasDue = true;
-    else if (kind === RECORD.ENTRY) {
-      counts.entries++;
-      await entries.put(body);
-    } else if (kind === FILE_RECORD.RULES) await setRules(port, readJson(body), remark);
+    else if (kind === RECORD.ENTRY) await entries.put(body);
+    else if (kind === FILE_RECORD.RULES) await setRules(port, readJson(body), remark);
     else if (kind < FILE_RECORD.HEAD) await add(record);
   }
   for (const feed of feeds.values()) await feed.finish();
   await entries.finish();
   if (hasDue) {
-    if (counts.entries > 0) await sleep(RECORDS_SETTLE_MS);
+    if (entries.taken > 0) await sleep(RECORDS_SETTLE_MS);
     for await (const record of read()) if (mayBeDue(record)) await add(record);
     for (const feed of feeds.values()) await feed.finish();
   }
   await placements.confirm();
+  return settleCounts(counts, allFeeds, entries);
 }
 
 function mayBeDue(record: StateRecord): boolean {
   return record.kind === RECORD.DELAYED || isCleanWill(record);
 }
 
-export function count(counts: Counts, record: StateRecord): void {
-  const { kind } = record;
-  if (kind === RECORD.RETAINED) counts.retained++;
-  else if (isCleanWill(record)) counts.wills = (counts.wills ?? 0) + 1;
-  else if (kind === RECORD.SESSION) counts.sessions++;
-  else if (kind === RECORD.ENTRY) counts.entries++;
-  else if (kind === RECORD.DELAYED) counts.delayed = (counts.delayed ?? 0) + 1;
-}
-
-/** Imports map entries whose keys do not exist yet, several at a time. A standalone node takes only the records among them. */
-class Entries {
-  private readonly port: AdminPort;
-  private readonly remark: Remark;
-  private readonly records: RecordImport;
-  private readonly underWay: Promise<void>[] = [];
-  /** The records of queues and bridges, which wait for `finish`. A cluster has about a thousand at most. */
-  private readonly connectors: ImportedRecord[] = [];
-  /** True once the node has refused an entry, as it does without a cluster. Further entries are skipped. */
-  private isRefused = false;
-
-  constructor(port: AdminPort, remark: Remark) {
-    this.port = port;
-    this.remark = remark;
-    this.records = new RecordImport(port);
+/** Reduces the counts of the records that were sent to those that were taken. */
+function settleCounts(counts: Counts, feeds: readonly Feed[], entries: EntryImport): ImportOutcome {
+  const [expired, present] = [noCounts(), noCounts()];
+  for (const { service, skipped } of feeds) {
+    expired[service] += skipped.expired;
+    present[service] += skipped.present;
+    counts[service] -= skipped.expired + skipped.present;
   }
-
-  async put(body: Uint8Array): Promise<void> {
-    const { key, value: bytes } = readEntry(body);
-    const value = Buffer.from(bytes).toString('base64');
-    if (this.underWay.length >= ENTRIES_AT_ONCE) await Promise.all(this.underWay.splice(0));
-    if ([QUEUE, BRIDGE].some(kind => key.startsWith(prefixOf(kind)))) this.connectors.push({ key, value });
-    else if (key.startsWith(RECORD_PREFIX)) await this.records.add({ key, value });
-    else if (!this.isRefused) this.underWay.push(this.putOne(key, value));
-  }
-
-  private async putOne(key: string, value: string): Promise<void> {
-    const backoff = new Backoff();
-    try {
-      for (;;) {
-        const body = { key, value, expected: 0 };
-        const { outcome } = await call(this.port, 'POST /kv/map/put', { body });
-        if (outcome === 'done') return;
-        // The key may have existed already, or this put may have succeeded without a response.
-        const found = await call(this.port, 'POST /kv/map/get', { body: { key } });
-        if (found.outcome === 'found') return;
-        await backoff.wait(`the map did not take ${JSON.stringify(key)}`);
-      }
-    } catch (error) {
-      if (!(error instanceof ShoalError) || error.code !== 'SHOAL_ADMIN_REFUSED') throw error;
-      if (!this.isRefused) this.remark(`entries of the map are left out: ${error.message}`);
-      this.isRefused = true;
-    }
-  }
-
-  async finish(): Promise<void> {
-    await Promise.all(this.underWay);
-    await this.records.flush();
-    for (const record of this.connectors) await this.records.add(record);
-    await this.records.flush();
-  }
+  counts.entries += entries.taken;
+  present.entries = entries.present;
+  return { expired, present, connectors: entries.connectors.map(({ key }) => key) };
 }
 
 /** Restores rules, except for any that an operator has already changed in this cluster. */

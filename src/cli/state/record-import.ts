@@ -8,6 +8,11 @@ export interface ImportedRecord {
   readonly value: string;
 }
 
+/** Returns true for the refusal of a node whose release lacks the route that was called. */
+export function isUnknownRoute(error: unknown): boolean {
+  return error instanceof ShoalError && error.message.startsWith('no such route');
+}
+
 /** Sends the records of a backup to a node in batches, each of which shares a flush or a few entries of the map's log. */
 export class RecordImport {
   private readonly port: AdminPort;
@@ -43,7 +48,7 @@ export class RecordImport {
       await call(this.port, 'POST /api/v1/records/import-batch', { body: { records } });
       return true;
     } catch (error) {
-      if (error instanceof ShoalError && error.message.startsWith('no such route')) return false;
+      if (isUnknownRoute(error)) return false;
       throw error;
     }
   }

@@ -9,7 +9,9 @@ import { clean } from '../../control/finding.js';
 import type { QueuedEntry } from '../../inbox/format/import-commands.js';
 import { MAP_VALUE_BYTES_MAX, mapKeyError } from '../../kv/map/map-codec.js';
 import { readChecked, recordName } from '../../store/transfer/record-check.js';
-import { type Backup, checkBackup, FILE_RECORD, readBackup, readJson } from './backup-file.js';
+import { type Backup, checkBackup, FILE_RECORD, readJson } from './backup-file.js';
+import { Contents } from './contents.js';
+import type { Progress } from './progress.js';
 
 /** An export refers only to the last 65,536 bodies that it has written (inbox/state/bodies.ts). */
 const RECENT_BODIES = 65_536;
@@ -66,25 +68,21 @@ export function readEntry(body: Uint8Array): { readonly key: string; readonly va
   return { key, value };
 }
 
-/** Names the first record that a restore would refuse, if there is one. */
-export async function firstRefusal(
-  records: Iterable<StateRecord> | AsyncIterable<StateRecord>,
-): Promise<string | undefined> {
-  const check = new StreamCheck();
-  for await (const record of records) {
-    const refusal = check.refusalOf(record);
-    if (refusal !== undefined) return refusal;
-  }
-  return undefined;
-}
-
 /** Checks a file as `checkBackup` does, and each of its records. A refused record gives SHOAL_BACKUP_FILE with `remedy`. */
 export async function checkRestorable(
   file: string,
+  progress?: Progress,
   remedy = 'Nothing was changed. If a newer ShoalMQ made the backup, restore it with that release.',
-): Promise<Backup> {
-  const backup = await checkBackup(file);
-  const refusal = await firstRefusal(readBackup(file));
-  if (refusal === undefined) return backup;
-  throw new ShoalError('SHOAL_BACKUP_FILE', `${file} cannot be restored because of ${refusal}`, { remedy });
+): Promise<Backup & { readonly contents: Contents }> {
+  const check = new StreamCheck();
+  const contents = new Contents();
+  const backup = await checkBackup(file, progress, record => {
+    const refusal = check.refusalOf(record);
+    if (refusal !== undefined)
+      throw new ShoalError('SHOAL_BACKUP_FILE', `${file} cannot be restored because of ${refusal}`, {
+        remedy,
+      });
+    contents.add(record);
+  });
+  return { ...backup, contents };
 }

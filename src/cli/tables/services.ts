@@ -3,9 +3,10 @@ import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { ServiceRow, ServiceServer, ServicesReport } from '../../ops/members/services.js';
 import type { TrafficReport } from '../../ops/members/traffic.js';
-import { groupWords, type PlacesReport } from '../../ops/places/places.js';
+import { groupWords, type PlacesReport, type TenantPlace } from '../../ops/places/places.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
 import { alignedTable, loadText } from './cluster.js';
+import { bytesText } from './kv.js';
 
 /** Formats the reports on services, traffic directives and tenant placements. */
 
@@ -76,16 +77,17 @@ export function trafficText({ services }: TrafficReport, prefix: string): string
   return alignedTable([['SERVICE', 'TENANTS', 'GROUPS'], ...rows], new Set());
 }
 
+export function copiedText({ copied = 0, copiedBytes }: Pick<TenantPlace, 'copied' | 'copiedBytes'>): string {
+  return `${copiedBytes === undefined ? '' : `${bytesText(copiedBytes)} in `}${copied.toLocaleString('en')} records so far`;
+}
+
 export function placesText({ groups, places }: PlacesReport): string {
   if (places.length === 0)
     return groups.length === 0
       ? 'No tenant is placed: there are no groups (storage.groups).'
       : `No tenant is placed; groups: ${groups.join(', ')}.`;
-  const rows = places.map(({ tenant, group, to, copied = 0 }) => {
-    const state =
-      to === undefined
-        ? 'kept there'
-        : `moving to ${groupWords(to)}, ${copied.toLocaleString('en')} records so far`;
+  const rows = places.map(({ tenant, group, to, ...progress }) => {
+    const state = to === undefined ? 'kept there' : `moving to ${groupWords(to)}, ${copiedText(progress)}`;
     return [tenant, groupWords(group), state].map(clean);
   });
   return alignedTable([['TENANT', 'GROUP', 'STATE'], ...rows], new Set());

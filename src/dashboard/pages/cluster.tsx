@@ -6,6 +6,7 @@ import { call } from '../requests.js';
 import { useSession } from '../session.js';
 import { compact, count, percent, plural, size, visible } from '../values/format.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
+import { LastBackup } from '../widgets/last-backup.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
 
@@ -53,6 +54,7 @@ export function ClusterPage(): VNode {
           )}
         </Await>
       )}
+      <LastBackup />
       <Card
         title="The doctor's findings"
         aside={

@@ -38,6 +38,8 @@ export class SessionImporter {
   private readonly progress: ImportProgress;
   private readonly pins: BodyPins;
   private readonly message = new Message();
+  /** Counts the sessions of the latest source that the range had already. It is not stored, and no command reads it. */
+  private merged = { source: 0, sessions: 0 };
 
   constructor(
     sessions: Sessions,
@@ -78,7 +80,14 @@ export class SessionImporter {
       for (const subscription of exported.subscriptions) this.subscribe(session, subscription, writer);
       this.lifecycle.prolong(session, { expirySeconds, detachedAtMs }, writer);
     }
+    // A session without an expiry interval only carries a will.
+    if (known !== undefined && expirySeconds > 0)
+      this.merged = { source, sessions: this.mergedOf(source) + 1 };
     this.takeQueue(session, source, exported.queue, writer);
+  }
+
+  mergedOf(source: number): number {
+    return this.merged.source === source ? this.merged.sessions : 0;
   }
 
   private begin(

@@ -8,7 +8,15 @@ import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
 import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
 import { SessionRecord } from './session-record.js';
-import { copyCounters, getKeyed, type QueueOwner, type QueueVisitor, scanKeys, Tail } from './tail.js';
+import {
+  copyCounters,
+  type FrozenTail,
+  getKeyed,
+  type QueueOwner,
+  type QueueVisitor,
+  scanKeys,
+  Tail,
+} from './tail.js';
 
 export interface JournalLimits {
   /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
@@ -19,6 +27,9 @@ export interface JournalLimits {
   /** One turn of a checkpoint writes about this much. */
   readonly stepBytes: number;
 }
+
+/** The tails of a store by tenant and client id. */
+export type FrozenTails = ReadonlyMap<string, ReadonlyMap<string, FrozenTail>>;
 
 export const JOURNAL_LIMITS: JournalLimits = {
   recordsBytes: 32 * 1024 * 1024, // @tiny 4096 65536
@@ -57,7 +68,7 @@ const ALL = wholeService(SERVICE.SESSIONS);
  * A session whose queue has changed has a tail (tail.ts) in memory. A message that is acknowledged while it is in the
  * tail never gets a key, nor does a QoS 2 receipt (keys.ts) that is removed in that time. A checkpoint writes the tails
  * to their keys, in key order and in steps, and then deletes the records from before its start. Readers of an engine
- * snapshot see only keys, so they wait until the journal is empty.
+ * snapshot see only keys, so they freeze the tails with it, or wait until the journal is empty.
  *
  * Invariants
  * - A queue consists of its keys and its tail. While a session has a tail, nothing else writes the keys of its queue,
@@ -103,6 +114,17 @@ export class QueueJournal implements StoreJournal {
 
   private *allTails(): Iterable<Tail> {
     for (const byClient of this.tails.values()) yield* byClient.values();
+  }
+
+  /** Returns what a snapshot of the engine lacks if it is taken now. This writes nothing, so it works on a full disk. */
+  freeze(): FrozenTails {
+    const frozen = new Map<string, Map<string, FrozenTail>>();
+    for (const [tenant, tails] of this.tails) {
+      const byClient = new Map<string, FrozenTail>();
+      for (const tail of tails.values()) byClient.set(tail.clientId, tail.freeze());
+      frozen.set(tenant, byClient);
+    }
+    return frozen;
   }
 
   /** Updates the counters of a session that was read from its stored record. */

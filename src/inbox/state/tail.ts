@@ -28,6 +28,9 @@ const SEQS_MAX = 8192; // @tiny 4 32
 /** The limits of a tail are so many times higher while its client reads, and its whole queue stays below them. */
 const READ_FACTOR = 4;
 
+/** A tail as it was at one moment. It shares the bytes of its messages, which are never overwritten. */
+export type FrozenTail = Readonly<Pick<Tail, 'nextSeq' | 'appended' | 'removed' | 'receipts'>>;
+
 /** The changes to a session's queue that are in the journal (journal.ts) and not yet in the queue's keys. */
 export class Tail implements SessionAddress, QueueCounters {
   /** Identifies the tail in the lines of the journal. */
@@ -148,6 +151,16 @@ export class Tail implements SessionAddress, QueueCounters {
     receipts[receipts.indexOf(receipt)] = receipts[receipts.length - 1]!;
     receipts.pop();
     return this.grow(-this.keyBytes);
+  }
+
+  freeze(): FrozenTail {
+    const { nextSeq, appended, removed, receipts } = this;
+    return {
+      nextSeq,
+      appended: appended.slice(),
+      removed: removed && new Set(removed),
+      receipts: receipts.slice(),
+    };
   }
 
   /** Writes the changes to the keys of the queue. */

@@ -67,10 +67,14 @@ export class ClosingSessions {
     return counts;
   }
 
-  /** Appends the unpublished wills that the file of a stop can keep. */
-  writeWills(writer: ByteWriter): void {
+  /** Appends the unpublished wills that the file of a stop can keep. Returns false if it has stopped at `bytesMax`. */
+  writeWills(writer: ByteWriter, bytesMax = Number.POSITIVE_INFINITY): boolean {
     const plan: StopPlan = { stores: [], cleanWills: 'file' };
-    for (const { end } of this.byConnection.values()) if (end?.isCoveredBy(plan)) end.writeWill(writer);
+    for (const { end } of this.byConnection.values()) {
+      if (writer.length >= bytesMax) return false;
+      if (end?.isCoveredBy(plan)) end.writeWill(writer);
+    }
+    return true;
   }
 
   /** Ends a closed connection's session out of turn, because a newer connection or an operator waits for it. */

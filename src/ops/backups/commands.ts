@@ -74,6 +74,10 @@ export const importedSchema = model('ImportProgress', {
   held: count.describe('The sessions or retained messages that the cluster holds.'),
   steps: count.describe('The records of this source that have been imported.'),
   taken: count.describe('The byte offset at which the caller continues the stream.'),
+  skipped: z
+    .object({ expired: count, present: count })
+    .optional()
+    .describe('The records that had expired, and those for which the cluster has kept its own.'),
 });
 export type StateImported = Data<typeof importedSchema>;
 
@@ -209,7 +213,7 @@ export async function importState(
       400,
       'the data has a record that this release cannot read; the log of the importing node names it',
     );
-  const { held = 0, steps = 0, taken = at } = status ?? {};
+  const { held = 0, steps = 0, taken = at, skipped } = status ?? {};
   const state = status?.state === STATE.OK ? 'taken' : 'later';
-  return ok<StateImported>({ state, store: requested.store, held, steps, taken });
+  return ok<StateImported>({ state, store: requested.store, held, steps, taken, skipped });
 }

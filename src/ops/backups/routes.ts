@@ -1,3 +1,8 @@
+import { z } from 'zod';
+import type { FeatureContext } from '../../control/control.js';
+import { ok } from '../../control/response.js';
+import { NO_CONTENT, route } from '../../control/route.js';
+import type { Records } from '../../records/records.js';
 import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
 import {
   importedSchema,
@@ -7,8 +12,51 @@ import {
   readSchema,
   readState,
 } from './commands.js';
+import { backupFileSchema, backupsSchema, recordBackup, reportBackups } from './last-backup.js';
+import { type WillsPage, type WillsPosition, willsPage, willsPosition } from './wills.js';
 
-export const backupRoutes = (sources: StoreSources) => rowsOf(STATE_ROUTES, sources);
+interface BackupSources extends StoreSources {
+  readonly records: Records;
+  readWills(from?: WillsPosition): Promise<WillsPage>;
+}
+
+export function backupRoutes(sources: BackupSources, context: FeatureContext) {
+  return [
+    ...rowsOf(STATE_ROUTES, sources),
+    route({
+      method: 'GET',
+      path: '/api/v1/backups',
+      summary: 'Show the last backup and its age',
+      role: 'viewer',
+      scope: 'cluster',
+      response: backupsSchema,
+      handle: () => ok(reportBackups(sources.records, context)),
+    }),
+    route({
+      method: 'PUT',
+      path: '/api/v1/backups/last',
+      summary: 'Record that a backup has been written and checked',
+      role: 'administrator',
+      scope: 'cluster',
+      body: backupFileSchema,
+      async handle({ body }) {
+        await recordBackup(sources.records, context, body);
+        return NO_CONTENT;
+      },
+    }),
+    route({
+      method: 'POST',
+      path: '/api/v1/backups/wills',
+      summary: 'Read the next wills of clean sessions for a backup',
+      role: 'administrator',
+      scope: 'cluster',
+      isReadOnly: true,
+      body: z.object({ from: willsPosition.optional() }),
+      response: willsPage,
+      handle: async ({ body }) => ok(await sources.readWills(body.from)),
+    }),
+  ];
+}
 
 const STATE_ROUTES = [
   storeRoute({

@@ -1,7 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { z } from 'zod';
 import { MODULE } from '../../contract/hosts.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
+import { nodeRequest } from '../../control/nodes.js';
 import { kvService } from '../../kv/client/service.js';
 import type { ServiceView } from '../../rpc/service-view.js';
 import { TIMERS } from '../storage/timers.js';
@@ -48,12 +50,21 @@ export class TenantMover implements Hooks {
         this.directives = undefined;
       },
     });
+    const { copied } = context.nodes.serve('places', {
+      copied: nodeRequest({
+        request: z.object({ tenant: z.string() }),
+        response: z.object({ bytes: z.int().optional() }),
+        handle: ({ tenant }) => ({ bytes: this.places.copiedBytesOf(tenant) }),
+      }),
+    });
     this.places = new Places({
       env: context.env,
       groups: context.groups.byName,
       sleep: this.sleep,
       hindrance: this.obstacleFor,
       directiveFor: tenant => this.directives?.directiveFor(tenant),
+      requestCopiedBytes: async tenant =>
+        (await copied.requestAll({ tenant })).responses.flatMap(({ value }) => value.bytes ?? [])[0],
       onChanged: places => this.announce(places),
     });
   }

@@ -28,6 +28,8 @@ export type Sleep = (ms: number) => Promise<void>;
 const PAUSE_MS = 20;
 /** A move stalls after this many consecutive pauses without progress. */
 const PAUSES_MAX = 250;
+/** A stalled copy must read all records again, so it waits longer. A store keeps an idle export for a minute. */
+const COPY_PAUSES_MAX = 2_500;
 /** Sessions come last in each phase, because nodes read a tenant's placement from the session range. */
 const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
 
@@ -46,7 +48,9 @@ const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
  * pause changes nothing.
  */
 export class TenantMove {
-  private readonly plan: Omit<Placement, 'phase'>;
+  /** The size of the records that this attempt has passed to the new group. */
+  copiedBytes = 0;
+  readonly plan: Omit<Placement, 'phase'>;
   private readonly from: Stores;
   private readonly to: Stores;
   private readonly sleep: Sleep;
@@ -90,12 +94,30 @@ export class TenantMove {
   private async reach(stores: Stores, service: number, phase: MovePhase) {
     const placement = { ...this.plan, phase };
     const request = encodeStateRequest({ kind: STATE_REQUEST.PLACE, service, placement });
-    for (this.pauses = 0; ; await this.pause()) {
+    let heldBefore = Number.POSITIVE_INFINITY;
+    for (this.pauses = 0; ; await this.pause(PAUSES_MAX)) {
+      // The deletion of the old records goes on for as long as their number falls.
+      if (phase === PHASE.GONE && this.pauses === PAUSES_MAX) {
+        const held = await this.heldIn(stores, service);
+        if (held < heldBefore) this.pauses = 0;
+        heldBefore = held;
+      }
       const requested = await requestFromStores(stores, undefined, request);
       if (requested.kind !== 'answer') continue;
       const [found] = readPlacements(requested.reader).placements;
       if (comparePlacement(found, placement) >= 0) return { store: requested.store, found: found! };
     }
+  }
+
+  /** Returns the number of a group's sessions or retained messages, or infinity if it does not answer. */
+  private async heldIn(stores: Stores, service: number): Promise<number> {
+    const requested = await requestFromStores(stores, undefined, this.importRequest(service, 0, NO_BYTES));
+    const status = requested.kind === 'answer' ? readImportStatus(requested.reader) : undefined;
+    return status?.state === STATE.OK ? status.held : Number.POSITIVE_INFINITY;
+  }
+
+  private importRequest(service: number, at: number, piece: Uint8Array): Uint8Array {
+    return encodeStateRequest({ kind: STATE_REQUEST.IMPORT, service, source: this.plan.source, at, piece });
   }
 
   private async copy(service: number, targetSide: number): Promise<void> {
@@ -108,6 +130,7 @@ export class TenantMove {
         const part = piece.subarray(from, from + PIECE_BYTES_MAX);
         await this.importPiece(service, targetSide, at, part, ({ state }) => state === STATE.OK);
         at += part.length;
+        this.copiedBytes += part.length;
       }
     }
     await this.importPiece(service, targetSide, at, NO_BYTES, ({ steps }) => steps >= records);
@@ -125,7 +148,7 @@ export class TenantMove {
       const step = await readExport(this.from, { service, leaving }, position);
       if (step.kind === 'refused') throw new MoveStalled(INTERRUPTED);
       position = step.next;
-      if (step.kind === 'later') await this.pause();
+      if (step.kind === 'later') await this.pause(COPY_PAUSES_MAX);
       else {
         this.pauses = 0;
         yield Buffer.from(step.piece);
@@ -140,23 +163,21 @@ export class TenantMove {
     piece: Uint8Array,
     isDone: (response: ImportStatus) => boolean,
   ): Promise<void> {
-    const request = encodeStateRequest({
-      kind: STATE_REQUEST.IMPORT,
-      service,
-      source: this.plan.source,
-      at,
-      piece,
-    });
-    for (this.pauses = 0; ; await this.pause()) {
+    const request = this.importRequest(service, at, piece);
+    let steps = 0;
+    for (this.pauses = 0; ; await this.pause(COPY_PAUSES_MAX)) {
       const requested = await requestFromStores(this.to, store, request);
+      if (requested.kind === 'none' && requested.store === store) continue;
       const response = requested.kind === 'answer' ? readImportStatus(requested.reader) : undefined;
       if (response?.state !== STATE.OK && response?.state !== STATE.LATER) throw new MoveStalled(INTERRUPTED);
       if (isDone(response)) return;
+      if (response.steps > steps) this.pauses = 0;
+      steps = Math.max(steps, response.steps);
     }
   }
 
-  private pause(): Promise<void> {
-    if (++this.pauses > PAUSES_MAX) throw new MoveStalled('its stores are busy, or have no majority');
+  private pause(pausesMax: number): Promise<void> {
+    if (++this.pauses > pausesMax) throw new MoveStalled('its stores are busy, or have no majority');
     return this.sleep(PAUSE_MS);
   }
 }

@@ -26,6 +26,7 @@ const placeSchema = model('TenantPlace', {
   moves: z.int().describe('The moves that the tenant has completed.'),
   to: z.string().optional().describe('The destination, while the tenant is being moved.'),
   copied: z.int().optional().describe('The records that have reached the destination so far.'),
+  copiedBytes: z.int().optional().describe('The bytes that the present attempt has copied.'),
 });
 export type TenantPlace = Data<typeof placeSchema>;
 
@@ -44,6 +45,8 @@ export interface PlacesOptions {
   readonly hindrance: (group: string) => string | undefined;
   /** Returns the directive of `shoalmq traffic set` that applies to a tenant. */
   readonly directiveFor: (tenant: string) => Directive | undefined;
+  /** Asks all nodes for their `copiedBytesOf`, because any of them may be the one that moves tenants. */
+  readonly requestCopiedBytes: (tenant: string) => Promise<number | undefined>;
   /** Reports that some tenants are now served by other groups. */
   readonly onChanged: (places: Iterable<TenantPlace>) => void;
 }
@@ -60,6 +63,7 @@ export class Places {
   private readonly known = new Map<string, TenantPlace>();
   /** For each group, the number of the last change that was read and the tenants that are moving out. */
   private readonly read = new Map<string, { change: number; readonly leaving: Map<string, Placement> }>();
+  private running: TenantMove | undefined;
 
   constructor(options: PlacesOptions) {
     this.options = options;
@@ -129,7 +133,12 @@ export class Places {
       });
       if (response !== undefined) copied += readImportStatus(response).steps;
     }
-    return { ...place, copied };
+    return { ...place, copied, copiedBytes: await this.options.requestCopiedBytes(place.tenant) };
+  }
+
+  /** Returns undefined unless this node is moving the tenant. */
+  copiedBytesOf(tenant: string): number | undefined {
+    return this.running?.plan.tenant === tenant ? this.running.copiedBytes : undefined;
   }
 
   // -- Orders --------------------------------------------------------------------------------------------------
@@ -191,11 +200,14 @@ export class Places {
         if (!this.read.has(plan.to)) continue;
         const fields = { tenant: plan.tenant, from: groupWords(group), to: groupWords(plan.to) };
         try {
-          await this.moveOf(group, plan).finish();
+          this.running = this.moveOf(group, plan);
+          await this.running.finish();
           log.info(fields, 'a tenant has been moved');
         } catch (error) {
           if (!(error instanceof MoveStalled)) throw error;
           log.info({ ...fields, why: error.message }, 'the move of a tenant is not finished yet');
+        } finally {
+          this.running = undefined;
         }
         await this.refresh();
       }

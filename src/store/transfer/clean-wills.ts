@@ -8,7 +8,11 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import type { LeftWill } from '../../contract/stop.js';
-import { readSessionHead, writeSessionExport } from '../../inbox/format/import-commands.js';
+import {
+  readSessionHead,
+  type SessionExport,
+  writeSessionExport,
+} from '../../inbox/format/import-commands.js';
 import { willValue } from '../../inbox/format/values.js';
 
 /** No real session was detached at this time. A time of 0 would mean that the client was connected. */
@@ -36,7 +40,12 @@ export function cleanWillRecord({ key, message }: LeftWill): StateRecord {
 }
 
 export function isCleanWill({ kind, body }: StateRecord): boolean {
-  if (kind !== RECORD.SESSION) return false;
-  const { expirySeconds, detachedAtMs } = readSessionHead(new ByteReader(body));
+  return kind === RECORD.SESSION && carriesCleanWill(readSessionHead(new ByteReader(body)));
+}
+
+export function carriesCleanWill({
+  expirySeconds,
+  detachedAtMs,
+}: Pick<SessionExport, 'expirySeconds' | 'detachedAtMs'>): boolean {
   return expirySeconds === 0 && detachedAtMs === LONG_AGO_MS;
 }

@@ -25,6 +25,7 @@ import { type Boundary, contains, wholeService } from '../../kv/kv.js';
 import type { Descriptor } from '../../kv/replicated/descriptor.js';
 import { RangeLog } from '../../kv/replicated/log.js';
 import { CAPACITY_VERSION } from '../../kv/replicated/records.js';
+import type { Replica } from '../../kv/replicated/replica.js';
 import type { StoreRanges } from '../store.js';
 import { heldRanges, leadingRanges } from './held-ranges.js';
 import type { Notes } from './notes.js';
@@ -80,8 +81,8 @@ function withoutWillOrigin(session: SessionExport): SessionExport {
 /**
  * Exports a consistent snapshot of the keys that the local replicas hold from a given key on. It includes every write
  * that any node acknowledged before the export began. The export reads a snapshot of the store's engine page by page,
- * so the store keeps working, and its ranges may split, merge and move. Only one page is in memory. The engine retains
- * the data that is overwritten in the meantime.
+ * so the store keeps working, and its ranges may split, merge and move. The export writes nothing, and keeps only one
+ * page and the tails of the queue journal in memory. The engine retains the data that is overwritten meanwhile.
  */
 export class StateExport implements Closable {
   readonly id: number;
@@ -124,13 +125,16 @@ export class StateExport implements Closable {
       ranges.writeBarrier.after(() => {
         this.marks = ranges.marks();
       });
-    else if (leaving === undefined) this.requestLeaders();
+    else if (leaving === undefined) this.findMarks();
     else this.collectNotes(leaving.tenant);
   }
 
+  private get replicas(): readonly Replica[] {
+    return this.ranges.serviceOf(this.request.service).proposer.directory.replicas;
+  }
+
   private get local(): Descriptor[] {
-    const { replicas } = this.ranges.serviceOf(this.request.service).proposer.directory;
-    return replicas.map(({ descriptor }) => descriptor!);
+    return this.replicas.map(({ descriptor }) => descriptor!);
   }
 
   /** Returns true if the caller can use an export that ends at `end`. Only a request with a key can be continued. */
@@ -139,6 +143,19 @@ export class StateExport implements Closable {
     return request.from === undefined
       ? compareKeys(end, wanted.end) === 0
       : compareKeys(end, wanted.start) > 0;
+  }
+
+  /**
+   * The log of a range's only voter has all that was acknowledged. Such a replica is not asked, because on a full disk it
+   * cannot store its own election.
+   */
+  private findMarks(): void {
+    const { replicas, ranges } = this;
+    if (!replicas.every(({ raft, isCatchingUp }) => raft.isSoleVoter && !isCatchingUp))
+      return this.requestLeaders();
+    this.marks = new Map(
+      replicas.map(({ rangeId }) => [rangeId, RangeLog.open(rangeId, ranges.raft.engine)?.lastIndex ?? 0]),
+    );
   }
 
   private requestLeaders(): void {
@@ -169,7 +186,7 @@ export class StateExport implements Closable {
     return { state: STATE.OK, reader, isLast, next, piece };
   }
 
-  /** Opens the snapshot, or returns undefined until all earlier writes are on disk and the queue journal is empty. */
+  /** Opens the snapshot, or returns undefined until all earlier writes are on disk. */
   private open(): Iterator<StateRecord> | undefined {
     const { marks, ranges } = this;
     const { service } = this.request;
@@ -180,16 +197,26 @@ export class StateExport implements Closable {
     const isBehind = leading.some(
       ({ id }) => (RangeLog.open(id, snapshot)?.applied ?? 0) < (marks.get(id) ?? 0),
     );
+    // A replica on a full disk would never reach its mark.
+    if (isBehind && leading.some(({ id }) => ranges.raft.replica(id)?.isCatchingUp))
+      this.waiting = STATE.ELSEWHERE;
     const ahead = this.aheadOfMove(leading, snapshot);
     if (ahead > 0) this.waiting = STATE.LOST;
-    if (!this.isEnough(end) || isBehind || ahead !== 0 || !ranges.journal.isComplete(this.span, snapshot)) {
+    if (!this.isEnough(end) || isBehind || ahead !== 0) {
       snapshot.close();
       return undefined;
     }
     this.snapshot = snapshot;
     this.span = { start: this.span.start, end };
     const omitsLimits = leading.some(({ version }) => version < CAPACITY_VERSION);
-    const part = { span: this.span, notes: this.notes, omitsLimits, expiryLimits: ranges.expiryLimits };
+    const tails = service === SERVICE.SESSIONS ? ranges.journal.freeze() : undefined;
+    const part = {
+      span: this.span,
+      tails,
+      notes: this.notes,
+      omitsLimits,
+      expiryLimits: ranges.expiryLimits,
+    };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }
 

@@ -109,9 +109,13 @@ export class TransferHandler implements Closable {
     this.exports.delete(stateExport.id);
   }
 
+  private importOf(service: number, source: number): StateImport | undefined {
+    return this.imports.find(one => one.source === source && one.service === service);
+  }
+
   private importPiece({ service, source, at, piece }: ImportRequest): ByteWriter {
     const { ranges, response } = this;
-    let stateImport = this.imports.find(one => one.source === source && one.service === service);
+    let stateImport = this.importOf(service, source);
     if (at === 0) {
       // A stream that restarts at offset 0 replaces the interrupted import from the same source.
       this.imports = this.imports.filter(one => one !== stateImport).slice(1 - IMPORTS_MAX);
@@ -125,11 +129,13 @@ export class TransferHandler implements Closable {
   private reportProgress({ service, source }: ImportRequest, reply: Reply): void {
     const statusOf = (status: ImportStatus) => writeImportStatus(new ByteWriter(32), status);
     const respond = this.defer(reply, statusOf({ ...NO_PROGRESS, state: STATE.LATER }));
-    this.ranges.survey.progress(
-      service,
-      source,
-      progress => progress && respond(statusOf({ ...progress, state: STATE.OK, taken: 0 })),
-    );
+    this.ranges.survey.progress(service, source, progress => {
+      if (progress === undefined) return;
+      const { held, steps, merged } = progress;
+      const own = this.importOf(service, source)?.skipped;
+      const skipped = own && { ...own, present: own.present + merged };
+      respond(statusOf({ state: STATE.OK, held, steps, taken: 0, skipped }));
+    });
   }
 
   /** Answers overdue requests, and closes the exports that their clients have abandoned. Call it at least each second. */

@@ -9,6 +9,7 @@ import {
   type ImportStatus,
   RECORD,
   RecordReader,
+  type SkippedRecords,
   STATE,
   type StateRecord,
   type TransferState,
@@ -31,6 +32,8 @@ import {
   RETURNS_VERSION,
 } from '../../kv/replicated/records.js';
 import type { StoreRanges } from '../store.js';
+import { isChainGuard } from './chain-guard.js';
+import { carriesCleanWill } from './clean-wills.js';
 import { type MessageRecord, type QueuePart, readChecked, recordName } from './record-check.js';
 
 /**
@@ -47,6 +50,8 @@ import { type MessageRecord, type QueuePart, readChecked, recordName } from './r
 export class StateImport {
   readonly service: number;
   readonly source: number;
+  /** The ranges count the sessions that were present, because this store may have no replica of them. */
+  readonly skipped: SkippedRecords = { expired: 0, present: 0 };
   private readonly ranges: StoreRanges;
   private readonly nowMs: () => number;
   private readonly records = new RecordReader();
@@ -107,16 +112,18 @@ export class StateImport {
     if (record.kind === RECORD.SESSION) this.takeSession(record, step);
     else if (record.kind === RECORD.QUEUE) this.takeQueue(record, step);
     else if (record.kind === RECORD.DELAYED) this.takeDelayed(record, step);
-    else this.takeRetained(record, step);
+    else this.takeRetained(record, step, isChainGuard(unchecked));
   }
 
-  private takeRetained({ tenant, message, value }: MessageRecord, step: number): void {
-    const { ranges, source } = this;
+  private takeRetained({ tenant, message, value }: MessageRecord, step: number, isGuard: boolean): void {
+    const { ranges, source, skipped } = this;
+    const isExpired = remainingSeconds(message, this.nowMs()) === 0;
+    if (isExpired && !isGuard) skipped.expired++;
     if (step <= this.done) return;
     // A leftover message of a tenant that has moved out does not count as present.
     const isThere = !ranges.retain.placements?.isMovedOut(tenant) && ranges.retain.has(tenant, message.topic);
-    const isWanted = remainingSeconds(message, this.nowMs()) !== 0 && !isThere;
-    ranges.retain.importMessage(source, step, tenant, isWanted ? value : EMPTY_MESSAGE);
+    if (isThere && !isExpired) skipped.present++;
+    ranges.retain.importMessage(source, step, tenant, isExpired || isThere ? EMPTY_MESSAGE : value);
   }
 
   private takeSession(session: SessionExport, step: number): void {
@@ -127,6 +134,7 @@ export class StateImport {
     const isExpired = expirySeconds !== NEVER_EXPIRES && detachedAtMs + expirySeconds * 1000 <= nowMs;
     // An expired session with a will is still imported, because the will must be published when the session ends.
     this.isSkipped = isExpired && will === undefined;
+    if (isExpired && !carriesCleanWill(session)) this.skipped.expired++;
     if (this.isSkipped) return this.skipStep(step);
     const since = {
       ...session,

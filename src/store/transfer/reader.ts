@@ -5,12 +5,21 @@ import { entryBytes } from '../../contract/queue-entry.js';
 import type { StoredSubscription } from '../../contract/subscription.js';
 import type { DeliveredSet } from '../../inbox/format/delivered-set.js';
 import type { QueuedEntry, SessionExport, WillExport } from '../../inbox/format/import-commands.js';
-import { DATA, InboxKeys, KIND, packetIdOf, type SessionAddress } from '../../inbox/format/keys.js';
+import {
+  DATA,
+  InboxKeys,
+  KIND,
+  PENDING_PUBREL_FROM,
+  packetIdOf,
+  type SessionAddress,
+} from '../../inbox/format/keys.js';
 import { foldNotes, type Note, readProgress } from '../../inbox/format/progress.js';
 import { readSubscriptionValue } from '../../inbox/format/values.js';
 import { recordsByClient } from '../../inbox/state/client-walk.js';
 import type { ExpiryLimits } from '../../inbox/state/expiry-limits.js';
+import type { FrozenTails } from '../../inbox/state/journal.js';
 import { SessionRecord } from '../../inbox/state/session-record.js';
+import type { FrozenTail } from '../../inbox/state/tail.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import {
   compareKeys,
@@ -70,6 +79,8 @@ const SYS = Buffer.from('$SYS/');
 /** Limits a `StoredState` to some keys of one service. */
 export interface StatePart {
   readonly span: Boundary;
+  /** The changes to the queues that have no keys yet. */
+  readonly tails?: FrozenTails | undefined;
   /** The notes of all ranges. Without them, a half-delivered QoS 2 message is exported as if it had not arrived. */
   readonly notes?: Notes | undefined;
   /** True during an upgrade, so that release 0.4.0 can still restore the backup. */
@@ -222,9 +233,12 @@ export class StoredState {
     takesFiredWills: boolean,
   ) {
     const stored = this.layout.readSession(this.reader.over(value), this.part?.expiryLimits?.of(tenant) ?? 0);
-    const { instance, expirySeconds, detachedAtMs, nextSeq, sentSeq, isAttached, hasWill } = stored;
+    const { instance, expirySeconds, detachedAtMs, sentSeq, isAttached, hasWill } = stored;
     const address = { tenant, clientId, isByClient, instance };
-    const { next, marks, ...data } = this.dataOf(address);
+    const tail = this.part?.tails?.get(tenant)?.get(clientId);
+    const { nextSeq } = tail ?? stored;
+    const { firstQueued, marks, ...data } = this.dataOf(address, tail);
+    const more = inParts(this.queueOf(firstQueued, tail));
     const firedWill = takesFiredWills && !isAttached ? this.firedWillOf(address, detachedAtMs) : undefined;
     const session: SessionExport = {
       tenant,
@@ -233,6 +247,7 @@ export class StoredState {
       nextSeq,
       queueLimits: this.part?.omitsLimits ? undefined : stored.queueLimits,
       ...data,
+      queue: more.next().value ?? [],
       received: [...marks.keys()].filter(packetId => marks.get(packetId) === undefined),
       ...(this.part?.notes && { partlyDelivered: this.partlyDeliveredOf(address, marks, this.part.notes) }),
       // If the client was connected, any of its queued messages may have been sent already.
@@ -240,7 +255,7 @@ export class StoredState {
       sentSeq: isAttached ? nextSeq - 1 : sentSeq,
       will: hasWill ? this.willOf(address, stored) : firedWill,
     };
-    return { session, more: next === undefined ? [] : this.queueFrom(next) };
+    return { session, more };
   }
 
   private partlyDeliveredOf(
@@ -276,49 +291,62 @@ export class StoredState {
   }
 
   /**
-   * Reads a session's data entries with the first part of its queue. `next` is the key at which the queue continues.
+   * Reads a session's data entries without its queue. The result does not depend on which of them are in the tail, because
+   * every export for a move must give the same records.
    */
-  private dataOf(address: SessionAddress) {
+  private dataOf(address: SessionAddress, tail: FrozenTail | undefined) {
     const { start, end } = this.keys.allData(address);
     const subscriptions: StoredSubscription[] = [];
-    const marks: Marks = new Map();
+    const received: [packetId: number, note: Note | undefined][] = [];
     const pendingPubrels: number[] = [];
-    const queue: QueuedEntry[] = [];
-    let bytes = 0;
-    let next: Uint8Array | undefined;
+    let firstQueued: Uint8Array | undefined;
     const at = start.length + 1;
     const visit = (key: Uint8Array, value: Uint8Array): boolean => {
       const kind = key[at - 1];
       if (kind === DATA.FILTER) subscriptions.push(readSubscriptionValue(readUtf8(key, at), value));
       else if (kind === DATA.RECEIVED)
-        marks.set(packetIdOf(key), value.length === 0 ? undefined : readProgress(value));
+        received.push([packetIdOf(key), value.length === 0 ? undefined : readProgress(value)]);
       else if (kind === DATA.PENDING_PUBREL) pendingPubrels.push(readOrdered53(key, at));
-      else if (kind === DATA.QUEUED && bytes > QUEUE_BYTES_MAX) next = copyOf(key);
-      else if (kind === DATA.QUEUED) {
-        queue.push({ seq: readOrdered53(key, at), value: copyOf(value) });
-        bytes += entryBytes(value);
-      }
-      return next === undefined;
+      else if (kind === DATA.QUEUED) firstQueued = copyOf(key);
+      return kind !== DATA.QUEUED;
     };
     this.engine.scan(start, end, visit);
-    if (next !== undefined) this.engine.scan(endOfQueue(next), end, visit);
-    return { subscriptions, marks, pendingPubrels, queue, next };
+    if (firstQueued !== undefined) this.engine.scan(endOfQueue(firstQueued), end, visit);
+    for (const receipt of tail?.receipts ?? []) {
+      if (receipt < PENDING_PUBREL_FROM) received.push([receipt, undefined]);
+      else pendingPubrels.push(receipt - PENDING_PUBREL_FROM);
+    }
+    pendingPubrels.sort((one, other) => one - other);
+    const marks: Marks = new Map(received.sort(([one], [other]) => one - other));
+    return { subscriptions, marks, pendingPubrels, firstQueued };
   }
 
-  /** Yields the rest of a queue in parts, each of which fits one import command. */
-  private *queueFrom(start: Uint8Array): Generator<QueuedEntry[]> {
-    let part: QueuedEntry[] = [];
-    let bytes = 0;
-    for (const [key, value] of this.entries(start, endOfQueue(start))) {
-      part.push({ seq: readOrdered53(key, key.length - SEQ_BYTES), value });
-      bytes += entryBytes(value);
-      if (bytes <= QUEUE_BYTES_MAX) continue;
-      yield part;
-      part = [];
-      bytes = 0;
+  /** Yields the messages of a queue: first those with keys, and then those of its tail. */
+  private *queueOf(firstKey: Uint8Array | undefined, tail: FrozenTail | undefined): Generator<QueuedEntry> {
+    for (const [key, value] of firstKey === undefined ? [] : this.entries(firstKey, endOfQueue(firstKey))) {
+      const seq = readOrdered53(key, key.length - SEQ_BYTES);
+      if (!tail?.removed?.has(seq)) yield { seq, value };
     }
-    if (part.length > 0) yield part;
+    if (tail === undefined) return;
+    const firstSeq = tail.nextSeq - tail.appended.length;
+    for (const [at, value] of tail.appended.entries())
+      if (value !== undefined) yield { seq: firstSeq + at, value };
   }
+}
+
+/** Cuts a queue into parts, each of which fits one import command. */
+function* inParts(queue: Iterable<QueuedEntry>): Generator<QueuedEntry[], undefined> {
+  let part: QueuedEntry[] = [];
+  let bytes = 0;
+  for (const entry of queue) {
+    part.push(entry);
+    bytes += entryBytes(entry.value);
+    if (bytes <= QUEUE_BYTES_MAX) continue;
+    yield part;
+    part = [];
+    bytes = 0;
+  }
+  if (part.length > 0) yield part;
 }
 
 /** Returns the first key after all keys of a tenant. */

@@ -17,6 +17,8 @@ import { behind, CURRENT_LAYOUT, StoredState } from './reader.js';
 
 /** The most tenants, placements or notes in one response. */
 const PAGE_MAX = 256;
+/** With this byte behind a query, the status ends with `merged` instead of a placement. Release 0.8.0 ignores it. */
+const WANTS_MERGED = 1;
 const SESSIONS = wholeService(SERVICE.SESSIONS);
 
 export interface StatusQuery {
@@ -36,6 +38,8 @@ export interface RangeStatus {
   /** The number of sessions or retained messages. It is exact only if the query has a source. */
   readonly held: number;
   readonly steps: number;
+  /** The number of the source's sessions that the range had already. */
+  readonly merged: number;
   readonly placement: Placement | undefined;
 }
 
@@ -86,9 +90,11 @@ export class Survey {
     if (service === SERVICE.RETAINED || (tenant !== '' && isAllLocal))
       return done(replicas.map(replica => this.statusOf(replica, source, tenant)));
     const found: RangeStatus[] = [];
+    const body = new ByteWriter(64).u53(source).text(tenant);
+    if (source !== 0) body.u8(WANTS_MERGED);
     this.reads.requestEach(
-      { kind: READ.STATUS, span, body: new ByteWriter(64).u53(source).text(tenant).view() },
-      response => found.push(readStatus(response.span.start, new ByteReader(response.body))),
+      { kind: READ.STATUS, span, body: body.view() },
+      response => found.push(readStatus(response.span.start, new ByteReader(response.body), source !== 0)),
       missing =>
         done(
           missing.length > 0 ? undefined : found.sort((one, other) => compareKeys(one.start, other.start)),
@@ -100,13 +106,19 @@ export class Survey {
    * Reports the number of items that the service stores, and how many steps of `source` all ranges have applied. By
    * then all nodes know the subscriptions that these steps have brought, so no later message misses an imported session.
    */
-  progress(service: number, source: number, done: Done<Pick<RangeStatus, 'held' | 'steps'>>): void {
+  progress(
+    service: number,
+    source: number,
+    done: Done<Pick<RangeStatus, 'held' | 'steps' | 'merged'>>,
+  ): void {
     this.statuses(service, { source }, statuses => {
       if (statuses === undefined) return done(undefined);
       const held = statuses.reduce((sum, status) => sum + status.held, 0);
       const steps = Math.min(...statuses.map(status => status.steps));
-      if (service === SERVICE.RETAINED || steps === 0) done({ held, steps });
-      else this.ranges.inbox.announceAll(SESSIONS, isDone => done(isDone ? { held, steps } : undefined));
+      const merged = statuses.reduce((sum, status) => sum + status.merged, 0);
+      if (service === SERVICE.RETAINED || steps === 0) done({ held, steps, merged });
+      else
+        this.ranges.inbox.announceAll(SESSIONS, isDone => done(isDone ? { held, steps, merged } : undefined));
     });
   }
 
@@ -119,7 +131,8 @@ export class Survey {
     const source = query.u53();
     // The request is repeated, and is answered when the range has been counted.
     if (source !== 0 && !(replica.state!.coprocessor as InboxCoprocessor).tally.isExact) return;
-    respond(writeStatus(this.statusOf(replica, source, query.text())));
+    const status = this.statusOf(replica, source, query.text());
+    respond(writeStatus(status, query.remaining > 0));
   }
 
   private statusOf(replica: Replica, source: number, tenant: string): RangeStatus {
@@ -130,6 +143,7 @@ export class Survey {
       appliedIndex: replica.appliedIndex,
       held: coprocessor instanceof InboxCoprocessor ? coprocessor.tally.total.sessions : coprocessor.messages,
       steps: coprocessor.importProgress.stepsOf(source, this.engine),
+      merged: coprocessor instanceof InboxCoprocessor ? coprocessor.importer.mergedOf(source) : 0,
       placement: coprocessor.placements.of(tenant),
     };
   }
@@ -210,19 +224,24 @@ function coprocessorOf({ state }: Replica): InboxCoprocessor | RetainCoprocessor
   return state!.coprocessor as InboxCoprocessor | RetainCoprocessor;
 }
 
-function writeStatus({ range, appliedIndex, held, steps, placement }: RangeStatus): Uint8Array {
+function writeStatus(
+  { range, appliedIndex, held, steps, merged, placement }: RangeStatus,
+  wantsMerged: boolean,
+): Uint8Array {
   const writer = new ByteWriter(64).u53(range).u53(appliedIndex).u53(held).u53(steps);
+  if (wantsMerged) return writer.u53(merged).view();
   return (placement === undefined ? writer : writePlacement(writer, placement)).view();
 }
 
-function readStatus(start: Uint8Array, reader: ByteReader): RangeStatus {
+function readStatus(start: Uint8Array, reader: ByteReader, wantsMerged: boolean): RangeStatus {
   const figures = {
     range: reader.u53(),
     appliedIndex: reader.u53(),
     held: reader.u53(),
     steps: reader.u53(),
   };
-  return { start, ...figures, placement: reader.remaining > 0 ? readPlacement(reader) : undefined };
+  const merged = wantsMerged && reader.remaining > 0 ? reader.u53() : 0;
+  return { start, ...figures, merged, placement: reader.remaining > 0 ? readPlacement(reader) : undefined };
 }
 
 function changesOf(replica: Replica, since: number): PlacementChanges {

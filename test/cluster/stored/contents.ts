@@ -31,6 +31,8 @@ export const SET = { 'limits.sessionExpirySecondsMax': 0xffff_ffff, 'auth.anonym
 interface Place {
   readonly target: Target;
   readonly name: string;
+  /** A restore forgets the packet ids of publishers, because they may have been used again since the backup. */
+  readonly isRestored?: boolean;
 }
 
 interface Content {
@@ -191,13 +193,15 @@ const received: Content = {
       for (const messageId of [7, 65_535]) {
         writer.send({ cmd: 'pubrel', messageId });
         const { reasonCode } = await writer.expect('pubcomp', { messageId });
-        expect(reasonCode ?? 0).toBe(0);
+        const isUnknown = place.isRestored && version === 5 && messageId !== 7;
+        expect(reasonCode ?? 0).toBe(isUnknown ? 0x92 : 0);
       }
       await writer.disconnect();
     }
     const reader = await resume(place, 'received');
     const texts = await reader.receiveTexts(4);
     expect(texts).toEqual(['7 of 4', '65535 of 4', '7 of 5', '65535 of 5']);
+    if (place.isRestored) expect(await reader.receiveTexts(2)).toEqual(['once more', 'once more']);
     await reader.expectNoMore();
     await reader.disconnect();
   },
@@ -397,14 +401,19 @@ export async function store(target: Target, name: string): Promise<void> {
   });
 }
 
+export function expectRestored(target: Target, name: string, copy: (typeof COPIES)[number]): Promise<void> {
+  return expectStored(target, name, copy, true);
+}
+
 /** Checks all contents of one copy. Each copy can be checked only once. */
 export async function expectStored(
   target: Target,
   name: string,
   copy: (typeof COPIES)[number],
+  isRestored = false,
 ): Promise<void> {
   const checks = CONTENTS.map(({ what, check }) =>
-    check({ target, name: `${name}/${copy}` }).catch(error => {
+    check({ target, name: `${name}/${copy}`, isRestored }).catch(error => {
       throw new Error(`${what}, of ${name}/${copy}: ${error.message}`, { cause: error });
     }),
   );

@@ -35,6 +35,22 @@ describe.skipIf(lacksProgram('promtool'))('promtool', () => {
     expectAccepted('check', 'rules', fileOf({ groups: [{ name: 'board', rules }] }));
   });
 
+  it('expects a backup at the age that is set, and otherwise each night', () => {
+    const input_series = [
+      ['age_seconds{job="fresh"}', 3600],
+      ['age_seconds{job="stopped"}', 200_000],
+      ['age_seconds{job="weekly"}', 200_000],
+      ['overdue{job="weekly"}', 0],
+      ['overdue{job="never"}', 1],
+    ].map(([name, value]) => ({ series: `shoalmq_backup_${name}`, values: `${value}+0x20` }));
+    const expr = 'count by (job) (ALERTS{alertstate="firing"})';
+    const exp_samples = ['never', 'stopped'].map(job => ({ labels: `{job="${job}"}`, value: 1 }));
+    const tests = [
+      { interval: '1m', input_series, promql_expr_test: [{ expr, eval_time: '18m', exp_samples }] },
+    ];
+    expectAccepted('test', 'rules', fileOf({ rule_files: [RULES], tests }));
+  });
+
   it('fires the rules whose conditions hold, once for each node', () => {
     const constant = (series: string, value: number) => ({ series, values: `${value}+0x10` });
     const input_series = [

@@ -4,6 +4,7 @@ import { StoreStatuses } from '../../../src/kv/balance/store-statuses.js';
 import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { Places } from '../../../src/ops/places/places.js';
 import type { Stores } from '../../../src/ops/storage/store-requests.js';
+import { rpcFailure } from '../../../src/rpc/failure.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import {
   attach,
@@ -56,8 +57,6 @@ class Group implements Stores {
   restart(): void {
     this.rest();
     this.store = this.store.restarted();
-    // A move waits for a checkpoint of the journal, and none starts in the first second.
-    this.store.ranges.journal.second();
     this.transfers = this.open();
   }
 }
@@ -78,7 +77,7 @@ class Cluster {
         return group.state(store, ask);
       },
     });
-    return new Places({
+    const places: Places = new Places({
       env: { log: NO_LOG, random: { u32: () => ++this.drawn } },
       groups: new Map([...this.groups].map(([name, group]) => [name, stalling(group)])),
       sleep: async () => {
@@ -87,8 +86,10 @@ class Cluster {
       hindrance: () => undefined,
       directiveFor: tenant =>
         weights && tenant.startsWith(TENANT) ? { prefix: TENANT, weights } : undefined,
+      requestCopiedBytes: async tenant => places.copiedBytesOf(tenant),
       onChanged: () => undefined,
     });
+    return places;
   }
 
   async move(group: string, meanwhile?: () => void): Promise<void> {
@@ -215,6 +216,26 @@ describe('a tenant that is moved', () => {
     young.store.nowMs = dueMs;
     young.rest();
     expect(young.store.take(OP.INBOX_DELAYED_DUE)).toHaveLength(1);
+  });
+
+  it('waits for a store that is busy for long, and reports the copied bytes meanwhile', async () => {
+    const cluster = new Cluster();
+    const { old, young } = cluster;
+    subscribe(old.store, attach(old.store, { clientId: 'reader' }).attachment, to('t'));
+    for (let i = 0; i < 100; i++) insert(old.store, message('t', 'x'.repeat(3000)));
+    const node = cluster.node();
+    const { state } = young;
+    let refusals = 300;
+    let reported: number | undefined;
+    young.state = async (store, request) => {
+      if (!node.copiedBytesOf(TENANT) || refusals === 0) return state(store, request);
+      if (--refusals === 0) reported = (await node.report()).places[0]!.copiedBytes;
+      return rpcFailure('throttled', 'the store is busy');
+    };
+    await node.place(TENANT, 'gold');
+    await node.finishMoves();
+    expect(reported).toBeGreaterThan(3000);
+    expect((await node.report()).places).toEqual([{ tenant: TENANT, group: 'gold', moves: 1 }]);
   });
 
   it('goes to exactly one group when two nodes get different orders at once', async () => {

@@ -22,13 +22,26 @@ import { readSessionExport } from '../../../src/inbox/format/import-commands.js'
 import { readWillValue } from '../../../src/inbox/format/values.js';
 import { PINNED_SECONDS } from '../../../src/inbox/state/body-pins.js';
 import { SERVICE } from '../../../src/kv/keys.js';
+import { wholeService } from '../../../src/kv/kv.js';
 import { setterOf } from '../../../src/retain/setter.js';
+import { CHAIN_GUARD } from '../../../src/store/transfer/chain-guard.js';
 import { cleanWillRecord } from '../../../src/store/transfer/clean-wills.js';
 import { recordsOf } from '../../../src/store/transfer/export.js';
 import { TransferHandler } from '../../../src/store/transfer/handler.js';
 import { CURRENT_LAYOUT, StoredState } from '../../../src/store/transfer/reader.js';
 import { bodyCounts } from '../../inbox/body-counts.js';
-import { attach, detach, insert, subscribe, to } from '../../inbox/inbox-calls.js';
+import {
+  acked,
+  attach,
+  detach,
+  insert,
+  insertRequest,
+  pull,
+  received,
+  subscribe,
+  to,
+} from '../../inbox/inbox-calls.js';
+import { FullEngine } from '../../kv/full-engine.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
 import { page, set } from '../../retain/retain-calls.js';
 import { answerOf } from './answers.js';
@@ -36,10 +49,11 @@ import { answerOf } from './answers.js';
 const SOURCE = 77;
 
 class World {
-  readonly store = new StoreHarness();
+  readonly store: StoreHarness;
   readonly handler: TransferHandler;
 
-  constructor() {
+  constructor(store = new StoreHarness()) {
+    this.store = store;
     const now = () => this.store.nowMs;
     this.handler = new TransferHandler(this.store.ranges, { monotonicMs: now }, now);
   }
@@ -63,7 +77,8 @@ class World {
   records(service: number): StateRecord[] {
     const records = new RecordReader();
     const found: StateRecord[] = [];
-    for (let answer = this.ask(service); ; answer = this.ask(service, answer.reader)) {
+    for (let answer = this.ask(service), requests = 0; ; answer = this.ask(service, answer.reader)) {
+      expect(++requests).toBeLessThan(1000);
       if (answer.state === STATE.LATER) this.rest();
       else expect(answer.state).toBe(STATE.OK);
       found.push(...records.take(Buffer.from(answer.piece)));
@@ -85,8 +100,7 @@ class World {
   }
 }
 
-function filled(): World {
-  const world = new World();
+function filled(world = new World()): World {
   const { store } = world;
   const { attachment } = attach(store, { clientId: 'reader' });
   subscribe(store, attachment, to('t'));
@@ -109,6 +123,66 @@ describe('export and import', () => {
     const session = readSessionExport(new ByteReader(sessions[0]!.body));
     expect(session).toMatchObject({ clientId: 'reader', detachedAtMs: 0, sentSeq: 3, nextSeq: 4 });
     expect(session.queue.map(({ seq }) => seq)).toEqual([1, 2, 3]);
+  });
+
+  it('exports the journal without a checkpoint, as it was when the export began', () => {
+    const world = new World();
+    const { store } = world;
+    const { attachment } = attach(store, { clientId: 'reader' });
+    subscribe(store, attachment, to('t', 2));
+    const add = () => {
+      for (let i = 0; i < 100; i++) insert(store, message('t', `${i}`.padEnd(3000), { qos: 2 }));
+    };
+    add();
+    store.checkpoint();
+    // Queues bypass the journal for some seconds after that.
+    store.pass(6000);
+    add();
+    pull(store, attachment, 1, 1000);
+    received(store, attachment, 150, 2);
+    const { journal } = store.ranges;
+    const { checkpoints } = journal;
+    const withJournal = world.records(SERVICE.SESSIONS);
+    expect([journal.isEmpty, journal.checkpoints]).toEqual([false, checkpoints]);
+    expect(readSessionExport(new ByteReader(withJournal[0]!.body))).toMatchObject({
+      nextSeq: 201,
+      pendingPubrels: [2, 150],
+    });
+
+    const part = { span: wholeService(SERVICE.SESSIONS), tails: journal.freeze() };
+    const frozen = new StoredState(store.engine.snapshot(), CURRENT_LAYOUT, part);
+    const texts = (records: Iterable<StateRecord>) =>
+      Array.from(records, ({ body }) => Buffer.from(body).toString('latin1'));
+    acked(store, attachment, 3, 199);
+    expect(texts(recordsOf(frozen, SERVICE.SESSIONS))).toEqual(texts(withJournal));
+
+    const before = texts(world.records(SERVICE.SESSIONS));
+    store.checkpoint();
+    expect(texts(world.records(SERVICE.SESSIONS))).toEqual(before);
+  });
+
+  it('exports all that was acknowledged while no write succeeds', () => {
+    const engine = new FullEngine();
+    const world = filled(new World(new StoreHarness({ engine })));
+    engine.full = true;
+    world.store.ask(1, OP.INBOX_INSERT, insertRequest(message('t', 'refused')));
+    world.store.pass(1000);
+    expect(world.store.ranges.raft.failures).toBeGreaterThan(0);
+    expect(readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body)).queue).toHaveLength(3);
+  });
+
+  it('reports the records that had expired, and those that the cluster had already', () => {
+    const [from, world] = [filled(), filled()];
+    detach(from.store, attach(from.store, { clientId: 'left' }).attachment, { expirySeconds: 10 });
+    attach(from.store, { clientId: 'new' });
+    set(from.store, 'brief', 'x', { expirySeconds: 10, publishedAtMs: from.store.nowMs });
+    set(from.store, 'new', 'x');
+    world.store.nowMs += 20_000;
+    world.give(SERVICE.RETAINED, [CHAIN_GUARD, ...from.records(SERVICE.RETAINED)]);
+    world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS));
+    const statusOf = (service: number) => world.giveBytes(service, Buffer.alloc(0));
+    expect(statusOf(SERVICE.RETAINED)).toMatchObject({ held: 4, skipped: { expired: 1, present: 3 } });
+    expect(statusOf(SERVICE.SESSIONS)).toMatchObject({ held: 2, skipped: { expired: 1, present: 1 } });
   });
 
   it('imports each record once, however often the stream is repeated or interrupted', () => {
@@ -183,7 +257,7 @@ describe('export and import', () => {
     const move = { takesReferences: true, takesStamps: true };
     for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS])
       target.give(service, [...recordsOf(stateOf(from), service, move)]);
-    expect(setterIn(target)).toEqual({ stamp, setBy: SET_BY.CLIENT, decidedMs: 7000 });
+    expect(setterIn(target)).toMatchObject({ stamp, setBy: SET_BY.CLIENT, decidedMs: 7000 });
     expect(setStatus(target, 'stale', 1000, 8000)).toBe(STATUS.GONE);
     const { will } = readSessionExport(new ByteReader(target.records(SERVICE.SESSIONS)[0]!.body));
     expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });

@@ -1,0 +1,29 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { ShoalError } from '../../base/errors.js';
+
+const PAUSE_MS = 10;
+const PAUSE_MS_MAX = 250;
+/** A transfer fails after this long without progress. A new cluster needs about ten seconds to create its ranges. */
+const STALL_MS_MAX = 60_000;
+const STALL_REMEDY =
+  '"shoalmq cluster doctor" says what is wrong; then run the command again, and it resumes where it stopped.';
+
+/** Waits with exponential backoff, and throws when there has been no progress for `STALL_MS_MAX`. */
+export class Backoff {
+  private pauseMs = PAUSE_MS;
+  /** The time counts from the first wait, because the command's own work before it grows with the data. */
+  private sinceMs: number | undefined;
+
+  reset(): void {
+    this.pauseMs = PAUSE_MS;
+    this.sinceMs = undefined;
+  }
+
+  async wait(what: string, remedy = STALL_REMEDY): Promise<void> {
+    this.sinceMs ??= performance.now();
+    if (performance.now() - this.sinceMs > STALL_MS_MAX)
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', `${what} for ${STALL_MS_MAX / 1000} s`, { remedy });
+    await sleep(this.pauseMs);
+    this.pauseMs = Math.min(this.pauseMs * 2, PAUSE_MS_MAX);
+  }
+}

@@ -1,0 +1,174 @@
+/**
+ * The steps that `restore` and `import` share: loading checked records once, and saying what the cluster has taken.
+ *
+ * A load marks its beginning and its end as two empty steps of a second source. The ranges keep such counters for good
+ * (kv/coprocessor/import-progress.ts), in every release, and no backup copies them.
+ */
+import type { Command } from 'commander';
+import { type AdminPort, call } from '../../api/io/client.js';
+import { ByteWriter } from '../../base/bytes.js';
+import { ShoalError } from '../../base/errors.js';
+import { RECORD, type StateRecord } from '../../contract/state.js';
+import { clean } from '../../control/finding.js';
+import { writeQueueExport } from '../../inbox/format/import-commands.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { BRIDGE } from '../../records/definitions.js';
+import { prefixOf } from '../../records/records.js';
+import { agrees, ofGroup } from '../node-requests.js';
+import { complain } from '../report.js';
+import type { Counts } from './backup-file.js';
+import { Feed, importRecords, importStatus } from './cluster-state.js';
+import {
+  bridgeIn,
+  type Contents,
+  countsText,
+  isLastBackup,
+  noCounts,
+  type RecordStream,
+} from './contents.js';
+import { PlacementSnapshot } from './placement-snapshot.js';
+import { Progress } from './progress.js';
+import { isUnknownRoute } from './record-import.js';
+
+/** A backup or some data directories whose records have been checked. */
+export interface Source {
+  readonly id: number;
+  readonly contents: Contents;
+  read(): RecordStream;
+}
+
+export interface LoadOptions {
+  readonly pauseBridges?: boolean;
+}
+
+export function withLoadOptions(command: Command): Command {
+  return command
+    .option('--pause-bridges', 'leave the stored bridges and sinks paused, for a trial beside the original')
+    .option('--no-pause-bridges', 'start them without asking, as is the default without a terminal');
+}
+
+// -- Earlier loads -------------------------------------------------------------------------------------------
+
+const MARK = { NONE: 0, BEGUN: 1, FINISHED: 2 } as const;
+const HALF_OF_IDS = 2 ** 52;
+
+function markIdOf({ id }: Source): number {
+  return id > HALF_OF_IDS ? id - HALF_OF_IDS : id + HALF_OF_IDS - 1;
+}
+
+async function setMark(port: AdminPort, source: Source, mark: number): Promise<void> {
+  const writer = new ByteWriter(64);
+  writeQueueExport(writer, { tenant: DEFAULT_TENANT, clientId: '$import' }, []);
+  const feed = new Feed(port, 'sessions', markIdOf(source));
+  for (let step = 0; step < mark; step++) await feed.add({ kind: RECORD.QUEUE, body: writer.view() });
+  await feed.finish();
+}
+
+export interface Target {
+  /** Says how far the cluster has loaded the same source before. */
+  readonly earlier: 'none' | 'interrupted' | 'finished';
+  readonly held: Counts;
+}
+
+export async function examineTarget(port: AdminPort, source: Source): Promise<Target> {
+  const placements = await PlacementSnapshot.request(port);
+  const held = noCounts();
+  let steps = 0;
+  for (const group of placements.groups)
+    for (const service of ['sessions', 'retained'] as const) {
+      const status = await importStatus(ofGroup(port, group), service, placements.importIdOf(source.id));
+      held[service] += status.held;
+      steps += status.steps;
+    }
+  const { steps: mark } = await importStatus(port, 'sessions', markIdOf(source));
+  // Releases up to 0.8.0 set no marks.
+  const hasAllSteps = steps > 0 && steps >= source.contents.steps;
+  if (mark === MARK.FINISHED || (mark === MARK.NONE && hasAllSteps)) return { earlier: 'finished', held };
+  return { earlier: steps > 0 ? 'interrupted' : 'none', held };
+}
+
+// -- Loading -------------------------------------------------------------------------------------------------
+
+/** Returns what the cluster has taken, and sentences about the rest and about the bridges. */
+export async function load(
+  port: AdminPort,
+  source: Source,
+  { earlier }: Target,
+  options: LoadOptions,
+): Promise<{ readonly taken: Counts; readonly notes: readonly string[] }> {
+  const { contents } = source;
+  if (contents.hasChains) await checkChainsApply(port);
+  const pauses = options.pauseBridges ?? (await asksForPause([...contents.activeBridges]));
+  const taken = noCounts();
+  await setMark(port, source, MARK.BEGUN);
+  const { expired, present, connectors } = await Progress.during(progress => {
+    let passes = 0;
+    async function* read(): AsyncGenerator<StateRecord> {
+      progress.begin(passes++ === 0 ? 'loading' : 'loading the wills and delayed messages', contents.bytes);
+      for await (const record of source.read()) {
+        if (!isLastBackup(record)) yield pauses ? withPausedBridge(record) : record;
+        progress.add(record.body.length);
+      }
+    }
+    return importRecords(port, source.id, read, taken, complain);
+  });
+  await setMark(port, source, MARK.FINISHED);
+  const [gone, kept] = [countsText(expired, []), countsText(present, [])];
+  const bridges = clean(
+    [...contents.activeBridges].filter(name => connectors.includes(prefixOf(BRIDGE) + name)).join(', '),
+  );
+  const notes: string[] = [];
+  if (earlier === 'interrupted') notes.push('These numbers include the work of an interrupted run.');
+  if (gone !== '') notes.push(`${gone} had expired.`);
+  if (kept !== '') notes.push(`The cluster already had ${kept}, and keeps its own.`);
+  if (present.sessions > 0)
+    notes.push('Its sessions gain the queued messages that match their subscriptions.');
+  if (bridges !== '')
+    notes.push(
+      pauses
+        ? `These bridges and sinks are paused until "shoalmq bridges resume NAME": ${bridges}.`
+        : `These bridges and sinks now connect to their targets: ${bridges}. If the original still runs, stop each with "shoalmq bridges pause NAME".`,
+    );
+  return { taken, notes };
+}
+
+async function checkChainsApply(port: AdminPort): Promise<void> {
+  try {
+    if (!(await call(port, 'GET /api/v1/definitions')).isEnabled)
+      complain(
+        'a node has admin.definitions: false, so it will ignore the stored chains of logins and rights',
+      );
+  } catch (error) {
+    if (!isUnknownRoute(error)) throw error;
+    throw new ShoalError(
+      'SHOAL_STORAGE_VERSION',
+      'the node would ignore the stored chains of logins and rights',
+      {
+        remedy: 'Nothing was changed. Upgrade the node first.',
+      },
+    );
+  }
+}
+
+async function asksForPause(bridges: readonly string[]): Promise<boolean> {
+  const { stdin, stdout, stderr } = process;
+  if (bridges.length === 0 || !(stdin.isTTY && stdout.isTTY && stderr.isTTY)) return false;
+  stderr.write(
+    `The data has these bridges and sinks: ${clean(bridges.join(', '))}.\nIf the original still runs, they would take its messages, and send old ones to its targets.\n`,
+  );
+  return !(await agrees('Start them now? Otherwise they are paused. [y/N] '));
+}
+
+function withPausedBridge(record: StateRecord): StateRecord {
+  const bridge = bridgeIn(record);
+  if (bridge === undefined) return record;
+  const { name, value } = bridge;
+  const paused = JSON.stringify({ ...value, settings: { ...value.settings, paused: true } });
+  return {
+    ...record,
+    body: new ByteWriter()
+      .text(prefixOf(BRIDGE) + name)
+      .blob(Buffer.from(paused))
+      .view(),
+  };
+}

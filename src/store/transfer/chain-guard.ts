@@ -1,0 +1,27 @@
+/**
+ * Releases before 0.8.0 ignore stored chains, and would serve a restored backup to everybody. A backup with a chain therefore
+ * begins with a record that their nodes refuse: a retained message with a setter. Later nodes skip it, because it has expired.
+ * A higher format of the file would also shut out release 0.8.0, which does apply the chains.
+ */
+import { ByteWriter } from '../../base/bytes.js';
+import { writeConnectionStamp } from '../../contract/fence.js';
+import { Message, writeMessage } from '../../contract/message.js';
+import { SET_BY } from '../../contract/retain.js';
+import { RECORD, type StateRecord } from '../../contract/state.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+
+export const CHAIN_GUARD: StateRecord = { kind: RECORD.RETAINED, body: guardBody() };
+
+function guardBody(): Uint8Array {
+  const message = new Message();
+  message.topic = Buffer.from('$SYS/backup');
+  message.payload = Buffer.from('This backup has stored chains, and needs release 0.8.0 or later.');
+  message.expirySeconds = 0;
+  const writer = new ByteWriter(128).text(DEFAULT_TENANT);
+  writeMessage(writer, message);
+  return writeConnectionStamp(writer, { connectedMs: 0, client: 0, nonce: 0 }).u8(SET_BY.CLIENT).copy();
+}
+
+export function isChainGuard({ kind, body }: StateRecord): boolean {
+  return kind === CHAIN_GUARD.kind && Buffer.compare(body, CHAIN_GUARD.body) === 0;
+}

@@ -1,0 +1,100 @@
+/** Runs the commands of the systemd timer and of the CronJob in docs/deploy. Only their paths and addresses are replaced. */
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { beforeEach, expect, it } from 'vitest';
+import { parseAllDocuments } from 'yaml';
+import { RunningCommand } from '../cli/command.js';
+import { ApiClient } from '../e2e/api-client.js';
+import { runCli } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { eventually } from '../e2e/deadline.js';
+import { lacksProgram } from '../requirements.js';
+import { dataOf, openAlone, run, scratchFolder } from './backups.js';
+
+const deployed = (name: string) => readFileSync(join('docs/deploy', name), 'utf8');
+
+let folder: string;
+let backups: string;
+beforeEach(() => {
+  folder = scratchFolder();
+  backups = join(folder, 'backups');
+  mkdirSync(backups);
+});
+
+it.skipIf(lacksProgram('systemd-analyze'))('systemd accepts the timer and its service', () => {
+  const names = ['shoalmq-backup.service', 'shoalmq-backup.timer'];
+  for (const name of names)
+    writeFileSync(join(folder, name), deployed(name).replace('/usr/bin/shoalmq', '/bin/true'));
+  const files = names.map(name => join(folder, name));
+  expect(execFileSync('systemd-analyze', ['verify', ...files], { encoding: 'utf8', stdio: 'pipe' })).toBe('');
+});
+
+it("the timer's command saves a busy node, and deletes an older file only after a success", async () => {
+  const broker = await openAlone(undefined, {
+    'backup.ageSecondsMax': '26h',
+    'limits.queueMessagesMax': 1_000_000,
+  });
+  const config = join(folder, 'shoalmq.yaml');
+  writeFileSync(config, JSON.stringify({ node: { dataDir: dataOf(broker) } }));
+  const args = /^ExecStart=\S+ (.*)$/m
+    .exec(deployed('shoalmq-backup.service'))![1]
+    .replace('/var/lib/shoalmq-backups', backups)
+    .replace('/etc/shoalmq/shoalmq.yaml', config)
+    .split(' ');
+  const older = [1, 2, 3, 4, 5, 6, 7].map(day => `shoalmq-2020010${day}T041500.000Z.backup`);
+  for (const name of older) writeFileSync(join(backups, name), '');
+  const status = async () => (await new ApiClient(broker).run('status')).stdout;
+  expect(await status()).toContain('No backup is recorded');
+
+  const reader = { version: 5, clean: false, clientId: 'reader', expiry: 600 } as const;
+  const absent = await connect(broker, reader);
+  await absent.subscribe('news', { qos: 1 });
+  await absent.disconnect();
+  const publisher = await connect(broker, { version: 5 });
+  const before = Array.from({ length: 200 }, (_, at) => `${at}`);
+  for (const payload of before) await publisher.publish('news', payload, { qos: 1 });
+  let isDone = false;
+  const backup = runCli(args).finally(() => (isDone = true));
+  while (!isDone) await publisher.publish('news', 'meanwhile', { qos: 1 });
+  expect(await backup).toMatchObject({ code: 0 });
+  const kept = readdirSync(backups).sort();
+  expect(kept.slice(0, -1)).toEqual(older.slice(1));
+  await eventually(async () => expect(await status()).not.toContain('backup'));
+
+  await broker.kill9();
+  expect(await runCli(args)).toMatchObject({ code: 1 });
+  expect(readdirSync(backups).sort()).toEqual(kept);
+  const copy = await openAlone();
+  await run(copy, 'restore', join(backups, kept.at(-1)!));
+  expect(await (await connect(copy, reader)).receiveTexts(before.length)).toEqual(before);
+});
+
+it.skipIf(lacksProgram('openssl'))(
+  "the CronJob's command reaches a node with the manual's certificate and a key",
+  async () => {
+    const [makeCertificate] = /openssl req(.*\\\n)*.*/.exec(readFileSync('docs/backup.md', 'utf8'))!;
+    execFileSync('sh', ['-c', makeCertificate.replaceAll('shoalmq-admin', 'localhost')], {
+      cwd: folder,
+      stdio: 'pipe',
+    });
+    const broker = await openAlone(undefined, {
+      'admin.tls.certFile': join(folder, 'admin.pem'),
+      'admin.tls.keyFile': join(folder, 'admin.key'),
+    });
+    writeFileSync(
+      join(folder, 'key'),
+      await run(broker, 'keys', 'create', 'backup', '--role', 'administrator'),
+    );
+    const manifest = deployed('backup-cronjob.yaml')
+      .replaceAll('/backups', backups)
+      .replaceAll('/etc/shoalmq/backup', folder)
+      .replace('shoalmq-admin:9465', `localhost:${new URL(new ApiClient(broker).url).port}`);
+    const [{ args, env }] = parseAllDocuments(manifest).at(-1)!.toJS().spec.jobTemplate.spec.template
+      .spec.containers;
+    const variables = Object.fromEntries(env.map(({ name, value }) => [name, value]));
+    const job = new RunningCommand(process.execPath, [resolve('dist/cli.js'), ...args], folder, variables);
+    expect(await job.outcome()).toMatchObject({ code: 0 });
+    expect(readdirSync(backups)).toHaveLength(1);
+  },
+);

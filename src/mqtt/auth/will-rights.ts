@@ -74,10 +74,12 @@ export class WillRights {
       !this.isReserved(tenant, will) &&
       this.admits(tenant, { clientId, user, address: connection.socket.remoteAddress }) &&
       this.mayPublish(connection.access, identity, will);
-    this.whenJudged(isAllowed, decision =>
+    this.whenJudged(isAllowed, decision => {
+      if (decision !== null) return proceed(decision);
       // The response at CONNECT holds through an outage of the server, unless the rights have changed since.
-      proceed(decision ?? (session.rightsChanges === 0 || null)),
-    );
+      if (session.rightsChanges === 0) return proceed(true);
+      proceed(null);
+    });
   }
 
   /**

@@ -31,6 +31,8 @@ export interface QueuedCopy {
  * only if the client could subscribe to its topic.
  */
 export class ReadAcl implements ReadRights {
+  /** The denied subscriptions that are out of effect, by filter (subscriptions/restrict.ts). */
+  suspended: Map<string, Subscription> | null = null;
   private readonly session: QueueOwner;
   /** The inbox's messages below this sequence number were queued before this connection began. */
   private readonly firstOwnSeq: number;

@@ -38,8 +38,8 @@ import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
 import { Will } from '../session/will.js';
-import { attach, drop } from '../subscriptions/attach.js';
-import { restrict } from '../subscriptions/recheck.js';
+import { attach } from '../subscriptions/attach.js';
+import { restrict, suspend } from '../subscriptions/restrict.js';
 import { addShardRoute } from '../subscriptions/subscription-change.js';
 import { delayOf } from '../tenants/delayed-publish.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
@@ -396,7 +396,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     for (const stored of this.stored) {
       const { filter, parsed, options, subscriptionId } = stored;
       const subscription = attach(session, filter, parsed, options, subscriptionId);
-      if (this.refused.includes(stored)) drop(session, filter);
+      if (this.refused.includes(stored)) suspend(session, subscription);
       else if (session.readAcl !== null) restrict(session, subscription, true);
     }
   }

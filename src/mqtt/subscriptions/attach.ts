@@ -20,6 +20,7 @@ export function attach(
 ): Subscription {
   const { tenant } = session;
   const old = session.subscriptions.get(text);
+  session.readAcl?.suspended?.delete(text);
   if (old !== undefined) unlink(session, old);
   else countSubscription(session, 1);
   let group: LocalGroup | null = null;
@@ -42,6 +43,7 @@ export function attach(
 export function detach(session: Session, text: string): boolean {
   const { tenant, io, sessions } = session;
   const old = session.subscriptions.get(text);
+  session.readAcl?.suspended?.delete(text);
   if (old === undefined) return false;
   session.subscriptions.delete(text);
   session.retainedFeed?.prune(old);

@@ -51,16 +51,22 @@ export function refusal(
   const isNew = session.subscriptions.get(request.filter) === undefined;
   if (isNew && session.subscriptions.size >= limits.subscriptionsPerSessionMax) return REASON.quotaExceeded;
   const qos = Math.min(request.qos, limits.qosMax);
-  const takesWider =
-    filter.kind === 'shared'
-      ? readsWholeQueue(session, filter) && mayJoin(session, filter.group, qos)
-      : authorizer.takesWider;
-  if (isDecided && (takesWider || authorizer.maySubscribe(session.identity, filter.filter, qos))) return 0;
+  if (isDecided && isAllowed(session, filter, qos)) return 0;
   counters.values[ACL_DENIALS + ACL_DENIAL.SUBSCRIBE]! += 1;
   session.io.clientLog.denied(session.connection, session.tenant.name, 'subscribe', request.filter, () =>
     authorizer.explain?.(session.identity, filter.filter, 'subscribe', qos),
   );
   return REASON.notAuthorized;
+}
+
+/** Returns whether the rules let a session have a filter. */
+export function isAllowed(session: Session, filter: Filter, qos: number): boolean {
+  const { authorizer } = session.connection.access;
+  const takesWider =
+    filter.kind === 'shared'
+      ? readsWholeQueue(session, filter) && mayJoin(session, filter.group, qos)
+      : authorizer.takesWider;
+  return takesWider || authorizer.maySubscribe(session.identity, filter.filter, qos);
 }
 
 /** Returns whether the tenant's quota of subscriptions allows a filter. The store counts those of stored sessions. */

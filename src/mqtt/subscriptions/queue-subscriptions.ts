@@ -62,7 +62,11 @@ export function subscribedText(session: Session, text: string): string {
   const shared = `$share/${text.slice(PREFIX.length)}`;
   const isMeant = ({ filter, group }: Subscription) =>
     filter === shared || (group !== null && filter === `${shared}/${group.filter}`);
-  return session.subscriptions.where(isMeant)[0]?.filter ?? text;
+  const suspended = session.readAcl?.suspended;
+  if (typeof expanded !== 'string' && suspended?.has(expanded.filter)) return expanded.filter;
+  return (
+    [...session.subscriptions.where(isMeant), ...(suspended?.values() ?? [])].find(isMeant)?.filter ?? text
+  );
 }
 
 /**

@@ -1,13 +1,10 @@
 import { identityAfterReload } from '../../auth/auth.js';
 import { REASON } from '../../codec/codec.js';
 import type { Identity } from '../../plugin/plugin.js';
-import { confirm, failUndecided, whenDecided } from '../auth/async-acl.js';
 import type { AuthVersions } from '../connection/listener-access.js';
-import { ReadAcl } from '../delivery/read-acl.js';
-import type { Subscription } from '../message/subscription.js';
 import type { Session } from '../session/session.js';
-import { drop } from './attach.js';
-import { readsWholeQueue } from './queue-subscriptions.js';
+import { Reinstating } from './reinstate.js';
+import { restrictAll } from './restrict.js';
 
 /**
  * Checks a session again after its listener's rules, users or hooks have changed. The client is disconnected if its
@@ -19,13 +16,20 @@ export function recheck(session: Session, now: AuthVersions): void {
   const isReloaded = before.hooks !== now.hooks;
   session.authVersions = now;
   if (isReloaded && !keepLogin(session, before, now))
-    return disconnect(session, 'the source of the login is no longer configured');
+    return disconnect(session, reasonForNewLogin(session, before));
   const { identity } = session;
   if ((isReloaded || before.users !== now.users) && authenticator.isKnown?.(identity) === false)
     return disconnect(session, 'the user no longer exists, or has another password');
-  if (before.hooks.authorizer !== authorizer) recheckRights(session, 'drop-refused');
+  if (before.hooks.authorizer !== authorizer) recheckRights(session, 'suspend-refused');
   else if (before.rules !== now.rules && authorizer.changedFor?.(identity, before.rules) !== false)
     recheckRights(session);
+}
+
+function reasonForNewLogin({ identity }: Session, { hooks }: AuthVersions): string {
+  const admittedBy = identity.grant?.link ?? hooks.logins!.first.link;
+  return admittedBy.endsWith('.anonymous')
+    ? 'logins are required now, and the client was admitted without one'
+    : 'the source of the login is no longer configured';
 }
 
 function disconnect({ connection }: Session, reason: string): void {
@@ -40,51 +44,13 @@ function keepLogin(session: Session, before: AuthVersions, now: AuthVersions): b
   return identity !== undefined;
 }
 
-/**
- * Applies a client's present rights to its subscriptions and its queue. A subscription for which a server must be asked
- * stays as it is until the response arrives. A refused one is kept, because the next change may allow it again, unless a
- * new authorizer has refused it, as at the CONNECT of a resumed session.
- */
-export function recheckRights(session: Session, policy?: 'drop-refused'): void {
-  const { turns, connection, identity, subscriptions } = session;
-  const round = ++session.rightsChanges;
-  if (connection.access.permitsAll && session.readAcl === null) return;
-  (session.readAcl ??= new ReadAcl(session)).forget();
-  for (const text of subscriptions.filters()) {
-    const subscription = subscriptions.get(text)!;
-    const response = confirm(connection, identity, subscription.group?.filter ?? text, subscription.qos);
-    whenDecided(turns, response, decision => {
-      if (session.rightsChanges !== round || subscriptions.get(text) !== subscription) return;
-      // A subscription must not be dropped because a server is down, and cannot stay unchecked.
-      if (decision === null) failUndecided(connection);
-      else if (!decision && policy === 'drop-refused') drop(session, text);
-      else restrict(session, subscription, decision);
-    });
-    if (session.ended) return;
-  }
-}
-
-/**
- * Lets a subscription deliver what the rules allow, or nothing if `Authorizer.decide` has refused it. A shared one that
- * is not allowed as a whole is removed, because no other member would receive the messages that this one skips. A queue
- * keeps them, so its member stays.
- */
-export function restrict(session: Session, { filter, group, qos }: Subscription, isDecided: boolean): void {
-  const { io, connection, identity, tenant } = session;
-  const { authorizer } = connection.access;
-  const isWhole = isDecided && authorizer.maySubscribe(identity, group?.filter ?? filter, qos);
-  if (isWhole && (session.readAcl?.extentOf(filter) ?? 'all') === 'all') return;
-  const readAcl = (session.readAcl ??= new ReadAcl(session));
-  if (group === null) {
-    readAcl.setExtent(filter, isWhole ? 'all' : isDecided ? 'some' : 'none');
-    return session.router.subscribers.recheck(tenant, filter);
-  }
-  if (isWhole || (isDecided && readsWholeQueue(session, group)))
-    return readAcl.setExtent(filter, isWhole ? 'all' : 'some');
-  io.clientLog.denied(connection, tenant.name, 'subscribe', filter, () =>
-    authorizer.explain?.(identity, group.filter, 'subscribe', qos),
-  );
-  drop(session, filter);
+/** Applies a client's present rights to its subscriptions, including the suspended ones. */
+export function recheckRights(session: Session, policy?: 'suspend-refused'): void {
+  const suspended = [...(session.readAcl?.suspended?.values() ?? [])];
+  restrictAll(session, policy);
+  for (const subscription of suspended)
+    if (!session.ended && !session.connection.readAhead?.hasLeft)
+      session.onControl(new Reinstating(session, subscription));
 }
 
 /** Disconnects a client whose login has expired, and returns whether it has. */

@@ -17,7 +17,7 @@ import { attach, drop, mayFindRetained } from './attach.js';
 import { Control, explanation, respond } from './control.js';
 import { flagsOf, isWithinQuota, pruneDecisions, refusal } from './grant.js';
 import { isForQueue, NO_QUEUES, readsWholeQueue, resolveRequest } from './queue-subscriptions.js';
-import { recheckRights } from './recheck.js';
+import { restrictAll } from './restrict.js';
 import { addShardRoute, type Store, SubscriptionChange } from './subscription-change.js';
 
 /** One filter of a SUBSCRIBE that is granted. */
@@ -42,7 +42,7 @@ export class Subscribing extends Control {
   private packet: SubscribePacket;
   private readonly granted: Granted[] = [];
   /** The results of `Authorizer.decide`, by index of the filter. Empty if the authorizer has no such hook. */
-  private decided: readonly Decision[] = [];
+  protected decided: readonly Decision[] = [];
   /** The session's `rightsChanges` when the authorizer was asked. */
   private rightsChanges = 0;
   /** The reasons that a reason code alone does not tell, by index of the filter. */
@@ -204,7 +204,7 @@ export class Subscribing extends Control {
       );
     for (const { request, options } of granted)
       session.hooks.monitor?.events?.subscribed(session, request, options & OPTION.QOS);
-    if (session.rightsChanges !== this.rightsChanges) recheckRights(session);
+    if (session.rightsChanges !== this.rightsChanges) restrictAll(session);
     const feed = session.retainedFeed!;
     for (const { filter, isNew, start } of granted) {
       if (isNew || filter.kind === 'shared') continue;
@@ -271,17 +271,19 @@ export function subscribeFor(
   subscriptionId: number,
   done: (codes: readonly number[]) => void,
 ): void {
-  const subscriptions = wanted.map(requestOf);
-  const packet = {
+  const step = new Subscribing(session, packetOf(wanted, subscriptionId), 0);
+  step.onFinished = done;
+  session.onControl(step);
+}
+
+export function packetOf(wanted: readonly NewSubscription[], subscriptionId: number): SubscribePacket {
+  return {
     kind: 'subscribe',
     packetId: 0,
     userProperties: [],
-    subscriptions,
+    subscriptions: wanted.map(requestOf),
     subscriptionId,
-  } as const;
-  const step = new Subscribing(session, packet, 0);
-  step.onFinished = done;
-  session.onControl(step);
+  };
 }
 
 function requestOf(subscription: NewSubscription): SubscriptionRequest {

@@ -106,6 +106,8 @@ class Session {
   isPersistent = false;
   will: Will | undefined;
   subscriptions: Subscribe[] = [];
+  /** The subscriptions that the rights have removed during this connection. */
+  suspended: Subscribe[] = [];
   queue: Queued[] = [];
 }
 
@@ -153,7 +155,12 @@ export class Server {
       return false;
     if (isPersistent) this.hangUp(client);
     else this.end(client);
-    const session = Object.assign(this.sessions[client], { user, isOnline: true, isPersistent });
+    const session = Object.assign(this.sessions[client], {
+      user,
+      isOnline: true,
+      isPersistent,
+      suspended: [],
+    });
     session.will = will && { ...will, payload };
     const rights = this.rightsOf(client);
     this.keepOnly(client, one => !rights.isRefused(one) || rights.hasRuleForPart(one));
@@ -161,13 +168,18 @@ export class Server {
     return true;
   }
 
-  /** Removes the subscriptions that are not wanted, and the shared ones that are not allowed as a whole. */
+  /** Suspends the subscriptions that are not wanted, and the shared ones that are not allowed as a whole. */
   private keepOnly(client: ClientName, isWanted: (subscription: Subscribe) => boolean): void {
     const session = this.sessions[client];
     const rights = this.rightsOf(client);
-    session.subscriptions = session.subscriptions.filter(
-      one => isWanted(one) && (!one.isShared || rights.allowsWhole(one)),
-    );
+    const stays = (one: Subscribe) => isWanted(one) && (!one.isShared || rights.allowsWhole(one));
+    session.suspended.push(...session.subscriptions.filter(one => !stays(one)));
+    session.subscriptions = session.subscriptions.filter(stays);
+  }
+
+  private grants(step: Subscribe): boolean {
+    const rights = this.rightsOf(step.client);
+    return this.takesWider && !step.isShared ? !rights.isRefused(step) : rights.allowsWhole(step);
   }
 
   /** A queued copy is owed while one of its causes delivers it, and forbidden if the client has no way to read its topic. */
@@ -189,7 +201,7 @@ export class Server {
   subscribe(step: Subscribe): boolean {
     const { client, isShared } = step;
     const rights = this.rightsOf(client);
-    if (this.takesWider && !isShared ? rights.isRefused(step) : !rights.allowsWhole(step)) return false;
+    if (!this.grants(step)) return false;
     this.unsubscribe(client, keyOf(step));
     this.sessions[client].subscriptions.push(step);
     for (const { topic, payload } of isShared ? [] : this.retained.values())
@@ -200,6 +212,7 @@ export class Server {
   unsubscribe(client: ClientName, key: string): void {
     const session = this.sessions[client];
     this.keepOnly(client, one => keyOf(one) !== key);
+    session.suspended = session.suspended.filter(one => keyOf(one) !== key);
     const rights = this.rightsOf(client);
     for (const queued of session.queue)
       if (
@@ -254,7 +267,12 @@ export class Server {
 
   setRules({ subject, rules }: SetRules): void {
     this.rules.set(subject, rules);
-    for (const client of CLIENTS) if (this.isOnline(client)) this.keepOnly(client, () => true);
+    for (const client of CLIENTS.filter(one => this.isOnline(one))) {
+      const session = this.sessions[client];
+      this.keepOnly(client, () => true);
+      session.subscriptions.push(...session.suspended.filter(one => this.grants(one)));
+      session.suspended = session.suspended.filter(one => !this.grants(one));
+    }
   }
 
   changeUser({ do: change, user }: ChangeUser): void {

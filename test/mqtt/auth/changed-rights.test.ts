@@ -150,7 +150,7 @@ describe('a subscription whose rule is removed', () => {
     rig.grant('ann');
     await receives([]);
     rig.grant('ann', 'allow all #');
-    await receives(['a/1', 'a/2']);
+    await receives(['a/1', 'a/2', 'b/1']);
   });
 
   it('keeps the part that a narrower rule allows, also when it is resumed', async () => {
@@ -165,6 +165,36 @@ describe('a subscription whose rule is removed', () => {
     const { rig, ann } = await subscribed(() => 503);
     rig.grant('ann');
     expect((await rig.next(ann, 'disconnect')).reasonCode).toBe(0x83);
+  });
+});
+
+describe.each([
+  ['clean', {}],
+  ['persistent', STORED],
+])('the denied shared subscription of a %s session', (_, session) => {
+  async function denied() {
+    const rig = await startRulesRig();
+    rig.grant('ann', 'allow all #');
+    const ann = await rig.login('ann', undefined, session);
+    ann.subscribe('$share/g/a', { qos: 1 });
+    const receivedUnder = (rule: string) => {
+      rig.grant('ann', rule);
+      rig.backend.publish('a', rule, { qos: 1 });
+      return ann.receive();
+    };
+    expect([receivedUnder('allow all b'), receivedUnder('allow all c')]).toEqual([[], []]);
+    return { ann, receivedUnder };
+  }
+
+  it('delivers again once it is allowed', async () => {
+    const { receivedUnder } = await denied();
+    expect([receivedUnder('allow all a'), receivedUnder('deny all a')]).toEqual([['allow all a'], []]);
+  });
+
+  it('does not return after an UNSUBSCRIBE', async () => {
+    const { ann, receivedUnder } = await denied();
+    ann.unsubscribe('$share/g/a');
+    expect(receivedUnder('allow all a')).toEqual([]);
   });
 });
 

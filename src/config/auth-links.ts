@@ -3,7 +3,7 @@ import { RESPONSE_FORMATS } from '../auth/chain/settings.js';
 import { bindQuery, type QueryPurpose } from '../auth/chain/sql-template.js';
 import { HASH_ALGORITHMS, SALT_POSITIONS } from '../auth/foreign-hashes.js';
 import { EXAMPLES, unitOf } from '../base/units.js';
-import { sinkKindOf, urlError } from './bridge-urls.js';
+import { sinkKindOf, urlError, withLoginHint } from './bridge-urls.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 import { pem, text, whole, withFacts } from './values.js';
 
@@ -62,7 +62,10 @@ function postgresUrlError(value: string): string | undefined {
     !URL.canParse(value) ||
     /^[^/]*\/\/([^/]*@)?[^/@]*,[^/@]*\//.test(value)
   )
-    return 'must name one host and a database, as in postgres://shoal@127.0.0.1:5432/iot';
+    return withLoginHint(
+      value,
+      'must name one host and a database, as in postgres://shoal@127.0.0.1:5432/iot',
+    );
   return /[?&]ssl(cert|key|password)=/.test(value)
     ? 'takes no client certificate; use a password'
     : urlError(value);

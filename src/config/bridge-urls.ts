@@ -12,6 +12,16 @@ export const URL_ERROR = `must be ${SCHEMES} with a host; a user name and a pass
 
 /** Returns what is wrong with a URL. The text never quotes it, because it may hold a secret. */
 export function urlError(text: string): string | undefined {
+  return withLoginHint(text, formError(text));
+}
+
+/** Replaces the error of a PostgreSQL URL whose password has cut it short. */
+export function withLoginHint(text: string, error: string | undefined): string | undefined {
+  if (error === undefined || !/^postgres\w*:\/\/[^:/?#]*:[^/?#]*[/?#].*@[^@/?#]+\//s.test(text)) return error;
+  return 'has a #, / or ? in its password; write them as %23, %2F and %3F, or use the key password';
+}
+
+function formError(text: string): string | undefined {
   if (/^(kafka|postgres)\w*:\/\/([^/]*@)?[^/@]*,[^/@]*(\/|$)/.test(text))
     return 'names several hosts; make url a list with one URL for each';
   if (!URL.canParse(text)) return URL_ERROR;
@@ -39,13 +49,13 @@ const POSTGRES_VALUES = new Map([
 ]);
 /** The parameters of libpq for which a bridge has keys. */
 const POSTGRES_KEYS = new Map([
-  ['sslrootcert', 'caFile'],
-  ['sslcert', 'certFile'],
-  ['sslkey', 'keyFile'],
-  ['sslpassword', 'passphraseFile'],
+  ['sslrootcert', 'caFile, or caPem in a stored definition'],
+  ['sslcert', 'certFile, or certPem in a stored definition'],
+  ['sslkey', 'keyFile, or keyPem in a stored definition'],
+  ['sslpassword', 'passphraseFile, or passphrase in a stored definition'],
   ['user', 'username'],
   ['password', 'password'],
-  ['passfile', 'passwordFile'],
+  ['passfile', 'passwordFile, or password in a stored definition'],
 ]);
 
 function parameterError(parameters: URLSearchParams): string | undefined {

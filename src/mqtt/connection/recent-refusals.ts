@@ -76,7 +76,7 @@ export class RecentRefusals {
     const [shown, detail] = [topic, detailOf?.()].map(text => text && cut(text, TEXT_LENGTH_MAX));
     entry.sample = { topic: shown, detail };
     this.resize(own, entry, bytesOf(key, key, shown, detail));
-    if (group.clients.size > GROUP_CLIENTS_MAX) this.forgetClient(own, group);
+    if (group.clients.size > GROUP_CLIENTS_MAX) this.forgetClient(own, group, olderTwinOf(entry, group));
     while (this.bytes > REFUSAL_BYTES_MAX) this.shrinkLargest();
   }
 
@@ -142,10 +142,9 @@ export class RecentRefusals {
     if (own.groups.size === 0) this.tenants.delete(group.cause.tenant);
   }
 
-  private forgetClient(own: TenantGroups, { clients }: Group): void {
-    const [key, entry] = clients.entries().next().value!;
+  private forgetClient(own: TenantGroups, { clients }: Group, key = clients.keys().next().value!): void {
+    this.resize(own, clients.get(key)!, 0);
     clients.delete(key);
-    this.resize(own, entry, 0);
   }
 
   private resize(own: TenantGroups, entry: Entry, bytes: number): void {
@@ -153,6 +152,14 @@ export class RecentRefusals {
     this.bytes += bytes - entry.bytes;
     entry.bytes = bytes;
   }
+}
+
+/** Returns the key of the oldest other entry of a user at an address, which may be a device with random client ids. */
+function olderTwinOf(entry: ClientEntry, { clients }: Group): string | undefined {
+  const { user, address } = entry.client;
+  for (const [key, other] of clients)
+    if (other !== entry && other.client.address === address && other.client.user === user) return key;
+  return undefined;
 }
 
 function countAsLatest<One extends Entry>(

@@ -1,4 +1,4 @@
-import type { RefusalGroup } from '../../clients/refusals.js';
+import type { RefusalGroup, RefusedClient } from '../../clients/refusals.js';
 
 /** A response has at most this many causes, and this many clients of each. */
 export const CAUSES_MAX = 50;
@@ -16,15 +16,26 @@ export function mergeRefusals(groups: readonly RefusalGroup[]): RefusalGroup[] {
     const isByFilter = parts[0]!.kind === 'subscription';
     const clients = latestEquals(
       parts.flatMap(part => part.clients),
-      CLIENTS_MAX,
+      Number.POSITIVE_INFINITY,
       one => [one.clientId, one.user, one.address, one.listener, isByFilter && one.topic],
     );
     return {
       ...summed(parts),
       firstAtMs: Math.min(...parts.map(part => part.firstAtMs)),
-      clients: clients.map(summed),
+      clients: ofManyDevices(clients.map(summed)),
     };
   });
+}
+
+/**
+ * Chooses the listed clients. Each user at each address gets one row before any gets a second, so that a device
+ * with random client ids hides no other.
+ */
+function ofManyDevices(newestFirst: readonly RefusedClient[]): RefusedClient[] {
+  const devices = latestEquals(newestFirst, CLIENTS_MAX, ({ user, address }) => [user, address]);
+  const chosen = new Set(devices.map(([newest]) => newest!));
+  for (const client of newestFirst) if (chosen.size < CLIENTS_MAX) chosen.add(client);
+  return newestFirst.filter(client => chosen.has(client));
 }
 
 /** Returns a list of items for each of the latest keys. Each list has its newest item first. */

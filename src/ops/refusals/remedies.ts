@@ -15,6 +15,8 @@ const BY_CAUSE: readonly (readonly [RegExp, string])[] = [
     /^the login server|^the rights cannot/,
     'Check that the server runs, and that the source has its address and login.',
   ],
+  [/^logins are required/, 'Let the client connect again with a user name and a password.'],
+  [/^the source of the login/, 'Let the client connect again with a login that the present sources know.'],
   [/login has expired/, 'Let the client connect with a new token.'],
   [/is banned$/, 'If the ban is a mistake, end it with "shoalmq ban remove".'],
   [/tenant is (suspended|being deleted)/, 'See the state of the tenant with "shoalmq tenants show".'],

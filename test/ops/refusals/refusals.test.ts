@@ -154,6 +154,13 @@ describe('the memory of refusals', () => {
     expect(recent.read({ ...ALL, contains: 'lamp' }, 'a', 0)).toMatchObject([{ cause: 'rare' }]);
   });
 
+  it('lists a device beside one that keeps changing its client id', () => {
+    const recent = new RecentRefusals(() => 0);
+    recent.add(cause('acme', 'wrong'), { ...client('lamp'), address: '10.0.0.2' });
+    for (let at = 0; at < 200; at++) recent.add(cause('acme', 'wrong'), client(`${at}`));
+    expect(mergeRefusals(recent.read(ALL, 'a', 0))[0].clients.at(-1)!.clientId).toBe('lamp');
+  });
+
   it('still counts the clients that it has forgotten', () => {
     const recent = new RecentRefusals(() => 0);
     for (let at = 1; at <= 1_000; at++) recent.add(cause('acme', 'a flood'), client(`${at}`));

@@ -35,6 +35,7 @@ x-front: &front
   <<: *common
   SHOALMQ_SERVICES__INBOX__ENABLED: "false"
   SHOALMQ_SERVICES__RETAIN__ENABLED: "false"
+  # To require logins, replace the next line with SHOALMQ_AUTH__REQUIRE_LOGINS: "true", and add users.
   SHOALMQ_AUTH__ANONYMOUS: "true"
   SHOALMQ_LISTENERS__TCP__HOST: 0.0.0.0
   SHOALMQ_LISTENERS__WS__HOST: 0.0.0.0

@@ -28,6 +28,7 @@ x-node: &node
     # Only these three containers are in the network of this file.
     SHOALMQ_CLUSTER__INSECURE: "true"
     # The ports below are open to this machine only.
+    # To require logins, replace the next line with SHOALMQ_AUTH__REQUIRE_LOGINS: "true", and add users.
     SHOALMQ_AUTH__ANONYMOUS: "true"
     SHOALMQ_LISTENERS__TCP__HOST: 0.0.0.0
     SHOALMQ_LISTENERS__WS__HOST: 0.0.0.0

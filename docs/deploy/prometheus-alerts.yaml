@@ -104,6 +104,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot apply a stored bridge or chain."
           description: '"shoalmq status" says why. The node refuses the clients of such a chain.'
+      - alert: ShoalmqAuthServerFails
+        expr: max by (job, instance) (shoalmq_alarms{name="auth-servers"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use a server of logins, rights or keys."
+          description: '"shoalmq status" names the source and the cause. Clients that depend on it are refused.'
+      - alert: ShoalmqWebhookFails
+        expr: max by (job, instance) (shoalmq_alarms{name="webhook"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The webhook takes no events from {{ $labels.instance }}."
+          description: '"shoalmq status" names the cause. Events are lost when their buffer is full.'
       - alert: ShoalmqKeySpacesDiverged
         expr: max by (job, service) (shoalmq_kv_key_spaces) > 1
         for: 5m

@@ -8,7 +8,7 @@ export const ERRORS = {
   SHOAL_LISTEN_IN_USE: 'Stop the other program on that port, or choose another port.',
   SHOAL_LISTEN_FAILED: 'Check that the host is an address of this machine and that the port may be opened.',
   SHOAL_INSECURE_LISTENER:
-    'Configure auth.passwordFile, bind to 127.0.0.1, or let everybody in with auth.anonymous: true.',
+    'Set auth.requireLogins: true to admit only stored logins, configure auth.passwordFile, or bind to 127.0.0.1. Only a broker that is meant for everybody takes auth.anonymous: true.',
   SHOAL_AUTH_FILE: 'Correct the named line.',
   SHOAL_AUTH_PLUGIN: 'Check auth.plugin: a JavaScript module that exports "hooks" (see docs/plugins.md).',
   SHOAL_TLS_CERTIFICATE:

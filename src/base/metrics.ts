@@ -454,6 +454,8 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'files',
     'drops',
     'definitions',
+    'auth-servers',
+    'webhook',
     'fleet',
   ],
 });

@@ -51,6 +51,10 @@ const UNSCALED = {
   /** A member that has been away for this long gives its group's messages to the connected members. */
   memberAwayMs: 10_000,
 
+  // Outside servers.
+  /** A node judges its servers of logins, rights, keys and events this often. */
+  serverRoundMs: 5_000,
+
   // Maintenance.
   /** A drain is complete when the node has had few enough clients for this long. */
   drainSettleMs: 5_000,

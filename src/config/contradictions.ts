@@ -1,4 +1,5 @@
 import type { Config } from './config.js';
+import { loginWarnings } from './login-warnings.js';
 
 /** The most bytes that a queued message needs beyond its packet, for subscription identifiers and timestamps. */
 const QUEUED_OVERHEAD_BYTES = 4096;
@@ -9,8 +10,9 @@ export function queueBytesFor(packetBytesMax: number): number {
 }
 
 /** Returns a warning for each pair of valid settings of which one defeats the other, and names the consequence. */
-export function contradictions({ limits }: Config): string[] {
-  const found: string[] = [];
+export function contradictions(config: Config): string[] {
+  const { limits } = config;
+  const found = loginWarnings(config).map(({ what, remedy }) => `${what} ${remedy}`);
   const { packetBytesMax, queueBytesMax, retainedBytesMax, keepAliveSecondsDefault, keepAliveSecondsMax } =
     limits;
   const packets = `limits.packetBytesMax (${packetBytesMax})`;

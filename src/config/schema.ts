@@ -429,7 +429,7 @@ export const configSchema = z.strictObject({
         .describe('let clients in without a user name; needed to serve other machines without passwords'),
       requireLogins: flag(
         false,
-        'without a source of logins here, admit clients only by the stored chain or else as stored users; listeners may then serve other machines',
+        'requires a login even if this file names no source, so listeners may serve other machines. The node uses the stored chain, or the stored users if there is none. Remove auth.anonymous, which still admits clients without a user name',
       ),
       passwordFile: file('users and password hashes, written by "shoalmq passwd"'),
       certificateLogin: certificateLogin

@@ -53,6 +53,7 @@ import { placesFeature } from './places/feature.js';
 import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
 import { refusalsFeature } from './refusals/feature.js';
+import { serversFeature } from './servers/feature.js';
 import { servingFeature } from './serving/feature.js';
 import { storageFeature } from './storage/feature.js';
 import { tenantsFeature } from './tenants/feature.js';
@@ -80,10 +81,11 @@ export const FEATURES = [
   bridgesFeature,
   definitionsFeature,
   deadLettersFeature,
+  eventsFeature,
+  serversFeature,
   monitorFeature,
   tracesFeature,
   refusalsFeature,
-  eventsFeature,
   ticketsFeature,
 ] as const;
 

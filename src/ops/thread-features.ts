@@ -9,6 +9,7 @@ import { placesInThread } from './places/thread.js';
 import { queuesInThread } from './queues/thread.js';
 import { recordsInThread } from './records/thread.js';
 import { refusalsInThread } from './refusals/thread.js';
+import { serversInThread } from './servers/thread.js';
 import { servingInThread } from './serving/thread.js';
 import { tenantsInThread } from './tenants/thread.js';
 import { ticketsInThread } from './tickets/thread.js';
@@ -26,6 +27,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   queuesInThread,
   recordsInThread,
   refusalsInThread,
+  serversInThread,
   servingInThread,
   tenantsInThread,
   ticketsInThread,

@@ -210,6 +210,10 @@ describe('a stored chain', () => {
     for (const one of clients) await one.expect('disconnect', { reasonCode: 0x87 });
     expect((await broker.api.send('GET /api/v1/users')).body.warnings).toBeUndefined();
 
+    const refusals = JSON.stringify((await broker.api.send('GET /api/v1/refusals')).body);
+    for (const cause of ['logins are required now', 'the password is wrong'])
+      expect(refusals).toContain(cause);
+
     const ann = await connect(target, ANN);
     await broker.api.send('PUT /api/v1/access-rules/users/ann', {
       rules: [{ permission: 'allow', action: 'subscribe', topic: 'a' }],
@@ -247,6 +251,48 @@ describe('a stored chain', () => {
     }
     expect([await loginCode(target), readFileSync(`${dataDir}/version`, 'utf8')]).toEqual([0, '3\n']);
     expect(broker.log()).not.toContain('sesame');
+  });
+
+  it('says whom it admits, what an edit would break, and that its server fails', async () => {
+    const { broker, base, target } = await start();
+    await broker.reload({ ...base, auth: { anonymous: true } });
+    expect(await define(broker, 'PUT /chains/login', USERS)).toMatchObject({
+      anonymousListeners: ['tcp'],
+      warnings: [expect.stringContaining('Remove auth.anonymous')],
+    });
+    expect(await alarmsOf(broker)).toContain('admit every client that sends no user name: tcp');
+
+    const dead = { kind: 'http', url: `http://127.0.0.1:${await freePort()}/` };
+    const early = { links: [{ ...dead, url: `${dead.url}early`, headers: { 'X-Key': SECRET } }] };
+    expect((await define(broker, 'PUT /chains/login', early)).warnings.join()).toContain('ECONNREFUSED');
+    expect((await define(broker, 'POST /chains/login/test', { links: [dead] })).warnings.join()).toContain(
+      'headers was removed',
+    );
+    await define(broker, 'POST /chains/login/undo');
+
+    const ann = await connect(target, ANN);
+    await ann.subscribe('$share/g/a', { qos: 1 });
+    expect((await define(broker, 'POST /chains/rights/test', RULES)).subscriptions).toMatchObject({
+      checked: 1,
+      denied: 1,
+    });
+    await define(broker, 'PUT /chains/rights', RULES);
+    await define(broker, 'POST /chains/rights/undo');
+    ann.post('a', 'again');
+    await ann.receive({ payload: 'again' });
+
+    const failures = [{ source: 'auth.login[0] (http)', reason: expect.stringContaining('ECONNREFUSED') }];
+    expect(await define(broker, 'POST /chains/login/test', { links: [dead] })).toMatchObject({
+      refused: 1,
+      failures,
+    });
+    for (const name of ['login', 'rights'])
+      await define(broker, `PUT /chains/${name}`, { links: [dead] }, 409);
+    await ann.ping();
+    expect((await broker.api.run('chains', 'set', 'login', JSON.stringify(dead), '--force')).code).toBe(0);
+    expect(await loginCode(target, ANN)).toBe(0x88);
+    await eventually(async () => expect(await broker.metric('shoalmq_alarms', /auth-servers/)).toBe(1));
+    expect((await define(broker, 'GET')).chains).toMatchObject([{ failures }, { failures: [] }]);
   });
 
   it('outlasts reloads, yields to the file, and is ignored where definitions are off', async () => {

@@ -178,6 +178,7 @@ it('an emptied node ends the clients that it has admitted alone, and passes noth
   await ann.subscribe('door/#', { qos: 1 });
   await ann.publish('door/last', 'ann', { qos: 1 });
   for (const reader of [owner, ann, await connect(a, session)]) await reader.receive({ topic: 'door/last' });
+  expect(b.log()).not.toContain('still holds messages');
   await eventually(async () => expect(await alarmsOf(b)).toBe('[]'));
 });
 

@@ -178,6 +178,39 @@ describe.skipIf(lacksPostgres())('PostgreSQL', () => {
       expect(JSON.stringify(rig.broker.log)).not.toContain('hunter2');
     });
 
+    it('reads padded columns without their blanks, and gives a padded name to its user', async () => {
+      const user = "select 'pw'::char(9) as password_hash, 'acme'::char(9) as tenant";
+      const rules = "values ('deny'::char(9), 'all'::char(9), 'safe'::char(9)), ('allow', 'all', '#')";
+      const rig = await startRig({
+        login: [
+          source(`${user} where 'ann'::char(9) = ${USER} or 'bob '::text = ${USER}`, { hash: 'plain' }),
+        ],
+        rights: [source(`select * from (${rules}) as rule (permission, action, topic)`)],
+      });
+      for (const [userName, user] of Object.entries({ ann: 'ann', 'ann  ': 'ann', 'bob ': 'bob ' }))
+        expect(
+          await rig.auth.authenticator.authenticate({ userName, password: Buffer.from('pw') } as never),
+        ).toMatchObject({ tenant: 'acme', user });
+      const ann = await rig.login('ann', 'pw');
+      expect([await rig.publish(ann, 'safe'), await rig.publish(ann, 'hall')]).toEqual([false, true]);
+    });
+
+    it('is probed without running its query', async () => {
+      await postgres.query("create user guest password 'guest'");
+      for (const [login, reason] of [
+        [anybody(', pg_sleep(3600)'), /^$/],
+        [anybody('from missing'), /does not exist/],
+        [source('select 1 as hash'), /no column password_hash/],
+        [
+          anybody('from mqtt_user', { username: 'guest', password: 'guest', caFile: certificates.caFile }),
+          /permission denied/,
+        ],
+      ] as const) {
+        const [{ server }] = (await startRig({ login: [login] })).auth.servers.values();
+        expect((await server.probe()) ?? '').toMatch(reason);
+      }
+    });
+
     it('takes the tenant from a column, and trusts no name that the query has not seen', async () => {
       const rig = await startRig({
         login: [source("select 'pw' as password_hash, 'acme' as tenant", { hash: 'plain' })],

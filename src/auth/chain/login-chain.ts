@@ -1,3 +1,4 @@
+import type { OutsideServer } from '../../base/outside-server.js';
 import { acceptLogin } from '../../plugin/login-name.js';
 import {
   type AuthDecision,
@@ -30,6 +31,8 @@ export interface LoginLink {
 }
 
 export interface LinkAuthenticator extends Authenticator {
+  /** The server that the source asks, if it has one. */
+  readonly server?: OutsideServer | undefined;
   /**
    * Tells without hashing whether a store of passwords has the user. If it has not, the chain asks it only after all
    * other links have passed, so that an unknown user takes as long as a wrong password and later links pay nothing.
@@ -84,7 +87,11 @@ export class LoginChain implements Authenticator {
       if (link.verifiesTokens && decision.reasonCode === REFUSE.SERVER_UNAVAILABLE)
         outage ??= decidedBy(link, request, decision);
       else if (decision.passes) passed.push(`${link.name}: ${decision.detail ?? decision.reason}`);
-      else return decidedBy(link, request, decision);
+      else
+        return decidedBy(link, request, {
+          ...decision,
+          detail: decision.detail ?? passwordFault(link, request, decision.reasonCode),
+        });
     }
     if (outage !== undefined) return outage;
     if (decoy === undefined)
@@ -129,6 +136,16 @@ function decidedBy(link: LoginLink, request: AuthRequest, decision: AuthDecision
     return { ...decision, tenant, grant: { ...grant, hasListenerTenant: true } };
   const tenants = `${JSON.stringify(decision.tenant)}, but the listener serves only ${JSON.stringify(tenant)}`;
   return wrongLogin(`${link.name}: the login belongs to the tenant ${tenants}`);
+}
+
+/** A store of passwords gives a wrong password and an unknown user the same answer, but operators may know more. */
+function passwordFault(
+  { authenticator }: LoginLink,
+  request: AuthRequest,
+  reasonCode: number,
+): string | undefined {
+  if (reasonCode !== REFUSE.BAD_USER_NAME_OR_PASSWORD || !authenticator.hasUser?.(request)) return undefined;
+  return request.password === undefined ? 'the client sends no password' : 'the password is wrong';
 }
 
 function isAnonymous(request: AuthRequest): boolean {

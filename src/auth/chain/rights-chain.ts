@@ -1,3 +1,4 @@
+import type { OutsideServer } from '../../base/outside-server.js';
 import { type Action, type Authorizer, type Identity, UnavailableError } from '../../plugin/plugin.js';
 import { covers } from '../acl.js';
 
@@ -21,6 +22,8 @@ export interface RightsLink {
 }
 
 export interface RightsSource {
+  /** The server that the source asks, if it has one. */
+  readonly server?: OutsideServer | undefined;
   readonly version: number;
   /** Answers from the link's rules, or says that only `request` has the response. */
   check(request: RightsRequest): Verdict | 'ask';

@@ -1,6 +1,7 @@
 import { type Authenticator, type Authorizer, type Hooks, pass, permitAll } from '../../plugin/plugin.js';
 import type { Access, LoginSources } from '../auth.js';
 import { type CertificateLogin, withCertificateLogin, withoutPasswords } from '../certificate-login.js';
+import { decisiveSettings } from '../chain/decisive-settings.js';
 import {
   anonymously,
   byCertificate,
@@ -15,9 +16,6 @@ import { aclFileRights, loginRights, pluginRights } from '../chain/rights-source
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
 import { StoredRules } from '../chain/stored-rules.js';
 import { pluginError, type Sources } from './sources.js';
-
-/** These keys of a link do not change whom it admits. */
-const TUNING_KEYS = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale|password)/;
 
 /** The keys of `auth`, or those that apply to one listener (`authOf` in config/listeners.ts). */
 export interface AccessSettings {
@@ -105,7 +103,7 @@ async function loginLinks(
     const name = `${section}.login[${at}] (${settings.kind})`;
     links.push({
       name,
-      source: JSON.stringify([tenant, Object.entries(settings).filter(([key]) => !TUNING_KEYS.test(key))]),
+      source: JSON.stringify([tenant, decisiveSettings(settings)]),
       authenticator: await loginLink(name, settings, sources),
       verifiesTokens: settings.kind === 'jwt',
       namesTenants:
@@ -163,17 +161,19 @@ async function loginLink(
     }
     case 'jwt': {
       const { openJwt } = await import('./jwt.js');
-      return sources.shared(['login', settings], resources => openJwt(name, settings, env, resources));
+      return sources.withServer(name, ['login', settings], resources =>
+        openJwt(name, settings, env, resources),
+      );
     }
     case 'http': {
       const { openHttpLogin } = await import('./http-links.js');
-      return sources.shared(['login', settings], ({ scope }) =>
+      return sources.withServer(name, ['login', settings], ({ scope }) =>
         openHttpLogin(name, settings, env.clock, scope),
       );
     }
     case 'postgres': {
       const { openPostgresLogin } = await import('./postgres-links.js');
-      return sources.shared(['login', settings], ({ scope }) =>
+      return sources.withServer(name, ['login', settings], ({ scope }) =>
         openPostgresLogin(settings, sources.passwordOptions(), env.clock, scope),
       );
     }
@@ -192,13 +192,13 @@ async function rightsLink(name: string, settings: RightsSettings, sources: Sourc
       return (sources.stored.rules ??= new StoredRules());
     case 'http': {
       const { openHttpRights } = await import('./http-links.js');
-      return sources.shared(['rights', settings], ({ scope }) =>
+      return sources.withServer(name, ['rights', settings], ({ scope }) =>
         openHttpRights(name, settings, sources.env.clock, scope),
       );
     }
     case 'postgres': {
       const { openPostgresRights } = await import('./postgres-links.js');
-      return sources.shared(['rights', settings], ({ scope }) =>
+      return sources.withServer(name, ['rights', settings], ({ scope }) =>
         openPostgresRights(settings, sources.env.clock, scope),
       );
     }

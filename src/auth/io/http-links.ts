@@ -1,8 +1,9 @@
 import type { Clock } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import { reachOrigin } from '../../base/io/reach-origin.js';
 import type { Scope } from '../../base/scope.js';
-import { type Authenticator, pass } from '../../plugin/plugin.js';
-import { wrongLogin } from '../chain/login-chain.js';
+import { pass } from '../../plugin/plugin.js';
+import { type LinkAuthenticator, wrongLogin } from '../chain/login-chain.js';
 import type { RightsSource } from '../chain/rights-chain.js';
 import type { HttpLoginSettings, HttpSettings } from '../chain/settings.js';
 import { LOGIN_PLACEHOLDERS, placeholderError, RIGHTS_PLACEHOLDERS, type Values } from '../chain/template.js';
@@ -25,7 +26,7 @@ export async function openHttpLogin(
   settings: HttpLoginSettings,
   clock: Clock,
   scope: Scope,
-): Promise<Authenticator> {
+): Promise<LinkAuthenticator> {
   const server = await openServer(name, settings, LOGIN_PLACEHOLDERS, scope);
   return serverLogin(server, settings, clock, ({ verdict, reason }, admit) => {
     if (verdict === 'allow') return admit();
@@ -40,8 +41,9 @@ export async function openHttpRights(
   scope: Scope,
 ): Promise<RightsSource> {
   const server = await openServer(name, settings, RIGHTS_PLACEHOLDERS, scope);
+  const { placeholders, probe } = server;
   const request = async (values: Values) => (await server.request(values)).verdict;
-  return serverRights({ placeholders: server.placeholders, request }, settings, clock, verdict => verdict);
+  return serverRights({ placeholders, probe, request }, settings, clock, verdict => verdict);
 }
 
 async function openServer(
@@ -54,9 +56,12 @@ async function openServer(
   const { placeholders, origin } = template;
   const error = placeholderError(placeholders, allowed);
   if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
-  const client = scope.own(new HttpClient(origin, settings, await readAuthorities(settings)));
+  const ca = await readAuthorities(settings);
+  const client = scope.own(new HttpClient(origin, settings, ca));
+  const [, host] = Object.entries(settings.headers).find(([header]) => /^host$/i.test(header)) ?? [];
   return {
     placeholders,
+    probe: () => reachOrigin(origin, ca, host),
     async request(values) {
       const request = template.render(values);
       return request === undefined

@@ -1,13 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type CryptoKey, createLocalJWKSet, errors, type JWSHeaderParameters } from 'jose';
 import type { Env } from '../../base/env.js';
+import { OutsideServer } from '../../base/outside-server.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { JwtSettings } from '../chain/settings.js';
 import type { HttpClient } from './http-client.js';
 import type { RequestLimits } from './request-queue.js';
 
-/** One request is under way at a time. */
-export const KEY_SET_LIMITS: RequestLimits = { timeoutMs: 5_000, connectionsMax: 1, queueMax: 0 };
+/** One request for logins is under way at a time, and one probe. */
+export const KEY_SET_LIMITS: RequestLimits = { timeoutMs: 5_000, connectionsMax: 2, queueMax: 0 };
 
 /** Neither an unknown key id nor a failure leads to another request sooner than this. */
 const COOLDOWN_MS = 5_000;
@@ -24,6 +25,7 @@ type Keys = (header: JWSHeaderParameters) => Promise<CryptoKey>;
  * fails, the copy serves for `jwksStaleSeconds` more.
  */
 export class KeySet {
+  readonly server = new OutsideServer(() => this.download());
   private readonly name: string;
   private readonly client: HttpClient;
   private readonly path: string;
@@ -83,26 +85,31 @@ export class KeySet {
   }
 
   private async fetch(): Promise<void> {
-    const { name: link, path, env } = this;
+    const { name: link, env } = this;
     try {
-      const { status, text } = await this.client.send({
-        method: 'GET',
-        path,
-        headers: HEADERS,
-        body: undefined,
-      });
-      if (status !== 200) throw new UnavailableError(`the server answers with status ${status}`);
-      this.keys = createLocalJWKSet(JSON.parse(text));
+      this.keys = await this.server.watch(this.download());
       this.fetchedMs = env.clock.monotonicMs();
       if (this.failure !== undefined) env.log.info({ link }, 'a key set can be fetched again');
       this.failure = undefined;
     } catch (error) {
-      const reason = error instanceof UnavailableError ? error.message : 'the answer is not a key set';
+      const reason = (error as UnavailableError).message;
       if (this.failure === undefined) env.log.warn({ link, reason }, 'a key set cannot be fetched');
       this.failure = reason;
     }
     this.attemptedMs = env.clock.monotonicMs();
     this.underWay = undefined;
+  }
+
+  /** @throws UnavailableError. */
+  private async download(): Promise<Keys> {
+    const request = { method: 'GET', path: this.path, headers: HEADERS, body: undefined };
+    const { status, text } = await this.client.send(request);
+    if (status !== 200) throw new UnavailableError(`the server answers with status ${status}`);
+    try {
+      return createLocalJWKSet(JSON.parse(text));
+    } catch {
+      throw new UnavailableError('the answer is not a key set');
+    }
   }
 
   private msSince(timeMs: number): number {

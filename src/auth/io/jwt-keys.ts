@@ -2,6 +2,7 @@ import { createPublicKey, createSecretKey, type KeyObject } from 'node:crypto';
 import type { JWTVerifyGetKey } from 'jose';
 import type { Env, Log } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
+import type { OutsideServer } from '../../base/outside-server.js';
 import { UNREADABLE, unquoted, withoutEmptyLines } from '../../base/written-text.js';
 import type { JwtSettings } from '../chain/settings.js';
 import { HttpClient } from './http-client.js';
@@ -13,6 +14,7 @@ import type { Resources } from './sources.js';
 export interface JwtKeys {
   key: JWTVerifyGetKey;
   algorithms: string[];
+  readonly server?: OutsideServer;
 }
 
 /** RFC 7518, 3.2 demands this length for HS256. */
@@ -42,7 +44,11 @@ export async function openJwtKeys(
       new HttpClient(new URL(jwksUrl), KEY_SET_LIMITS, await readAuthorities(settings)),
     );
     const set = new KeySet(name, client, settings, env);
-    return { key: header => set.keyFor(header), algorithms: fixed ?? Object.values(ALGORITHMS).flat() };
+    return {
+      key: header => set.keyFor(header),
+      algorithms: fixed ?? Object.values(ALGORITHMS).flat(),
+      server: set.server,
+    };
   }
   const keys = {} as JwtKeys;
   const file = secretFile ?? publicKeyFile;

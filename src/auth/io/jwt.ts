@@ -1,15 +1,9 @@
 import { decodeJwt, errors, type JWTPayload, type JWTVerifyOptions, jwtVerify } from 'jose';
 import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
-import {
-  type AuthDecision,
-  type Authenticator,
-  type AuthRequest,
-  pass,
-  UnavailableError,
-} from '../../plugin/plugin.js';
+import { type AuthDecision, type AuthRequest, pass, UnavailableError } from '../../plugin/plugin.js';
 import { acceptanceOf, type Claims, claimOf, textOf, timeMsOf } from '../chain/claims.js';
-import { inOneStep, unavailable, wrongLogin } from '../chain/login-chain.js';
+import { inOneStep, type LinkAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
 import type { JwtSettings } from '../chain/settings.js';
 import {
   fill,
@@ -38,11 +32,11 @@ export async function openJwt(
   settings: JwtSettings,
   env: Env,
   resources: Resources,
-): Promise<Authenticator> {
+): Promise<LinkAuthenticator> {
   const error = placeholderError(Object.values(settings.claims).flatMap(placeholdersOf), LOGIN_PLACEHOLDERS);
   if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
   const keys = await openJwtKeys(name, settings, env, resources);
-  return inOneStep(async request => {
+  const authenticator = inOneStep(async request => {
     const token = tokenOf(request, settings);
     if (!COMPACT_FORM.test(token)) return pass('the client sends no token');
     let claims: JWTPayload;
@@ -58,6 +52,7 @@ export async function openJwt(
     const decision = admission(claims, request, settings, env.clock.wallMs());
     return typeof decision === 'string' ? wrongLogin(decision) : decision;
   });
+  return { ...authenticator, server: keys.server };
 }
 
 function tokenOf({ authMethod, authData, userName, password }: AuthRequest, { from }: JwtSettings): string {

@@ -7,7 +7,7 @@ import type { Access } from '../auth.js';
 import type { PermitIssuer } from '../permits.js';
 import { type AccessSettings, isShared, openAccess } from './chains.js';
 import type { PasswordCheck } from './password-hash.js';
-import { type AuthLimits, pluginError, Sources, type StoredAccess } from './sources.js';
+import { type AuthLimits, type NamedServer, pluginError, Sources, type StoredAccess } from './sources.js';
 
 /** The part of the configuration that decides who is let in. */
 export interface AuthSettings {
@@ -26,6 +26,8 @@ export interface Auth extends Access, Closable {
   /** Says for each chain whether `auth.plugin` or an embedding program has a hook in its place. */
   readonly hasOwnHook: { readonly login: boolean; readonly rights: boolean };
   readonly stored: StoredAccess;
+  /** The servers that the sources ask, by a digest of their settings. */
+  readonly servers: ReadonlyMap<string, NamedServer>;
   fileStates(): FileState[];
   /** Checks the files for changes now instead of at the next poll. */
   reload(): Promise<void>;
@@ -65,6 +67,7 @@ export async function openAuth(
       tenantHooks: hooks,
       hasOwnHook: { login: Boolean(hooks.authenticator), rights: Boolean(hooks.authorizer) },
       stored: sources.stored,
+      servers: sources.servers,
       fileStates: () => sources.fileStates,
       reload: () => sources.reload(),
       reopen: next => openAuth(next, env, check, sources),

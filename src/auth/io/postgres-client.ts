@@ -1,13 +1,17 @@
 import pg from 'pg';
 import { PostgresConnection, type PostgresOptions } from '../../base/io/postgres-connection.js';
 import { SetupError, textOf } from '../../base/io/remote-host.js';
+import { PROBE_MS_MAX } from '../../base/outside-server.js';
 import type { Closable } from '../../base/scope.js';
+import { UnavailableError } from '../../plugin/plugin.js';
 import { IDLE_MS, RESPONSE_BYTES_MAX, type RequestLimits, RequestQueue } from './request-queue.js';
 
 /** With these SQLSTATEs the server ends the connection. */
 const CONNECTION_ENDED = /^(08|57P)/;
 /** These SQLSTATEs concern the server, the login or the query's text. The message of any other may quote a row. */
 const QUOTABLE = /^(08|0A|25|28|3D|3F|42|53|55|57)/;
+/** These SQLSTATEs concern the values of the parameters. */
+const ABOUT_VALUES = /^(22|23|P0)/;
 /** A query begins only if this share of its time-out is left. */
 const QUERY_SHARE = 1 / 5;
 
@@ -29,6 +33,29 @@ export class PostgresClient implements Closable {
   /** @throws UnavailableError. */
   query(text: string, values: string[]): Promise<pg.QueryResult> {
     return this.queue.send(() => this.attempt(text, values), describe);
+  }
+
+  /**
+   * Checks a query without running it, and returns its columns unless it takes no NULL. It uses a connection of
+   * its own, because those of the pool outlast a change of the password.
+   *
+   * @throws UnavailableError.
+   */
+  async columnsOf(text: string, parameterCount: number): Promise<pg.FieldDef[] | undefined> {
+    const connection = new PostgresConnection(this.options);
+    this.discardAfter(connection, PROBE_MS_MAX);
+    try {
+      await connection.open();
+      return await connection.columnsOf(text, parameterCount);
+    } catch (error) {
+      if (connection.isOpen && ABOUT_VALUES.test((error as pg.DatabaseError).code ?? '')) return undefined;
+      const isLate = !this.timers.has(connection);
+      throw new UnavailableError(
+        isLate ? `the server has not answered within ${PROBE_MS_MAX} ms` : describe(error),
+      );
+    } finally {
+      this.discard(connection);
+    }
   }
 
   close(): void {

@@ -1,4 +1,3 @@
-import type { QueryResult } from 'pg';
 import type { Clock } from '../../base/env.js';
 import type { Scope } from '../../base/scope.js';
 import { type AuthDecision, type Identity, pass, type TopicRule } from '../../plugin/plugin.js';
@@ -6,11 +5,12 @@ import { type LinkAuthenticator, showsNothing, wrongLogin } from '../chain/login
 import type { RightsRequest, RightsSource } from '../chain/rights-chain.js';
 import type { PostgresLoginSettings, PostgresSettings } from '../chain/settings.js';
 import { bindQuery, type QueryPurpose } from '../chain/sql-template.js';
+import type { Values } from '../chain/template.js';
 import { ClientRules, ruleText } from '../chain/topic-rules.js';
 import { type QueuedRequest, WAITER } from '../semaphore.js';
 import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
 import { PostgresClient } from './postgres-client.js';
-import { rulesOf, userOf } from './postgres-rows.js';
+import { type FoundUser, type Rows, rulesOf, userOf } from './postgres-rows.js';
 import { readAuthorities, readPassword } from './server-files.js';
 import { type LinkServer, serverLogin, serverRights } from './server-links.js';
 
@@ -39,7 +39,8 @@ export async function openPostgresLogin(
     return verifier.verify(attempt, isRight => (isRight && admit ? admit() : wrongPassword));
   };
   let decoyHash: string | undefined;
-  const link = serverLogin(server, settings, clock, (user, admit, request) => {
+  const byTrueName = { ...server, request: (values: Values) => findUser(server, values) };
+  const link = serverLogin(byTrueName, settings, clock, (user, admit, request) => {
     if ('refusal' in user) return user.refusal;
     decoyHash ??= user.hash;
     return verify(request, user.hash, admit);
@@ -53,6 +54,21 @@ export async function openPostgresLogin(
       if (decoyHash !== undefined) await verify(request, decoyHash);
     },
   };
+}
+
+/**
+ * A comparison of `char(n)` ignores trailing blanks, with which a user could escape its ban and its rules. If the
+ * name without its outer blanks finds the same row, that name is therefore the user.
+ */
+async function findUser(server: LinkServer<FoundUser>, values: Values): Promise<FoundUser> {
+  const found = await server.request(values);
+  const isNamedByClient =
+    'hash' in found && !found.fields.username && server.placeholders.includes('username');
+  const username = values('username').trim();
+  if (!isNamedByClient || username === values('username')) return found;
+  const trimmed = await server.request(name => (name === 'username' ? username : values(name)));
+  const isSame = 'hash' in trimmed && trimmed.hash === found.hash;
+  return isSame ? { ...trimmed, fields: { ...trimmed.fields, username } } : found;
 }
 
 export async function openPostgresRights(
@@ -86,7 +102,7 @@ async function openServer<Response>(
   purpose: QueryPurpose,
   settings: PostgresSettings,
   scope: Scope,
-  read: (result: QueryResult) => Response,
+  read: (result: Rows) => Response,
 ): Promise<LinkServer<Response>> {
   const { text, placeholders } = bindQuery(settings.query, purpose);
   const options = {
@@ -102,6 +118,10 @@ async function openServer<Response>(
   return {
     placeholders,
     request: async values => read(await client.query(text, placeholders.map(values))),
+    async probe() {
+      const fields = await client.columnsOf(text, placeholders.length);
+      if (fields !== undefined) read({ fields, rows: [] });
+    },
     weightOf: response => Math.ceil(JSON.stringify(response).length / ENTRY_LENGTH),
   };
 }

@@ -9,15 +9,20 @@ import { secretOfRow } from '../table-secrets.js';
 
 /** Reads users and rules from the results of queries, in the forms of EMQX and mosquitto-go-auth. */
 
+export type Rows = Pick<QueryResult, 'fields' | 'rows'>;
+
+/** The id of the type `char(n)`, whose values PostgreSQL pads with blanks. */
+const PADDED_TYPE = 1042;
+
 export type FoundUser = { readonly fields: Claims } & (
   | { readonly hash: string }
   | { readonly refusal: AuthDecision }
 );
 
 /** @throws UnavailableError if the query lacks a column. */
-export function userOf(result: QueryResult, scheme: Scheme): FoundUser {
+export function userOf(result: Rows, scheme: Scheme): FoundUser {
   requireColumns(result, ['password_hash']);
-  const { rows } = result;
+  const rows = withoutPadding(result);
   const refused = (refusal: AuthDecision) => ({ refusal, fields: {} });
   if (rows.length === 0) return refused(pass('there is no such user'));
   if (rows.length > 1) return refused(wrongLogin(`the query returns ${rows.length} rows instead of one`));
@@ -39,12 +44,19 @@ function hashOf(password: string): string {
 }
 
 /** @throws UnavailableError if a row is no rule. It is not skipped, because it may be meant to deny. */
-export function rulesOf(result: QueryResult): TopicRule[] {
+export function rulesOf(result: Rows): TopicRule[] {
   const hasOnlyTopics = result.fields.length === 1;
   requireColumns(result, hasOnlyTopics ? ['topic'] : ['permission', 'action', 'topic']);
-  const rules = readRules(result.rows.map(hasOnlyTopics ? goAuthRule : emqxRule));
+  const rules = readRules(withoutPadding(result).map(hasOnlyTopics ? goAuthRule : emqxRule));
   if (typeof rules === 'string') throw new UnavailableError(`the rows cannot be used: ${rules}`);
   return rules;
+}
+
+function withoutPadding({ fields, rows }: Rows): Rows['rows'] {
+  // A row has the last of several columns with one name.
+  for (const [name, type] of new Map(fields.map(field => [field.name, field.dataTypeID])))
+    if (type === PADDED_TYPE) for (const row of rows) row[name] &&= row[name].replace(/(?<! ) +$/, '');
+  return rows;
 }
 
 function emqxRule({ permission, action, topic, qos, retain }: Claims): object {
@@ -58,7 +70,7 @@ function goAuthRule({ topic }: Claims): object {
   return { permission: 'allow', action: 'all', topic: filter };
 }
 
-function requireColumns({ fields }: QueryResult, columns: readonly string[]): void {
+function requireColumns({ fields }: Rows, columns: readonly string[]): void {
   const missing = columns.find(column => !fields.some(({ name }) => name === column));
   if (missing !== undefined)
     throw new UnavailableError(`the query returns no column ${missing}; select it, or rename one with AS`);

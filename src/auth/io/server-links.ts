@@ -1,16 +1,16 @@
 import { isUtf8 } from 'node:buffer';
 import { createHmac, randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
+import { OutsideServer } from '../../base/outside-server.js';
 import {
   type AuthDecision,
-  type Authenticator,
   type AuthRequest,
   type Identity,
   pass,
   UnavailableError,
 } from '../../plugin/plugin.js';
 import { acceptanceOf, type Claims, claimOf, timeMsOf } from '../chain/claims.js';
-import { inOneStep, unavailable, wrongLogin } from '../chain/login-chain.js';
+import { inOneStep, type LinkAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
 import { type CacheTerms, ResponseCache } from '../chain/response-cache.js';
 import type { RightsRequest, RightsSource, Verdict } from '../chain/rights-chain.js';
 import type { ServerLimits } from '../chain/settings.js';
@@ -22,6 +22,8 @@ export interface LinkServer<Response> extends Pick<CacheTerms<Response>, 'weight
   readonly placeholders: readonly string[];
   /** @throws UnavailableError. */
   request(values: Values): Promise<Response>;
+  /** Tries the server without any effect there, and rejects with the reason of a failure. */
+  readonly probe: () => Promise<unknown>;
 }
 
 /** `decide` judges a client by the server's response. Its argument `admit` accepts the client on the terms in `fields`. */
@@ -38,14 +40,15 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
     admit: () => AuthDecision,
     request: AuthRequest,
   ) => AuthDecision | Promise<AuthDecision>,
-): Authenticator {
+): LinkAuthenticator {
   const { placeholders } = server;
   const cache = new ResponseCache<Response>(clock, cacheSeconds, cacheEntriesMax, {
     ...server,
     remainingMsOf: ({ fields }) => (expiryOf(fields) ?? Number.POSITIVE_INFINITY) - clock.wallMs(),
   });
   const secret = randomBytes(32);
-  return inOneStep(async request => {
+  const outside = new OutsideServer(server.probe);
+  const authenticator = inOneStep(async request => {
     if (request.authMethod !== undefined) return pass('the client names an authentication method');
     if (request.password && !isUtf8(request.password) && placeholders.includes('password'))
       return pass('the password is not UTF-8 text');
@@ -55,7 +58,7 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
       .update(JSON.stringify(placeholders.map(values)))
       .digest('base64');
     try {
-      const response = await cache.get(key, () => server.request(values));
+      const response = await cache.get(key, () => outside.watch(server.request(values)));
       // A user name that the server has not seen is not verified.
       const user = placeholders.includes('username') ? values('username') : '';
       const admit = () => {
@@ -70,6 +73,7 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
       throw error;
     }
   });
+  return { ...authenticator, server: outside };
 }
 
 function admission(
@@ -106,7 +110,9 @@ export function serverRights<Response>(
   const ofClient = placeholders.filter(one => !ACTION_PLACEHOLDERS.includes(one));
   const ofAction = placeholders.filter(one => ACTION_PLACEHOLDERS.includes(one));
   const clientKeys = new WeakMap<Identity, string>();
+  const outside = new OutsideServer(server.probe);
   return {
+    server: outside,
     version: 0,
     check: () => 'ask',
     validUntilMs: () => cache.lastUntilMs,
@@ -119,7 +125,7 @@ export function serverRights<Response>(
       for (const one of ofAction) key += `\0${actionValue(query, one)}`;
       const response = cache.get(key, () => {
         const values = identityValues(identity);
-        return server.request(one => actionValue(query, one) ?? values(one));
+        return outside.watch(server.request(one => actionValue(query, one) ?? values(one)));
       });
       return response instanceof Promise
         ? response.then(late => verdictOf(late, query))

@@ -6,6 +6,7 @@ import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { type FileState, type Watch, WatchedFile } from '../../base/io/watched-file.js';
 import { withHome } from '../../base/io/written-file.js';
+import type { OutsideServer } from '../../base/outside-server.js';
 import { type Closable, Scope } from '../../base/scope.js';
 import { closeHooks, guardHooks, OBSERVER_EVENTS } from '../../plugin/guard.js';
 import type { Hooks } from '../../plugin/plugin.js';
@@ -40,6 +41,11 @@ export interface Resources {
   readonly watch: Watch;
 }
 
+export interface NamedServer {
+  readonly name: string;
+  readonly server: OutsideServer;
+}
+
 interface Shared {
   readonly opened: Promise<unknown>;
   readonly scope: Scope;
@@ -55,6 +61,7 @@ interface Shared {
 export class Sources implements Closable {
   readonly env: Env;
   readonly stored: StoredAccess;
+  readonly servers = new Map<string, NamedServer>();
   private readonly limits: AuthLimits;
   private readonly check: PasswordCheck | undefined;
   private readonly all: Map<string, Shared>;
@@ -84,6 +91,18 @@ export class Sources implements Closable {
     if (!this.used.has(key)) shared.users++;
     this.used.set(key, shared);
     return shared.opened as Promise<T>;
+  }
+
+  /** Like `shared`, for a source that may ask a server. */
+  async withServer<T extends { readonly server?: OutsideServer | undefined }>(
+    name: string,
+    settings: unknown,
+    open: (resources: Resources) => Promise<T>,
+  ): Promise<T> {
+    const source = await this.shared(settings, open);
+    const id = createHash('sha256').update(JSON.stringify(settings)).digest('base64');
+    if (source.server !== undefined) this.servers.set(id, { name, server: source.server });
+    return source;
   }
 
   get fileStates(): FileState[] {

@@ -53,12 +53,21 @@ export class PostgresConnection {
     }
   }
 
-  async query(text: string, values?: unknown[]): Promise<pg.QueryResult> {
+  query(text: string, values?: unknown[]): Promise<pg.QueryResult> {
+    return this.run(client => client.query(text, values));
+  }
+
+  /** Returns the columns of a statement without running it. The server checks its names and the user's rights. */
+  columnsOf(text: string, parameterCount: number): Promise<pg.FieldDef[]> {
+    return this.run(client => describeStatement(client, text, parameterCount));
+  }
+
+  private async run<Result>(send: (client: pg.Client) => Promise<Result>): Promise<Result> {
     if (this.isClosed) throw new Error('the connection is closed');
     this.isBusy = true;
     this.resultBytes = 0;
     try {
-      return await this.client!.query(text, values);
+      return await send(this.client!);
     } finally {
       this.isBusy = false;
     }
@@ -141,6 +150,24 @@ export class PostgresConnection {
       stream.destroy(new SetupError(`the result has more than ${bytesMax} bytes`, remedy));
     });
   }
+}
+
+/** Sends the messages of a query with NULL for each parameter, and leaves out Execute. */
+function describeStatement(client: pg.Client, text: string, parameterCount: number): Promise<pg.FieldDef[]> {
+  return new Promise((resolve, reject) => {
+    let columns: pg.FieldDef[] = [];
+    client.query({
+      submit(connection: pg.Connection) {
+        connection.parse({ name: '', text, types: [] }, true);
+        connection.bind({ values: Array(parameterCount).fill(null) }, true);
+        connection.describe({ type: 'P' }, true);
+        connection.sync();
+      },
+      handleRowDescription: ({ fields }: Pick<pg.QueryResult, 'fields'>) => (columns = fields),
+      handleError: reject,
+      handleReadyForQuery: () => resolve(columns),
+    });
+  });
 }
 
 /** Decodes a parameter as psql does, for which a plus is not a space. */

@@ -6,7 +6,8 @@ import { yaml } from '../../config/sources.js';
 import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
 import { clean } from '../../control/finding.js';
 import type { ChainDefinition } from '../../ops/definitions/report.js';
-import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
+import { effectText, rightsEffectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
+import { failureText } from '../../ops/servers/words.js';
 import type { Chain, Settings } from '../../records/definitions.js';
 import { confirmDeletion, readInput, settingsText } from '../definitions.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
@@ -30,6 +31,7 @@ const SOURCES = { stored: 'stored in the cluster', file: 'defined by the configu
 type Options = NodeRequestOptions & {
   json?: true;
   yes?: true;
+  force?: true;
   file?: string;
   anonymous?: true;
   user?: string;
@@ -53,12 +55,12 @@ export function addChainCommands(program: Command): void {
       .argument('[sources...]', 'each is a kind, or a mapping in YAML')
       .option('--file <file>', 'read a YAML list of further sources, or with - standard input')
       .option('--anonymous', 'also admit clients without a user name');
-  withSources(define('set', 'store a chain for the whole cluster')).action(
-    async (name: ChainName, sources: string[], options: Options) => {
-      const body = await chainOf(sources, options);
+  withSources(define('set', 'store a chain for the whole cluster'))
+    .option('--force', 'store it although the server of a new source fails')
+    .action(async (name: ChainName, sources: string[], options: Options) => {
+      const body = { ...(await chainOf(sources, options)), force: options.force };
       printReport(options, await call(portOf(options), `PUT ${PATH}`, { name, body }), chainText);
-    },
-  );
+    });
   withSources(define('test', 'try these sources, or else the stored ones, and change nothing'))
     .option('--user <name>', 'try a login with this user name')
     .option('--stdin', 'read its password from standard input instead of asking')
@@ -85,11 +87,14 @@ async function show(options: Options): Promise<void> {
   printReport(options, { chains, missing }, () => chains.map(chainText).join('\n\n'));
 }
 
-function chainText({ name, source, links, anonymous, notes, problem }: ChainDefinition): string {
+function chainText(chain: ChainDefinition): string {
+  const { name, source, links, notes, problem, failures = [], anonymousListeners } = chain;
+  const anonymous = anonymousListeners === undefined ? chain.anonymous : anonymousListeners.length > 0;
   const lines = [
     `${name}: ${SOURCES[source]}${anonymous ? '; anonymous clients are admitted too' : ''}`,
-    links.length > 0 ? settingsText(links) : source === 'none' && WITHOUT_CHAIN[name],
+    links.length > 0 ? settingsText(links) : source === 'none' && !problem && WITHOUT_CHAIN[name],
     problem && `Clients are refused: ${clean(problem)}.`,
+    ...failures.map(failureText).map(clean),
     ...notes.map(clean),
   ];
   return lines.filter(Boolean).join('\n');
@@ -130,9 +135,14 @@ async function test(name: ChainName, sources: string[], options: Options): Promi
   const lines = result.verdicts.map(
     ({ action, isAllowed, reason }) => `${action} is ${isAllowed ? 'allowed' : 'refused'}: ${clean(reason)}`,
   );
-  printReport(options, result, () =>
-    [...lines, name === 'login' ? effectText(result) : 'All nodes can apply the chain.'].join('\n'),
-  );
+  const { failures = [] } = result;
+  if (name === 'rights' && failures.length === 0) lines.push('All nodes can apply the chain.');
+  const effect = name === 'login' ? effectText(result) : rightsEffectText(result.subscriptions);
+  printReport(options, result, () => [...lines, ...failures.map(failureText).map(clean), effect].join('\n'));
+  if (failures.length > 0)
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the server of a source cannot be used', {
+      remedy: 'Start that server, or correct the source.',
+    });
   if (result.verdicts[0]?.isAllowed === false)
     throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the login is refused', {
       remedy: 'Correct the login or the chain.',

@@ -1,9 +1,10 @@
 import type { VNode } from 'preact';
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import type { ChainName } from '../../config/stored-chains.js';
 import type { ChainDefinition } from '../../ops/definitions/report.js';
-import { effectText } from '../../ops/definitions/words.js';
-import type { Settings } from '../../records/definitions.js';
+import { effectText, rightsEffectText } from '../../ops/definitions/words.js';
+import { failureText } from '../../ops/servers/words.js';
+import type { Chain, Settings } from '../../records/definitions.js';
 import { call } from '../requests.js';
 import { rowsOf, settingsOf } from '../values/definitions.js';
 import { visible } from '../values/format.js';
@@ -66,7 +67,7 @@ const PRESETS: Readonly<Record<ChainName, Readonly<Record<string, Settings>>>> =
   login: {
     http: bodyOf('username', 'password'),
     postgres: {
-      query: `SELECT password_hash, salt, is_superuser FROM mqtt_user WHERE username = \${username}`,
+      query: `SELECT username, password_hash, salt, is_superuser FROM mqtt_user WHERE username = \${username}`,
     },
   },
   rights: {
@@ -82,6 +83,14 @@ const ACTIONS = { connect: 'The login', publish: 'Publishing', subscribe: 'Subsc
 /** The broker counts the links from 0, and the form from 1. */
 function withPositions(reason: string): string {
   return reason.replace(/auth\.(?:login|rights)\[(\d+)\]/g, (_, index) => `source ${Number(index) + 1}`);
+}
+
+/** Returns the sentences about the failing servers and the warnings of a chain or of its test. */
+export function problemsOf({
+  failures = [],
+  warnings = [],
+}: Pick<ChainDefinition, 'failures'> & { readonly warnings?: readonly string[] | undefined }): string[] {
+  return [...failures.map(failureText), ...warnings].map(text => visible(withPositions(text)));
 }
 
 interface ChainProps {
@@ -102,35 +111,20 @@ export function ChainDialog({
     }),
     anonymous: values.anonymous !== undefined,
   });
+  /** True once the operator has been warned of a failing server. */
+  const force = useRef(false);
   const save = async (values: Values) => {
-    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, { name, body: chainOf(values) }).finally(
-      onChanged,
-    );
+    const body = { ...chainOf(values), force: force.current };
+    const { warnings = [] } = await call(`PUT ${CHAIN_PATH}`, { name, body }).finally(onChanged);
     return warnings.join(' ') || 'The chain is in force.';
   };
   const warningFor = async (values: Values) => {
-    const counts = await call(`POST ${CHAIN_PATH}/test`, { name, body: chainOf(values) });
-    if (name === 'login') return counts.disconnected > 0 && effectText(counts);
-    return counts.connected > 0 && 'Connected clients lose the subscriptions that these sources refuse.';
-  };
-  const test = async (values: Values) => {
-    const client = Object.fromEntries(
-      ['username', 'password', 'clientId', 'topic'].map(key => [key, values[key] || undefined]),
-    );
-    const result = await call(`POST ${CHAIN_PATH}/test`, { name, body: { ...chainOf(values), client } });
-    return (
-      <>
-        {result.verdicts.map(({ action, isAllowed, reason }) => (
-          <Notice key={action} tone={isAllowed ? 'good' : 'bad'}>
-            <strong>
-              {ACTIONS[action]} is {isAllowed ? 'allowed' : 'refused'}:
-            </strong>{' '}
-            {visible(withPositions(reason))}.
-          </Notice>
-        ))}
-        {name === 'login' && <p class="muted">{effectText(result)}</p>}
-      </>
-    );
+    const result = await call(`POST ${CHAIN_PATH}/test`, { name, body: chainOf(values) });
+    const sentences = problemsOf(result);
+    force.current = Boolean(result.failures?.length);
+    if (name === 'login' && result.disconnected > 0) sentences.push(effectText(result));
+    if (name === 'rights' && result.connected > 0) sentences.push(rightsEffectText(result.subscriptions));
+    return sentences.join(' ');
   };
   return (
     <Dialog
@@ -139,7 +133,7 @@ export function ChainDialog({
       warnedAction="Save anyway"
       title={`Sources of ${name === 'login' ? 'logins' : 'rights'}`}
       onSubmit={save}
-      onTest={test}
+      onTest={values => testChain(name, chainOf(values), values)}
       warningFor={warningFor}
       isPrimary={!chain.isStored}
       isWide
@@ -154,6 +148,31 @@ export function ChainDialog({
       )}
       <TestClient />
     </Dialog>
+  );
+}
+
+async function testChain(name: ChainName, chain: Chain, values: Values): Promise<VNode> {
+  const client = Object.fromEntries(
+    ['username', 'password', 'clientId', 'topic'].map(key => [key, values[key] || undefined]),
+  );
+  const result = await call(`POST ${CHAIN_PATH}/test`, { name, body: { ...chain, client } });
+  return (
+    <>
+      {result.verdicts.map(({ action, isAllowed, reason }) => (
+        <Notice key={action} tone={isAllowed ? 'good' : 'bad'}>
+          <strong>
+            {ACTIONS[action]} is {isAllowed ? 'allowed' : 'refused'}:
+          </strong>{' '}
+          {visible(withPositions(reason))}.
+        </Notice>
+      ))}
+      {problemsOf(result).map(text => (
+        <Notice key={text} tone="bad">
+          {text}
+        </Notice>
+      ))}
+      <p class="muted">{name === 'login' ? effectText(result) : rightsEffectText(result.subscriptions)}</p>
+    </>
   );
 }
 

@@ -1,7 +1,7 @@
 import type { VNode } from 'preact';
 import type { ChainName } from '../../config/stored-chains.js';
 import type { ChainDefinition } from '../../ops/definitions/report.js';
-import { effectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
+import { effectText, rightsEffectText, WITHOUT_CHAIN } from '../../ops/definitions/words.js';
 import type { Settings } from '../../records/definitions.js';
 import { NEVER, useLoad } from '../loading.js';
 import { call, messageOf } from '../requests.js';
@@ -10,7 +10,7 @@ import { visible } from '../values/format.js';
 import { type FieldsByKind, FilesOnly, useDefinitions, useFields } from '../widgets/definitions.js';
 import { Dialog } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name, Notice, When } from '../widgets/layout.js';
-import { CHAIN_PATH, ChainDialog, linkKindOf, STORED_KINDS } from './chain-form.js';
+import { CHAIN_PATH, ChainDialog, linkKindOf, problemsOf, STORED_KINDS } from './chain-form.js';
 
 const TEXTS = {
   login: {
@@ -33,7 +33,10 @@ const TEXTS = {
   },
 } as const;
 
-const isOpen = ({ source, links }: ChainDefinition) => source === 'none' && links.length === 0;
+const isOpen = ({ source, links, problem }: ChainDefinition) =>
+  source === 'none' && links.length === 0 && !problem;
+/** Names the listeners that admit clients without a user name. The text is empty if there are none. */
+const anonymousListenersOf = ({ anonymousListeners = [] }: ChainDefinition) => anonymousListeners.join(', ');
 
 export function ChainsPage(): VNode {
   const loaded = useDefinitions();
@@ -69,25 +72,15 @@ function ChainCard(props: {
   readonly onChanged: () => void;
 }): VNode {
   const { chain, fields, onChanged } = props;
-  const { name, source, links, problem, changedAtMs } = chain;
-  const { title, about, otherwise } = TEXTS[name];
+  const { name, source, changedAtMs } = chain;
+  const { title, about } = TEXTS[name];
   const run =
     (route: `POST ${typeof CHAIN_PATH}/undo` | `DELETE ${typeof CHAIN_PATH}`, done: string) => async () =>
       (await call(route, { name }).finally(onChanged)).warnings?.join(' ') || done;
   return (
     <Card title={title} aside={badgeOf(chain)}>
       <p class="muted">{about}</p>
-      {problem && <Notice tone="bad">Clients are refused: {visible(problem)}.</Notice>}
-      {isOpen(chain) && <Notice tone="warn">{messageOf(WITHOUT_CHAIN[name])}</Notice>}
-      {links.length > 0 && (
-        <>
-          <ol class="chain">
-            {links.map(linkItem)}
-            {chain.anonymous && linkItem({ kind: 'Clients without a user name' }, links.length)}
-          </ol>
-          <p>{otherwise}</p>
-        </>
-      )}
+      <ChainState chain={chain} />
       {chain.notes.map(text => (
         <Notice key={text} tone="plain">
           {text}
@@ -133,10 +126,41 @@ function ChainCard(props: {
   );
 }
 
+function ChainState({ chain }: { readonly chain: ChainDefinition }): VNode {
+  const { name, links, problem } = chain;
+  const anonymous = anonymousListenersOf(chain);
+  return (
+    <>
+      {problem && <Notice tone="bad">Clients are refused: {visible(problem)}.</Notice>}
+      {problemsOf(chain).map(text => (
+        <Notice key={text} tone="bad">
+          {text}
+        </Notice>
+      ))}
+      {isOpen(chain) && <Notice tone="warn">{messageOf(WITHOUT_CHAIN[name])}</Notice>}
+      {links.length > 0 && (
+        <>
+          <ol class="chain">
+            {links.map(linkItem)}
+            {anonymous && linkItem({ kind: `Clients without a user name, on ${anonymous}` }, links.length)}
+          </ol>
+          <p>{TEXTS[name].otherwise}</p>
+        </>
+      )}
+    </>
+  );
+}
+
 function badgeOf(chain: ChainDefinition): VNode {
+  if (chain.failures?.length) return <Badge tone="bad">failing</Badge>;
   if (chain.source === 'file') return <Badge tone="plain">read-only</Badge>;
   if (chain.problem) return <Badge tone="bad">not applied</Badge>;
-  return isOpen(chain) ? <Badge tone="warn">open</Badge> : <Badge tone="good">in force</Badge>;
+  if (isOpen(chain)) return <Badge tone="warn">open</Badge>;
+  return anonymousListenersOf(chain) ? (
+    <Badge tone="warn">admits anonymous clients</Badge>
+  ) : (
+    <Badge tone="good">in force</Badge>
+  );
 }
 
 function linkItem({ kind, jwksUrl, url = jwksUrl, query }: Settings, at: number): VNode {
@@ -163,9 +187,11 @@ export function useOffer(
   const { caller } = useSession();
   const isLoading = administersCluster(caller) && !data && !error;
   if (isLoading) return null;
-  if (!data?.isEnabled || !data.chains.some(chain => chain.name === name && isOpen(chain))) return undefined;
+  const chain = data?.chains.find(one => one.name === name);
+  if (!data?.isEnabled || chain === undefined || !isOpen(chain)) return undefined;
   if (recordCount === 0) return null;
   const { unused, action, effect, done } = TEXTS[name];
+  const anonymous = anonymousListenersOf(chain);
   const accept = async () => {
     const { warnings = [], notes } = await call(`PUT ${CHAIN_PATH}`, {
       name,
@@ -173,9 +199,9 @@ export function useOffer(
     });
     reload();
     onChanged();
-    return [done, ...warnings, ...notes].join(' ');
+    return [anonymous ? 'Passwords are checked now.' : done, ...warnings, ...notes].join(' ');
   };
-  const refused = name === 'login' && <RefusedClients key={recordCount} />;
+  const refused = name === 'login' && <Forecast name={name} key={recordCount} />;
   return (
     <Notice tone="warn">
       <div class="row">
@@ -184,21 +210,28 @@ export function useOffer(
           {refused}
         </div>
         <Dialog action={action} title={`${action}?`} onSubmit={accept} isPrimary>
-          <p>{effect}</p>
-          {name === 'login' && <RefusedClients />}
+          {anonymous ? (
+            <Notice tone="warn">
+              Passwords will be checked, but these listeners will still admit every client that sends no user
+              name: {anonymous}. To refuse those, replace <code>auth.anonymous</code> with{' '}
+              <code>auth.requireLogins</code> in the configuration of each node.
+            </Notice>
+          ) : (
+            <p>{effect}</p>
+          )}
+          <Forecast name={name} />
         </Dialog>
       </div>
     </Notice>
   );
 }
 
-function RefusedClients(): VNode {
+function Forecast({ name }: { readonly name: ChainName }): VNode {
   const { data, error } = useLoad(
     `POST ${CHAIN_PATH}/test`,
-    { name: 'login', body: { links: [{ kind: 'users' }] } },
+    { name, body: { links: [{ kind: STORED_KINDS[name] }] } },
     NEVER,
   );
-  return (
-    <p>{data ? effectText(data) : error ? visible(messageOf(error)) : 'Counting the connected clients…'}</p>
-  );
+  if (data) return <p>{name === 'login' ? effectText(data) : rightsEffectText(data.subscriptions)}</p>;
+  return <p>{error ? visible(messageOf(error)) : 'Counting the connected clients…'}</p>;
 }

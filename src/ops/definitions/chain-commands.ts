@@ -2,8 +2,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { withReadFields } from '../../config/readings.js';
 import type { ChainName, StoredChains } from '../../config/stored-chains.js';
+import { clean } from '../../control/finding.js';
 import { CHAIN, type Chain, type Settings } from '../../records/definitions.js';
 import { prefixOf, RecordsError, readRecord } from '../../records/records.js';
+import { failureText } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import {
   nodesWith,
@@ -13,13 +15,22 @@ import {
   servingNodes,
   settle,
 } from './preconditions.js';
-import { type ChainDefinition, describeChain } from './report.js';
-import { hiddenKeyError, withKeptLinkSecrets } from './secrets.js';
+import { type ChainDefinition, describeChain, failuresOf } from './report.js';
+import { droppedLinkSecrets, hiddenKeyError, withKeptLinkSecrets } from './secrets.js';
 import { checkChain, LINK_SCHEMAS } from './stored.js';
-import type { ClientCounts, TrialClient, TrialResult } from './thread-messages.js';
+import type {
+  ChainTrial,
+  ClientCounts,
+  SubscriptionCounts,
+  TrialClient,
+  TrialResult,
+} from './thread-messages.js';
 
 type Saved = ChainDefinition & { readonly warnings: readonly string[] };
-type Tried = Omit<TrialResult, 'problem'> & { readonly missing: readonly string[] };
+type Tried = Omit<TrialResult, 'problem' | 'failures'> & {
+  readonly failures: ReturnType<typeof failuresOf>;
+  readonly missing: readonly string[];
+};
 
 /** Reads an edit as the configuration file is read, and adds the secrets that it may keep. */
 function resolve(name: ChainName, edit: Chain, stored: Chain | undefined): Chain {
@@ -42,34 +53,54 @@ function requireNotInFile(states: States, name: ChainName): void {
     );
 }
 
-/** Opens a chain on all nodes beside the one in force. Only one of them tries the client. */
+/** Opens a chain on all nodes beside the one in force, and probes its servers. One node tries the client. */
 async function tryOn(
   { requests }: Definitions,
   states: States,
   name: ChainName,
   chain: Chain,
-  client?: TrialClient,
-): Promise<Tried> {
+  { client, countsSubscriptions }: Omit<ChainTrial, 'chains'> = {},
+): Promise<Tried & { readonly hasNewFailure: boolean }> {
   requireNotInFile(requireEnabled(states), name);
   const chains: StoredChains = { [name]: checkChain(name, chain) };
   const ofNodes = servingNodes(states).map(async (node, at) => {
     const result = await requests.tryChains.request(node.id, {
       chains,
       client: at === 0 ? client : undefined,
+      checksServers: true,
+      countsSubscriptions,
     });
-    if (result.kind === 'ok') return result.value;
+    if (result.kind === 'ok') return result.value.map(value => ({ name: node.name, value }));
     throw new RecordsError('unavailable', `${node.name} did not finish trying the chain; try again`);
   });
-  const results = (await Promise.all(ofNodes)).flat();
+  const reports = (await Promise.all(ofNodes)).flat();
+  const results = reports.map(({ value }) => value);
   const problem = results.find(result => result.problem !== undefined)?.problem;
   if (problem !== undefined) throw new RecordsError('invalid', problem);
   const sum = (key: keyof ClientCounts) => results.reduce((total, result) => total + result[key], 0);
+  const failures = failuresOf(name, reports);
   return {
     connected: sum('connected'),
     disconnected: sum('disconnected'),
-    refused: sum('refused'),
+    refused: sum(failures.length > 0 ? 'disconnected' : 'refused'),
+    subscriptions: subscriptionsOf(results),
+    failures,
+    hasNewFailure: results.some(result => result.failures?.some(({ isNew }) => isNew)),
     verdicts: results.flatMap(({ verdicts }) => verdicts),
     missing: states.missing,
+  };
+}
+
+/** Returns undefined unless all nodes have counted. Those of release 0.8.0 do not. */
+function subscriptionsOf(results: readonly TrialResult[]): SubscriptionCounts | undefined {
+  const all = results.flatMap(({ subscriptions }) => subscriptions ?? []);
+  if (all.length < results.length) return undefined;
+  const sum = (key: keyof SubscriptionCounts) => all.reduce((total, counts) => total + counts[key], 0);
+  return {
+    checked: sum('checked'),
+    denied: sum('denied'),
+    queuedMessages: sum('queuedMessages'),
+    unchecked: sum('unchecked'),
   };
 }
 
@@ -78,17 +109,39 @@ export async function tryChain(
   name: ChainName,
   edit: Chain,
   client: TrialClient | undefined,
-): Promise<Tried> {
-  const chain = resolve(name, edit, definitions.records.get(CHAIN, name));
-  return tryOn(definitions, await definitions.requests.state.requestAll({}), name, chain, client);
+): Promise<Tried & Pick<Saved, 'warnings'>> {
+  const present = definitions.records.get(CHAIN, name);
+  const chain = resolve(name, edit, present);
+  const states = await definitions.requests.state.requestAll({});
+  const trial = { client, countsSubscriptions: name === 'rights' };
+  const { hasNewFailure: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
+  return { ...tried, warnings: droppedLinkSecrets(edit.links, chain.links, present?.links) };
 }
 
-export async function setChain(definitions: Definitions, name: ChainName, edit: Chain): Promise<Saved> {
+/**
+ * A new source whose server fails needs `force` if it could lock connected clients out. Otherwise it gets a
+ * warning, because a script may store a chain before it starts the server.
+ */
+export async function setChain(
+  definitions: Definitions,
+  name: ChainName,
+  edit: Chain & { readonly force?: boolean | undefined },
+): Promise<Saved> {
   const { records, context } = definitions;
   const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
   const present = await records.getLatest(CHAIN, name);
   const chain = resolve(name, edit, present);
-  await tryOn(definitions, states, name, chain);
+  const { connected, failures, hasNewFailure } = await tryOn(definitions, states, name, chain);
+  const warnings = [
+    ...failures.map(failure => clean(failureText(failure))),
+    ...droppedLinkSecrets(edit.links, chain.links, present?.links),
+  ];
+  const onlyAppends = present?.links.every((source, at) => isDeepStrictEqual(source, chain.links[at]));
+  if (hasNewFailure && connected > 0 && !onlyAppends && !edit.force)
+    throw new RecordsError(
+      'conflict',
+      `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,
+    );
   const forgetful = nodesWith(states, ({ mayForget }) => mayForget);
   if (forgetful !== '' && context.cluster !== undefined && present === undefined)
     throw new RecordsError(
@@ -107,7 +160,7 @@ export async function setChain(definitions: Definitions, name: ChainName, edit: 
       ? latest
       : { ...chain, previous, changedAtMs: Math.round(context.env.clock.wallMs()) };
   });
-  return settled(definitions, name);
+  return settled(definitions, name, warnings);
 }
 
 /**
@@ -142,7 +195,16 @@ function chainOf({ links, anonymous }: Chain): Chain {
   return { links, anonymous };
 }
 
-async function settled(definitions: Definitions, name: ChainName): Promise<Saved> {
+async function settled(
+  definitions: Definitions,
+  name: ChainName,
+  earlier: readonly string[] = [],
+): Promise<Saved> {
   const { states, warnings } = await settle(definitions);
-  return { ...describeChain(definitions.records, states, name), warnings };
+  const ofNodes = name === 'login' ? states.responses.flatMap(({ value }) => value.warnings ?? []) : [];
+  const texts = new Set(ofNodes.map(({ what, remedy }) => clean(`${what} ${remedy}`)));
+  return {
+    ...describeChain(definitions.records, states, name),
+    warnings: [...warnings, ...earlier, ...texts],
+  };
 }

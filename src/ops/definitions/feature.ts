@@ -13,9 +13,10 @@
  * - Secrets leave the cluster only for their target and in backups (secrets.ts).
  */
 import { z } from 'zod';
+import { loginWarnings } from '../../config/login-warnings.js';
 import { TEST_MS_MAX, type TestResult } from '../../contract/bridges.js';
 import { type FeatureContext, feature } from '../../control/control.js';
-import { clean, type Finding } from '../../control/finding.js';
+import { clean, type Finding, note } from '../../control/finding.js';
 import { NOTHING, nodeRequest, objectOf } from '../../control/nodes.js';
 import { CHAIN, isDefinitionKey } from '../../records/definitions.js';
 import type { Records } from '../../records/records.js';
@@ -42,9 +43,10 @@ export const definitionsFeature = feature({
   name: 'definitions',
   start: context => new Definitions(context),
   routes: async definitions => (await import('./routes.js')).definitionRoutes(definitions),
-  async findings(definitions) {
+  async findings(definitions, { config }) {
     const { records } = definitions;
-    if (storedBridgeNames(records).length + storedChainNames(records).length === 0) return [];
+    if (storedBridgeNames(records).length + storedChainNames(records).length === 0)
+      return loginWarnings(config).map(({ what, remedy }) => note(what, remedy));
     return (await import('./report.js')).definitionFindings(definitions);
   },
 });
@@ -84,13 +86,13 @@ export class Definitions {
         request: objectOf<ChainTrial>(),
         response: z.array(objectOf<TrialResult>()),
         deadlineMs: TEST_DEADLINE_MS,
-        handle: ({ chains, client }) =>
+        handle: ({ client, checksServers, ...trial }) =>
           Promise.all(
             threads.mqtt.map((thread, at) =>
               threads.request(
                 thread,
                 TRY_CHAINS,
-                { chains, client: at === 0 ? client : undefined },
+                at === 0 ? { ...trial, client, checksServers } : trial,
                 TEST_DEADLINE_MS,
               ),
             ),

@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
 import { hasDataFiles } from '../../config/cluster.js';
 import { authOf, listenersOf, listenersUsing, strictListenersOf } from '../../config/listeners.js';
+import { type LoginWarning, loginWarnings } from '../../config/login-warnings.js';
 import { isLoopback } from '../../config/security.js';
-import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
+import { CHAIN_NAMES, type ChainName, withChains } from '../../config/stored-chains.js';
 import { isCollecting } from '../../contract/bridges.js';
 import type { FeatureContext } from '../../control/control.js';
 import { BRIDGE, CHAIN } from '../../records/definitions.js';
@@ -10,6 +11,9 @@ import { prefixOf, type Records } from '../../records/records.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { AWAIT_BRIDGES } from '../bridges/thread.js';
 import { recordsFeature } from '../records/feature.js';
+import { serversFeature } from '../servers/feature.js';
+import type { SourceFailure } from '../servers/words.js';
+import { storedChains } from './stored.js';
 import { CHAIN_STATUS, type ChainStatus } from './thread-messages.js';
 
 /** One node's report on the definitions, and on the parts of its configuration that compete with them. */
@@ -29,6 +33,12 @@ export interface NodeState extends ChainStatus {
   readonly anonymous: readonly string[];
   readonly requiresLogins: boolean;
   readonly isLoopbackOnly: boolean;
+  /** Nodes of release 0.8.0 leave out the remaining fields. */
+  readonly warnings?: readonly LoginWarning[];
+  readonly failures?: readonly SourceFailure[];
+  readonly unknownChains?: readonly ChainName[];
+  /** The listeners of the shared chain of logins that admit anonymous clients now. */
+  readonly admitsAnonymous?: readonly string[];
 }
 
 export function digestOf(records: Records): string {
@@ -42,7 +52,7 @@ export async function readNodeState(
   { config, threads, use, cluster }: FeatureContext,
   timeoutMs: number,
 ): Promise<NodeState> {
-  const { records, journal } = use(recordsFeature);
+  const { records, journal, unknownChains } = use(recordsFeature);
   const digest = digestOf(records);
   const [statuses] = await Promise.all([
     Promise.all(threads.mqtt.map(thread => threads.request(thread, CHAIN_STATUS, undefined, timeoutMs))),
@@ -56,6 +66,12 @@ export async function readNodeState(
   const strict = cluster === undefined ? [] : strictListenersOf(config);
   const isOnDisk =
     hasDataFiles(config) && !CHAIN_NAMES.some(name => records.unsaved.has(prefixOf(CHAIN) + name));
+  const configured = statuses[0]?.configured ?? { login: [], rights: [] };
+  const login = configured.login.length === 0 ? storedChains(config, records).login : undefined;
+  const admitsAnonymous = listeners.filter(listener => {
+    const { loginSection, anonymous } = authOf(withChains(config, { login }), listener);
+    return loginSection === 'auth' && anonymous;
+  });
   return {
     isEnabled: config.admin.definitions,
     servesClients: config.services.mqtt.enabled,
@@ -64,7 +80,7 @@ export async function readNodeState(
       listeners.length > 0 &&
       listenersUsing(config, CHAIN_NAMES).some(name => !strict.includes(name)),
     digest,
-    configured: statuses[0]?.configured ?? { login: [], rights: [] },
+    configured,
     problem: statuses.find(({ problem }) => problem !== undefined)?.problem,
     configuredBridges: Object.keys(config.bridges),
     running: Object.fromEntries(use(bridgesFeature).running.map(one => [one.name, isCollecting(one)])),
@@ -72,5 +88,9 @@ export async function readNodeState(
     anonymous: namesOf(listeners.filter(one => authOf(config, one).anonymous)),
     requiresLogins: config.auth.requireLogins,
     isLoopbackOnly: listeners.every(one => one.kind === 'unix' || isLoopback(one.host)),
+    warnings: loginWarnings(config, login),
+    failures: use(serversFeature).failures,
+    unknownChains,
+    admitsAnonymous: namesOf(admitsAnonymous),
   };
 }

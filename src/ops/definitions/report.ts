@@ -5,6 +5,7 @@ import { CHAIN_NAMES, type ChainName } from '../../config/stored-chains.js';
 import { clean, type Finding, list, note, wrong } from '../../control/finding.js';
 import { BRIDGE, CHAIN } from '../../records/definitions.js';
 import type { Records } from '../../records/records.js';
+import type { SourceFailure } from '../servers/words.js';
 import type { Definitions } from './feature.js';
 import type { NodeState } from './node-state.js';
 import { earlierNodes, nodesWith, type States } from './preconditions.js';
@@ -26,11 +27,21 @@ export const bridgeRow = model('BridgeDefinition', {
   ...common,
 });
 
+export const failuresSchema = z
+  .array(z.object({ source: z.string(), reason: z.string(), nodes: z.array(z.string()) }))
+  .optional()
+  .describe('The sources whose servers cannot be used.');
+
 export const chainRow = model('ChainDefinition', {
   name: z.enum(CHAIN_NAMES),
   source: z.enum(['stored', 'file', 'none']),
   links: z.array(settingsSchema).describe('The sources of a configuration file have only their kinds.'),
   anonymous: z.boolean(),
+  anonymousListeners: z
+    .array(z.string())
+    .optional()
+    .describe('The listeners that admit clients without a user name besides those of the sources.'),
+  failures: failuresSchema,
   hasPrevious: z
     .boolean()
     .describe('True if an undo returns to another chain, and false if it deletes this one.'),
@@ -86,12 +97,17 @@ export function describeChain(records: Records, states: States, name: ChainName)
   const nodes = states.responses.map(({ value }) => value).filter(({ servesClients }) => servesClients);
   const record = records.get(CHAIN, name);
   const isStored = storedChainNames(records).includes(name);
+  const unaware = nodesWith(states, ({ unknownChains = [] }) => unknownChains.includes(name));
   const row = {
     name,
     isStored,
     anonymous: false,
     hasPrevious: record?.previous !== undefined,
     notes: notesOn(name, nodes, isStored),
+    anonymousListeners:
+      name === 'login' ? [...new Set(nodes.flatMap(node => node.admitsAnonymous ?? node.anonymous))] : [],
+    failures: failuresOf(name, states.responses),
+    problem: unaware === '' ? undefined : `the chain cannot be read without a majority on ${unaware}`,
   };
   const kinds = nodes.find(({ configured }) => configured[name].length > 0)?.configured[name];
   if (kinds !== undefined) return { ...row, source: 'file', links: kinds.map(kind => ({ kind })) };
@@ -103,9 +119,23 @@ export function describeChain(records: Records, states: States, name: ChainName)
     source: 'stored',
     links: problem === undefined ? record!.links.map(withoutSecrets) : [],
     anonymous: anonymous && !requiresLogins,
-    problem: problem ?? nodes.find(node => node.problem !== undefined)?.problem,
+    problem: problem ?? nodes.find(node => node.problem !== undefined)?.problem ?? row.problem,
     changedAtMs: record?.changedAtMs,
   };
+}
+
+/** Returns the failures of one chain's sources, each with the nodes that report it. */
+export function failuresOf(
+  chain: ChainName,
+  reports: readonly { readonly name: string; readonly value: Pick<NodeState, 'failures'> }[],
+): (SourceFailure & { nodes: string[] })[] {
+  const byText = new Map<string, ReturnType<typeof failuresOf>[number]>();
+  for (const { name, value } of reports)
+    for (const { source, reason } of value.failures ?? []) {
+      const nodes = [...(byText.get(source + reason)?.nodes ?? []), name];
+      if (source.startsWith(`auth.${chain}[`)) byText.set(source + reason, { source, reason, nodes });
+    }
+  return [...byText.values()];
 }
 
 function notesOn(name: ChainName, nodes: readonly NodeState[], isStored: boolean): string[] {
@@ -161,6 +191,7 @@ function findingsOf(records: Records, node: string, state: NodeState): Finding[]
       .filter(name => state.configuredBridges.includes(name))
       .map(name => overridden('bridge', name)),
     ...chains.filter(name => state.configured[name].length > 0).map(name => overridden('chain', name)),
+    ...(state.warnings ?? []).map(({ what, remedy }) => note(`On ${node}: ${clean(what)}`, clean(remedy))),
   ];
   if (state.mayForget && chains.length > 0)
     findings.push(

@@ -9,7 +9,14 @@ import { deleteBridge, pauseBridge, setBridge, testBridge } from './bridge-comma
 import { removeChain, setChain, tryChain } from './chain-commands.js';
 import type { Definitions } from './feature.js';
 import { allFields, fieldsSchema } from './fields.js';
-import { bridgeRow, chainRow, reportDefinitions, reportSchema, settingsSchema } from './report.js';
+import {
+  bridgeRow,
+  chainRow,
+  failuresSchema,
+  reportDefinitions,
+  reportSchema,
+  settingsSchema,
+} from './report.js';
 import { BRIDGE_NAME } from './stored.js';
 
 const ACCESS = { role: 'administrator', scope: 'cluster' } as const;
@@ -132,7 +139,9 @@ function chainRoutes(definitions: Definitions) {
       method: 'PUT',
       path,
       summary: 'Store the chain of logins or of rights, and check the connected clients against it',
-      body: chain,
+      body: chain.extend({
+        force: z.boolean().optional().describe('Store the chain although the server of a new source fails.'),
+      }),
       hasSecretBody: true,
       response,
       handle: async ({ params, body }) => ok(await setChain(definitions, params.name, body)),
@@ -155,6 +164,17 @@ function chainRoutes(definitions: Definitions) {
             reason: z.string(),
           }),
         ),
+        subscriptions: z
+          .object({
+            checked: z.int(),
+            denied: z.int().describe('Those of them that the chain does not allow as a whole.'),
+            queuedMessages: z.int().describe('The messages that wait in memory for the clients of those.'),
+            unchecked: z.int().describe('The further ones for which no answer came in time.'),
+          })
+          .optional()
+          .describe('The subscriptions of the connected clients, for a chain of rights.'),
+        failures: failuresSchema,
+        warnings,
         missing: reportSchema.shape.missing,
       }),
       handle: async ({ params, body }) => ok(await tryChain(definitions, params.name, body, body.client)),

@@ -111,3 +111,18 @@ export function droppedSecrets(edit: Settings, result: Settings, stored: Setting
         `The key ${key} was removed, because the target has changed. Set it again if the new target needs it.`,
     );
 }
+
+/** Does the same for a chain. An edited source is compared with the first replaced one of its kind. */
+export function droppedLinkSecrets(
+  edits: readonly Settings[],
+  results: readonly Settings[],
+  stored: readonly Settings[] = [],
+): string[] {
+  const isAmong = (all: readonly Settings[], one: Settings) =>
+    all.some(other => isDeepStrictEqual(one, other));
+  const replaced = stored.filter(source => !isAmong(results, source));
+  return results.flatMap((result, at) => {
+    const index = isAmong(stored, result) ? -1 : replaced.findIndex(({ kind }) => kind === result.kind);
+    return index < 0 ? [] : droppedSecrets(edits[at]!, result, replaced.splice(index, 1)[0]);
+  });
+}

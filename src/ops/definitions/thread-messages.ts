@@ -2,6 +2,7 @@ import type { ChainName, StoredChains } from '../../config/stored-chains.js';
 import { threadMessage } from '../../control/worker.js';
 import type { Action } from '../../plugin/plugin.js';
 import type { RecordChange } from '../../records/records.js';
+import type { SourceFailure } from '../servers/words.js';
 
 export const STORED_CHAINS = threadMessage<StoredChains>('stored-chains');
 /** A thread answers when the chains that it has received so far are in force. */
@@ -30,12 +31,25 @@ export interface TrialClient {
 export interface ChainTrial {
   readonly chains: StoredChains;
   readonly client?: TrialClient | undefined;
+  readonly checksServers?: boolean | undefined;
+  readonly countsSubscriptions?: boolean | undefined;
 }
 
 export interface ClientCounts {
   connected: number;
   disconnected: number;
   refused: number;
+}
+
+/** The effect of a chain of rights on the connected clients. */
+export interface SubscriptionCounts {
+  checked: number;
+  /** The checked subscriptions that the chain does not allow as a whole. */
+  denied: number;
+  /** The messages that wait for the clients of the denied subscriptions. */
+  queuedMessages: number;
+  /** The subscriptions for which no answer came in time. */
+  unchecked: number;
 }
 
 export interface Verdict {
@@ -47,4 +61,7 @@ export interface Verdict {
 export interface TrialResult extends Readonly<ClientCounts> {
   readonly problem?: string | undefined;
   readonly verdicts: readonly Verdict[];
+  readonly subscriptions?: SubscriptionCounts | undefined;
+  /** `isNew` is false for a source that is in force with the same settings. */
+  readonly failures?: readonly (SourceFailure & { readonly isNew: boolean })[];
 }

@@ -112,9 +112,14 @@ class ThreadChains implements ThreadHooks {
     return auth;
   }
 
-  private async try({ chains, client }: ChainTrial): Promise<TrialResult> {
+  private async try({
+    chains,
+    client,
+    checksServers,
+    countsSubscriptions,
+  }: ChainTrial): Promise<TrialResult> {
     const { context } = this;
-    const { countClients, tryClient } = await import('./trial.js');
+    const { checkServers, countClients, countSubscriptions, tryClient } = await import('./trial.js');
     // The problem of one chain must not prevent the repair of the other.
     const others = this.problems.has(context.auth) ? {} : this.chains;
     const tried = usedChains(context.config, context.auth, { ...others, ...chains });
@@ -122,8 +127,13 @@ class ThreadChains implements ThreadHooks {
     if (typeof auth === 'string')
       return { problem: auth, connected: 0, disconnected: 0, refused: 0, verdicts: [] };
     try {
-      const counts = await countClients(context, auth, withChains(context.config, tried));
-      return { ...counts, verdicts: client === undefined ? [] : await tryClient(auth, client) };
+      const [counts, verdicts, failures, subscriptions] = await Promise.all([
+        countClients(context, auth, withChains(context.config, tried)),
+        client === undefined ? [] : tryClient(auth, client),
+        checksServers ? checkServers(auth, context.auth, Object.keys(chains)) : [],
+        countsSubscriptions ? countSubscriptions(context, auth) : undefined,
+      ]);
+      return { ...counts, verdicts, failures, subscriptions };
     } finally {
       await auth.close();
     }

@@ -1,8 +1,12 @@
 /** Finds out in an mqtt thread what a chain would do, before it is stored. */
+
+import { setTimeout as sleep } from 'node:timers/promises';
 import { identityAfterReload } from '../../auth/auth.js';
 import type { Auth } from '../../auth/io/open-auth.js';
 import type { Config } from '../../config/config.js';
 import type { ThreadContext } from '../../control/worker.js';
+import { confirm } from '../../mqtt/auth/async-acl.js';
+import { withCertificateRights } from '../../mqtt/connection/certificate-rights.js';
 import { joinLogin } from '../../plugin/login-name.js';
 import {
   type Action,
@@ -11,10 +15,20 @@ import {
   type Identity,
   UnavailableError,
 } from '../../plugin/plugin.js';
-import type { ClientCounts, TrialClient, Verdict } from './thread-messages.js';
+import type {
+  ClientCounts,
+  SubscriptionCounts,
+  TrialClient,
+  TrialResult,
+  Verdict,
+} from './thread-messages.js';
 
 const CLIENTS_PER_TURN = 5_000;
 const QOS = 1;
+/** A forecast has this many questions to a server under way, and ends after this time. */
+const QUESTIONS_MAX = 4;
+const FORECAST_MS_MAX = 5_000;
+const SUBSCRIPTIONS_PER_TURN = 1_000;
 
 /**
  * Counts the clients that would have to log in again, and those of them that no link could admit. The broker keeps no
@@ -54,6 +68,60 @@ function mayAdmit(
       stored.users!.hasUser(requestOf({ clientId, username })),
     );
   });
+}
+
+/** Probes the servers of the named chains. */
+export async function checkServers(
+  tried: Auth,
+  inForce: Auth,
+  chains: readonly string[],
+): Promise<NonNullable<TrialResult['failures']>> {
+  const probes = Array.from(tried.servers, async ([id, { name, server }]) => {
+    const reason = chains.some(chain => name.startsWith(`auth.${chain}[`)) ? await server.probe() : undefined;
+    return reason === undefined ? [] : { source: name, reason, isNew: !inForce.servers.has(id) };
+  });
+  return (await Promise.all(probes)).flat();
+}
+
+/** Counts the subscriptions that the rights would deny. An absent client has no login by which it could be judged. */
+export async function countSubscriptions(
+  { shard, main }: ThreadContext,
+  auth: Auth,
+): Promise<SubscriptionCounts> {
+  const sessions = [...shard.server.connections.all()].flatMap(({ session, access, socket }) => {
+    const hooks = auth.byListener.get(access.name);
+    const isExempt = session === null || session.ended || hooks === undefined || socket.bridge;
+    return isExempt
+      ? []
+      : { session, authorizer: withCertificateRights(hooks.authorizer, access.isSparkplugAware) };
+  });
+  const total = sessions.reduce((sum, { session }) => sum + session.subscriptions.size, 0);
+  const counts = { checked: 0, denied: 0, queuedMessages: 0 };
+  let isOver = false;
+  const work = async (): Promise<void> => {
+    let steps = 0;
+    for (let next = sessions.pop(); next !== undefined; next = sessions.pop()) {
+      const { session, authorizer } = next;
+      const context = { access: { authorizer }, io: session.io };
+      let { queuedCount } = session.queue;
+      for (const { filter: text, group, qos } of session.subscriptions.where(() => true)) {
+        const filter = group?.filter ?? text;
+        const decision = await confirm(context, session.identity, filter, qos);
+        if (isOver || decision === null) return;
+        if (!decision || !authorizer.maySubscribe(session.identity, filter, qos)) {
+          counts.denied++;
+          counts.queuedMessages += queuedCount;
+          queuedCount = 0;
+        }
+        counts.checked++;
+        if (++steps % SUBSCRIPTIONS_PER_TURN === 0) await main.ownTurn();
+      }
+    }
+  };
+  const workers = Array.from({ length: QUESTIONS_MAX }, work);
+  await Promise.race([Promise.all(workers), sleep(FORECAST_MS_MAX, undefined, { ref: false })]);
+  isOver = true;
+  return { ...counts, unchecked: Math.max(0, total - counts.checked) };
 }
 
 export async function tryClient(

@@ -1,5 +1,7 @@
 /** The sentences about chains that the commands and the dashboard share. */
-import type { ClientCounts } from './thread-messages.js';
+
+import { counted } from '../../clients/words.js';
+import type { ClientCounts, SubscriptionCounts } from './thread-messages.js';
 
 export const WITHOUT_CHAIN = {
   login: 'no password is checked, so every client that reaches a listener is admitted',
@@ -11,4 +13,18 @@ export function effectText({ connected, disconnected, refused }: Readonly<Client
   const others = disconnected - refused;
   const ofAll = `${refused} of ${connected} connected ${connected === 1 ? 'client' : 'clients'} would be refused`;
   return others === 0 ? `${ofAll}.` : `${ofAll}, and ${others} would have to log in again.`;
+}
+
+export function rightsEffectText(counts: Readonly<SubscriptionCounts> | undefined): string {
+  const general =
+    'Queued messages that the rules deny are dropped, also those of absent clients when they return.';
+  if (counts === undefined) return general;
+  const { checked, denied, queuedMessages, unchecked } = counts;
+  const sentences = [
+    `${denied} of ${counted(checked, 'subscription')} of connected clients would be denied in whole or in part.`,
+    unchecked > 0 && `${unchecked} more could not be checked.`,
+    queuedMessages > 0 && `Their clients have at least ${counted(queuedMessages, 'queued message')}.`,
+    general,
+  ];
+  return sentences.filter(Boolean).join(' ');
 }

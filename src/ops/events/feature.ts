@@ -20,6 +20,6 @@ export const eventsFeature = feature({
       const [publisher] = role !== 'mqtt' && sys ? threads.mqtt : [];
       if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
     });
-    return { close: () => webhook?.close() };
+    return { server: webhook?.server, close: () => webhook?.close() };
   },
 });

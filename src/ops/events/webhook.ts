@@ -4,6 +4,7 @@ import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Log } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
+import { reachOrigin } from '../../base/io/reach-origin.js';
 import {
   type CounterBlock,
   EVENT_LOSS,
@@ -12,6 +13,7 @@ import {
   WEBHOOK_FAILURES,
   WEBHOOK_PENDING_BYTES,
 } from '../../base/metrics.js';
+import { OutsideServer } from '../../base/outside-server.js';
 import type { Closable } from '../../base/scope.js';
 import type { ClientEvent } from '../../contract/events.js';
 
@@ -47,6 +49,7 @@ const LOST = EVENTS_LOST + EVENT_LOSS.WEBHOOK;
  * buffer is full, the oldest waiting events are dropped.
  */
 export class Webhook implements Closable {
+  readonly server = new OutsideServer(() => reachOrigin(this.url));
   private readonly settings: WebhookSettings;
   private readonly log: Log;
   private readonly values: Float64Array;
@@ -142,6 +145,8 @@ export class Webhook implements Closable {
 
   /** Logs the first of consecutive failures, and their end. */
   private noteOutcome(isTaken: boolean, result: number | string): void {
+    const reason = typeof result === 'number' ? `the server answers with status ${result}` : result;
+    this.server.count(isTaken ? undefined : reason);
     if (!isTaken) this.values[WEBHOOK_FAILURES]! += 1;
     if (isTaken && this.isFailing)
       this.log.info({ origin: this.url.origin }, 'the webhook takes events again');

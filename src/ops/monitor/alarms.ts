@@ -33,6 +33,9 @@ export interface Readings {
   readonly fileFaults: readonly string[];
   /** Describes the stored definitions that this node cannot apply. */
   readonly definitions?: Pick<Alarm, 'what' | 'remedy'> | undefined;
+  /** These describe the failing servers of logins, rights and keys, and a failing webhook. */
+  readonly authServers?: Problem | undefined;
+  readonly webhook?: Problem | undefined;
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
@@ -76,6 +79,8 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   files: 0,
   drops: 0,
   definitions: 0,
+  'auth-servers': 0,
+  webhook: 0,
   fleet: 60_000,
 };
 
@@ -163,6 +168,8 @@ export class Alarms {
     certificates,
     fileFaults,
     definitions,
+    authServers,
+    webhook,
     refusals,
     connectionsFitting,
   }: Readings): void {
@@ -174,6 +181,8 @@ export class Alarms {
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.set('files', filesProblem(fileFaults));
     this.set('definitions', definitions);
+    this.set('auth-servers', authServers);
+    this.set('webhook', webhook);
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];
     this.setRefusals(refusals, memoryPressure, connectionsFitting);

@@ -81,6 +81,8 @@ export interface Alarm {
     | 'files'
     | 'drops'
     | 'definitions'
+    | 'auth-servers'
+    | 'webhook'
     | 'fleet';
   readonly node: string;
   readonly sinceMs: number;

@@ -41,6 +41,7 @@ import { bridgesFeature } from '../bridges/feature.js';
 import { definitionsFeature } from '../definitions/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
+import { serversFeature } from '../servers/feature.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { LOSS_REASONS } from './drop-alarms.js';
@@ -126,6 +127,8 @@ export class Sampler {
       certificates,
       fileFaults: this.fileFaults,
       definitions: this.context.use(definitionsFeature).alarm,
+      authServers: this.context.use(serversFeature).sourcesAlarm,
+      webhook: this.context.use(serversFeature).webhookAlarm,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
       connectionsFitting:
         connectionsMax < this.context.config.limits.connectionsMax ? connectionsMax : undefined,

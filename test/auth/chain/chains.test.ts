@@ -52,7 +52,9 @@ describe('the login chain', () => {
     const [ann, bob] = [await rig.login('ann', 'first'), await rig.login('bob', 'b')];
     expect([ann.code, bob.code, (await rig.login()).code]).toEqual([0, 0, 0x87]);
     const wrong = await rig.login('ann', 'second');
-    expect(rig.lastLine().message).toBe('a client is refused: bad user name or password (auth.passwordFile)');
+    expect(rig.lastLine().message).toBe(
+      'a client is refused: bad user name or password (auth.passwordFile: the password is wrong)',
+    );
     expect((await rig.login('eve', 'first')).connack).toEqual(wrong.connack);
     expect(rig.lastLine().message).toContain('auth.login[0] (passwordFile): there is no such user');
     expect([

@@ -24,6 +24,7 @@
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
  *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
+ *   retained.ts     `npm run perf -- retained`: CPU time and memory of retained values with many live subscribers
  *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
  *   tls.ts          `npm run perf -- tls`: handshakes beside a bare `node:tls` server, and a reconnect storm
  *   kv.ts           `npm run perf -- kv`: the distributed KV beside LMDB alone
@@ -71,6 +72,7 @@ import { formatTime } from './progress.js';
 import { measureQueues } from './queues.js';
 import { measureReplicas } from './replicas.js';
 import { judgeAll, markdownReport, type Setting, textReport } from './report.js';
+import { measureRetained } from './retained.js';
 import { measureRpc } from './rpc.js';
 import { measureScale } from './scale.js';
 import { ROWS, type Row, serverOf, TARGETS, type TargetName } from './scenarios.js';
@@ -246,6 +248,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   'fleet-loss': measureFleetLoss,
   firmware: measureFirmware,
   offline: measureOffline,
+  retained: measureRetained,
   wear: measureWear,
   rpc: measureRpc,
   tls: measureTls,

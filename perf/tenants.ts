@@ -2,7 +2,7 @@
  * `npm run perf -- tenants` measures a tenant that offers ten times its rate on three nodes, beside a quiet tenant, and
  * the memory and idle CPU of a node with many tenants.
  */
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -13,6 +13,7 @@ import { findAdmin, requestAdmin } from '../src/api/io/client.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
+import { cpuSecondsOf } from './process-usage.js';
 import { storeQuotas } from './quotas.js';
 import { alignedTable, formatNumber } from './report.js';
 import { memoryBytes } from './stored.js';
@@ -150,12 +151,6 @@ async function measureNoisy(
   );
 }
 
-function cpuSeconds(pid: number): number {
-  const nanosecondsOf = (task: string) =>
-    Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
-  return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1e9, 0);
-}
-
 /** Returns the memory and the idle CPU of a node whose tenants have one subscribed client each. */
 function measureIdle(count: number): Promise<{ bytes: number; percent: number }> {
   const measure = async ([node]: readonly ClusterNode[], _: string, sockets: Socket[]) => {
@@ -168,9 +163,9 @@ function measureIdle(count: number): Promise<{ bytes: number; percent: number }>
     }
     await sleep(WARM_UP_MS);
     const bytes = await memoryBytes(node!);
-    const before = cpuSeconds(node!.pid);
+    const before = cpuSecondsOf(node!.pid);
     await sleep(IDLE_MS);
-    return { bytes, percent: (100_000 * (cpuSeconds(node!.pid) - before)) / IDLE_MS };
+    return { bytes, percent: (100_000 * (cpuSecondsOf(node!.pid) - before)) / IDLE_MS };
   };
   return withNodes(1, measure, dataDir =>
     storeQuotas(

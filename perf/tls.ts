@@ -6,7 +6,7 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { pbkdf2Sync, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -14,6 +14,7 @@ import { Command } from 'commander';
 import { type Certificate, makeCertificate } from './certificate.js';
 import { ClusterNode } from './cluster-node.js';
 import { describeMachine, machineLine } from './machine.js';
+import { cpuSecondsOf } from './process-usage.js';
 import { median } from './statistics.js';
 import { accepts, freePort, ROOT } from './targets.js';
 import { GROUP, inParallel, join, type Latencies, PASSWORD } from './tls-clients.js';
@@ -48,9 +49,7 @@ const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const verdict = (isMet: boolean): string => (isMet ? 'met' : 'MISSED');
 
 function cpuUs({ pid }: Server): number {
-  const nanosecondsOf = (task: string) =>
-    Number(readFileSync(`/proc/${pid}/task/${task}/schedstat`, 'utf8').split(' ')[0]);
-  return readdirSync(`/proc/${pid}/task`).reduce((sum, task) => sum + nanosecondsOf(task) / 1000, 0);
+  return 1e6 * cpuSecondsOf(pid);
 }
 
 function residentBytes({ pid }: Server): number {

@@ -14,7 +14,8 @@ export function retainedPrefixesMemory(): SharedArrayBuffer {
 
 /**
  * A filter, in shared memory, of the first levels of the retained topics of a node without a cluster. It spares a SUBSCRIBE
- * the lookup if no retained topic begins with the levels before its first wildcard.
+ * the lookup if no retained topic begins with the levels before its first wildcard. It also marks the topics of statuses
+ * (fence.ts), so that the deliveries of other retained messages are not checked.
  *
  * An mqtt thread adds a topic before it sends the message to the store, so a subscriber that would have found the message
  * also finds the topic here. The store adds what it loads and imports. Nothing is ever removed, so the filter stays right
@@ -60,6 +61,22 @@ export class RetainedPrefixes {
       hash = extend(hash, byte);
     }
     return this.has(mix(hash) & (BITS - 1));
+  }
+
+  /** Marks the topic from `start` on as one that has had a status. */
+  addStatus(tenant: string, topic: Uint8Array, start = 0): void {
+    this.set(this.statusHash(tenant, topic, start));
+  }
+
+  mayHaveStatus(tenant: string, topic: Uint8Array): boolean {
+    return !this.isComplete || this.has(mix(this.statusHash(tenant, topic, 0)) & (BITS - 1));
+  }
+
+  /** The hash ends with a wildcard, as that of no prefix does. */
+  private statusHash(tenant: string, topic: Uint8Array, start: number): number {
+    let hash = hashText(tenant, this.seed);
+    for (let at = start; at < topic.length; at++) hash = extend(hash, topic[at] || SEPARATOR);
+    return extend(hash, POUND);
   }
 
   private has(bit: number): boolean {

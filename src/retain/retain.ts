@@ -206,6 +206,7 @@ export class RetainCoprocessor implements Coprocessor {
     const previousDue = previous === undefined ? -1 : this.dueOf(previous);
     const due = dueOf(message);
     this.put(key, this.value.view(), writer);
+    if (fence !== undefined) this.tenants.addStatus(tenant, key);
     if (previousDue >= 0 && previousDue !== due)
       this.remove(this.dueKey(tenant, previousDue, message.topic), writer);
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);

@@ -2,6 +2,7 @@ import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
+import { messageBytesOf } from './setter.js';
 
 export interface Totals {
   messages: number;
@@ -43,9 +44,18 @@ export class TenantTotals {
     this.rest = undefined;
     reader.scan(start, end, (key, value) => {
       if (left-- === 0) this.rest = { start: copyOf(key), end };
-      else if (key[kindAt(key)] === KIND_TOPIC) this.add(tenantOf(key), key, 1, key.length + value.length);
+      else if (key[kindAt(key)] === KIND_TOPIC) this.count(tenantOf(key), key, value);
       return left >= 0;
     });
+  }
+
+  private count(tenant: string, key: Uint8Array, value: Uint8Array): void {
+    this.add(tenant, key, 1, key.length + value.length);
+    if (this.prefixes !== undefined && messageBytesOf(value) < value.length) this.addStatus(tenant, key);
+  }
+
+  addStatus(tenant: string, key: Uint8Array): void {
+    this.prefixes?.addStatus(tenant, key, kindAt(key) + 1);
   }
 
   change(tenant: string, key: Uint8Array, messages: number, bytes: number): void {

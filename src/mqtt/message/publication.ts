@@ -77,6 +77,8 @@ export class Publication extends MessageContent {
   overflowCount = 0;
   /** The hash of a retained message's payload, computed once for all its receivers. */
   payloadHash: number | null = null;
+  /** Says whether a retained message's topic may have a status. It is null until the message is first sent. */
+  mayBeStatus: boolean | null = null;
   /** A compact copy for queues, made once. */
   private cachedCopy: Publication | null = null;
 
@@ -140,7 +142,7 @@ export class Publication extends MessageContent {
     this.receivers = 0;
     this.failure = this.queueFullIndexes = null;
     this.encoding?.clear();
-    this.cachedCopy = this.payloadHash = null;
+    this.cachedCopy = this.payloadHash = this.mayBeStatus = null;
   }
 
   /** Returns a copy for queues, so that a queued message never keeps a whole receive buffer alive. */

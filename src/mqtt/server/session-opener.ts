@@ -339,6 +339,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
     session.expirySeconds = this.expirySeconds;
     session.will = this.will ?? (packet.will && new Will(packet.will));
     session.stamp = this.stamp;
+    if (session.will?.retain) sessions.statuses.onRetainedWill(session.tenant, session.will.topic);
     session.authMethod = packet.authenticationMethod;
     session.isRemoteBridge = packet.isRemoteBridge;
     session.hasAssignedId = packet.clientId === '';

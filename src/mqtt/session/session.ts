@@ -446,7 +446,8 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   onRetainedSent(publication: Publication, ids: readonly number[] | null, mayBeDiscarded = false): void {
-    this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
+    if (publication.mayBeStatus !== false)
+      this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
   }
 
   onLookedUp(partialFilters: readonly string[]): void {

@@ -5,7 +5,7 @@ import { TICKS } from './bounds.js';
 import type { StatusChecks } from './checks.js';
 import type { LookupResult, StatusLookups } from './lookup.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
-import type { Sent, Watch, WatchedSession, Watches } from './watches.js';
+import type { Sent, WatchedSession, Watches } from './watches.js';
 
 /** The approximate memory of a delivery without its receivers, and of each receiver. */
 const DELIVERY_BYTES = 250;
@@ -14,11 +14,18 @@ const RECEIVER_BYTES = 10;
 const SHARE_OF_BOUND = 0.5;
 const CANDIDATES_PER_TICK = 32_768; // @tiny 16 64
 
-/** A message, and the sessions that were sent it one after the other. */
+/** A list of sessions that only grows. Messages mostly go to the same sessions as the one before, and then share it. */
+interface Receivers {
+  readonly sessions: WatchedSession[];
+  uses: number;
+}
+
+/** A message that was sent to the first `count` receivers. */
 interface Delivery {
   readonly topic: NotedTopic;
   readonly sent: Sent;
-  readonly receivers: Watch[];
+  receivers: Receivers;
+  count: number;
 }
 
 interface Candidate {
@@ -54,22 +61,64 @@ export class Candidates {
 
   /** Returns true if a topic's deliveries are listed here, and false if they go to the checks. */
   takes(topic: NotedTopic): boolean {
-    return topic === this.open?.topic || (topic.uses === 0 ? !topic.isStatus : this.byTopic.has(topic));
+    return this.isListing(topic) || (topic.uses === 0 ? !topic.isStatus : this.byTopic.has(topic));
+  }
+
+  isListing(topic: NotedTopic): boolean {
+    return topic === this.open?.topic;
+  }
+
+  /** Adds a receiver of the last message, if that takes no memory. */
+  extend(session: WatchedSession): boolean {
+    const { open } = this;
+    if (open === null || !isNext(open, session)) return false;
+    open.count++;
+    return true;
   }
 
   add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
-    const { watches, open } = this;
-    if (!watches.admits(SHARE_OF_BOUND)) return this.abandon(topic);
-    const watch = watches.use(session);
-    watches.bytes += RECEIVER_BYTES;
-    if (open?.sent === sent && open.topic === topic) return void open.receivers.push(watch);
-    watches.bytes += DELIVERY_BYTES;
-    this.open = { topic, sent, receivers: [watch] };
-    if (this.byTopic.get(topic)?.deliveries.push(this.open) !== undefined) return;
-    const candidate = { topic, deliveries: [this.open], coveredCount: 0, queuedTick: 0 };
+    const { open } = this;
+    const isOpen = open !== null && open.sent === sent && open.topic === topic;
+    if (isOpen && this.extend(session)) return;
+    if (this.watches.admits(SHARE_OF_BOUND)) this.append(isOpen ? open : this.begin(topic, sent), session);
+    else this.abandon(topic);
+  }
+
+  private begin(topic: NotedTopic, sent: Sent): Delivery {
+    const receivers = this.open?.receivers ?? { sessions: [], uses: 0 };
+    const delivery = (this.open = { topic, sent, receivers, count: 0 });
+    receivers.uses++;
+    this.watches.bytes += DELIVERY_BYTES;
+    if (this.byTopic.get(topic)?.deliveries.push(delivery) !== undefined) return delivery;
+    const candidate = { topic, deliveries: [delivery], coveredCount: 0, queuedTick: 0 };
     this.topics.use(topic);
     this.byTopic.set(topic, candidate);
     this.enqueue(candidate);
+    return delivery;
+  }
+
+  private append(delivery: Delivery, session: WatchedSession): void {
+    const { receivers, count } = delivery;
+    if (count === receivers.sessions.length) this.list(receivers, session);
+    else if (!isNext(delivery, session)) {
+      delivery.receivers = { sessions: [], uses: 1 };
+      for (let at = 0; at < count; at++) this.list(delivery.receivers, receivers.sessions[at]!);
+      this.list(delivery.receivers, session);
+      this.release(receivers);
+    }
+    delivery.count++;
+  }
+
+  private list({ sessions }: Receivers, session: WatchedSession): void {
+    sessions.push(session);
+    this.watches.use(session);
+    this.watches.bytes += RECEIVER_BYTES;
+  }
+
+  private release(receivers: Receivers): void {
+    if (--receivers.uses > 0) return;
+    this.watches.bytes -= receivers.sessions.length * RECEIVER_BYTES;
+    for (const { statusWatch } of receivers.sessions) this.watches.release(statusWatch!);
   }
 
   /** An incomplete list would name the wrong message as a session's last one. */
@@ -107,8 +156,8 @@ export class Candidates {
       const isStored = ({ sent }: Delivery) => sent.hash === hash && sent.publishedAtMs <= status.decidedMs;
       topic.isStatus = true;
       if (isPartial || !deliveries.every(isStored))
-        for (const { sent, receivers } of deliveries)
-          for (const { session } of receivers) this.checks.add(session, topic, sent);
+        for (const { sent, receivers, count } of deliveries)
+          for (const session of receivers.sessions.slice(0, count)) this.checks.add(session, topic, sent);
       this.forget(candidate, deliveries.length);
     } else if (status === null && (!isPartial || this.hasWaitedLong(candidate)))
       this.forget(candidate, candidate.coveredCount);
@@ -123,12 +172,15 @@ export class Candidates {
 
   /** Removes the first deliveries of a candidate. */
   private forget(candidate: Candidate, count: number): void {
-    const { watches } = this;
     this.open = null;
     candidate.coveredCount = 0;
     for (const { receivers } of candidate.deliveries.splice(0, count)) {
-      watches.bytes -= DELIVERY_BYTES + receivers.length * RECEIVER_BYTES;
-      for (const watch of receivers) watches.release(watch);
+      this.watches.bytes -= DELIVERY_BYTES;
+      this.release(receivers);
     }
   }
+}
+
+function isNext({ receivers: { sessions }, count }: Delivery, session: WatchedSession): boolean {
+  return count < sessions.length && sessions[count] === session;
 }

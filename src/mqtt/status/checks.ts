@@ -55,6 +55,11 @@ class Check implements Copies {
     this.sentTick = sentTick;
   }
 
+  /** True if the last message is the last live one of its topic. */
+  get followsLive(): boolean {
+    return this.isLastLive && this.sentTick === this.topic.liveTick && this.hash === this.topic.liveHash;
+  }
+
   note({ hash, mayBeDiscarded, publishedAtMs, isLive, sentTick }: Sent): void {
     this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? null : hash;
     this.isLastLive = isLive;
@@ -180,6 +185,8 @@ export class StatusChecks {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
+        // All receivers of the last live message now follow this status, so that none needs its replay.
+        if (status && verdict !== 'retry' && check.followsLive) item.topic.noteLive(status.publication);
         if (verdict === 'retry' || !this.mayConclude(check, verdict, isPartial)) this.retry(check);
         else if (verdict === 'close') this.close(check);
         else if (this.reserve(status!)) addTo(mismatches, check.watch, [check, status!]);

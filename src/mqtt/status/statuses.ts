@@ -13,6 +13,9 @@
  * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
  * | lost a status with a link | replays.ts sends it to that node, from log.ts |
  *
+ * Other retained messages cost a lone node one look into a filter (contract/retained-prefixes.ts), and a cluster one lookup
+ * for each topic, however many receivers it has.
+ *
  * No repeat may follow a later message of its topic, with or without RETAIN. topics.ts remembers those messages.
  *
  * The times are in bounds.ts, and each is much longer than the one before:
@@ -24,12 +27,14 @@
  * - `write` bounds how late a status can be. Checks, scans and replays give up after it, and a quiet topic is forgotten.
  * - `absence` bounds the outages that the log covers.
  */
+import type { RetainedPrefixes } from '../../contract/retained-prefixes.js';
 import { isReplayId } from '../../contract/will.js';
 import type { HashKeys } from '../../topic/hash.js';
 import type { Dispatcher, StatusListener } from '../dispatch/dispatcher.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
+import type { Tenant } from '../message/tenant.js';
 import type { Cluster } from '../publish/cluster.js';
 import { type StatusBounds, TICK_MS, TICKS } from './bounds.js';
 import { Candidates } from './candidates.js';
@@ -53,7 +58,11 @@ export class Statuses implements StatusListener {
   private readonly scans: StatusScans;
   /** Null on a standalone node. */
   private readonly replays: StatusReplays | null;
+  /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
+  private readonly prefixes: RetainedPrefixes | undefined;
   private lastSent: Sent | null = null;
+  /** The live message whose receivers are being listed. */
+  private lastListed: Publication | null = null;
 
   /** Connects itself to the dispatcher. */
   constructor(
@@ -66,6 +75,7 @@ export class Statuses implements StatusListener {
     const topics = new NotedTopics(keys, bounds.topics);
     const lookups = new StatusLookups(dispatcher.router, io.turns);
     this.io = io;
+    this.prefixes = dispatcher.router.retainedPrefixes;
     this.topics = topics;
     this.watches = new Watches(io, topics, bounds.checks);
     this.checks = new StatusChecks(io, topics, this.watches, lookups, bounds.repeats);
@@ -113,8 +123,7 @@ export class Statuses implements StatusListener {
     const { liveMs, liveHash, liveTick } = topic;
     const isReplay = isReplayId(publication.deduplicationId);
     if (isReplay && isOutdated(topic, publication)) return [];
-    topic.liveMs = publication.publishedAtMs;
-    topic.liveHash = hashOfPayload(publication);
+    topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
     if (!isReplay || topic.liveMs !== liveMs || topic.liveHash !== liveHash) return subscriptions;
     return subscriptions.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
@@ -126,7 +135,11 @@ export class Statuses implements StatusListener {
     if (topics.isEmpty) return true;
     const { topicBytes, publishedAtMs } = publication;
     if (publication.retain)
-      return dup === 1 || admitsQueued(session, topics.find(session.tenant, topicBytes), publication);
+      return (
+        dup === 1 ||
+        session.storedQueue === null ||
+        admitsQueued(session, topics.find(session.tenant, topicBytes), publication)
+      );
     if (retain === 0) topics.onUnretained(session.tenant, topicBytes, 0, topicBytes.length, publishedAtMs);
     return true;
   }
@@ -138,9 +151,27 @@ export class Statuses implements StatusListener {
     ids: readonly number[] | null,
     mayBeDiscarded: boolean,
   ): void {
-    const { retain: isLive, publishedAtMs } = publication;
     this.scans.onSent(session, publication);
-    if (session.ended || isSys(publication)) return;
+    // An object that has been refilled with another message has no `mayBeStatus` yet.
+    const isAsLast =
+      publication === this.lastListed && publication.mayBeStatus === true && ids === null && !mayBeDiscarded;
+    if (!isAsLast || !this.candidates.extend(session)) this.note(session, publication, ids, mayBeDiscarded);
+  }
+
+  private mayBeStatus({ tenant }: WatchedSession, publication: Publication): boolean {
+    return !isSys(publication) && (this.prefixes?.mayHaveStatus(tenant.name, publication.topicBytes) ?? true);
+  }
+
+  private note(
+    session: WatchedSession,
+    publication: Publication,
+    ids: readonly number[] | null,
+    mayBeDiscarded: boolean,
+  ): void {
+    const { retain: isLive, publishedAtMs } = publication;
+    this.lastListed = null;
+    publication.mayBeStatus ??= this.mayBeStatus(session, publication);
+    if (session.ended || !publication.mayBeStatus) return;
     const isConfirmed = !isLive && session.retainedFeed?.mayBeOutdated === false;
     if (isConfirmed && !this.concernsCheck(session, publication)) return;
     const topic = this.topics.of(session.tenant, publication.topicBytes);
@@ -150,6 +181,8 @@ export class Statuses implements StatusListener {
       topic,
       this.sentOf(hashOfPayload(publication), publishedAtMs, ids, isLive, mayBeDiscarded),
     );
+    if (isLive && ids === null && !mayBeDiscarded && this.candidates.isListing(topic))
+      this.lastListed = publication;
   }
 
   /**
@@ -182,11 +215,17 @@ export class Statuses implements StatusListener {
   }
 
   private add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
+    this.lastListed = null;
     if (this.candidates.takes(topic)) this.candidates.add(session, topic, sent);
     else this.checks.add(session, topic, sent);
   }
 
   // -- Sessions ------------------------------------------------------------------------------------------------
+
+  /** Notes the will of a new connection, whose first status may be delivered before it is retained. */
+  onRetainedWill(tenant: Tenant, topic: string): void {
+    this.prefixes?.addStatus(tenant.name, Buffer.from(topic));
+  }
 
   /** Notes a lookup for new subscriptions. It may have missed topics of `partialFilters`. */
   onLookedUp(session: WatchedSession, partialFilters: readonly string[]): void {
@@ -201,7 +240,7 @@ export class Statuses implements StatusListener {
   }
 
   tick(): void {
-    this.lastSent = null;
+    this.lastSent = this.lastListed = null;
     this.topics.tick();
     this.replays?.tick();
     this.scans.pump();

@@ -1,6 +1,8 @@
 import { assert } from '../../base/assert.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { type HashKeys, hashBytes } from '../../topic/hash.js';
+import { hashOfPayload } from '../message/payload-hash.js';
+import type { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
 import { TICKS } from './bounds.js';
 
@@ -40,6 +42,11 @@ export class NotedTopic {
     this.tenant = tenant;
     this.name = name;
     this.key = key;
+  }
+
+  noteLive(publication: Publication): void {
+    this.liveMs = publication.publishedAtMs;
+    this.liveHash = hashOfPayload(publication);
   }
 
   get bytes(): number {

@@ -1,6 +1,7 @@
 /** By default, a topic that clients share ends as it would on a broker with one thread. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
+import { OP } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
 
 const PERSISTENT = { clean: false, expiry: 1000 };
@@ -100,8 +101,17 @@ it.each([
   },
 );
 
-it('retained values take no memory of a check for each subscriber, and leave nothing behind', () => {
-  broker = new Broker({ shards: 1, memoryBytes: 512 * 1024 });
+it('a lone node looks up no retained value that it has delivered', () => {
+  const pump = open();
+  broker.advance(1000);
+  broker.asked.clear();
+  run(broker.connect(), 0);
+  broker.advance(2000);
+  expect([pump.receive(), broker.asked.get(OP.RETAIN_LOOKUP)]).toEqual([['RUN'], undefined]);
+});
+
+it('in a cluster, retained values take no memory of a check for each subscriber, and leave nothing behind', () => {
+  broker = new Broker({ shards: 1, isInCluster: true, memoryBytes: 512 * 1024 });
   for (let left = 20; left > 0; left--) broker.connect().subscribe('plant/#');
   const gateway = broker.connect();
   for (let at = 0; at < 15; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
@@ -109,6 +119,6 @@ it('retained values take no memory of a check for each subscriber, and leave not
   const { topics, watches } = broker.shards[0].sessions.statuses;
   expect([topics.isEmpty, topics.usedBytes, watches.bytes]).toEqual([true, 0, 0]);
   expect([STATUS_CHECKS_SKIPPED, STATUS_REPEATS].map(one => broker.counter(one))).toEqual([0, 0]);
-  for (let at = 0; at < 30; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
+  for (let at = 0; at < 40; at++) gateway.publish(`plant/${at}`, 'x', { retain: true });
   expect(broker.counter(STATUS_CHECKS_SKIPPED)).toBeGreaterThan(0);
 });

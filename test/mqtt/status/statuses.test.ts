@@ -147,7 +147,9 @@ describe.each([
 });
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
-  const subscriber = open({}, { qos: 0 }, '#');
+  broker = new Broker({ shards: 2, deviceTopics: ['state'], isInCluster: true });
+  const subscriber = broker.connect();
+  subscriber.subscribe('#');
   const publisher = broker.connect();
   broker.shards[0]!.io.pressure.mayReadAhead = false;
   for (let at = 0; at < 800; at++)
@@ -171,6 +173,7 @@ describe('after a lookup whose wait for writes has timed out', () => {
     broker.advance(1000);
     broker.release(broker.storePeer);
     for (const client of clients) client.take('suback');
+    broker.pump();
     barrier.mockRestore();
   }
 
@@ -229,6 +232,16 @@ describe('a resumed session', () => {
     announce({ clientId: 'device' }, 0);
     announce({ clientId: 'device' }, 0);
     expect(settled(broker.connect({ ...PERSISTENT, shard: 1 }))).toEqual(['offline', 'online']);
+  });
+
+  it('gets that status also after a restart of its node', () => {
+    open(PERSISTENT).cut();
+    announce({ clientId: 'device' }, 0);
+    announce({ clientId: 'device' }, 0).disconnect();
+    broker.advance(3000);
+    broker = broker.crashed();
+    broker.advance(2000);
+    expect(settled(broker.connect(PERSISTENT))).toEqual(['offline', 'online']);
   });
 
   it('gets the true status if it has left right after a late will', () => {

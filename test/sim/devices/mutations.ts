@@ -15,7 +15,11 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the last status of a persistent subscriber is not compared with the store',
     scenario: 'device-statuses',
     edits: [
-      edit(STATUSES, 'session.ended || isSys', 'session.ended || session.storedQueue !== null || isSys'),
+      edit(
+        STATUSES,
+        'session.ended || !publication',
+        'session.ended || session.storedQueue !== null || !publication',
+      ),
     ],
   },
   {
@@ -23,7 +27,11 @@ export const MUTATIONS: readonly Mutation[] = [
     about: 'the last status of a clean subscriber is not compared with the store',
     scenario: 'device-statuses',
     edits: [
-      edit(STATUSES, 'session.ended || isSys', 'session.ended || session.storedQueue === null || isSys'),
+      edit(
+        STATUSES,
+        'session.ended || !publication',
+        'session.ended || session.storedQueue === null || !publication',
+      ),
     ],
   },
   {

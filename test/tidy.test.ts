@@ -165,6 +165,8 @@ const FOREIGN_NAMES: readonly string[] = [
   'latin1Slice',
   'adoptSocket',
 ];
+/** The constants of sockets, files, LMDB and HTTP/2. */
+const FOREIGN_CONSTANT = /^(SO|AF|O|MDB)_|_STREAM$|^NO_ERROR$/;
 
 const FUNCTION_LINES_MAX = 70;
 
@@ -440,7 +442,8 @@ describe('words', () => {
     const faults = offenders(product, function* (file) {
       for (const { text, line } of comments(file))
         for (const name of identifiersNamed(text))
-          if (!words.has(name) && !FOREIGN_NAMES.includes(name)) yield `line ${line} names ${name}`;
+          if (!words.has(name) && !FOREIGN_NAMES.includes(name) && !FOREIGN_CONSTANT.test(name))
+            yield `line ${line} names ${name}`;
     });
     expect(faults).toEqual([]);
   });

@@ -101,7 +101,7 @@ function hideSecrets(key: string, value: unknown): unknown {
   );
 }
 
-/** Returns the default configuration, in which `auto` values are not resolved yet. */
+/** Returns the default configuration, in which `auto` values are not resolved yet. Only tests call it. */
 export function defaultConfig(): Config {
   return configSchema.parse({});
 }

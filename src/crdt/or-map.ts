@@ -165,7 +165,7 @@ export class OrMap {
     return this.origins.get(replica)?.hasSeen(counter) ?? false;
   }
 
-  /** Returns the origins without a live dot, longest dormant first. The caller decides whether each may still write. */
+  /** Returns the origins without a live dot, longest dormant first. Only tests call it. */
   dormantReplicas(): Iterable<number> {
     return this.dormant;
   }

@@ -38,7 +38,7 @@ import { RangeSender } from './range-sender.js';
  * | RANGE | for the ranges of sessions that the node leads (range-sender.ts) | It enters the index like a CHANGE. |
  * | ASK | when the thread is open, after each SET | The host sends its whole range sets. |
  * | SEEN | when all mqtt threads have applied those | It confirms each SET, CHANGE and RANGE, in order. |
- * | BEAT, BEAT_ACK | every 250 ms, and at once after a stall | A BEAT is acknowledged once its sender has been sent all changes. |
+ * | BEAT and its acknowledgement | every 250 ms, and at once after a stall | A BEAT is acknowledged once its sender has been sent all changes. |
  *
  * A SUBACK is sent when every listed host has confirmed the announcement with SEEN, or at once if all had seen the
  * filter before. It does not wait

@@ -30,7 +30,7 @@ function extraBytesOf(statistics: Statistics, quota: number): number {
   return Math.max(0, grownBytes - Math.ceil(quota / 2));
 }
 
-/** Returns the bytes by which the queues that a flag of NO_ROOM names may still grow. */
+/** Returns the bytes by which the queues that a flag of NO_CAPACITY names may still grow. */
 export function roomBytesOf(statistics: Statistics, quota: number | undefined, flag: number): number {
   if (quota === undefined) return Number.POSITIVE_INFINITY;
   if (flag === NO_CAPACITY.OTHERS) return quota - (statistics[AMOUNT.QUEUED_BYTES] ?? 0);
@@ -53,7 +53,7 @@ export function hasRoomForQos0(statistics: Statistics, quota = Number.POSITIVE_I
 
 const FLAGS = Object.values(NO_CAPACITY);
 
-/** Returns the flags of NO_ROOM. */
+/** Returns the flags of NO_CAPACITY. */
 export function noCapacityOf(statistics: Statistics, quota: number | undefined): number {
   if (quota === undefined) return 0;
   let flags = 0;

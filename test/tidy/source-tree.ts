@@ -135,10 +135,10 @@ export function filesNamed(text: string): string[] {
   );
 }
 
-/** Returns the identifiers of several words that a text names in backticks or links. A single word may be prose. */
+/** Returns the identifiers of several words that a text names in backticks, in links or in capitals. A single word may be prose. */
 export function identifiersNamed(text: string): string[] {
   const spans = [...text.matchAll(/`([^`]*)`|\{@link ([^}]*)\}/g)].map(([, code, link]) => (code ?? link)!);
-  return spans
+  return [...spans, ...(text.match(/\b[A-Z][A-Z\d]*(_[A-Z\d]+)+\b/g) ?? [])]
     .filter(span => /^[A-Za-z]\w*(\.[A-Za-z]\w*)*$/.test(span))
     .flatMap(span => span.split('.'))
     .filter(name => /[a-z\d][A-Z]|[A-Z]_[A-Z]/.test(name));

@@ -4,7 +4,7 @@ import type { Boundary } from '../kv.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 
 /**
- * The messages between a gateway and the store that serves it. Only ranges at GATEWAY_VERSION are addressed with them.
+ * The messages between a gateway and the store that serves it.
  * A span is two blobs.
  */
 export const GATEWAY_MESSAGE = {

@@ -91,7 +91,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
     return this.publication.kind.isExemptFromQuota || this.publisher.isExemptFromQuota;
   }
 
-  /** Returns the flags of NO_ROOM. */
+  /** Returns the flags of NO_CAPACITY. */
   get noCapacity(): number {
     const noCapacity = this.tenant.account?.noCapacity ?? 0;
     return noCapacity === 0 || this.isCounted ? 0 : noCapacity;

@@ -101,7 +101,7 @@ export class TenantAccount {
     return amount === AMOUNT.QUEUED_BYTES ? countedBytesOf(this.others) : (this.others[amount] ?? 0);
   }
 
-  /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_ROOM. */
+  /** Returns the queues for whose growth `quotas.queuedBytesMax` has no room, as flags of NO_CAPACITY. */
   get noCapacity(): number {
     return noCapacityOf(this.others, this.policy.quotas.queuedBytesMax);
   }

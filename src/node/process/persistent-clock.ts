@@ -107,7 +107,7 @@ export class PersistentClock implements Closable {
       .catch(() => undefined);
   }
 
-  /** Resolves when the last change is on the disk. */
+  /** Resolves when the last change is on the disk. Only tests call it. */
   whenSaved(): Promise<void> {
     return this.writing;
   }

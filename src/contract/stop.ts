@@ -1,14 +1,15 @@
 import { type ByteReader, type ByteWriter, bufferOf } from '../base/bytes.js';
 
 /**
- * A node records its stop once, before it disconnects its clients. It then ends only a few sessions itself, so the stop
- * does not wait for a command for each client. The readers of the record finish the other sessions:
+ * A node records its stop once, before it disconnects its clients. It then ends their sessions for as long as it
+ * has time. The readers of the record finish the other sessions:
  *
  * | the record | is read by | which then |
  * | --- | --- | --- |
  * | the status of each store | the leaders of the ranges (inbox/background/gone-gateways.ts) | detach the persistent sessions |
  * | the message STOPPING | the hosts with copies of wills (session-dict/will-backup.ts) | publish the wills of clean sessions |
  * | a file (node/stop/stop-file.ts) | the node's next start | does both, as far as no other node has |
+ * | the same file | an import or a salvage (offline/offline.ts) | exports the wills with the sessions |
  */
 export interface NodeStop {
   /** The cluster time at which the stop began. */

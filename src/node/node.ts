@@ -58,6 +58,7 @@ import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/mem
 import type { ReloadReport } from '../config/reload.js';
 import type { NodeStop } from '../contract/stop.js';
 import type { NodeStatus } from '../control/control.js';
+import { DataDir } from '../kv/io/data-dir.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { withStoredChains } from '../ops/definitions/stored.js';
 import { recordsFeature } from '../ops/records/feature.js';
@@ -82,7 +83,7 @@ import { RefusalWatch } from './refusal-watch.js';
 import { Reloads } from './reload.js';
 import { finishPreviousStop } from './stop/previous-stop.js';
 import { stopServing } from './stop/stop.js';
-import { StopFile } from './stop/stop-file.js';
+import { StopFile, type StopRecord } from './stop/stop-file.js';
 import { prepareStoreFolders } from './store-folders.js';
 import { ThreadInputs } from './threads/inputs.js';
 import type { OpenListener } from './threads/listeners.js';
@@ -288,7 +289,9 @@ class Node {
       );
     logPlan(this.plan, log);
     this.watchdog.start();
-    this.time = scope.own(new PersistentClock(await this.openData(), log));
+    const dataDir = await this.openData();
+    const previous = await this.stopFile?.takeOver();
+    this.time = scope.own(new PersistentClock(dataDir, log));
     this.time.writes = () => total(control.threads.blocks, KV_ENTRIES);
     // Read once here, so that a bad file is one error and not one per thread.
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
@@ -308,7 +311,6 @@ class Node {
     this.open('match', this.plan.match, 1 + this.plan.mqtt);
     this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
     const stored = this.watchStores();
-    const previous = await this.stopFile?.read();
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread, previous?.stop)));
     // The balancers of a lone node run only if it has stores to balance.
     if (cluster === undefined && this.extra.length > 0)
@@ -328,11 +330,17 @@ class Node {
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
     await this.unlessDead(control.features.open());
     await scope.own(this.listeners).bind(config);
-    const [file, isStopping] = [this.stopFile, () => this.stopping !== undefined];
-    if (file) await this.unlessDead(finishPreviousStop(previous, { control, env, file, isStopping }));
+    await this.unlessDead(this.finishStop(previous));
     for (const thread of this.threadsOf('mqtt')) await this.listeners.listen(thread);
     this.ready = true;
     return this.running(metrics, admin);
+  }
+
+  private async finishStop(previous: StopRecord | undefined): Promise<void> {
+    const { control, env, stopFile: file } = this;
+    if (file === undefined) return;
+    file.onRemoved = () => control.features.context.use(recordsFeature).journal?.updateMark();
+    await finishPreviousStop(previous, { control, env, file, isStopping: () => this.stopping !== undefined });
   }
 
   private running(metrics: HttpListener | undefined, admin: AdminListener | undefined): RunningNode {
@@ -372,7 +380,6 @@ class Node {
     const { dataDir } = config.node;
     const isKept = config.storage.kind === 'disk';
     if (!isKept && config.admin.enabled !== true) return undefined;
-    const { DataDir } = await import('../kv/io/data-dir.js');
     scope.own(await DataDir.open(dataDir, log));
     if (!isKept) return undefined;
     this.stopFile = new StopFile(dataDir, log);

@@ -46,7 +46,7 @@ export async function importMosquitto(found: MosquittoDb, options: ImportOptions
   const converter = new Converter(found, config, Date.now());
   const { left } = converter;
   const persistent = found.sessions.filter(({ expirySeconds }) => expirySeconds > 0);
-  const store = new OfflineStore(config, log);
+  const store = await OfflineStore.open(config, log);
   try {
     for (const [tenant, messages] of converter.retained())
       for await (const batch of batchesOf(messages)) {

@@ -11,6 +11,7 @@ import { OP, STATUS } from '../contract/contract.js';
 import { writeAttach } from '../contract/inbox.js';
 import type { Message } from '../contract/message.js';
 import { writeRetain } from '../contract/retain.js';
+import type { NodeStop } from '../contract/stop.js';
 import { INBOX_COMMAND } from '../inbox/format/commands.js';
 import type { QueuedEntry, SessionExport } from '../inbox/format/import-commands.js';
 import { writeQueueExport, writeSessionExport } from '../inbox/format/import-commands.js';
@@ -19,11 +20,14 @@ import { DataDir } from '../kv/io/data-dir.js';
 import { isPresent } from '../kv/io/disk.js';
 import { LmdbEngine } from '../kv/io/lmdb-engine.js';
 import { NO_RINGS } from '../kv/propose/write-barrier.js';
+import { readStopRecord } from '../node/stop/stop-file.js';
 import { extraStoresIn } from '../node/store-folders.js';
 import { CREATED_MARKER, RANGES } from '../node/threads/open-engine.js';
 import { DEFAULT_TENANT } from '../plugin/plugin.js';
 import { StoreRanges } from '../store/store.js';
 import { hashKeys } from '../topic/hash.js';
+
+type StoreConfig = Pick<Config, 'node' | 'limits' | 'cluster'>;
 
 /** The mesh index under which requests are sent, as if by an mqtt thread. */
 const CALLER_PEER = 1;
@@ -51,7 +55,14 @@ export class OfflineStore {
   private readonly frame = new ByteWriter(1024);
 
   /** Throws the errors of `DataDir` and `LmdbEngine`, for example if a node is running on the directory. */
-  constructor(config: Pick<Config, 'node' | 'limits' | 'cluster'>, log: Env['log']) {
+  static async open(config: StoreConfig, log: Env['log']): Promise<OfflineStore> {
+    // The record stays for the next start, which publishes its wills or reports its damage.
+    const record = await readStopRecord(config.node.dataDir).catch(() => undefined);
+    return new OfflineStore(config, log, record === 'stale' ? undefined : record?.stop);
+  }
+
+  /** Without `previousStop`, the sessions that a stop has left attached would end as after a crash. */
+  private constructor(config: StoreConfig, log: Env['log'], previousStop?: NodeStop) {
     const { scope } = this;
     const { node, limits } = config;
     const clock = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
@@ -83,6 +94,7 @@ export class OfflineStore {
         nowMs: clock.wallMs,
         hashKeys: hashKeys(0),
         isLone: true,
+        previousStop,
         limits: { inbox: limits, retain },
         mqttPeers: [CALLER_PEER],
         matchPeer: MATCH_PEER,

@@ -17,28 +17,32 @@
  * - No file here opens the directory of a running node.
  * - A directory that is imported into a cluster is only read.
  * - An import takes all ranges of the old cluster or none, so that no session is missing unnoticed.
+ * - An import and a salvage take over the wills that the node's last stop has left.
  */
 
 import { createHash } from 'node:crypto';
 import { createReadStream, existsSync, readdirSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { isStorageError, ShoalError } from '../base/errors.js';
 import type { Closable } from '../base/scope.js';
 import { RECORD, type StateRecord } from '../contract/state.js';
+import { type LeftWill, readLeftWills } from '../contract/stop.js';
 import { applyJournal } from '../inbox/state/journal.js';
 import { notesIn } from '../inbox/state/publisher-dedup.js';
-import { assertUnlocked, awaitHeartbeat, versionOf } from '../kv/io/data-dir.js';
+import { assertUnlocked, awaitHeartbeat, STOP_FILE, versionOf } from '../kv/io/data-dir.js';
 import { DATA_FILE } from '../kv/io/data-file.js';
 import { LmdbEngine } from '../kv/io/lmdb-engine.js';
 import { logFilesIn } from '../kv/io/redo-log.js';
 import { SERVICE } from '../kv/keys.js';
 import { V2_LAYOUT, V2_STORE_DIR, V2Store } from '../node/migrate/v2-store.js';
 import { GROUPS } from '../node/modules.js';
+import { readStopRecord } from '../node/stop/stop-file.js';
 import { extraStoresIn, storeFolder } from '../node/store-folders.js';
 import { CREATED_MARKER, RANGES } from '../node/threads/open-engine.js';
 import { FileJournal } from '../records/io/journal.js';
 import type { Journal } from '../records/records.js';
+import { cleanWillRecord } from '../store/transfer/clean-wills.js';
 import { recordsOf } from '../store/transfer/export.js';
 import { Notes } from '../store/transfer/notes.js';
 import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
@@ -58,6 +62,7 @@ export class StoppedNodeDirs implements Closable {
   private readonly engines: LmdbEngine[] = [];
   private readonly groups: GroupState[] = [];
   private readonly journals: Journal[] = [];
+  private wills: readonly LeftWill[] = [];
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE or an error of LmdbEngine. */
   static async open(dataDirs: readonly string[]): Promise<StoppedNodeDirs> {
@@ -80,6 +85,15 @@ export class StoppedNodeDirs implements Closable {
     const groups = v2Dir === undefined ? databasesByGroup(dataDirs) : [[join(v2Dir, V2_STORE_DIR)]];
     this.source = await fingerprintOf(groups.flat());
     for (const dataDir of dataDirs) this.journals.push(await FileJournal.open(dataDir));
+    for (const dataDir of dataDirs)
+      this.wills = this.wills.concat(
+        await leftWillsIn(dataDir, what => {
+          throw unusable(
+            `${dataDir}: ${what}`,
+            `Use an intact copy of the directory, or delete its file "${STOP_FILE}" to import it without those wills.`,
+          );
+        }),
+      );
     for (const paths of groups) {
       const engines = paths.map(path => this.openEngine(path));
       this.groups.push(v2Dir === undefined ? stateOf(engines, where) : v2StateOf(engines[0]!));
@@ -107,7 +121,7 @@ export class StoppedNodeDirs implements Closable {
 
   /** Yields retained messages, sessions and map entries. A record's body is valid until the next record. */
   records(): Generator<StateRecord> {
-    return recordsIn(this.groups, this.journals);
+    return recordsIn(this.groups, this.journals, this.wills);
   }
 
   async close(): Promise<void> {
@@ -120,9 +134,11 @@ const SERVICES = [SERVICE.RETAINED, SERVICE.SESSIONS] as const;
 export function* recordsIn(
   groups: readonly GroupState[],
   journals: readonly Journal[],
+  wills: readonly LeftWill[],
 ): Generator<StateRecord> {
   for (const service of SERVICES)
     for (const state of groups.flatMap(group => group[service])) yield* recordsOf(state, service);
+  for (const will of wills) yield cleanWillRecord(will);
   const writer = new ByteWriter(1024);
   for (const state of groups.flatMap(group => group[SERVICE.MAP]))
     for (const { key, value } of state.entriesOfMap())
@@ -131,6 +147,17 @@ export function* recordsIn(
     for (const [key, { text, isLocal }] of initial)
       if (isLocal)
         yield { kind: RECORD.ENTRY, body: writer.reset().text(key).blob(Buffer.from(text)).view() };
+}
+
+/** Returns the wills of clean sessions that the node's last stop has not published. */
+export async function leftWillsIn(dataDir: string, damaged: (what: string) => void): Promise<LeftWill[]> {
+  try {
+    const record = await readStopRecord(dataDir);
+    return record === undefined || record === 'stale' ? [] : readLeftWills(new ByteReader(record.wills));
+  } catch (error) {
+    damaged(`${STOP_FILE}: ${(error as Error).message}, so the wills that the last stop has left are lost`);
+    return [];
+  }
 }
 
 /**

@@ -16,7 +16,7 @@ import { FileJournal, RECORDS_FILE } from '../records/io/journal.js';
 import { heldRanges } from '../store/transfer/held-ranges.js';
 import { CURRENT_LAYOUT, StoredState } from '../store/transfer/reader.js';
 import { repairQueues } from './damaged-queues.js';
-import { databasesOfStopped, type GroupState, recordsIn } from './offline.js';
+import { databasesOfStopped, type GroupState, leftWillsIn, recordsIn } from './offline.js';
 
 const JOURNAL = recordSpan(RECORD.JOURNAL);
 
@@ -80,7 +80,7 @@ export async function salvage(
         [SERVICE.MAP]: partsOf(stores, SERVICE.MAP),
       });
     }
-    await save(recordsIn(groups, [journal]));
+    await save(recordsIn(groups, [journal], await leftWillsIn(dataDir, report.damaged)));
   } finally {
     await Promise.all(engines.map(engine => engine.close()));
   }

@@ -3,12 +3,13 @@ import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest';
-import { ENDS_AT_STOP_MAX } from '../../src/mqtt/session/closing.js';
+import { isClosedToOldReleases } from '../../src/kv/io/data-dir.js';
 import { Broker, type BrokerOptions, get, runCli, type Settings, useBroker, useBrokers } from './broker.js';
 import { connect, open, unique } from './client/client.js';
 import { TRANSPORTS } from './client/wire.js';
 import { until } from './deadline.js';
 import { offline, resume } from './protocol/sessions.js';
+import { connectFleet, hasStopRecord, slowStop, TOPICS } from './stop-fleet.js';
 import { LONG } from './tiers.js';
 
 const brokers = useBrokers();
@@ -149,19 +150,27 @@ describe('the wills of connected clients at a stop', () => {
   }
 });
 
-describe('a stop with more clients than it ends itself', () => {
-  it('leaves their wills to the next start, which publishes each once', async () => {
-    const broker = await start({ set: { 'threads.mqtt': 1 } });
-    const topics = Array.from({ length: ENDS_AT_STOP_MAX + 40 }, (_, at) => `state/${at}`);
-    const willOn = (topic: string) => ({ topic, payload: topic, qos: 1, retain: true }) as const;
+describe('a stop with many clients', () => {
+  it('ends all their sessions while it has time', async () => {
+    const broker = await start({ set: { 'threads.mqtt': 1, 'shutdown.timeoutMs': 600_000 } });
+    await connectFleet(broker, false);
+    await broker.stop();
+    expect(hasStopRecord(broker)).toBe(false);
+  });
+
+  it('leaves the other wills to the next start, which publishes each once', async () => {
+    const broker = await start({ set: slowStop() });
+    const dataDir = join(broker.dataDir, 'data');
     await offline(broker, 'backend', 'state/#', 5, 1);
-    await Promise.all(topics.map(topic => connect(broker, { version: 5, will: willOn(topic) })));
-    await broker.restart();
-    await until('the record is removed', () => !readdirSync(join(broker.dataDir, 'data')).includes('stop'));
+    await connectFleet(broker);
+    await broker.stop();
+    expect(isClosedToOldReleases(dataDir)).toBe(true);
+    await broker.launch();
+    await until('the record is removed', () => !hasStopRecord(broker) && !isClosedToOldReleases(dataDir));
     expect(await broker.metric('shoalmq_wills_published_total')).toBeGreaterThanOrEqual(40);
     expect(await broker.metric('shoalmq_stop_abandoned_sessions_total')).toBe(0);
     const backend = await resume(broker, 'backend', { expiry: 0 });
-    expect((await backend.receiveTexts(topics.length)).sort()).toEqual(topics.sort());
+    expect((await backend.receiveTexts(TOPICS.length)).sort()).toEqual(TOPICS);
     await backend.expectNoMore();
   });
 

@@ -1,4 +1,13 @@
-import { linkSync, readFileSync, readlinkSync, renameSync, statSync, unlinkSync, utimesSync } from 'node:fs';
+import {
+  existsSync,
+  linkSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  statSync,
+  unlinkSync,
+  utimesSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Log } from '../../base/env.js';
@@ -25,8 +34,13 @@ import { closeToOthers } from './permissions.js';
  * (node/migrate/v2-store.ts).
  */
 export const STORAGE_VERSION = 3;
-/** The file `version` has this number instead while chains are stored, because the releases that would ignore them refuse it. */
-const VERSION_WITH_CHAINS = 1_000 + STORAGE_VERSION;
+/**
+ * Releases before 0.8.0 would ignore stored logins, and the work that a stop has left. This number in the file
+ * `version` makes them refuse the directory.
+ */
+const CLOSED_VERSION = 1_000 + STORAGE_VERSION;
+/** The name of the record of a stop (node/stop/stop-file.ts). */
+export const STOP_FILE = 'stop';
 
 /**
  * Creates a node's data directory, locks it for one process, and marks it with the version of its contents.
@@ -296,11 +310,20 @@ function checkVersion(path: string): void {
   writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
-/** Closes a directory to the releases that know no stored chains of logins and rights, or opens it to them again. */
+/** Returns whether releases before 0.8.0 refuse a directory. */
+export function isClosedToOldReleases(path: string): boolean {
+  return Number(readOrNothing(join(path, 'version'))) === CLOSED_VERSION;
+}
+
+export function closeToOldReleases(path: string): void {
+  if (!isClosedToOldReleases(path)) writeDurablySync(join(path, 'version'), `${CLOSED_VERSION}\n`);
+}
+
+/** Closes a directory with stored chains to old releases. Opens one that has neither chains nor a stop's record. */
 export function markStoredChains(path: string, hasChains: boolean): void {
-  const file = join(path, 'version');
-  if (hasChains !== (Number(readOrNothing(file)) === VERSION_WITH_CHAINS))
-    writeDurablySync(file, `${hasChains ? VERSION_WITH_CHAINS : STORAGE_VERSION}\n`);
+  if (hasChains) closeToOldReleases(path);
+  else if (isClosedToOldReleases(path) && !existsSync(join(path, STOP_FILE)))
+    writeDurablySync(join(path, 'version'), `${STORAGE_VERSION}\n`);
 }
 
 /** Returns the storage version of a data directory, or undefined if no node has used it yet. */
@@ -309,7 +332,7 @@ export function versionOf(path: string): number | undefined {
   const found = readIfPresent(file)?.toString();
   if (found === undefined) return undefined;
   const version = Number(found);
-  if (version === VERSION_WITH_CHAINS) return STORAGE_VERSION;
+  if (version === CLOSED_VERSION) return STORAGE_VERSION;
   if (!Number.isSafeInteger(version) || version < 1)
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${file} does not hold a version`);
   if (version > STORAGE_VERSION)

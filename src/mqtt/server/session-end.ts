@@ -82,6 +82,11 @@ class SessionEnd implements UnfinishedEnd {
     return delayOf(sessions.tenants, tenant.name, will!.topic) !== undefined;
   }
 
+  get isWorthTime(): boolean {
+    const { sessions, queue } = this.session;
+    return sessions.cluster === null || queue.isStored || this.fate === 'publish';
+  }
+
   isCoveredBy({ stores, cleanWills }: StopPlan): boolean {
     const { queue, will, connection, expirySeconds } = this.session;
     const discardsWill = will !== null && this.fate === WILL.DISCARD;

@@ -45,8 +45,11 @@ export class ThreadStop {
     this.dismissSome();
   }
 
-  /** True if the thread is only busy with connections whose sessions others can finish. */
+  /** True if the thread has no time left, and is only busy with connections whose sessions others can finish. */
   get mayEndEarly(): boolean {
+    const { closing } = this.server.sessions;
+    // Others would repeat the will of an end that is cut short.
+    if (closing.hasTime() || closing.begunAtStop.size > 0) return false;
     return this.dismissedCount > this.uncoveredCount + STOP_SLICE && this.dismissedCount < this.order.length;
   }
 

@@ -3,13 +3,15 @@ import type { StopPlan } from '../../contract/stop.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
 
 /**
- * A thread that stops ends this many sessions itself, and leaves the others (contract/stop.ts). Its own ends are sooner
- * and know which messages were sent, so a small node leaves nothing.
+ * A thread that stops ends its sessions itself while it has time, and leaves the others (contract/stop.ts). Its
+ * own ends are sooner and know which messages were sent, so it ends up to this many even without time.
  */
 export const ENDS_AT_STOP_MAX = 256;
 
 /** The work that the broker owes for a closed connection. */
 export interface UnfinishedEnd extends WorkWaiter {
+  /** False if the end would only move a will from one node's memory to another's, or release a client id. */
+  readonly isWorthTime: boolean;
   /** Returns whether the readers of the stop's record would do the same. */
   isCoveredBy(plan: StopPlan): boolean;
   /** Appends a LeftWill if only this thread has the will. */
@@ -30,6 +32,10 @@ interface Closing {
 export class ClosingSessions {
   /** Null until the node stops. */
   stopPlan: StopPlan | null = null;
+  /** Returns whether the stop has time to begin further ends that it could leave. */
+  hasTime = (): boolean => false;
+  /** The connections whose ends the stop could have left, but has begun and not yet finished. */
+  readonly begunAtStop = new Set<number>();
   private endsAtStop = 0;
   private readonly byConnection = new Map<number, Closing>();
 
@@ -54,7 +60,10 @@ export class ClosingSessions {
   leaves(connection: number, end: UnfinishedEnd): boolean {
     const { stopPlan } = this;
     if (stopPlan === null || !end.isCoveredBy(stopPlan)) return false;
-    return ++this.endsAtStop > ENDS_AT_STOP_MAX && this.postpone(connection, end);
+    const mayBegin = ++this.endsAtStop <= ENDS_AT_STOP_MAX || (end.isWorthTime && this.hasTime());
+    if (!mayBegin && this.postpone(connection, end)) return true;
+    this.begunAtStop.add(connection);
+    return false;
   }
 
   /** Counts the ends that a stop has not finished. Those that it reports as left no longer begin. */
@@ -62,6 +71,7 @@ export class ClosingSessions {
     const plan = this.stopPlan!;
     const counts = { left: 0, abandoned: 0 };
     this.endsAtStop = ENDS_AT_STOP_MAX;
+    this.hasTime = () => false;
     for (const { end } of this.byConnection.values())
       if (end !== null) counts[end.isCoveredBy(plan) ? 'left' : 'abandoned']++;
     return counts;
@@ -94,6 +104,7 @@ export class ClosingSessions {
 
   /** Records that the connection's session has left this shard, and calls the waiting callbacks. */
   end(connection: number): void {
+    if (this.stopPlan !== null) this.begunAtStop.delete(connection);
     const closing = this.byConnection.get(connection);
     if (closing === undefined) return;
     this.byConnection.delete(connection);

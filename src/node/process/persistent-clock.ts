@@ -22,6 +22,8 @@ const IDLE_WRITE_MS = 3_600_000;
 /** A step to the cluster's time is logged if it is at least this large. */
 const STEP_MS = 2000;
 
+const FILE = 'time';
+
 interface SavedClock {
   /** How far the wall clock was ahead of cluster time. */
   readonly aheadMs: number;
@@ -55,7 +57,7 @@ export class PersistentClock implements Closable {
 
   /** The caller must hold the lock of the data directory. Without a directory nothing is saved. */
   constructor(dataDir: string | undefined, log: Log, readings = MACHINE) {
-    this.file = dataDir === undefined ? undefined : join(dataDir, 'time');
+    this.file = dataDir === undefined ? undefined : join(dataDir, FILE);
     this.log = log;
     this.readings = readings;
     const previous = read(this.file) ?? { aheadMs: 0, nowMs: 0 };
@@ -118,6 +120,11 @@ export class PersistentClock implements Closable {
     this.write();
     return this.writing;
   }
+}
+
+/** Returns the clock as the last node on a directory has saved it. Each start and each stop saves it. */
+export function savedClockOf(dataDir: string): SavedClock | undefined {
+  return read(join(dataDir, FILE));
 }
 
 function read(file: string | undefined): SavedClock | undefined {

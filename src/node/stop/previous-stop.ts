@@ -33,20 +33,20 @@ export async function finishPreviousStop(
   const { threads, cluster, dict } = control;
   const wills = record === undefined ? [] : readLeftWills(new ByteReader(record.wills));
   threads.block.values[STOP_ABANDONED] = record?.abandoned ?? 0;
-  if (record === undefined || wills.length === 0) return file.remove(true);
+  if (record === undefined || wills.length === 0) return file.remove({ mustFlush: true });
   if (threads.mqtt.length === 0) {
     threads.block.values[STOP_ABANDONED] += wills.length;
     env.log.warn(
       { wills: wills.length },
       'the wills that the last stop has left are lost; drain a node before you turn off services.mqtt',
     );
-    return file.remove(true);
+    return file.remove({ mustFlush: true });
   }
   env.log.info({ wills: wills.length }, 'the node publishes the wills that its last stop has left');
   if (cluster !== undefined) {
     // The clients may have moved to other nodes, which need a moment to register them with this one.
     dict.adopt(wills, TIMINGS.reconnectGraceMs);
-    return file.remove(true);
+    return file.remove({ mustFlush: true });
   }
   const waitMs = record.stop.defersWills ? RETAINED_WAIT_MS : UNRETAINED_WAIT_MS;
   await Promise.race([publishAlone(wills, context), sleep(waitMs, undefined, { ref: false })]);
@@ -54,7 +54,10 @@ export async function finishPreviousStop(
   for (const store of threads.stores) threads.send(store, HOLD_WILLS, STOP_GRACE_MS);
 }
 
-/** The directory of a lone node is otherwise unused, and acts as a cluster of one meanwhile. A stop takes over the rest. */
+/**
+ * The session dictionary of a lone node is otherwise unused, and acts as a cluster of one while it publishes the
+ * wills. If the node stops meanwhile, that stop records the remaining ones.
+ */
 async function publishAlone(
   wills: readonly LeftWill[],
   { control, env, file, isStopping }: StartContext,
@@ -73,5 +76,5 @@ async function publishAlone(
   while (dict.unpublishedCount > 0 && !isStopping()) await sleep(POLL_MS);
   if (isStopping()) return;
   dict.part();
-  await file.remove(true);
+  await file.remove({ mustFlush: true });
 }

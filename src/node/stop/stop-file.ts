@@ -6,6 +6,8 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { syncDirectory, writeDurably } from '../../base/io/durable-file.js';
 import type { NodeStop } from '../../contract/stop.js';
+import { closeToOldReleases, STOP_FILE } from '../../kv/io/data-dir.js';
+import { isStale } from './stale-stop.js';
 
 export interface StopRecord {
   readonly stop: NodeStop;
@@ -36,11 +38,26 @@ export function decodeStopRecord(bytes: Uint8Array): StopRecord {
   return { stop, abandoned: reader.u32(), wills: reader.blob() };
 }
 
+/** Returns the work that the last stop has left in a directory, if there is any. Throws if the record is damaged. */
+export async function readStopRecord(dataDir: string): Promise<StopRecord | 'stale' | undefined> {
+  try {
+    const record = decodeStopRecord(await readFile(join(dataDir, STOP_FILE)));
+    return (await isStale(dataDir, record.stop)) ? 'stale' : record;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
+    throw error;
+  }
+}
+
 /**
- * The file `stop` in the data directory. It exists from the beginning of a stop until that stop, or the next start, has
- * finished its work. Older releases ignore it. A failure is logged, and prevents neither a stop nor a start.
+ * The file `stop` in the data directory. It exists from the beginning of a stop until that stop, or the next
+ * start, has finished its work. A failure is logged, and prevents neither a stop nor a start.
  */
 export class StopFile {
+  /** True if this run of the node has begun with the record of an earlier one. */
+  wasTakenOver = false;
+  /** Opens the directory to old releases again, unless it has stored chains. */
+  onRemoved = (): void => undefined;
   /** The duration of the last write that has succeeded. */
   writeMs = 0;
   private readonly file: string;
@@ -49,16 +66,34 @@ export class StopFile {
   private writing = Promise.resolve(true);
 
   constructor(dataDir: string, log: Log) {
-    this.file = join(dataDir, 'stop');
+    this.file = join(dataDir, STOP_FILE);
     this.log = log;
   }
 
-  async read(): Promise<StopRecord | undefined> {
-    try {
-      return decodeStopRecord(await readFile(this.file));
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'read');
+  /** Returns the record of the previous stop, and deletes a stale one. Call it before the node writes any file. */
+  async takeOver(): Promise<StopRecord | undefined> {
+    const record = await readStopRecord(dirname(this.file)).catch(error => void this.warn(error, 'read'));
+    if (record === undefined) return undefined;
+    if (record === 'stale') {
+      this.log.warn(
+        { file: this.file },
+        'the record of an earlier stop is discarded with its wills, because an older release has run since',
+      );
+      await this.remove({ mustFlush: true });
       return undefined;
+    }
+    this.wasTakenOver = true;
+    // If this start fails, the next one must not take it for that of an old release.
+    this.closeToOldReleases();
+    return record;
+  }
+
+  /** Makes the releases that would ignore the record refuse the directory, until the record is removed. */
+  closeToOldReleases(): void {
+    try {
+      closeToOldReleases(dirname(this.file));
+    } catch (error) {
+      this.warn(error, 'protected from older releases');
     }
   }
 
@@ -80,7 +115,7 @@ export class StopFile {
   }
 
   /** `mustFlush` is needed if a power cut could otherwise bring back wills that have been published. */
-  async remove(mustFlush: boolean): Promise<void> {
+  async remove({ mustFlush }: { readonly mustFlush: boolean }): Promise<void> {
     await (this.writing = this.writing.finally(() => this.removeNow(mustFlush)));
   }
 
@@ -88,6 +123,7 @@ export class StopFile {
     try {
       await rm(this.file);
       if (mustFlush) syncDirectory(dirname(this.file));
+      this.onRemoved();
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'removed');
     }

@@ -13,7 +13,7 @@ import {
 } from '../../contract/stop.js';
 import type { ControlPlane } from '../control-plane.js';
 import { sendClientsAway, type Thread } from '../threads/threads.js';
-import { ANNOUNCE_STOP, LIST_WILLS, REPORT_STOP } from './messages.js';
+import { ANNOUNCE_STOP, HAS_DETACHED_LEFT, LIST_WILLS, REPORT_STOP } from './messages.js';
 import type { StopFile } from './stop-file.js';
 
 export interface StopContext {
@@ -27,7 +27,28 @@ export interface StopContext {
   hasQuorum(): boolean;
 }
 
-const HAND_OVER_POLL_MS = 10;
+/**
+ * The share of the remaining time that each step may take, in the order of the steps. No step gets all of it,
+ * because the nodes that it waits for may be stopping too, and the stores must close afterwards.
+ */
+const SHARE = {
+  /** The list is the only copy of a lone node's wills if the process is killed later. */
+  listWills: 1 / 2,
+  /** A late record still counts, and a leadership that does not move costs only an election. */
+  announce: 1 / 4,
+  /** This is the main work of a stop. */
+  endSessions: 1 / 2,
+  /** Without a quorum, pending requests may never finish. */
+  endSessionsWithoutQuorum: 1 / 4,
+  /** The threads report during the next two steps, and get as long as both together. */
+  report: 3 / 4,
+  /** The record keeps the wills and the sessions that are not handed over in time. */
+  handOver: 1 / 4,
+  /** The other nodes finish the remaining sessions only when they know that this one has left. */
+  leave: 2 / 3,
+} as const;
+
+const POLL_MS = 10;
 const REMEDY = 'run "shoalmq node drain" before a stop, or raise shutdown.timeoutMs';
 
 /** Records the stop, disconnects the clients and leaves the cluster. The threads still run afterwards. */
@@ -35,26 +56,39 @@ export async function stopServing(context: StopContext): Promise<void> {
   const { control, shards } = context;
   const { cluster, dict, threads } = control;
   const endMs = performance.now() + context.timeoutMs;
-  /** Each step gets a fraction of the remaining time, because the nodes that it waits for may be stopping too. */
-  const timeLeft = (part: number) => Math.max(0, endMs - performance.now()) * part;
-  const listed = await listWills(context, timeLeft(1 / 2));
+  const timeLeft = (share: number) => Math.max(0, endMs - performance.now()) * share;
+  const listed = await listWills(context, timeLeft(SHARE.listWills));
   // Leaderships move first, so that reconnecting clients find leaders elsewhere and local clients notice nothing.
   const [plan] = await Promise.all([
-    announce(context, listed, timeLeft(1 / 4)),
-    cluster?.handOver(timeLeft(1 / 4)),
+    announce(context, listed, timeLeft(SHARE.announce)),
+    cluster?.handOver(timeLeft(SHARE.announce)),
   ]);
-  // Without a quorum, pending requests may never finish, so they get less time.
-  const shareMs = timeLeft(context.hasQuorum() ? 1 / 2 : 1 / 4);
+  const shareMs = timeLeft(context.hasQuorum() ? SHARE.endSessions : SHARE.endSessionsWithoutQuorum);
   // The two writes of the record count against that share, because a slow disk needs the rest to close the stores.
   const recordMs = 2 * (context.file?.writeMs ?? 0);
   await sendClientsAway(shards, plan, Math.max(shareMs / 2, shareMs - recordMs));
   const reports = shards.map(shard =>
-    threads.request(shard, REPORT_STOP, undefined, timeLeft(3 / 4)).catch(() => undefined),
+    threads.request(shard, REPORT_STOP, undefined, timeLeft(SHARE.report)).catch(() => undefined),
   );
-  const handedOverMs = performance.now() + timeLeft(1 / 4);
-  while (!dict.handOver() && performance.now() < handedOverMs) await sleep(HAND_OVER_POLL_MS);
-  await cluster?.leave(timeLeft(2 / 3));
-  await recordRest(context, listed, await Promise.all(reports));
+  const handedOverMs = performance.now() + timeLeft(SHARE.handOver);
+  while (!dict.handOver() && performance.now() < handedOverMs) await sleep(POLL_MS);
+  const hasEarlierSessions = !(await awaitEarlierSessions(context, handedOverMs));
+  await cluster?.leave(timeLeft(SHARE.leave));
+  await recordRest(context, listed, await Promise.all(reports), hasEarlierSessions);
+}
+
+/** Waits until a lone node has detached the sessions that its previous stop has left, and returns whether it has. */
+async function awaitEarlierSessions({ control, file }: StopContext, dueMs: number): Promise<boolean> {
+  const { cluster, threads } = control;
+  if (cluster !== undefined || !file?.wasTakenOver) return true;
+  for (let leftMs = dueMs - performance.now(); leftMs > 0; leftMs = dueMs - performance.now()) {
+    const responses = threads.stores.map(store =>
+      threads.request(store, HAS_DETACHED_LEFT, undefined, leftMs).catch(() => false),
+    );
+    if ((await Promise.all(responses)).every(Boolean)) return true;
+    await sleep(POLL_MS);
+  }
+  return false;
 }
 
 /**
@@ -97,6 +131,7 @@ async function recordRest(
   { stop, control, file, log }: StopContext,
   listed: readonly Uint8Array[],
   responses: readonly (StopReport | undefined)[],
+  hasEarlierSessions: boolean,
 ): Promise<void> {
   const { due, waitingCount } = control.dict.unplacedWills;
   const reports = responses.filter(report => report !== undefined);
@@ -108,15 +143,23 @@ async function recordRest(
     due,
     responses.map((report, at) => report?.wills ?? listed[at] ?? NO_BYTES),
   );
-  if (left + abandoned + silentThreads + wills.length > 0) {
+  const leavesSessions = left + silentThreads > 0 || hasEarlierSessions;
+  if (leavesSessions || abandoned + wills.length > 0) {
     const isWritten = await file?.write({ stop, abandoned, wills });
+    if (isWritten && (wills.length > 0 || (leavesSessions && control.cluster === undefined))) {
+      file!.closeToOldReleases();
+      log.info(
+        {},
+        'the next start must finish this stop, so releases before 0.8.0 refuse the data directory until then',
+      );
+    }
     if (!isWritten) abandoned += readLeftWills(new ByteReader(wills)).length;
     else if (due.length > 0)
       log.warn(
         { wills: due.length },
         'no other node has taken over some wills; start this node again to publish them',
       );
-  } else await file?.remove(false);
+  } else await file?.remove({ mustFlush: false });
   if (left > 0)
     log.info(
       { sessions: left, withoutDisconnect },

@@ -491,11 +491,13 @@ class MqttWorker implements ThreadContext {
   }
 
   private async drain(plan: StopPlan, timeoutMs: number): Promise<void> {
-    const earlyEndMs = performance.now() + timeoutMs / 2;
+    // Sessions begin to end in the first half of the time, so that they can finish in the second.
+    const halfTimeMs = performance.now() + timeoutMs / 2;
+    this.shard.sessions.closing.hasTime = () => performance.now() < halfTimeMs;
     await this.listeners.stopAccepting();
     const stop = this.shard.server.drain(this.willPolicy, plan);
     const polling = setInterval(() => {
-      if (!this.shard.idle && !(stop.mayEndEarly && performance.now() > earlyEndMs)) return;
+      if (!this.shard.idle && !stop.mayEndEarly) return;
       clearInterval(polling);
       this.post({ kind: 'drained' });
     }, DRAIN_POLL_MS);

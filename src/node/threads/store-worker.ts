@@ -40,7 +40,7 @@ import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
 import { MemoryWatch } from '../process/memory-watch.js';
-import { ANNOUNCE_STOP, HOLD_WILLS } from '../stop/messages.js';
+import { ANNOUNCE_STOP, HAS_DETACHED_LEFT, HOLD_WILLS } from '../stop/messages.js';
 import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
@@ -147,6 +147,7 @@ class StoreWorker {
     // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
     const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
     this.main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
+    this.main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
     this.main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;

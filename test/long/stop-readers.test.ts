@@ -1,0 +1,96 @@
+/** Every reader of a data directory takes over what a stop has left, or refuses it. A stale record has no effect. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { Broker, runCli, type Settings, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../e2e/stop-fleet.js';
+import { commandOf, EIGHTH_RELEASE, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
+
+const brokers = useBrokers();
+const dirOf = (broker: Broker) => join(broker.dataDir, 'data');
+const command = (broker: Broker, ...words: string[]) =>
+  runCli([...words, '--set', `node.dataDir=${dirOf(broker)}`]);
+
+async function start(release?: string, set: Settings = {}): Promise<Broker> {
+  const broker = new Broker({ set: { 'threads.mqtt': 1, 'admin.port': 0, ...set } });
+  brokers.push(broker);
+  if (release !== undefined) broker.cli = commandOf(release);
+  await broker.start();
+  return broker;
+}
+
+/** Starts a stopped node with an earlier release, or else with this one. */
+function launch(broker: Broker, release?: string): Promise<void> {
+  broker.cli = release === undefined ? new Broker().cli : commandOf(release);
+  return broker.launch();
+}
+
+async function readerOf(broker: Broker) {
+  const reader = await connect(broker, { version: 5 });
+  await reader.subscribe('state/#');
+  return reader;
+}
+
+describe.skipIf(lacksCommit(EIGHTH_RELEASE))('the sessions that a stop has left', () => {
+  it.each([undefined, EIGHTH_RELEASE])(
+    'have their wills imported and salvaged (release %s)',
+    async release => {
+      const old = await start(release, slowStop());
+      await connectFleet(old);
+      await old.stop();
+      expect(hasStopRecord(old)).toBe(true);
+      const file = join(old.dataDir, 'saved.backup');
+      expect(await command(old, 'storage', 'salvage', file)).toMatchObject({ code: 0 });
+      for (const words of [
+        ['import', dirOf(old)],
+        ['restore', file],
+      ]) {
+        const fresh = await start();
+        expect(await command(fresh, ...words)).toMatchObject({ code: 0 });
+        expect((await (await readerOf(fresh)).receiveTexts(TOPICS.length)).sort()).toEqual(TOPICS);
+      }
+      writeFileSync(join(dirOf(old), 'stop'), 'damaged');
+      const loss = expect.stringContaining('the wills that the last stop has left are lost');
+      expect(await command(brokers.at(-1)!, 'import', dirOf(old))).toMatchObject({ code: 1, stderr: loss });
+      expect(await command(old, 'storage', 'salvage', `${file}.2`)).toMatchObject({ code: 0, stdout: loss });
+    },
+  );
+
+  it('keep 0.7.0 out until this release has been started and stopped once', async () => {
+    const broker = await start(SEVENTH_RELEASE, slowStop());
+    await broker.stop();
+    await launch(broker);
+    await connectFleet(broker, false);
+    await broker.stop();
+    await expect(launch(broker, SEVENTH_RELEASE)).rejects.toThrow();
+    expect(broker.log()).toContain('SHOAL_STORAGE_VERSION');
+    await launch(broker);
+    await broker.stop();
+    await launch(broker, SEVENTH_RELEASE);
+    const reader = await readerOf(broker);
+    await connectFleet(broker, false);
+    await reader.expectNoMore();
+  });
+
+  it('have no wills once 0.7.0 has served the directory of 0.8.0', async () => {
+    const broker = await start(SEVENTH_RELEASE);
+    await broker.stop();
+    await launch(broker, EIGHTH_RELEASE);
+    await connectFleet(broker);
+    await broker.stop();
+    await launch(broker, SEVENTH_RELEASE);
+    await Promise.all(
+      (await connectFleet(broker)).map(async (device, at) => {
+        await device.publish(TOPICS[at], 'asleep', { qos: 1, retain: true });
+        await device.disconnect();
+      }),
+    );
+    await broker.stop();
+    expect(hasStopRecord(broker)).toBe(true);
+    await launch(broker);
+    expect(hasStopRecord(broker)).toBe(false);
+    expect(await broker.metric('shoalmq_wills_published_total')).toBe(0);
+    expect(await (await readerOf(broker)).receiveTexts(TOPICS.length)).toEqual(TOPICS.map(() => 'asleep'));
+  });
+});

@@ -6,6 +6,7 @@
 export const KIB = 1024;
 export const MIB = 1024 * KIB;
 export const GIB = 1024 * MIB;
+export const SESSION_EXPIRY_SECONDS_DEFAULT = 604_800;
 
 /** The values that a setting takes: a range of whole numbers, some words, or true and false. */
 export type Domain =
@@ -88,7 +89,12 @@ export const LIMITS = {
   topicAliasMax: perTenant(whole(32, 0, 65_535, 'topic aliases per connection and direction')),
   qosMax: perTenant(whole(2, 0, 2, 'highest QoS served (Maximum QoS)')),
   sessionExpirySecondsMax: perTenant(
-    whole(604_800, 0, 0xffff_ffff, 'longest time for which a session is kept without a connection'),
+    whole(
+      SESSION_EXPIRY_SECONDS_DEFAULT,
+      0,
+      0xffff_ffff,
+      'longest time for which a session is kept without a connection',
+    ),
   ),
   queueMessagesMax: perTenant(
     whole(
@@ -214,7 +220,10 @@ export const FEATURES = {
     true,
     'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
   ),
-  queueQos0: flag(false, 'queue QoS 0 messages too for persistent sessions whose clients are away'),
+  queueQos0: flag(
+    false,
+    'queue QoS 0 messages too for persistent sessions whose clients are away; a lone node from before 0.8.0 needs "shoalmq storage upgrade" first',
+  ),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };
 

@@ -44,6 +44,7 @@ import { clientsFeature } from './clients/feature.js';
 import { deadLettersFeature } from './dead-letters/feature.js';
 import { definitionsFeature } from './definitions/feature.js';
 import { eventsFeature } from './events/feature.js';
+import { formatFeature } from './format/feature.js';
 import { healthFeature } from './health/feature.js';
 import { maintenanceFeature } from './maintenance/feature.js';
 import { mapFeature } from './map/feature.js';
@@ -71,6 +72,7 @@ export const FEATURES = [
   maintenanceFeature,
   recordsFeature,
   storageFeature,
+  formatFeature,
   mapFeature,
   backupsFeature,
   placesFeature,

@@ -14,7 +14,7 @@ import { ExpiryLimits } from '../inbox/state/expiry-limits.js';
 import { type JournalLimits, QueueJournal } from '../inbox/state/journal.js';
 import { Sessions } from '../inbox/state/sessions.js';
 import type { ClusterView } from '../kv/balance/cluster-view.js';
-import { convertAlone } from '../kv/balance/conversion.js';
+import { convertAlone, LONE_VERSION } from '../kv/balance/conversion.js';
 import { Attempts } from '../kv/client/attempts.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
@@ -36,7 +36,7 @@ import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
-import { SEGMENTS_VERSION } from '../kv/replicated/records.js';
+import { RANGE_VERSION, SEGMENTS_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { RetainLimits } from '../retain/commands.js';
@@ -161,6 +161,8 @@ export class StoreRanges {
   /** The proposal session under which range versions are raised, and its last sequence number. */
   private readonly conversionSession: number;
   private conversionSequence = 0;
+  /** The version to which the store of a lone node raises its ranges. */
+  loneVersion = LONE_VERSION;
 
   /** Opens the store, and throws the same errors as the `RaftStore` constructor. */
   constructor(options: StoreRangesOptions) {
@@ -431,7 +433,14 @@ export class StoreRanges {
 
   /** Takes the next step of a lone node's conversion. In a cluster, a balancer does that. */
   convert(): void {
-    if (this.options.isLone) convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence);
+    if (this.options.isLone)
+      convertAlone(this.raft, this.conversionSession, () => ++this.conversionSequence, this.loneVersion);
+  }
+
+  /** The lowest version of this store's ranges, or the newest one if it has no range. */
+  get lowestVersion(): number {
+    const versions = Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? RANGE_VERSION);
+    return Math.min(RANGE_VERSION, ...versions);
   }
 
   /** Runs the periodic work of the services. Call it once a second. */

@@ -9,6 +9,7 @@ import { BackupWriter } from '../state/backup-file.js';
 import { Contents, countsText, isLastBackup } from '../state/contents.js';
 import { Progress } from '../state/progress.js';
 import { checkRestorable, StreamCheck } from '../state/restorable.js';
+import { addStorageUpgrade } from './storage-upgrade.js';
 
 const COMPACT_HELP = `
   $ shoalmq storage compact --config shoalmq.yaml
@@ -30,7 +31,8 @@ const WRITE_BYTES = 256 * 1024;
 export function addStorageCommands(program: Command): void {
   const storage = program
     .command('storage')
-    .description('compact or salvage the data directory of a stopped node');
+    .description('upgrade, compact or salvage the data directory of a node');
+  addStorageUpgrade(storage);
   withConfig(
     storage.command('compact').description('give the unused space of the data files back to the disk'),
   )

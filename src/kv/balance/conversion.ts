@@ -38,16 +38,21 @@ export const conversion: Balancer = {
 };
 
 /**
- * The version to which a node without a cluster raises its ranges, however many stores it has. A later version would gain
- * it nothing, and would keep it from going back to release 0.6.0 or 0.7.0.
+ * The version to which a node without a cluster raises its ranges by itself, however many stores it has. A later
+ * version would keep it from going back to release 0.6.0 or 0.7.0, so it needs a command (ops/format).
  */
 export const LONE_VERSION = 10;
 
 /**
  * Takes the next step for a node without a cluster, whose only store runs no balancers. It has no other release to wait for, so its
- * ranges rise to {@link LONE_VERSION}. `next` returns an unused sequence number of `session`.
+ * ranges rise to `target`. `next` returns an unused sequence number of `session`.
  */
-export function convertAlone(store: RaftStore, session: number, next: () => number): void {
+export function convertAlone(
+  store: RaftStore,
+  session: number,
+  next: () => number,
+  target = LONE_VERSION,
+): void {
   const all = [...store.replicas].flatMap(({ descriptor }) => descriptor ?? []);
   const led = all.filter(({ id }) => store.replica(id)!.isLeader);
   const cut = all.filter(cutsOldTenant);
@@ -59,9 +64,9 @@ export function convertAlone(store: RaftStore, session: number, next: () => numb
     return;
   }
   for (const { id, epoch, version } of led) {
-    if (version >= LONE_VERSION) continue;
+    if (version >= target) continue;
     const replica = store.replica(id)!;
-    replica.proposeCommand(session, next(), raiseCommand(epoch, LONE_VERSION));
+    replica.proposeCommand(session, next(), raiseCommand(epoch, target));
     store.touch(replica);
   }
 }

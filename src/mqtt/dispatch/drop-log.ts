@@ -12,7 +12,7 @@ import type { Quotas } from '../../tenants/settings.js';
 import type { TenantQuotas } from '../message/tenant.js';
 
 const QOS0_NEEDS_FORMAT =
-  'the storage has the format of an older release; upgrade all nodes of the cluster, or restore a backup of a lone node into a new directory';
+  'the storage has the format of an older release; upgrade all nodes of the cluster, or run "shoalmq storage upgrade" on a lone node';
 const WINDOW_MS = 60_000;
 /** The most sessions that are logged per `WINDOW_MS`. The metrics count every drop. */
 const NAMED_MAX = 20;

@@ -19,9 +19,11 @@ import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
+import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
+import { RAISE_FORMAT, READ_FORMAT } from '../../ops/format/thread-messages.js';
 import { ExpiredSessions } from '../../ops/monitor/expired-sessions.js';
 import { FILLING_QUEUES } from '../../ops/monitor/thread.js';
 import { MESSAGES_MAY_WAIT } from '../../ops/records/thread-messages.js';
@@ -144,11 +146,7 @@ class StoreWorker {
     this.main = scope.own(new MainThread(this.port, this.env.log, this.fail));
     this.expired = new ExpiredSessions(this.main);
     this.main.on(CLIENTS_REQUEST, request => this.respond(request));
-    // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
-    const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
-    this.main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
-    this.main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
-    this.main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
+    this.serveStopsAndFormat(input);
     const isBehind = () => this.ranges.isBehind;
     const isHeld = () => this.network?.proxy.isBehind === true;
     const siblings = [...(input.siblings?.values() ?? [])];
@@ -192,6 +190,19 @@ class StoreWorker {
   async startMigration(): Promise<void> {
     await this.availability.startMigration(this.env, this.time);
     if (this.availability.migration !== undefined) this.turnSoon();
+  }
+
+  private serveStopsAndFormat({ config }: StoreWorkerInput): void {
+    const { main } = this;
+    // The sessions of a node without the inbox are attached through the store of another node, which does not stop.
+    const isGateway = servicesOf(this.modules).has(SERVICE.SESSIONS);
+    main.on(ANNOUNCE_STOP, stop => isGateway && (this.host.announceStop(stop) || !isClustered(config)));
+    main.on(HAS_DETACHED_LEFT, () => !isGateway || this.ranges.inbox.hasDetachedEarlier);
+    main.on(HOLD_WILLS, ms => this.ranges.inbox.heldWills.holdUntil(this.time.nowMs() + ms));
+    main.on(READ_FORMAT, () => this.ranges.lowestVersion);
+    main.on(RAISE_FORMAT, () => {
+      this.ranges.loneVersion = RANGE_VERSION;
+    });
   }
 
   private openKv(): KvThread {

@@ -8,6 +8,7 @@
  * | flow.ts | the messages and acknowledgements of one direction |
  * | forecast.ts | the response of `shoalmq explain` for a bridge |
  * | topic-map.ts | filters and prefixes |
+ * | stored-qos0.ts | lets messages at QoS 0 wait in the queue |
  * | suspects.ts | finds a message on which a broker closes the connection |
  * | retained-sync.ts, replay.ts, crossings.ts, retained-scan.ts, sync-record.ts | the retained messages after an outage |
  * | io/retained-reader.ts | reads this broker's retained messages |
@@ -65,10 +66,12 @@ import {
   noFlowCounts,
   shownUrl,
 } from '../contract/bridges.js';
+import { isReserved } from '../topic/topic.js';
 import { Flow, type FlowContext, type Target } from './flow.js';
 import { forecastOf } from './forecast.js';
 import type { ReadRetained } from './retained-scan.js';
 import { RetainedSync } from './retained-sync.js';
+import { withOriginalQos } from './stored-qos0.js';
 import { Suspects } from './suspects.js';
 import { recordTopicOf } from './sync-record.js';
 import { TopicMap } from './topic-map.js';
@@ -178,12 +181,15 @@ export class Bridge {
   /** Says what the bridge would do with an outgoing message that it got now. */
   forecast(topic: string, qos: number, payloadBytes: number): Forecast {
     const flow = this.local?.flow;
+    const { storeQos0 } = this.settings;
+    const mapping = this.contexts.out.topics.map(Buffer.from(topic));
+    const localQos = storeQos0 && !isReserved(topic) ? Math.max(qos, 1) : qos;
     return forecastOf(
       {
-        qos,
+        qos: storeQos0 && mapping?.qos === 0 ? 0 : qos,
         payloadBytes,
-        mapping: this.contexts.out.topics.map(Buffer.from(topic)),
-        drop: flow && this.dropOf(flow, qos),
+        mapping,
+        drop: flow && this.dropOf(flow, localQos),
       },
       flow,
       this.settings,
@@ -286,7 +292,11 @@ export class Bridge {
 
   /** Makes the session's subscriptions those of the settings. */
   private subscribeLocal({ client }: End): void {
-    const { subscriptions } = this.contexts.out.topics;
+    const qosMin = this.settings.storeQos0 ? 1 : 0;
+    const subscriptions = this.contexts.out.topics.subscriptions.map(one => ({
+      ...one,
+      qos: Math.max(one.qos, qosMin),
+    }));
     const obsolete = this.options
       .localFilters()
       .filter(filter => !subscriptions.some(one => one.filter === filter));
@@ -305,7 +315,8 @@ export class Bridge {
     );
   }
 
-  private onLocalMessage(flow: Flow, message: Message): void {
+  private onLocalMessage(flow: Flow, received: Message): void {
+    const message = withOriginalQos(received, this.contexts.out.topics, this.settings.storeQos0);
     const drop = this.dropOf(flow, message.qos);
     if (message.retain === 1) this.retained.onLocalMessage(message, drop !== undefined);
     if (drop === undefined) flow.onMessage(message);

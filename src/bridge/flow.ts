@@ -294,7 +294,7 @@ export class Flow {
       expirySeconds -= Math.floor((context.clock.monotonicMs() - message.receivedAtMs) / 1_000);
       if (expirySeconds <= 0) return 'expired';
     }
-    const qos = Math.min(message.qos, target.qosMax);
+    const qos = message.leavesAtQos0 ? 0 : Math.min(message.qos, target.qosMax);
     const retain = mapping.keepsRetain && target.retainAvailable ? message.retain : 0;
     const packetId = qos > 0 && message.origin !== undefined ? this.freeId() : message.packetId;
     const mapped = { ...message, topic: mapping.topic, qos, retain, packetId, expirySeconds };

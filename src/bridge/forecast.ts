@@ -31,7 +31,7 @@ export function forecastOf(
       'bridge-down',
       `${down}, and keeps no messages ${qos === 0 ? 'at QoS 0' : 'meanwhile'}`,
       qos === 0
-        ? 'Restore the connection, or use QoS 1 for the message and for the bridge.'
+        ? 'Restore the connection, set storeQos0, or use QoS 1 for the message and for the bridge.'
         : 'Restore the connection, or set queueWhileDisconnected.',
     );
   if (drop === 'congested')

@@ -127,7 +127,7 @@ const keys = z.strictObject({
     'refuse',
     'a full sink drops new messages (refuse), or withholds the acknowledgements of its publishers (wait)',
   ),
-  storeQos0: flag(false, "a sink's queue also stores messages with QoS 0"),
+  storeQos0: flag(false, 'the queue of a bridge or a sink also stores messages with QoS 0'),
   sparkplug: z
     .enum(['json', 'rows'])
     .optional()
@@ -192,7 +192,6 @@ const KIND_NAMES: Readonly<Record<Kind, string>> = {
 const SINK_KEYS = [
   'durable',
   'whenFull',
-  'storeQos0',
   'sparkplug',
   'sparkplugRebirth',
   'deadLetterTopic',

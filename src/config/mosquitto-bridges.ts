@@ -67,7 +67,7 @@ export function translateBridges(bridges: readonly Bridge[], isInDoubt: boolean,
       .toLowerCase()
       .replace(/^(?![a-z])/, 'bridge-')
       .slice(0, NAME_LENGTH_MAX);
-    const settings = settingsOf(bridge);
+    const settings = settingsOf(bridge, findings.settings.get('features.queueQos0') === true);
     const obstacles = [
       ...(isInDoubt ? ['the access rules of this file are not certain (solve the other problems)'] : []),
       ...(translated.has(key) ? [`another bridge is named ${key} here (rename one)`] : []),
@@ -100,7 +100,7 @@ function obstaclesOf(line: Directive): string[] {
   return isKnown && !isStricter ? [] : [`${name.slice(0, 40)} has no match (${remedy})`];
 }
 
-function settingsOf({ name, options }: Bridge): object {
+function settingsOf({ name, options }: Bridge, queuesQos0: boolean): object {
   // The same client id lets the bridge continue its session at the other broker.
   const settings: Record<string, unknown> = { url: urlsOf(options), clientId: `${hostname()}.${name}` };
   for (const line of options) {
@@ -126,6 +126,7 @@ function settingsOf({ name, options }: Bridge): object {
   for (const [key, value] of Object.entries(optional)) if (value) settings[key] = value;
   if (!isOn(options, 'try_private', true)) settings.bridgeFlag = false;
   if (isOn(options, 'local_cleansession', optional.cleanStart)) settings.queueWhileDisconnected = false;
+  else if (queuesQos0) settings.storeQos0 = true;
   if (isOn(options, 'notifications', true))
     settings.notifications = isOn(options, 'notifications_local_only') ? 'local' : 'both';
   settings.topics = translateTopics(options);

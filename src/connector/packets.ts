@@ -52,6 +52,8 @@ export interface Message {
   readonly receivedAtMs: number;
   /** Set for the bridge's own messages: a retained message that it has read from the store, or one about its state. */
   readonly origin?: 'store' | 'state';
+  /** True for a message that has QoS 1 only in order to wait in the bridge's queue (bridge/stored-qos0.ts). */
+  readonly leavesAtQos0?: true;
 }
 
 /** Returns a retained message that the bridge itself publishes. */

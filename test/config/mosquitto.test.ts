@@ -47,6 +47,21 @@ describe('a mosquitto.conf', () => {
     expect(problems).toEqual([]);
   });
 
+  it.each([
+    ['true', 'false', true],
+    ['true', 'true', undefined],
+    ['false', 'false', undefined],
+  ])(
+    'with queue_qos0_messages %s and cleansession %s, a bridge has storeQos0: %s',
+    (queues, isClean, stores) => {
+      const bridge = `connection up; address far; cleansession ${isClean}; topic a/# out`;
+      const { settings } = read(
+        `listener 1883; allow_anonymous true; queue_qos0_messages ${queues}; ${bridge}`,
+      );
+      expect(settings['bridges.up.storeQos0']).toBe(stores);
+    },
+  );
+
   const limitsOf = (text: string) => loadConfig({ set: [], env: {}, values: read(text).settings }).limits;
 
   it.each([

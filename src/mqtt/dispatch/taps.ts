@@ -62,6 +62,13 @@ export class Taps {
     return this.of(topic).length > 0;
   }
 
+  /** Returns whether the publisher's thread has stored a QoS 0 message for a tap's owner, which then needs no live copy. */
+  hasStoredFor(clientId: string, { qos, origin, topic }: Publication): boolean {
+    // A message without an origin comes from a node that lacks the tap.
+    if (qos > 0 || origin === null || topic!.isReserved) return false;
+    return this.of(topic!).some(tap => tap.clientId === clientId && tap.storesQos0);
+  }
+
   offerOf(tenant: string, clientId: string): Tap['offer'] {
     return this.byTenant.get(tenant)?.find(tap => tap.clientId === clientId)?.offer;
   }

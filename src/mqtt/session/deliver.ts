@@ -23,12 +23,26 @@ export function deliverTo(
   const effective = qos < subscription.qos ? qos : subscription.qos;
   // A persistent session gets QoS 1 and 2 from its inbox.
   if (effective > 0 && session.queue.isStored) return true;
+  if (publication.origin !== null && isStoredByTap(session, publication)) return true;
   if (session.queue.qos0Paths?.take(publication, subscription)) return true;
   if (retain) session.retainedFeed?.seen.note(publication, subscription.ids);
   if (session.outputOrder?.held.take(publication, subscription, effective)) return true;
   if (effective > 0) return session.queue.offer(publication, subscription, effective);
   deliverQos0(session, publication, subscription);
   return true;
+}
+
+/** Only a bridge to another broker needs this check. A receiver inside the broker drops such a copy itself. */
+function isStoredByTap(
+  { connection, dispatcher, clientId }: OrderedSession,
+  publication: Publication,
+): boolean {
+  const { bridge } = connection.socket;
+  return (
+    bridge !== undefined &&
+    bridge.receiver === undefined &&
+    dispatcher.taps.hasStoredFor(clientId, publication)
+  );
 }
 
 export function deliverBurstTo(

@@ -5,6 +5,7 @@ import { Bridge } from '../../bridge/bridge.js';
 import { testBroker } from '../../bridge/io/broker-test.js';
 import { RemoteStream } from '../../bridge/io/remote-stream.js';
 import { retainedReader } from '../../bridge/io/retained-reader.js';
+import { tapsOfBridge } from '../../bridge/stored-qos0.js';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { openLocalStream } from '../../connector/io/local-stream.js';
@@ -74,6 +75,7 @@ export class BridgeRunner {
       ...all.flatMap(([name, one]) =>
         isSink(one) && one.durable ? tapsOfDurable(name, one, this.counter) : [],
       ),
+      ...all.flatMap(([name, one]) => (isSink(one) ? [] : tapsOfBridge(name, one))),
       ...[...running.values()].flatMap(({ bridge }) => bridge.tap ?? []),
     ]);
     clearInterval(this.timer);

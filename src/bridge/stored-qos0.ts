@@ -1,0 +1,32 @@
+/**
+ * Lets QoS 0 wait in a bridge's queue (`storeQos0`). The local session gets such messages at QoS 1, so the queue
+ * keeps each until the bridge has written it to the other broker. There it arrives at QoS 0.
+ *
+ * | the message has QoS 0 because of | it enters the queue through | the bridge knows it by |
+ * | --- | --- | --- |
+ * | its publisher | a tap in the publisher's thread | a user property, which the bridge removes |
+ * | the bridge's topic | a local subscription at QoS 1 | its mapping |
+ */
+import type { BridgeSettings } from '../config/bridges.js';
+import type { Message } from '../connector/packets.js';
+import { BRIDGE_ID_PREFIX } from '../contract/bridges.js';
+import { encodeUserProperty } from '../contract/origin.js';
+import type { Tap } from '../mqtt/dispatch/taps.js';
+import { TopicMap } from './topic-map.js';
+
+const MARK = encodeUserProperty('shoalmq-qos', '0');
+
+/** Returns the taps that every mqtt thread needs for a bridge, on whichever node that runs. */
+export function tapsOfBridge(name: string, { tenant, topics, storeQos0 }: BridgeSettings): Tap[] {
+  if (!storeQos0) return [];
+  const filters = new TopicMap(topics, 'out').subscriptions.map(({ filter }) => filter);
+  return [{ tenant, clientId: BRIDGE_ID_PREFIX + name, filters, storesQos0: true, propertyOf: () => MARK }];
+}
+
+/** Prepares a message of the local session. The queue can have marked ones after the setting is turned off. */
+export function withOriginalQos(message: Message, topics: TopicMap, storesQos0: boolean): Message {
+  const { properties, topic } = message;
+  if (properties.length >= MARK.length && MARK.compare(properties, 0, MARK.length) === 0)
+    return { ...message, properties: properties.subarray(MARK.length), leavesAtQos0: true };
+  return storesQos0 && topics.map(topic)?.qos === 0 ? { ...message, leavesAtQos0: true } : message;
+}

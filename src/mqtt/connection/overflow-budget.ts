@@ -150,6 +150,10 @@ export class OverflowBudget {
   private shorten(reader: Reader, bytesMax: number): void {
     if (reader.overflow === null || reader.overflow.droppableBytes <= bytesMax) return;
     reader.overflow.shorten(bytesMax);
+    this.markSlow(reader);
+  }
+
+  markSlow(reader: Reader): void {
     this.slow.set(reader, { tick: this.ticks, dropped: reader.sentDropped });
   }
 

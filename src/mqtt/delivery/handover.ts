@@ -53,10 +53,11 @@ export class Handover {
   private readonly replaced: Replaced;
   /** The replaced subscriptions that count towards the copy which the session's subscriptions share. */
   private readonly formerParts: Subscription[] = [];
-  /** Stores the change in the inbox. It is null once that has begun. */
-  private store: Effect | null;
-  /** Null until step 3. */
-  private held: Held[] | null = null;
+  /** Stores the change in the inbox. */
+  private readonly store: Effect;
+  /** The states of steps 1 and 2, of step 3, and of step 4. The end of the connection ends any of them. */
+  private state: 'noting' | 'holding' | 'storing' | 'ended' = 'noting';
+  private readonly held: Held[] = [];
   private heldBytes = 0;
   private readonly waiting: (() => void)[] = [];
 
@@ -80,12 +81,14 @@ export class Handover {
     const flush: Effect = next => session.flusher.cluster(next, session.ended ? 0 : untilMs);
     const gap: Effect = next => session.turns.timestampGap.after(next);
     const hold: Effect = next => {
-      this.held = [];
+      if (this.state === 'noting') this.state = 'holding';
       next();
     };
     const store: Effect = next => {
+      if (this.state === 'ended') return next();
+      this.state = 'storing';
       queue.isPaused = true;
-      this.storeOnce(next);
+      this.store(next);
     };
     queue.handover = this;
     this.balance.open();
@@ -93,13 +96,6 @@ export class Handover {
       if (!session.ended) this.finish();
       this.leave(done);
     });
-  }
-
-  private storeOnce(done: () => void): void {
-    const { store } = this;
-    this.store = null;
-    if (store === null) done();
-    else store(done);
   }
 
   private finish(): void {
@@ -112,6 +108,7 @@ export class Handover {
   }
 
   private leave(done: () => void): void {
+    this.state = 'ended';
     this.queue.handover = null;
     done();
     for (const proceed of this.waiting.splice(0)) proceed();
@@ -119,7 +116,8 @@ export class Handover {
 
   /** Stores the change at once, because the connection has closed and the session is about to be detached. */
   cutShort(): void {
-    this.storeOnce(() => {});
+    assert(this.state !== 'ended', 'a queue forgets a handover that has ended');
+    if (this.state !== 'storing') this.store(() => {});
     this.leave(() => {});
   }
 
@@ -132,13 +130,14 @@ export class Handover {
    * change its path, so that the caller handles it as usual.
    */
   take(publication: Publication, subscription: Subscription): boolean {
+    assert(publication.qos > 0 && this.state !== 'ended', 'only a running handover moves QoS 1 and 2');
     const topic = publication.topic!.name;
     const old = this.formerOf(subscription, topic);
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
     const stored = old.qos === 0 ? subscription : old;
     const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
     if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
-    else if (this.held !== null) {
+    else if (this.state !== 'noting') {
       const { queueMessagesMax, queueBytesMax } = this.session.connection.policy.limits;
       this.held.push({ publication: publication.compactCopy(), subscription, counterpart });
       this.heldBytes += publication.costBytes;
@@ -170,7 +169,7 @@ export class Handover {
   }
 
   private sendHeld(): void {
-    for (const held of this.held!.splice(0)) this.send(held);
+    for (const held of this.held.splice(0)) this.send(held);
     this.heldBytes = 0;
   }
 

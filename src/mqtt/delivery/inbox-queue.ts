@@ -462,6 +462,7 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
     if (seq > this.sentSeq) this.sentSeq = seq;
     if (!head.isShared) this.qos0Paths?.noteStored(publication, head.ids);
     if (!mayRead) countDenied(session, publication);
+    else if (this.qos0Paths?.isTooLate(publication, seq)) session.connection.dropQos0(publication);
     else if (this.isNews(publication, head, seq)) session.write(publication, 0, 0, 0, head.retain, head.ids);
     this.finishSeq(seq);
     return true;

@@ -1,4 +1,6 @@
+import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
+import { TIMINGS } from '../../base/timings.js';
 import type { WaitOutcome } from '../../base/wait-group.js';
 import { Message, writeMessage } from '../../contract/message.js';
 import { type LateCopies, QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
@@ -10,17 +12,54 @@ import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
 import { deliverQos0 } from './qos0.js';
+import { ReaderLag } from './reader-lag.js';
 import type { QueueOwner } from './session-queue.js';
 
 /** A returning session changes to the live path when its queue has no more messages than this. */
 const CAUGHT_UP_MESSAGES = 1024; // @tiny 4 64
 /** The late copies of a connection travel in one command, which has at most about this size. */
 const LATE_BYTES_MAX = 4 * 1024 * 1024;
+/** The flushes of a leaving session wait this long together. Its next connection waits twice as long. */
+const LEAVING_MS_MAX = TIMINGS.refuseAfterMs / 2;
 
 interface Held {
   readonly publication: Publication;
   readonly subscription: Subscription;
 }
+
+/**
+ * | state | live copies are | copies from the inbox are | next states |
+ * | --- | --- | --- | --- |
+ * | live | delivered | sent | catching-up, holding |
+ * | catching-up | discarded | sent | noting; holding if the setting is turned off |
+ * | noting | discarded | sent and noted | holding; catching-up after a time-out |
+ * | holding | held | sent and noted | live; catching-up after a time-out |
+ * | leaving | held | not sent | left |
+ * | left | not expected | not sent | none |
+ *
+ * The end of the connection leads from each of the first four states to one of the last two.
+ */
+type State = { readonly name: 'live' | 'left' } | Returning | Leaving;
+
+interface Returning {
+  name: 'catching-up' | 'noting' | 'holding';
+  balance: CopyBalance;
+  readonly lag: ReaderLag;
+  /** The step that continues once the inbox's messages up to `lastSeq` are sent. */
+  awaited: { readonly lastSeq: number; readonly proceed: () => void } | null;
+}
+
+interface Leaving {
+  readonly name: 'leaving';
+  /** The copies that the inbox has sent, if the client was still returning. */
+  readonly balance: CopyBalance | undefined;
+  readonly untilMs: number;
+  /** The calls that wait until the session has left. */
+  readonly deferred: (() => void)[];
+}
+
+const LIVE: State = { name: 'live' };
+const LEFT: State = { name: 'left' };
 
 /**
  * Moves the QoS 0 copies of a persistent session (contract/qos0.ts) between the live path and the inbox. As in a
@@ -31,6 +70,7 @@ interface Held {
  * When the client returns, its mode is QUEUED.
  *
  * 1. Live copies are discarded, because the inbox has them too, until the client has nearly emptied its queue.
+ *    A client that keeps falling behind loses QoS 0 messages instead (reader-lag.ts).
  * 2. The copies from the inbox are noted from now on. A flush brings in the live copies of those that were sent before.
  * 3. Live copies are held from now on. A flush puts the discarded ones into the inbox's log. If a store or a node was too
  *    slow for these flushes, the session goes back to step 1.
@@ -47,28 +87,31 @@ interface Held {
  * A session has this object only once the feature has been on for it.
  */
 export class Qos0Paths {
-  /** True while the session's live QoS 0 copies are discarded or held. */
-  isMoving = false;
+  private state: State = LIVE;
   private readonly queue: InboxQueue;
   private readonly session: QueueOwner;
   /** The messages below this sequence number were queued before the connection began. */
   private readonly firstOwnSeq: number;
   /** The mode that the inbox has, or is about to get. */
   private mode: Qos0Mode;
-  private discards = false;
   private held: Held[] = [];
   private heldBytes = 0;
-  private balance: CopyBalance | null = null;
-  /** The step that continues once the inbox's messages up to `lastSeq` are sent. */
-  private awaited: { readonly lastSeq: number; readonly proceed: () => void } | null = null;
-  /** The calls that wait for the end of `leave`, or null if the session is not leaving. */
-  private afterLeaving: (() => void)[] | null = null;
 
   constructor(queue: InboxQueue, mode: Qos0Mode, firstOwnSeq: number) {
     this.firstOwnSeq = firstOwnSeq;
     this.queue = queue;
     this.session = queue.session;
     this.mode = mode;
+  }
+
+  /** True while the session's live QoS 0 copies are discarded or held. */
+  get isMoving(): boolean {
+    return this.state !== LIVE && this.state !== LEFT;
+  }
+
+  private get returning(): Returning {
+    assert(isReturning(this.state), 'only a connected session that is not live takes the steps of a return');
+    return this.state;
   }
 
   /** Takes a live QoS 0 copy. Returns false if the caller must deliver it. */
@@ -78,7 +121,8 @@ export class Qos0Paths {
     // No store gets the broker's own topics.
     if (publication.topic!.isReserved) return session.ended;
     // A shared group sends a message either live or to the inbox.
-    if (this.discards && subscription.group === null) return true;
+    const discards = this.state.name === 'catching-up' || this.state.name === 'noting';
+    if (discards && subscription.group === null) return true;
     const bytesMax = session.ended ? LATE_BYTES_MAX : session.connection.policy.limits.queueBytesMax;
     if (this.heldBytes >= bytesMax) session.connection.dropQos0(publication);
     else {
@@ -90,15 +134,23 @@ export class Qos0Paths {
 
   /** Notes a QoS 0 copy that is sent from the inbox. */
   noteStored(publication: Publication, ids: readonly number[] | null): void {
-    this.balance?.admitsStored(publication, ids);
+    const { state } = this;
+    if (state.name === 'noting' || state.name === 'holding') state.balance.admitsStored(publication, ids);
+  }
+
+  /** Returns true if a slow reader loses a QoS 0 copy from the inbox. It keeps those of its absence. */
+  isTooLate({ publishedAtMs }: Publication, seq: number): boolean {
+    const { state, session } = this;
+    if (!isReturning(state) || seq < this.firstOwnSeq) return false;
+    state.lag.setBlocked(false, session.turns.monotonicMs());
+    return !state.lag.admits(publishedAtMs, session.turns.wallMs());
   }
 
   /** Removes the held copies, and returns those that the inbox has not sent. */
-  private takeHeld(): Held[] {
-    const { held, balance } = this;
+  private takeHeld(balance: CopyBalance | undefined): Held[] {
+    const { held } = this;
     this.held = [];
     this.heldBytes = 0;
-    this.balance = null;
     return held.filter(
       ({ publication, subscription: { group, ids } }) =>
         group !== null || balance?.admitsLive(publication, ids) !== false,
@@ -109,34 +161,36 @@ export class Qos0Paths {
 
   /** Begins with a connection whose session has the mode QUEUED. */
   resume(): void {
-    this.isMoving = true;
+    if (this.session.ended) return;
+    assert(this.state === LIVE && this.mode === QOS0_MODE.QUEUED, 'a connection resumes its queue once');
+    this.state = { name: 'catching-up', balance: new CopyBalance(), lag: new ReaderLag(), awaited: null };
     if (this.queue.resumedSeq > 0 && queuesQos0(this.session)) {
       // This makes the gateway hold each SUBACK until all publishers send the new filters' messages to the inbox.
       this.change(QOS0_MODE.QUEUED, () => {});
       return this.catchUp(this.queue.resumedSeq);
     }
-    this.balance = new CopyBalance();
     this.hold();
   }
 
   private catchUp(lastSeq: number): void {
-    const { queue } = this;
-    this.discards = true;
-    this.balance = null;
+    const { queue, returning } = this;
+    assert(this.mode === QOS0_MODE.QUEUED, 'live copies are discarded only while the inbox has them too');
+    returning.name = 'catching-up';
+    returning.balance = new CopyBalance();
     this.held = this.held.filter(({ subscription }) => subscription.group !== null);
     this.heldBytes = this.held.reduce((bytes, { publication }) => bytes + publication.costBytes, 0);
     this.whenSent(lastSeq, () =>
       markQueueEnd(queue, end => {
         if (this.session.ended) return;
         const isBehind = end.lastSeq - Math.max(lastSeq, queue.nextSeqToSend) > CAUGHT_UP_MESSAGES;
-        if (isBehind && this.discards) this.catchUp(end.lastSeq);
+        if (isBehind && returning.name === 'catching-up') this.catchUp(end.lastSeq);
         else this.noteAndHold();
       }),
     );
   }
 
   private noteAndHold(): void {
-    this.balance = new CopyBalance();
+    if (this.returning.name === 'catching-up') this.returning.name = 'noting';
     this.flushWhileConnected(outcome => {
       if (outcome === 'timed-out' && queuesQos0(this.session)) this.catchUp(0);
       else this.hold();
@@ -144,7 +198,7 @@ export class Qos0Paths {
   }
 
   private hold(): void {
-    this.discards = false;
+    this.returning.name = 'holding';
     this.session.turns.timestampGap.after(() =>
       this.flushWhileConnected(outcome => this.chooseMode(outcome)),
     );
@@ -164,8 +218,14 @@ export class Qos0Paths {
 
   private sendHeld(): void {
     const { session } = this;
-    this.isMoving = false;
-    for (const { publication, subscription } of this.takeHeld()) {
+    const { name, balance, lag } = this.returning;
+    assert(
+      name === 'holding' && this.mode !== QOS0_MODE.QUEUED,
+      'the live path takes over when the inbox has stopped',
+    );
+    this.state = LIVE;
+    if (lag.isSlow) session.io.overflows.markSlow(session.connection);
+    for (const { publication, subscription } of this.takeHeld(balance)) {
       if (publication.retain) session.retainedFeed?.seen.note(publication, subscription.ids);
       if (!session.outputOrder?.held.take(publication, subscription, 0))
         deliverQos0(session, publication, subscription);
@@ -180,16 +240,21 @@ export class Qos0Paths {
   }
 
   private whenSent(lastSeq: number, proceed: () => void): void {
+    const { returning } = this;
+    assert(returning.awaited === null, 'a return takes one step at a time');
     // The inbox says nothing of earlier messages that are gone.
-    this.awaited = { lastSeq: lastSeq < this.firstOwnSeq ? this.queue.resumedSeq : lastSeq, proceed };
+    returning.awaited = { lastSeq: lastSeq < this.firstOwnSeq ? this.queue.resumedSeq : lastSeq, proceed };
     this.onPumped();
   }
 
   /** Call it when the queue has sent what it could. */
   onPumped(): void {
-    const { awaited } = this;
-    if (awaited === null || this.session.ended || this.queue.nextSeqToSend <= awaited.lastSeq) return;
-    this.awaited = null;
+    const { state, queue, session } = this;
+    if (!isReturning(state) || session.ended) return;
+    state.lag.setBlocked(queue.nextToSend !== undefined && !queue.isReading, session.turns.monotonicMs());
+    const { awaited } = state;
+    if (awaited === null || queue.nextSeqToSend <= awaited.lastSeq) return;
+    state.awaited = null;
     awaited.proceed();
   }
 
@@ -199,7 +264,7 @@ export class Qos0Paths {
   followSetting(): void {
     const isOn = queuesQos0(this.session);
     // Publishers no longer send the inbox anything.
-    if (!isOn) this.discards = false;
+    if (!isOn && isReturning(this.state)) this.state.name = 'holding';
     if (this.isMoving || this.session.ended || isOn === (this.mode !== QOS0_MODE.OFF)) return;
     this.change(isOn ? QOS0_MODE.LIVE : QOS0_MODE.OFF, () => {});
   }
@@ -213,27 +278,29 @@ export class Qos0Paths {
 
   /** Call it when the session has ended, and before its subscriptions are removed. `mayWait` is false during a stop. */
   leave(mayWait: boolean): void {
-    const { session, queue } = this;
+    const { session, queue, state, held } = this;
+    assert(session.ended && (state === LIVE || isReturning(state)), 'a session leaves once, after its end');
     const comparedSeq = this.isMoving ? queue.nextSeqToSend : undefined;
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
     const keeps = this.mode === QOS0_MODE.LIVE && mayWait && subscriptions.length > 0;
-    const [held, balance] = [this.held, this.balance];
+    const balance = isReturning(state) ? state.balance : undefined;
     const isQueued = ({ subscription }: Held) =>
       subscription.group === null && (keeps || this.mode === QOS0_MODE.QUEUED);
     this.held = held.filter(one => !isQueued(one));
-    session.drops.count('session_gone', this.takeHeld().length);
-    this.isMoving = keeps;
+    session.drops.count('session_gone', this.takeHeld(balance).length);
+    this.state = LEFT;
     if (!keeps) return;
     this.held = held.filter(isQueued);
-    this.balance = balance;
-    this.afterLeaving = [];
+    const untilMs = session.turns.monotonicMs() + LEAVING_MS_MAX;
+    this.state = { name: 'leaving', balance, untilMs, deferred: [] };
+    const flush = (proceed: () => void) => session.flusher.cluster(proceed, untilMs);
     const removeFromIndex = keepInIndex(session, subscriptions);
     const closeLivePath = (firstSeq: number | undefined) =>
-      session.flusher.cluster(() => {
+      flush(() => {
         removeFromIndex();
         this.storeLate(comparedSeq, firstSeq);
       });
-    session.flusher.cluster(() =>
+    flush(() =>
       this.change(QOS0_MODE.QUEUED, firstSeq =>
         session.turns.timestampGap.after(() => closeLivePath(firstSeq)),
       ),
@@ -241,24 +308,29 @@ export class Qos0Paths {
   }
 
   private storeLate(comparedSeq: number | undefined, firstSeq: number | undefined): void {
-    const { session } = this;
-    const entries = this.takeHeld().map(entryOf);
+    const { session, state } = this;
+    assert(state.name === 'leaving', 'the late copies are stored once');
+    const entries = this.takeHeld(state.balance).map(entryOf);
     const done = (nextSeq?: number) => {
       if (nextSeq === undefined) session.drops.count('store_unavailable', entries.length, session.identity);
-      const calls = this.afterLeaving!;
-      this.afterLeaving = null;
-      for (const call of calls) call();
+      this.state = LEFT;
+      for (const call of state.deferred) call();
     };
     if (entries.length === 0 || firstSeq === undefined) return done();
     const late = { comparedSeq: comparedSeq ?? firstSeq, firstSeq, entries };
-    session.flusher.cluster(() => this.change(QOS0_MODE.QUEUED, done, late));
+    session.flusher.cluster(() => this.change(QOS0_MODE.QUEUED, done, late), state.untilMs);
   }
 
   /** Returns true if the session is still leaving, and then calls `proceed` when it has left. */
   defers(proceed: () => void): boolean {
-    this.afterLeaving?.push(proceed);
-    return this.afterLeaving !== null;
+    if (this.state.name !== 'leaving') return false;
+    this.state.deferred.push(proceed);
+    return true;
   }
+}
+
+function isReturning(state: State): state is Returning {
+  return state.name === 'catching-up' || state.name === 'noting' || state.name === 'holding';
 }
 
 /** Returns whether a session's tenant has the feature. Bridges, sinks and job queues have settings of their own. */

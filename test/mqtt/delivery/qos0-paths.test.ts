@@ -361,3 +361,50 @@ it('a returning session stays behind its queue while a publishing thread is too 
   expect(backend.receive()).toEqual(['live']);
   broker.release(broker.storePeer);
 });
+
+describe('a returning client that reads about four messages a second', () => {
+  const AWAY = numbers(60);
+
+  /** Publishes for 45 seconds after the return, and then lets the client read the rest. */
+  function read(perSecond: number) {
+    start({ shards: 1, limits: { connectionBufferBytesMax: 16 * 1024, burstBytesMax: 2 ** 20 } });
+    leave('t/#', { qos: 1 });
+    const publisher = broker.connect();
+    let sent = 0;
+    const publish = (count: number) => {
+      for (let left = count; left > 0; left--) publisher.publish('t/a', `${sent++}`.padEnd(4096));
+    };
+    publish(AWAY.length);
+    const backend = broker.socket();
+    backend.socket.stalled = true;
+    backend.sendConnect(STORED);
+    broker.pump();
+    for (let second = 0; second < 45; second++) {
+      publish(perSecond);
+      publisher.publish('t/alarm', `alarm ${second}`, { qos: 1 });
+      broker.advance(1000);
+      backend.socket.drain();
+      backend.socket.stalled = true;
+      broker.pump();
+    }
+    const texts = () => backend.socket.packets.flatMap(({ payload }) => payload?.toString().trim() ?? []);
+    const timelyAlarms = texts().filter(text => text.startsWith('alarm')).length;
+    backend.socket.drain();
+    broker.advance(1000);
+    return { sent, timelyAlarms, values: texts().filter(text => !text.startsWith('alarm')) };
+  }
+
+  it('loses nothing of a long backlog while it catches up', { tags: 'slow' }, () => {
+    const { sent, values } = read(2);
+    expect(values).toEqual(numbers(sent));
+  });
+
+  it('gets fresh messages behind its backlog if it never would, and the others are counted', {
+    tags: 'slow',
+  }, () => {
+    const { sent, timelyAlarms, values } = read(16);
+    expect(values.slice(0, AWAY.length)).toEqual(AWAY);
+    expect(timelyAlarms).toBeGreaterThan(40);
+    expect(values.length + broker.drops(DROP.SLOW_CONSUMER)).toBe(sent);
+  });
+});

@@ -1,4 +1,12 @@
-import { mkdtempSync, readdirSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
+import {
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -163,8 +171,13 @@ describe('a stop with many clients', () => {
     const dataDir = join(broker.dataDir, 'data');
     await offline(broker, 'backend', 'state/#', 5, 1);
     await connectFleet(broker);
-    await broker.stop();
+    const stopped = broker.stop();
+    await until('the stop is recorded', () => hasStopRecord(broker));
+    const firstRecord = readFileSync(join(dataDir, 'stop'));
+    await stopped;
     expect(isClosedToOldReleases(dataDir)).toBe(true);
+    // A stop that is killed leaves its first record, which also has the wills that it has published since.
+    writeFileSync(join(dataDir, 'stop'), firstRecord);
     await broker.launch();
     await until('the record is removed', () => !hasStopRecord(broker) && !isClosedToOldReleases(dataDir));
     expect(await broker.metric('shoalmq_wills_published_total')).toBeGreaterThanOrEqual(40);

@@ -1,9 +1,10 @@
 /** Every reader of a data directory takes over what a stop has left, or refuses it. A stale record has no effect. */
-import { writeFileSync } from 'node:fs';
+import { renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, it } from 'vitest';
 import { Broker, runCli, type Settings, useBrokers } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
+import { until } from '../e2e/deadline.js';
 import { connectFleet, hasStopRecord, slowStop, TOPICS } from '../e2e/stop-fleet.js';
 import { commandOf, EIGHTH_RELEASE, lacksCommit, SEVENTH_RELEASE } from './old-releases.js';
 
@@ -31,6 +32,23 @@ async function readerOf(broker: Broker) {
   await reader.subscribe('state/#');
   return reader;
 }
+
+it('a late will of a stop does not replace what another client has retained since', async () => {
+  const broker = await start(undefined, slowStop());
+  const [record, aside] = [join(dirOf(broker), 'stop'), join(broker.dataDir, 'aside')];
+  await connectFleet(broker);
+  await broker.stop();
+  // The wills are delayed by a whole run of the node.
+  renameSync(record, aside);
+  await broker.launch();
+  const returned = await connect(broker, { version: 5 });
+  for (const topic of TOPICS) await returned.publish(topic, 'online', { qos: 1, retain: true });
+  await broker.stop();
+  renameSync(aside, record);
+  await broker.launch();
+  await until('the wills are published', () => !hasStopRecord(broker));
+  expect(await (await readerOf(broker)).receiveTexts(TOPICS.length)).toEqual(TOPICS.map(() => 'online'));
+});
 
 describe.skipIf(lacksCommit(EIGHTH_RELEASE))('the sessions that a stop has left', () => {
   it.each([undefined, EIGHTH_RELEASE])(

@@ -27,9 +27,10 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
     publication.kind = peer === router.links.main ? KIND.WILL : KIND.STORED_WILL;
+    publication.deduplicationId = willIdOf(message);
     // An older release has stored its wills without an id.
     if (publication.kind.isRepeatedBySource)
-      publication.deduplicationId = willIdOf(message) || dispatcher.deduplicationIds.next();
+      publication.deduplicationId ||= dispatcher.deduplicationIds.next();
     publication.publishedAtMs = dispatcher.wallMs();
     if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.counters.values[WILLS]! += 1;

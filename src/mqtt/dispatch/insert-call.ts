@@ -78,7 +78,10 @@ export class InsertCall extends AckCall implements DeferredInsert {
 
   /** True if the message would be sent again after NO_QUORUM, behind newer ones and perhaps to be stored twice. */
   get waits(): boolean {
-    return this.awaitsMajority && this.mark === 0 && !this.publication.kind.isRepeatedBySource;
+    const { kind, deduplicationId } = this.publication;
+    // Such a request carries no deduplication id, which the will of a stop needs.
+    const needsId = kind.isRepeatedBySource || (kind.isWill && deduplicationId !== 0);
+    return this.awaitsMajority && this.mark === 0 && !needsId;
   }
 
   /** Returns the publisher's client id, which the store needs for No Local. */

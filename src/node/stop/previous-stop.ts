@@ -5,6 +5,7 @@ import { STOP_ABANDONED } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import { STOP_GRACE_MS } from '../../contract/session-dict.js';
 import { type LeftWill, readLeftWills } from '../../contract/stop.js';
+import { dueSince } from '../../session-dict/deferred-wills.js';
 import type { ControlPlane } from '../control-plane.js';
 import { HOLD_WILLS } from './messages.js';
 import type { StopFile, StopRecord } from './stop-file.js';
@@ -31,7 +32,7 @@ export async function finishPreviousStop(
 ): Promise<void> {
   const { control, env, file } = context;
   const { threads, cluster, dict } = control;
-  const wills = record === undefined ? [] : readLeftWills(new ByteReader(record.wills));
+  const wills = record === undefined ? [] : dueWillsOf(record);
   threads.block.values[STOP_ABANDONED] = record?.abandoned ?? 0;
   if (record === undefined || wills.length === 0) return file.remove({ mustFlush: true });
   if (threads.mqtt.length === 0) {
@@ -52,6 +53,14 @@ export async function finishPreviousStop(
   await Promise.race([publishAlone(wills, context), sleep(waitMs, undefined, { ref: false })]);
   // The minute of the persistent sessions begins when the listeners open.
   for (const store of threads.stores) threads.send(store, HOLD_WILLS, STOP_GRACE_MS);
+}
+
+/** The wills were due at the stop, so a late one does not replace a message that has been retained since. */
+function dueWillsOf({ stop, wills }: StopRecord): LeftWill[] {
+  return readLeftWills(new ByteReader(wills)).map(({ key, message }) => ({
+    key,
+    message: dueSince(message, stop.atMs),
+  }));
 }
 
 /**

@@ -147,6 +147,11 @@ export interface SocketHandler {
   onDrain(): void;
   /** Called by a transport whose `queuesIn` can only guess, when the client has read the output before that call. */
   onCaughtUp?(): void;
+  /**
+   * Called where `onData` could be, if a paused socket can buffer no more input. The handler may `resume` it
+   * within this call, and the client is disconnected otherwise.
+   */
+  onInputFull?(): void;
   /** Called exactly once, as the last call, when the socket is closed. */
   onClose(cause: CloseCause | undefined): void;
 }

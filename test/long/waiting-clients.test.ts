@@ -92,6 +92,23 @@ describe.each([
       },
     );
 
+    it('a client stays connected although it sends more at once than a paused socket can buffer', async () => {
+      const [queue, id, before] = [await fullQueue(), unique('device'), await dropped()];
+      const watcher = await connect(broker, { version: 5 });
+      await watcher.subscribe(`${id}/#`, { qos: 1 });
+      const will = { topic: `${id}/state`, payload: Buffer.from('offline'), qos: 1 as const };
+      const device = await connect(broker, { transport, version: 5, will, keepalive: 0 });
+      device.post(`${queue}/first`, 'waits', { qos: 1 });
+      await device.ping();
+      const count = 500;
+      for (let n = 0; n < count; n++) device.post(`${id}/reading`, Buffer.alloc(WRITE_BYTES));
+      await device.ping();
+      device.drop();
+      let arrived = 0;
+      while ((await watcher.receive()).topic !== will.topic) arrived++;
+      expect(arrived + (await dropped()) - before).toBe(count);
+    });
+
     it('a worker drains its queue, although it finishes each job only after a large follow-up job', async () => {
       const queue = await fullQueue();
       const worker = await connect(broker, { transport, version: random.pick(VERSIONS) });

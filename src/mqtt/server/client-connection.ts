@@ -211,6 +211,13 @@ export class ClientConnection extends Connection implements WorkWaiter {
     return silentMs > Math.min(TURN_PAUSE_MS_MAX, keepAliveMs / 4 - 1000);
   }
 
+  onInputFull(): void {
+    if (this.session === null || this.openSocket === null) return;
+    if (this.isQuiet) this.wake();
+    const nowMs = this.turns.beginTurn();
+    this.turns.input.handle(this, () => this.readWhilePaused(nowMs));
+  }
+
   readWhilePaused(nowMs: number): void {
     const { session } = this;
     if (session === null) return void this.watchForClose();

@@ -229,10 +229,18 @@ export abstract class WsSocket implements ClientSocket, Gathered {
   }
 
   deliver(bytes: Buffer, start: number, end: number): void {
+    if (this.#held !== undefined && this.acceptsInput) this.#makeRoom(end - start);
     if (!this.acceptsInput) return;
     if (!this.#paused && this.#held === undefined) this.#handler!.onData(bytes, start, end);
     else if (this.owner.mayHold(this.#heldBytes, end - start)) this.#hold(bytes.subarray(start, end));
     else this.#refuse(CLOSE_TRY_AGAIN_LATER, { kind: 'limit', reason: 'sent too much while paused' });
+  }
+
+  /** The handler looks at `isNearlyFull` only once a second, and a fast client fills the rest sooner. */
+  #makeRoom(bytes: number): void {
+    if (this.owner.mayHold(this.#heldBytes, bytes)) return;
+    if (this.#paused) this.#handler!.onInputFull?.();
+    this.deliverHeld();
   }
 
   protected caughtUp(): void {

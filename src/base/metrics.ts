@@ -233,11 +233,11 @@ export const LIMIT_DROPS = counter(
 );
 export const SHARD_HOPS = counter('shard_hops_total', 'Messages handed to another mqtt thread.');
 export const HOST_HOPS = counter('host_hops_total', 'Messages handed to other nodes.');
-export const WAIT = { FLUSH: 0, WRITE_BARRIER: 1 } as const;
+export const WAIT = { FLUSH: 0, WRITE_BARRIER: 1, CLAIM: 2 } as const;
 export const WAIT_TIMEOUTS = counter(
   'wait_timeouts_total',
-  'Waits for earlier messages that ended without the answer of a slow thread, store or node.',
-  { name: 'wait', values: ['flush', 'write_barrier'] },
+  'Waits for earlier messages or for a client id that ended without the answer of a slow thread, store or node.',
+  { name: 'wait', values: ['flush', 'write_barrier', 'claim'] },
 );
 export const READ_PAUSES = counter('read_pauses_total', 'Times that reading from a client was stopped.');
 export const SOCKET_WRITES = counter(

@@ -49,7 +49,15 @@ import type { ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
-import { CONNECTIONS_MAX, KV_ENTRIES, MEMORY_PRESSURE, STORE_FULL, total } from '../base/metrics.js';
+import {
+  CONNECTIONS_MAX,
+  KV_ENTRIES,
+  MEMORY_PRESSURE,
+  STORE_FULL,
+  total,
+  WAIT,
+  WAIT_TIMEOUTS,
+} from '../base/metrics.js';
 import { Scope } from '../base/scope.js';
 import { isClustered } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
@@ -488,6 +496,7 @@ class Node {
     this.ownMemoryWatch = memoryWatch && scope.own(new MemoryWatch(memoryWatch, MAIN, block));
     const sampling = everyTick(SAMPLE_MS, () => {
       sampleRings(control.mesh, block);
+      block.values[WAIT_TIMEOUTS + WAIT.CLAIM] = control.dict.claimTimeouts;
       this.ownMemoryWatch?.report();
       this.refusals.sample({
         pressure: block.values[MEMORY_PRESSURE]!,

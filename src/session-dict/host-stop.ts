@@ -4,7 +4,7 @@ import type { LeftWill } from '../contract/stop.js';
 import { waitAtStopMs } from './deferred-wills.js';
 import { MESSAGE } from './messages.js';
 import type { OwnWills } from './own-wills.js';
-import { isDeferred, type Registrars } from './registrars.js';
+import type { Registrars } from './registrars.js';
 
 /** The wills that no other host has taken over from a host that stops. */
 export interface UnplacedWills {
@@ -67,9 +67,11 @@ export class HostStop {
       else waitingCount++;
     };
     const uncopied = new Set<string>();
-    for (const [, message] of registrars.links.unconfirmed())
-      if (isDeferred(message)) add(message.key, message.will!, message.claim);
-      else if (message.kind === MESSAGE.WILL) uncopied.add(message.key);
+    for (const [, message] of registrars.links.unconfirmed()) {
+      if (message.kind !== MESSAGE.WILL) continue;
+      if (message.waitMs > 0) add(message.key, message.will, message.waitMs);
+      else uncopied.add(message.key);
+    }
     const finishing = registrars.finishingLinks(true);
     for (const [key, { backup, message }] of wills.all)
       if (!finishing.has(backup) || uncopied.has(key)) add(key, message, this.unretainedMs);

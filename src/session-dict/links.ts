@@ -7,7 +7,9 @@ import {
   decodeResponse,
   encodeBatch,
   encodeResponse,
+  isOwnerMessage,
   MESSAGE,
+  type OwnerMessage,
   RESPONSE,
 } from './messages.js';
 
@@ -36,7 +38,7 @@ export type SendBatch = (
 
 export interface LinkEvents {
   /** Handles a message about the sender's connections. Its `value` is already a time on the local clock. */
-  onOwnerMessage(inbound: InboundLink, message: DictMessage): void;
+  onOwnerMessage(inbound: InboundLink, message: OwnerMessage): void;
   /** Handles a message that needs no order: GRANTED and all later kinds. */
   onControlMessage(host: number, message: DictMessage): void;
   /** Reports that everything received over the link is void, because the sender left or began a new epoch. */
@@ -320,8 +322,8 @@ export class HostLinks {
     const lateMs = inbound.lateMs(batch.sentMs, nowMs);
     this.applyingHost = inbound.host;
     for (const message of batch.messages) {
-      if (message.kind > MESSAGE.RELEASE) this.events.onControlMessage(inbound.host, message);
-      else this.events.onOwnerMessage(inbound, { ...message, value: nowMs - lateMs - message.value });
+      if (!isOwnerMessage(message)) this.events.onControlMessage(inbound.host, message);
+      else this.events.onOwnerMessage(inbound, { ...message, sinceMs: nowMs - lateMs - message.sinceMs });
     }
     this.applyingHost = 0;
     const messages = this.piggybacked;
@@ -370,8 +372,9 @@ function countFitting(messages: readonly DictMessage[], isFirst: boolean): numbe
   const countMax = Math.min(messages.length, BATCH_MESSAGES_MAX);
   let bytes = 0;
   for (let count = 0; count < countMax; count++) {
-    if (isFirst && messages[count]!.kind <= MESSAGE.REGISTER) return count;
-    bytes += messages[count]!.will?.length ?? 0;
+    const message = messages[count]!;
+    if (isFirst && message.kind <= MESSAGE.REGISTER) return count;
+    if (message.kind === MESSAGE.WILL) bytes += message.will.length;
     if (bytes > BATCH_BYTES_MAX && count > 0) return count;
   }
   return countMax;

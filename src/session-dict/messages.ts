@@ -13,7 +13,7 @@ import { VarintReader, VarintWriter } from '../base/varint.js';
  * | CLAIM | owner → registrar | key, claim, age in ms | A new connection waits for GRANTED. |
  * | REGISTER | owner → registrar | key, claim, age in ms | The connection is already open. |
  * | WILL | owner → backup | key, will (contract/message.ts), connection's age | Sets the will. An empty one deletes it. |
- * | WILL with a claim | any → registrar | the same, and as the claim the ms until it is due | Hands over a deferred will (deferred-wills.ts). |
+ * | WILL with a wait | any → registrar | the same, and the ms until it is due | Hands over a deferred will (deferred-wills.ts). |
  * | RELEASE | owner → registrar | key, claim | The connection has ended. |
  * | GRANTED | registrar → owner | claim | All other connections with the id are closed. |
  * | CLOSE | registrar → owner | key, claim, close id | The id's connections up to this claim must end. |
@@ -50,19 +50,35 @@ export const RESPONSE = {
 /** The version of batches and responses. Hosts announce it, so that a later release can write it for this one. */
 export const BATCH_VERSION = 2;
 
-export interface DictMessage {
-  readonly kind: number;
-  /** The tenant and client id. It is '' in the messages that have no key. */
-  readonly key: string;
-  /** The claim number. Messages without one carry their close id, epoch or check id here. */
-  readonly claim: number;
-  /**
-   * In CLAIM, REGISTER and WILL, the time at which the connection began, on the local clock. In CLOSE, the close id.
-   * In CHECK, the cluster time.
-   */
-  readonly value: number;
-  /** The will's bytes as a latin1 string, which takes a tenth of the memory of a small buffer. Only WILL has it. */
-  readonly will?: string;
+type Of<Name extends keyof typeof MESSAGE, Fields> = Readonly<{ kind: (typeof MESSAGE)[Name] } & Fields>;
+
+/** `sinceMs` is the time at which the connection began, on the local clock. A RELEASE travels without it. */
+export type ClaimMessage = Of<
+  'CLAIM' | 'REGISTER' | 'RELEASE',
+  { key: string; claim: number; sinceMs: number }
+>;
+
+/**
+ * `will` has the will's bytes as a latin1 string, which takes a tenth of the memory of a small buffer. `waitMs` is
+ * the time until a deferred will is due, and 0 for the will of an open connection.
+ */
+export type WillMessage = Of<'WILL', { key: string; will: string; sinceMs: number; waitMs: number }>;
+
+export type OwnerMessage = ClaimMessage | WillMessage;
+
+type ControlMessage =
+  | Of<'GRANTED', { claim: number }>
+  | Of<'CLOSE', { key: string; claim: number; closeId: number }>
+  | Of<'CLOSED', { closeId: number }>
+  | Of<'WILLS_PUBLISHED', { epoch: number }>
+  | Of<'CHECK', { key: string; checkId: number; connectedMs: number }>
+  | Of<'SUPERSEDED' | 'NOT_SUPERSEDED', { checkId: number }>
+  | Of<'STOPPING', { waitMs: number }>;
+
+export type DictMessage = OwnerMessage | ControlMessage;
+
+export function isOwnerMessage(message: DictMessage): message is OwnerMessage {
+  return message.kind <= MESSAGE.RELEASE;
 }
 
 export interface Batch {
@@ -70,7 +86,7 @@ export interface Batch {
   readonly epoch: number;
   readonly sequence: number;
   readonly sentMs: number;
-  /** In a decoded batch, `value` is still the connection's age. The receiver converts it to a local time. */
+  /** In a decoded batch, `sinceMs` is still the connection's age. The receiver converts it to a local time. */
   readonly messages: readonly DictMessage[];
 }
 
@@ -118,14 +134,39 @@ export function decodeResponse(bytes: Uint8Array): BatchResponse | undefined {
 
 function writeMessages(writer: VarintWriter, messages: readonly DictMessage[], nowMs: number): void {
   writer.number(messages.length);
-  for (const { kind, key, claim, value, will } of messages) {
-    writer.byte(kind).number(claim);
-    if (isWithoutKey(kind)) continue;
-    writeKey(writer, key);
-    if (kind === MESSAGE.WILL) writer.blob(Buffer.from(will!, 'latin1'));
-    if (kind === MESSAGE.CLOSE || kind === MESSAGE.CHECK) writer.number(value);
-    else if (kind !== MESSAGE.RELEASE) writer.number(Math.max(0, Math.floor(nowMs - value)));
+  for (const message of messages) writeFields(writer.byte(message.kind), message, nowMs);
+}
+
+function writeFields(writer: VarintWriter, message: DictMessage, nowMs: number): VarintWriter {
+  switch (message.kind) {
+    case MESSAGE.CLAIM:
+    case MESSAGE.REGISTER:
+      return writeKey(writer.number(message.claim), message.key).number(ageOf(message, nowMs));
+    case MESSAGE.WILL:
+      writeKey(writer.number(message.waitMs), message.key);
+      return writer.blob(Buffer.from(message.will, 'latin1')).number(ageOf(message, nowMs));
+    case MESSAGE.RELEASE:
+      return writeKey(writer.number(message.claim), message.key);
+    case MESSAGE.GRANTED:
+      return writer.number(message.claim);
+    case MESSAGE.CLOSE:
+      return writeKey(writer.number(message.claim), message.key).number(message.closeId);
+    case MESSAGE.CLOSED:
+      return writer.number(message.closeId);
+    case MESSAGE.WILLS_PUBLISHED:
+      return writer.number(message.epoch);
+    case MESSAGE.CHECK:
+      return writeKey(writer.number(message.checkId), message.key).number(message.connectedMs);
+    case MESSAGE.SUPERSEDED:
+    case MESSAGE.NOT_SUPERSEDED:
+      return writer.number(message.checkId);
+    case MESSAGE.STOPPING:
+      return writer.number(message.waitMs);
   }
+}
+
+function ageOf({ sinceMs }: OwnerMessage, nowMs: number): number {
+  return Math.max(0, Math.floor(nowMs - sinceMs));
 }
 
 function readMessages(reader: VarintReader): DictMessage[] {
@@ -133,27 +174,50 @@ function readMessages(reader: VarintReader): DictMessage[] {
   const count = reader.count(MESSAGE_BYTES_MIN);
   if (count > MESSAGES_MAX) reader.broken = true;
   for (let at = 0; at < count && !reader.broken; at++) {
-    const kind = reader.byte();
-    const claim = reader.number();
-    if (kind > MESSAGE.STOPPING) reader.broken = true;
-    if (isWithoutKey(kind)) messages.push({ kind, key: '', claim, value: 0 });
-    else {
-      const key = readKey(reader);
-      if (kind === MESSAGE.WILL) {
-        const will = bufferOf(reader.blob()).toString('latin1');
-        messages.push({ kind, key, claim, value: reader.number(), will });
-      } else messages.push({ kind, key, claim, value: kind === MESSAGE.RELEASE ? 0 : reader.number() });
-    }
+    const message = readMessage(reader);
+    if (message === undefined) reader.broken = true;
+    else messages.push(message);
   }
   return messages;
 }
 
-function isWithoutKey(kind: number): boolean {
-  return kind >= MESSAGE.GRANTED && kind !== MESSAGE.CLOSE && kind !== MESSAGE.CHECK;
+/** Returns undefined for an unknown kind. */
+function readMessage(reader: VarintReader): DictMessage | undefined {
+  const kind = reader.byte();
+  const first = reader.number();
+  switch (kind) {
+    case MESSAGE.CLAIM:
+    case MESSAGE.REGISTER:
+      return { kind, key: readKey(reader), claim: first, sinceMs: reader.number() };
+    case MESSAGE.WILL: {
+      const key = readKey(reader);
+      const will = bufferOf(reader.blob()).toString('latin1');
+      return { kind, key, will, sinceMs: reader.number(), waitMs: first };
+    }
+    case MESSAGE.RELEASE:
+      return { kind, key: readKey(reader), claim: first, sinceMs: 0 };
+    case MESSAGE.GRANTED:
+      return { kind, claim: first };
+    case MESSAGE.CLOSE:
+      return { kind, key: readKey(reader), claim: first, closeId: reader.number() };
+    case MESSAGE.CLOSED:
+      return { kind, closeId: first };
+    case MESSAGE.WILLS_PUBLISHED:
+      return { kind, epoch: first };
+    case MESSAGE.CHECK:
+      return { kind, key: readKey(reader), checkId: first, connectedMs: reader.number() };
+    case MESSAGE.SUPERSEDED:
+    case MESSAGE.NOT_SUPERSEDED:
+      return { kind, checkId: first };
+    case MESSAGE.STOPPING:
+      return { kind, waitMs: first };
+    default:
+      return undefined;
+  }
 }
 
 /** Writes a key as UTF-8. Most keys are ASCII, for which a loop is faster than `Buffer.from`. */
-function writeKey(writer: VarintWriter, key: string): void {
+function writeKey(writer: VarintWriter, key: string): VarintWriter {
   const { length } = key;
   const start = writer.length;
   writer.number(length);
@@ -162,10 +226,10 @@ function writeKey(writer: VarintWriter, key: string): void {
     if (unit < 128) writer.byte(unit);
     else {
       writer.length = start;
-      writer.blob(Buffer.from(key, 'utf8'));
-      return;
+      return writer.blob(Buffer.from(key, 'utf8'));
     }
   }
+  return writer;
 }
 
 function readKey(reader: VarintReader): string {

@@ -86,7 +86,7 @@ export class OwnWills {
   }
 
   private notify(link: OutboundLink, key: string, { sinceMs }: Will, will: string): void {
-    this.registrars.enqueue(link, { kind: MESSAGE.WILL, key, claim: 0, value: sinceMs, will });
+    this.registrars.enqueue(link, { kind: MESSAGE.WILL, key, will, sinceMs, waitMs: 0 });
   }
 
   /** Records that the will never reached the backup at the other end of `link`. */

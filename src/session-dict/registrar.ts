@@ -1,6 +1,6 @@
 import { renewedMap } from '../base/renewed-map.js';
 import type { InboundLink } from './links.js';
-import { type DictMessage, MESSAGE } from './messages.js';
+import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
 
 /** Identifies a connection on some host, and says when it began. */
 interface Claimant {
@@ -56,12 +56,11 @@ export class Registrar {
   }
 
   /** Handles CLAIM, REGISTER or RELEASE from an owner. */
-  onOwnerMessage(inbound: InboundLink, { kind, key, claim, value }: DictMessage): void {
+  onOwnerMessage(inbound: InboundLink, { kind, key, claim, sinceMs }: ClaimMessage): void {
     const known = this.entries.get(key);
     if (kind === MESSAGE.RELEASE && known === undefined) return;
     const entry = known ?? this.add(key);
-    if (kind <= MESSAGE.REGISTER)
-      this.claim(key, entry, { inbound, claim, sinceMs: value }, kind === MESSAGE.CLAIM);
+    if (kind <= MESSAGE.REGISTER) this.claim(key, entry, { inbound, claim, sinceMs }, kind === MESSAGE.CLAIM);
     else if (entry.owner === inbound && entry.claim <= claim) {
       entry.owner = null;
       entry.awaitsGrant = false;
@@ -97,7 +96,7 @@ export class Registrar {
     const closeId = ++this.lastClose;
     entry.pendingCloses++;
     this.closes.set(closeId, { key, entry, inbound, claim });
-    this.send(inbound.host, { kind: MESSAGE.CLOSE, key, claim, value: closeId });
+    this.send(inbound.host, { kind: MESSAGE.CLOSE, key, claim, closeId });
   }
 
   /** Handles CLOSED, the response to a CLOSE. */
@@ -119,7 +118,7 @@ export class Registrar {
       this.entries.delete(key);
     } else if (entry.awaitsGrant) {
       entry.awaitsGrant = false;
-      this.send(owner.host, { kind: MESSAGE.GRANTED, key: '', claim: entry.claim, value: 0 });
+      this.send(owner.host, { kind: MESSAGE.GRANTED, claim: entry.claim });
     }
   }
 
@@ -131,8 +130,8 @@ export class Registrar {
 
   /** Resends the unanswered CLOSE messages for a host, because they may have been lost with its link. */
   resendCloses(host: number): void {
-    for (const [value, { key, inbound, claim }] of this.closes)
-      if (inbound.host === host) this.send(host, { kind: MESSAGE.CLOSE, key, claim, value });
+    for (const [closeId, { key, inbound, claim }] of this.closes)
+      if (inbound.host === host) this.send(host, { kind: MESSAGE.CLOSE, key, claim, closeId });
   }
 
   /** Checks up to `count` entries and removes those of closed links. Returns true when none is left to check. */

@@ -1,10 +1,17 @@
+import { assert } from '../base/assert.js';
 import type { Clock, Log } from '../base/env.js';
 import { DEFAULT_GRACE, type GraceSettings } from '../base/reconnect-grace.js';
 import { rendezvousPick } from '../base/rendezvous.js';
 import { isNewer } from '../contract/fence.js';
 import { type DeferredWill, DeferredWills } from './deferred-wills.js';
 import { type DictHost, HostLinks, InboundLink, OutboundLink, type SendBatch } from './links.js';
-import { type DictMessage, MESSAGE } from './messages.js';
+import {
+  type DictMessage,
+  isOwnerMessage,
+  MESSAGE,
+  type OwnerMessage,
+  type WillMessage,
+} from './messages.js';
 import { Registrar } from './registrar.js';
 import { WillBackup } from './will-backup.js';
 import { WillQuota } from './will-quota.js';
@@ -75,8 +82,8 @@ export class Registrars {
       quota,
       clock,
       cluster.grace ?? DEFAULT_GRACE,
-      (key, will, value, claim) =>
-        this.keepWill({ kind: MESSAGE.WILL, key, will, value, claim }, !this.isStopping),
+      (key, will, sinceMs, waitMs) =>
+        this.keepWill({ kind: MESSAGE.WILL, key, will, sinceMs, waitMs }, !this.isStopping),
     );
     this.deferredWills = new DeferredWills(quota);
     const sendAndDrain: SendBatch = (host, batch, done) =>
@@ -99,11 +106,10 @@ export class Registrars {
       onLinkClosed: (link, unconfirmed, unsent) => {
         const { host } = link;
         if (this.links.linkTo(host) === undefined) this.orphans = this.orphans.concat(unconfirmed, unsent);
-        for (const message of [...unconfirmed, ...unsent])
-          if (isDeferred(message)) this.keepWill(message, false);
-        for (const { kind, key } of unsent) if (kind === MESSAGE.WILL) events.onWillUnsent(link, key);
-        for (const { kind, key } of unconfirmed)
-          if (kind === MESSAGE.WILL) events.onWillUnconfirmed(link, key);
+        for (const message of [...unconfirmed, ...unsent].filter(isWill))
+          if (message.waitMs > 0) this.keepWill(message, false);
+        for (const { key } of unsent.filter(isWill)) events.onWillUnsent(link, key);
+        for (const { key } of unconfirmed.filter(isWill)) events.onWillUnconfirmed(link, key);
         this.local.resendCloses(host);
         events.onMoved();
       },
@@ -153,7 +159,8 @@ export class Registrars {
     const { orphans } = this;
     this.orphans = [];
     for (const message of orphans) {
-      const hasDisconnected = message.kind <= MESSAGE.REGISTER && !this.events.isHere(message.key);
+      if (message.kind !== MESSAGE.CLAIM && message.kind !== MESSAGE.REGISTER) continue;
+      const hasDisconnected = !this.events.isHere(message.key);
       const registrar = hasDisconnected ? this.registrarOf(message.key) : null;
       if (registrar === null) continue;
       this.enqueue(registrar, { ...message, kind: MESSAGE.REGISTER });
@@ -204,24 +211,21 @@ export class Registrars {
     return this.links.receive(batch, this.nowMs);
   }
 
-  private onOwnerMessage(inbound: InboundLink, message: DictMessage): void {
-    if (isDeferred(message)) {
-      this.keepWill(message, !this.isStopping);
-      return;
-    }
-    if (message.kind === MESSAGE.WILL) {
-      this.willBackup.onWill(inbound, message);
+  private onOwnerMessage(inbound: InboundLink, message: OwnerMessage): void {
+    if (isWill(message)) {
+      if (message.waitMs > 0) this.keepWill(message, !this.isStopping);
+      else this.willBackup.onWill(inbound, message);
       return;
     }
     this.local.onOwnerMessage(inbound, message);
     if (message.kind === MESSAGE.RELEASE) return;
-    this.willBackup.onConnected(inbound.host, message.key, message.value);
-    this.deferredWills.onConnected(message.key, message.value);
+    this.willBackup.onConnected(inbound.host, message.key, message.sinceMs);
+    this.deferredWills.onConnected(message.key, message.sinceMs);
   }
 
-  private keepWill({ key, will, value: sinceMs, claim: waitMs }: DictMessage, isPlaced: boolean): void {
+  private keepWill({ key, will, sinceMs, waitMs }: WillMessage, isPlaced: boolean): void {
     if (this.local.isOwned(key) || this.events.isHere(key)) return;
-    this.deferredWills.keep(key, { message: will!, sinceMs, dueMs: this.nowMs + waitMs }, isPlaced);
+    this.deferredWills.keep(key, { message: will, sinceMs, dueMs: this.nowMs + waitMs }, isPlaced);
   }
 
   /** Sends up to `count` deferred wills to the hosts that are to keep them. */
@@ -233,8 +237,8 @@ export class Registrars {
     deferredWills.place(count, (key, { message, sinceMs, dueMs }: DeferredWill) => {
       const link = this.links.linkTo(rendezvousPick(key, hosts) ?? cluster.self);
       if (link === undefined) return false;
-      const claim = Math.max(1, Math.ceil(dueMs - this.nowMs));
-      this.enqueue(link, { kind: MESSAGE.WILL, key, claim, value: sinceMs, will: message });
+      const waitMs = Math.max(1, Math.ceil(dueMs - this.nowMs));
+      this.enqueue(link, { kind: MESSAGE.WILL, key, will: message, sinceMs, waitMs });
       return true;
     });
     if (deferredWills.hasUnplaced) this.wake();
@@ -251,7 +255,7 @@ export class Registrars {
 
   /** Tells the other hosts that this one stops, and for how long its unretained wills wait. */
   announceStop(waitMs: number): void {
-    this.stopMessage = { kind: MESSAGE.STOPPING, key: '', claim: waitMs, value: 0 };
+    this.stopMessage = { kind: MESSAGE.STOPPING, waitMs };
     for (const host of this.finishingHosts) this.reportStop(this.links.linkTo(host)!);
   }
 
@@ -271,15 +275,14 @@ export class Registrars {
   /** Notifies a host that was wrongly declared dead that the wills of its clients were published. */
   private reportPublishedWills(link: OutboundLink): void {
     const epoch = this.willBackup.publishedEpochOf(link.host);
-    if (epoch !== undefined)
-      this.links.enqueue(link, { kind: MESSAGE.WILLS_PUBLISHED, key: '', claim: epoch, value: 0 });
+    if (epoch !== undefined) this.links.enqueue(link, { kind: MESSAGE.WILLS_PUBLISHED, epoch });
   }
 
   private onControlMessage(host: number, message: DictMessage): void {
-    if (message.kind === MESSAGE.CLOSED) this.local.onClosed(message.claim);
+    if (message.kind === MESSAGE.CLOSED) this.local.onClosed(message.closeId);
     else if (message.kind === MESSAGE.STOPPING) {
       this.links.noteEnded(host, this.nowMs);
-      this.willBackup.onStopping(host, message.claim);
+      this.willBackup.onStopping(host, message.waitMs);
     } else this.events.onControlMessage(host, message);
   }
 
@@ -288,7 +291,8 @@ export class Registrars {
     const { localMessages } = this;
     for (let at = 0; at < localMessages.length; at++) {
       const message = localMessages[at]!;
-      if (message.kind <= MESSAGE.RELEASE) this.local.onOwnerMessage(this.selfInbound, message);
+      assert(!isWill(message), 'a host sends wills only to other hosts');
+      if (isOwnerMessage(message)) this.local.onOwnerMessage(this.selfInbound, message);
       else this.onControlMessage(this.cluster.self, message);
     }
     localMessages.length = 0;
@@ -322,6 +326,6 @@ export class Registrars {
   }
 }
 
-export function isDeferred({ kind, claim }: DictMessage): boolean {
-  return kind === MESSAGE.WILL && claim > 0;
+function isWill(message: DictMessage): message is WillMessage {
+  return message.kind === MESSAGE.WILL;
 }

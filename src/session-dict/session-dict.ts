@@ -65,7 +65,7 @@ import { KICK, readOwnership, STOP_GRACE_MS } from '../contract/session-dict.js'
 import type { LeftWill } from '../contract/stop.js';
 import { HostStop, type UnplacedWills } from './host-stop.js';
 import type { DictHost, OutboundLink } from './links.js';
-import { type DictMessage, MESSAGE } from './messages.js';
+import { type ClaimMessage, type DictMessage, MESSAGE } from './messages.js';
 import { OwnWills } from './own-wills.js';
 import { PendingWills, WILL_PEER } from './pending-wills.js';
 import { type DictCluster, Registrars } from './registrars.js';
@@ -133,6 +133,8 @@ const ENTRIES_PER_TURN = 1_000; // @tiny 1 2
 const LONG_AGO_MS = 1e12;
 
 export class SessionDict {
+  /** The number of claims that have stopped waiting for their registrar, or have skipped a silent one. */
+  claimTimeouts = 0;
   /** The wills that remained with this host when it left the cluster during its stop. */
   unplacedWills: UnplacedWills = { due: [], waitingCount: 0 };
   private stop: HostStop | undefined;
@@ -182,8 +184,8 @@ export class SessionDict {
       self: cluster.self,
       nowMs: () => clock.monotonicMs(),
       isSilent: host => this.registrars!.isSilent(host),
-      request: (host, claim, { key, connectedMs: value }) =>
-        this.registrars!.reply(host, { kind: MESSAGE.CHECK, key, claim, value }),
+      request: (host, checkId, { key, connectedMs }) =>
+        this.registrars!.reply(host, { kind: MESSAGE.CHECK, key, checkId, connectedMs }),
     });
   }
 
@@ -261,6 +263,7 @@ export class SessionDict {
     if (previous !== undefined && previous.registeredAt !== registrar)
       this.notify(key, previous, MESSAGE.RELEASE);
     const awaitsRegistrar = registrar !== null && !registrars!.isSilent(registrar.host);
+    if (registrar !== null && !awaitsRegistrar) this.claimTimeouts++;
     const dueMs = (registrars?.nowMs ?? 0) + (queuesQos0 ? TIMINGS.refuseAfterMs : TIMINGS.claimWaitMs);
     this.grantOrQueue({ key, owner, callId, dueMs, waitsLonger: queuesQos0, awaitsRegistrar }, registrar);
   }
@@ -444,21 +447,27 @@ export class SessionDict {
     return response;
   }
 
-  private notify(key: string, { registeredAt, claim, sinceMs }: Owner, kind: number): void {
-    if (registeredAt !== null) this.registrars!.enqueue(registeredAt, { kind, key, claim, value: sinceMs });
+  private notify(key: string, { registeredAt, claim, sinceMs }: Owner, kind: ClaimMessage['kind']): void {
+    if (registeredAt !== null) this.registrars!.enqueue(registeredAt, { kind, key, claim, sinceMs });
   }
 
-  private onControlMessage(host: number, { kind, key, claim, value }: DictMessage): void {
-    if (kind === MESSAGE.CHECK) return this.probe(key, value, host, claim);
-    if (kind > MESSAGE.CHECK) return this.willChecks!.onResponse(host, claim, kind === MESSAGE.SUPERSEDED);
-    if (kind === MESSAGE.CLOSE) {
-      this.close(key, claim, host, value);
-      return;
+  private onControlMessage(host: number, message: DictMessage): void {
+    switch (message.kind) {
+      case MESSAGE.CHECK:
+        return this.probe(message.key, message.connectedMs, host, message.checkId);
+      case MESSAGE.SUPERSEDED:
+      case MESSAGE.NOT_SUPERSEDED:
+        return this.willChecks!.onResponse(host, message.checkId, message.kind === MESSAGE.SUPERSEDED);
+      case MESSAGE.CLOSE:
+        return this.close(message.key, message.claim, host, message.closeId);
+      case MESSAGE.WILLS_PUBLISHED:
+        return this.wills!.onEpochPublished(message.epoch);
+      case MESSAGE.GRANTED:
+        return this.onGranted(message.claim);
     }
-    if (kind === MESSAGE.WILLS_PUBLISHED) {
-      this.wills!.onEpochPublished(claim);
-      return;
-    }
+  }
+
+  private onGranted(claim: number): void {
     const waiting = this.waiting.get(claim);
     if (waiting === undefined) return;
     waiting.awaitsRegistrar = false;
@@ -480,7 +489,7 @@ export class SessionDict {
   }
 
   private sendClosed(host: number, closeId: number): void {
-    this.registrars?.reply(host, { kind: MESSAGE.CLOSED, key: '', claim: closeId, value: 0 });
+    this.registrars?.reply(host, { kind: MESSAGE.CLOSED, closeId });
   }
 
   // -- superseded wills --------------------------------------------------------------------------------------
@@ -511,7 +520,7 @@ export class SessionDict {
 
   private respondToCheck(host: number, checkId: number, isSuperseded: boolean): void {
     const kind = isSuperseded ? MESSAGE.SUPERSEDED : MESSAGE.NOT_SUPERSEDED;
-    this.registrars?.reply(host, { kind, key: '', claim: checkId, value: 0 });
+    this.registrars?.reply(host, { kind, checkId });
   }
 
   // -- wills of dead nodes -----------------------------------------------------------------------------------
@@ -603,6 +612,7 @@ export class SessionDict {
     for (const waiting of this.waiting.values()) {
       if (waiting.dueMs > nowMs && waiting.waitsLonger) continue;
       if (waiting.dueMs > nowMs) break;
+      if (waiting.awaitsRegistrar) this.claimTimeouts++;
       waiting.awaitsRegistrar = false;
       this.settle(waiting.owner, nowMs < waiting.dueMs + EVICTION_WAIT_MS);
     }

@@ -3,7 +3,7 @@ import { type GraceSettings, graceEndMs } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import { dueSince, waitAtStopMs } from './deferred-wills.js';
 import { InboundLink } from './links.js';
-import type { DictMessage } from './messages.js';
+import type { WillMessage } from './messages.js';
 import type { WillQuota } from './will-quota.js';
 
 /** Limits how many dead hosts are remembered in case they turn out to be alive. */
@@ -74,9 +74,9 @@ export class WillBackup {
   }
 
   /** Handles a WILL message. */
-  onWill(inbound: InboundLink, { key, will, value: sinceMs }: DictMessage): void {
+  onWill(inbound: InboundLink, { key, will, sinceMs }: WillMessage): void {
     const copy = this.wills.get(key);
-    if (will !== '') this.store(key, { inbound, message: will!, sinceMs });
+    if (will !== '') this.store(key, { inbound, message: will, sinceMs });
     else if (copy?.inbound === inbound) this.drop(key, copy);
   }
 

@@ -271,16 +271,23 @@ const batches = {
   read: decodeBatch,
 };
 
+const FIELDS: Record<keyof typeof MESSAGE, object> = {
+  CLAIM: { key, claim: 20, sinceMs: AGE_MS },
+  REGISTER: { key, claim: 20, sinceMs: AGE_MS },
+  WILL: { key, will: 'will', sinceMs: AGE_MS, waitMs: 20 },
+  RELEASE: { key, claim: 20, sinceMs: 0 },
+  GRANTED: { claim: 20 },
+  CLOSE: { key, claim: 20, closeId: AGE_MS },
+  CLOSED: { closeId: 20 },
+  WILLS_PUBLISHED: { epoch: 20 },
+  CHECK: { key, checkId: 20, connectedMs: AGE_MS },
+  SUPERSEDED: { checkId: 20 },
+  NOT_SUPERSEDED: { checkId: 20 },
+  STOPPING: { waitMs: 20 },
+};
+
 for (const [name, kind] of Object.entries(MESSAGE)) {
-  const hasKey = kind < MESSAGE.GRANTED || kind === MESSAGE.CLOSE || kind === MESSAGE.CHECK;
-  const value = hasKey && kind !== MESSAGE.RELEASE ? AGE_MS : 0;
-  const message = {
-    kind,
-    key: hasKey ? key : '',
-    claim: 20,
-    value,
-    ...(kind === MESSAGE.WILL && { will: 'will' }),
-  };
+  const message = { kind, ...FIELDS[name as keyof typeof MESSAGE] } as Batch['messages'][number];
   golden.format(`registry: ${name.toLowerCase().replaceAll('_', ' ')}`, batches, {
     from: 13,
     epoch: 14,
@@ -298,8 +305,8 @@ golden.format<Parameters<typeof encodeResponse>[0]>(
   {
     status: RESPONSE.UNKNOWN,
     messages: [
-      { kind: MESSAGE.CLOSE, key: `${TENANT}\0client`, claim: 13, value: 14 },
-      { kind: MESSAGE.GRANTED, key: '', claim: 15, value: 0 },
+      { kind: MESSAGE.CLOSE, key: `${TENANT}\0client`, claim: 13, closeId: 14 },
+      { kind: MESSAGE.GRANTED, claim: 15 },
     ],
   },
 );

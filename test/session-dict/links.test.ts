@@ -16,7 +16,8 @@ describe('the batches to another host', () => {
     links.hosts([{ id: 2, takesWills: true }]);
     const sentAt = (nowMs, ...kinds) => {
       batches = [];
-      for (const kind of kinds) links.enqueue(links.linkTo(2), { kind, key: 't\0c', claim: 1, value: 0 });
+      for (const kind of kinds)
+        links.enqueue(links.linkTo(2), { kind, key: 't\0c', claim: 1, sinceMs: 0, closeId: 1 });
       links.flush(nowMs);
       answers.shift()?.(encodeResponse({ status: RESPONSE.OK, messages: [] }, nowMs));
       return batches;
@@ -33,12 +34,12 @@ describe('the batches to another host', () => {
 
   it('tell the true age of a connection although the first one is delayed', () => {
     const [calls, beginnings] = [[], []];
-    const events = { onLinkOpened: () => {}, onOwnerMessage: (_, { value }) => beginnings.push(value) };
+    const events = { onLinkOpened: () => {}, onOwnerMessage: (_, { sinceMs }) => beginnings.push(sinceMs) };
     const owner = new HostLinks(1, (_, batch, done) => calls.push({ batch, done }), events);
     const registrar = new HostLinks(2, () => {}, events);
     owner.hosts([{ id: 2 }]);
     registrar.hosts([{ id: 1 }]);
-    owner.enqueue(owner.linkTo(2), { kind: MESSAGE.REGISTER, key: 't\0c', claim: 1, value: 100 });
+    owner.enqueue(owner.linkTo(2), { kind: MESSAGE.REGISTER, key: 't\0c', claim: 1, sinceMs: 100 });
     for (const sentMs of [200, 900]) {
       owner.flush(sentMs);
       for (const { batch, done } of calls.splice(0)) done(registrar.receive(batch, 900));

@@ -82,7 +82,7 @@ class Node {
     this.sent.push(...messages.map(message => ({ ...message, host })));
     const granted = messages
       .filter(({ kind }) => kind === MESSAGE.CLAIM)
-      .map(({ claim }) => ({ kind: MESSAGE.GRANTED, key: '', claim, value: 0 }));
+      .map(({ claim }) => ({ kind: MESSAGE.GRANTED, claim }));
     done(encodeResponse({ status: RESPONSE.OK, messages: granted }, 0));
   }
 
@@ -123,14 +123,14 @@ class Node {
   receive(from: number, messages: readonly Partial<DictMessage>[], epoch = 1): void {
     const sequence = (this.sequences.get(`${from} ${epoch}`) ?? 0) + 1;
     this.sequences.set(`${from} ${epoch}`, sequence);
-    const whole = messages.map(message => ({ kind: 0, key: '', claim: 1, value: this.nowMs, ...message }));
+    const whole = messages.map(message => ({ kind: 0, key: '', claim: 1, sinceMs: this.nowMs, ...message }));
     const batch = { from, epoch, sequence, sentMs: this.nowMs, messages: whole };
     expect(this.dict.receive(encodeBatch(batch, this.nowMs))).toBeDefined();
     this.run();
   }
 
   backUp(from: number, clientId: string, will: string, epoch = 1): void {
-    this.receive(from, [{ kind: MESSAGE.WILL, key: `t\0${clientId}`, will, claim: 0 }], epoch);
+    this.receive(from, [{ kind: MESSAGE.WILL, key: `t\0${clientId}`, will, waitMs: 0 }], epoch);
   }
 
   loses(host: number, others: readonly number[], isDead = true): void {
@@ -156,7 +156,7 @@ class Node {
 it('a claim for a session that queues QoS 0 waits longer for another node, and delays no other claim', () => {
   const node = new Node(OTHER);
   const connections = [1, 2, 3, 4, 5, 6, 7, 8];
-  const owned = connections.map(id => ({ kind: MESSAGE.REGISTER, key: `t\0${id}`, claim: id, value: 0 }));
+  const owned = connections.map(id => ({ kind: MESSAGE.REGISTER, key: `t\0${id}`, claim: id, sinceMs: 0 }));
   node.receive(OTHER, owned);
   node.silent.add(OTHER);
   for (const connection of connections)
@@ -172,6 +172,7 @@ it('a claim for a session that queues QoS 0 waits longer for another node, and d
   expect([...node.answers.keys()]).toEqual([5, 6, 7, 8]);
   node.run(TIMINGS.refuseAfterMs - TIMINGS.claimWaitMs);
   expect([...node.answers.values()]).toEqual(connections.map(() => STATUS.OK));
+  expect(node.dict.claimTimeouts).toBeGreaterThan(0);
   expect(node.dict.counts()).toMatchObject({ wills: 0 });
 });
 
@@ -217,10 +218,10 @@ describe('the will of a client of this node', () => {
     node.run(100);
     const [will] = node.sent.filter(({ kind }) => kind === MESSAGE.WILL);
     expect(will).toBeDefined();
-    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 999 }]);
+    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, epoch: 999 }]);
     expect(node.kicks).toEqual([]);
     // The first epoch of the first link.
-    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 1 }]);
+    node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, epoch: 1 }]);
     expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD }]);
   });
 
@@ -234,7 +235,7 @@ describe('the will of a client of this node', () => {
       if (isMutual) node.loses(OTHER, []);
       node.silent.clear();
       if (isMutual) node.sees(OTHER);
-      node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, claim: 1 }]);
+      node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, epoch: 1 }]);
       expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD_KEEP_WILL }]);
     },
   );
@@ -319,7 +320,7 @@ describe('copies of the wills of other nodes', () => {
     expect(node.takePublished()).toEqual(['off']);
     node.sees(OTHER);
     expect(node.sent.filter(({ kind }) => kind === MESSAGE.WILLS_PUBLISHED)).toMatchObject([
-      { host: OTHER, claim: 7 },
+      { host: OTHER, epoch: 7 },
     ]);
   });
 
@@ -383,14 +384,14 @@ describe('deferred wills', () => {
         kind: MESSAGE.WILL,
         key: `t\0${clientId}`,
         will: `${clientId} is off`,
-        claim: STOP_GRACE_MS,
-        value: 0,
+        waitMs: STOP_GRACE_MS,
+        sinceMs: 0,
       },
     ]);
   const handedOver = ({ sent }: Node) =>
     sent
-      .filter(({ kind, claim }) => kind === MESSAGE.WILL && claim > 0)
-      .map(({ host, will, claim }) => [host, will, claim]);
+      .filter(({ kind, waitMs }) => kind === MESSAGE.WILL && waitMs > 0)
+      .map(({ host, will, waitMs }) => [host, will, waitMs]);
 
   it('are published after a minute, except for the clients that have been back', () => {
     const node = new Node(OTHER, OLD);
@@ -476,7 +477,7 @@ describe('the wills that a stop leaves', () => {
     const node = new Node(OTHER);
     for (const clientId of ['a', 'ended']) node.backUp(OTHER, clientId, RETAINED);
     node.backUp(OTHER, 'b', PLAIN);
-    node.receive(OTHER, [{ kind: MESSAGE.STOPPING, claim: waitMs }]);
+    node.receive(OTHER, [{ kind: MESSAGE.STOPPING, waitMs }]);
     node.backUp(OTHER, 'ended', '');
     return node;
   }
@@ -493,15 +494,15 @@ describe('the wills that a stop leaves', () => {
   it('cost one message', () => {
     const node = withOwnWills(OTHER);
     expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
-    expect(node.sent).toMatchObject([{ kind: MESSAGE.STOPPING, claim: STOP_GRACE_MS }]);
+    expect(node.sent).toMatchObject([{ kind: MESSAGE.STOPPING, waitMs: STOP_GRACE_MS }]);
   });
 
   it('go one by one to a node of the previous release', () => {
     const node = withOwnWills(PREVIOUS);
     expect(stop(node)).toEqual({ isHandedOver: true, due: [], waitingCount: 0 });
     expect(node.sent.filter(({ kind, will }) => will || kind === MESSAGE.STOPPING)).toMatchObject([
-      { will: RETAINED, claim: 1 },
-      { will: PLAIN, claim: STOP_GRACE_MS },
+      { will: RETAINED, waitMs: 1 },
+      { will: PLAIN, waitMs: STOP_GRACE_MS },
     ]);
   });
 

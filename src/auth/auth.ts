@@ -4,15 +4,18 @@
  *
  * | files | job |
  * | --- | --- |
- * | chain/login-chain.ts, chain/rights-chain.ts | `auth.login` and `auth.rights`: hooks that consult several links in order |
+ * | chain/login-chain.ts, chain/rights-chain.ts | `auth.login` and `auth.rights`: hooks that consult several sources in order |
  * | credentials.ts, foreign-hashes.ts, io/password.ts, io/scram.ts | password files, stored users and their hashes |
  * | certificate-login.ts | logins by client certificate or pre-shared key |
  * | acl-file.ts, acl.ts | ACL files in mosquitto's format |
  * | chain/topic-rules.ts, chain/stored-rules.ts | rules that come with a login, and rules that the cluster stores |
- * | io/jwt.ts | links that verify tokens |
- * | io/http-links.ts, io/postgres-links.ts | links that ask a server; they share io/server-links.ts and io/request-queue.ts |
+ * | io/jwt.ts | sources that verify tokens |
+ * | io/http-sources.ts, io/postgres-sources.ts | sources that ask a server; they share io/server-sources.ts and io/request-queue.ts |
  * | saved-login.ts, permits.ts | the identity that is stored with a will, so that its rights can be checked when it is due |
- * | io/open-auth.ts, io/chains.ts, io/sources.ts | open the configured links, and load the plugins |
+ * | io/open-auth.ts, io/chains.ts, io/sources.ts | open the configured sources, and load the plugins |
+ *
+ * `Grant.link` and the field `links` of a stored chain name sources too. Plugins and stored data depend on
+ * these names.
  *
  * - Each mqtt thread opens its own hooks. Helper threads compute the password hashes, and logins wait for them in a
  *   bounded queue (semaphore.ts).
@@ -33,7 +36,10 @@ export interface Access {
 
 export interface LoginSources {
   readonly all: ReadonlySet<string>;
-  /** The link that the keys `passwordFile`, `plugin` and `anonymous` make. It has admitted each client without a grant. */
+  /**
+   * The source that the keys `passwordFile`, `plugin` and `anonymous` make. It has admitted each client
+   * without a grant.
+   */
   readonly first: { readonly link: string; readonly source: string };
   /** The source of the clients that `first` admits without a user name. */
   readonly anonymous: string;

@@ -23,7 +23,7 @@ export function withPermits(hooks: GuardedHooks, digest: string): PluginHooks {
     issuePermit: (identity, { topic, qos, retain }) => ({
       digest,
       usersVersion: authenticator?.version,
-      // Another link of a chain may have allowed the message, so the plugin itself is asked.
+      // Another source of a chain may have allowed the message, so the plugin itself is asked.
       rulesVersion: authorizer?.mayPublish(identity, topic, qos, retain) ? authorizer.version : undefined,
     }),
   };

@@ -4,7 +4,7 @@ import { ClientRules } from './chain/topic-rules.js';
 
 /**
  * Saves as much of a login as another thread or node needs in order to judge the client's will. The text is stored, so
- * it leaves out `Grant.source`, which contains the secrets of the link's settings.
+ * it leaves out `Grant.source`, which contains the secrets of the source's settings.
  */
 
 export type DueWill = Pick<RightsRequest, 'topic' | 'qos' | 'retain'>;
@@ -28,7 +28,7 @@ export interface RestoredIdentity extends Identity {
   readonly permit?: Permit;
 }
 
-/** A restored grant has this source, and is matched with its link by name. */
+/** A restored grant has this `source`, and is matched with its source by name. */
 export const SAVED_SOURCE = '';
 
 /** A plugin has put objects into the attributes. It could not judge a copy of them, so it is not asked. */

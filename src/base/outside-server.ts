@@ -39,7 +39,9 @@ export class OutsideServer {
     return outcomes;
   }
 
-  /** Resolves to the reason why the server cannot be used, if there is one. Concurrent calls share a probe. */
+  /**
+   * Resolves to the reason why the server cannot be used, if there is one. Concurrent calls share a probe.
+   */
   probe(): Promise<string | undefined> {
     this.probing ??= this.contact()
       .then(

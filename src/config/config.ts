@@ -5,7 +5,7 @@ import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
-import { linkErrors } from './auth-links.js';
+import { sourceErrors } from './auth-sources.js';
 import { bridgeErrors } from './bridges.js';
 import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
@@ -36,7 +36,7 @@ import type { KeyFacts } from './values.js';
  * | --- | --- |
  * | schema.ts, limits.ts | every key with its type, default and meaning; the only places where a key is added |
  * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
- * | auth-links.ts | the keys inside the lists `auth.login` and `auth.rights` |
+ * | auth-sources.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |
  * | queues.ts | the keys of a queue |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
@@ -227,7 +227,7 @@ function check(leaf: ConfigLeaf, { value, readings, source }: Given): Outcome {
     return { kind: 'value', value: holds === 'path' ? pathOf(String(parsed.data)) : parsed.data };
   }
   if (items)
-    return { kind: 'fault', text: linkErrors(leaf.key, source, leaf.schema.safeParse(items).error!) };
+    return { kind: 'fault', text: sourceErrors(leaf.key, source, leaf.schema.safeParse(items).error!) };
   const issues = holds === 'items' ? leaf.schema.safeParse(value).error?.issues : undefined;
   if (issues?.[0]?.code === 'custom')
     return { kind: 'fault', text: `${leaf.key} (from ${source}) ${issues[0].message}` };

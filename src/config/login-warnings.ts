@@ -1,4 +1,7 @@
-/** Finds the settings with which listeners admit other clients than the operator seems to want. None stops a start. */
+/**
+ * Finds the settings with which listeners admit other clients than the operator seems to want. None stops a
+ * start.
+ */
 import { admitsOtherSpellings } from '../auth/chain/sql-template.js';
 import type { Config } from './config.js';
 import { authOf, type ListenerSettings, listenersOf } from './listeners.js';

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
-import { loginLinks, rightsLinks } from './auth-links.js';
+import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
 import { queues } from './queues.js';
@@ -132,14 +132,14 @@ const access = {
     z.strictObject({
       anonymous: z.boolean().optional().describe('the value of auth.anonymous for this listener'),
       passwordFile: file('password file of this listener; replaces all sources of logins in auth'),
-      login: loginLinks
+      login: loginSources
         .optional()
         .describe('sources of logins of this listener; they replace all those in auth'),
       certificateLogin: certificateLogin
         .optional()
         .describe('the value of auth.certificateLogin for this listener'),
       aclFile: file('ACL file of this listener; replaces all sources of access rules in auth'),
-      rights: rightsLinks
+      rights: rightsSources
         .optional()
         .describe('sources of access rules of this listener; they replace all those in auth'),
       widerSubscriptions: widerSubscriptions
@@ -444,12 +444,12 @@ export const configSchema = z.strictObject({
           'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
         ),
       plugin: file('JavaScript module with an authenticator or authorizer of your own'),
-      login: loginLinks
+      login: loginSources
         .default([])
         .describe(
           'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',
         ),
-      rights: rightsLinks
+      rights: rightsSources
         .default([])
         .describe(
           'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',

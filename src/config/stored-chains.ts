@@ -4,7 +4,7 @@ import type { Config } from './config.js';
 export const CHAIN_NAMES = ['login', 'rights'] as const;
 export type ChainName = (typeof CHAIN_NAMES)[number];
 
-/** A stored chain after its check. One that has a problem has no links. */
+/** A stored chain after its check. One that has a problem has no sources. */
 export interface CheckedChain<Name extends ChainName = ChainName> {
   readonly links: Config['auth'][Name];
   readonly anonymous?: boolean | undefined;

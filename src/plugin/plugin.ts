@@ -111,7 +111,7 @@ export interface TopicRule {
   readonly retain?: boolean;
 }
 
-/** The conditions that a built-in link attaches to a login. */
+/** The conditions that a built-in source attaches to a login. */
 export interface Terms {
   /** The connection ends at this time, unless the client has authenticated again. */
   readonly expiresAtMs?: number | undefined;
@@ -124,9 +124,9 @@ export interface Terms {
 }
 
 export interface Grant extends Terms {
-  /** The name of the link that admitted the client, such as `auth.login[0] (jwt)`. */
+  /** The name of the source that admitted the client, such as `auth.login[0] (jwt)`. */
   readonly link: string;
-  /** Identifies the link by its settings, so that a reload can tell whether it still exists. */
+  /** Identifies the source by its settings, so that a reload can tell whether it still exists. */
   readonly source: string;
   /** True if the login named no tenant, and the client has joined that of its listener. */
   readonly hasListenerTenant?: boolean;
@@ -144,7 +144,7 @@ export type AuthDecision =
       readonly responseInformation?: string;
       /** The final data of an enhanced exchange, sent in CONNACK or AUTH 0x00. */
       readonly data?: Uint8Array;
-      /** Built-in links set `terms`, from which the chain makes `grant`. Both are ignored in a plugin's decision. */
+      /** Built-in sources set `terms`, from which the chain makes `grant`. Both are ignored in a plugin's decision. */
       readonly terms?: Terms;
       readonly grant?: Grant;
     }
@@ -156,7 +156,7 @@ export type AuthDecision =
       readonly reason: string;
       /** Is shown to operators, and never to the client. */
       readonly detail?: string | undefined;
-      /** True if the next link of `auth.login` shall decide instead. See {@link pass}. */
+      /** True if the next source of `auth.login` shall decide instead. See {@link pass}. */
       readonly passes?: boolean;
     };
 
@@ -227,7 +227,7 @@ export interface Authorizer {
   prune?(identity: Identity, count: number, filters: () => Iterable<string>): void;
 }
 
-/** The failure of a server that a built-in link depends on. The action is refused, but no right is taken to be lost. */
+/** The failure of a server that a built-in source depends on. The action is refused, but no right is taken to be lost. */
 export class UnavailableError extends Error {
   override readonly name = 'UnavailableError';
 }
@@ -375,7 +375,7 @@ export function refuse(reasonCode: number, reason: string): AuthDecision {
   return { kind: 'refuse', reasonCode, reason };
 }
 
-/** Leaves a client to the next link of `auth.login`, and refuses it if there is none. `why` goes to the log. */
+/** Leaves a client to the next source of `auth.login`, and refuses it if there is none. `why` goes to the log. */
 export function pass(why: string): AuthDecision {
   const reason = 'bad user name or password';
   return { kind: 'refuse', reasonCode: REFUSE.BAD_USER_NAME_OR_PASSWORD, reason, detail: why, passes: true };

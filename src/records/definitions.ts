@@ -3,7 +3,7 @@ import { prefixOf, type RecordKind } from './records.js';
 
 /** The kinds `bridge` and `chain`. They hold settings as they were written, which ops/definitions checks and applies. */
 
-/** The keys of a bridge or of a link, as in the configuration file. */
+/** The keys of a bridge or of a source, as in the configuration file. */
 export type Settings = Readonly<Record<string, unknown>>;
 
 export interface BridgeRecord {

@@ -1,9 +1,10 @@
 /**
- * A green status means that the broker works. Each row breaks one outside server of a real node. The status must
- * name the cause, a shipped alert must fire on the node's metrics, and both must clear after the repair.
+ * A green status means that the broker works. Each row breaks one outside server of a real node. The status
+ * must name the cause, a shipped alert must fire on the node's metrics, and both must clear after the repair.
  *
- * No client acts unless the row says so, because a quiet node must notice both changes by itself. Each row reports
- * how long that took, and test/ops/servers/server-state.test.ts bounds the time. Add a row for each new kind.
+ * No client acts unless the row says so, because a quiet node must notice both changes by itself. Each row
+ * reports how long that took, and test/ops/servers/server-state.test.ts bounds the time. Add a row for each
+ * new kind.
  */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';

@@ -58,7 +58,11 @@ describe('the size of records', () => {
 
   it("is limited for a tenant's own keys, but not for other tenants and for the operator", async () => {
     const records = filled('$records/rules/acme/user/', 8);
-    const routes = ruleRoutes({ records, unusedLink: () => undefined, env: { clock: { wallMs: () => 0 } } });
+    const routes = ruleRoutes({
+      records,
+      unusedSource: () => undefined,
+      env: { clock: { wallMs: () => 0 } },
+    });
     const put = async (name: string, tenant?: string) => {
       const caller = { name: 'key', role: 'administrator', tenant };
       const request = { caller, params: { name }, query: { tenant: tenant ?? 'acme' }, body: { rules: [] } };

@@ -51,7 +51,11 @@ describe('among many records', () => {
     forbidScans(records);
     const page = await readState({} as never, records, { service: 'map', after: '' } as never);
     expect(page.body).toMatchObject({ after: '$records/name/a', last: true });
-    const routes = ruleRoutes({ records, unusedLink: () => undefined, env: { clock: { wallMs: () => 0 } } });
+    const routes = ruleRoutes({
+      records,
+      unusedSource: () => undefined,
+      env: { clock: { wallMs: () => 0 } },
+    });
     const caller = { name: 'key', role: 'administrator', tenant: 'acme' };
     const request = { caller, query: { tenant: 'acme' }, body: { rules: [] } };
     expect((await call(routes, 'PUT /api/v1/access-rules/all', request)).status).toBe(200);

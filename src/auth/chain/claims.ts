@@ -11,7 +11,7 @@ import { readRules } from './topic-rules.js';
 
 export type Claims = Readonly<Record<string, unknown>>;
 
-/** The statements whose place depends on the link. Their types are not checked yet. */
+/** The statements whose place depends on the source. Their types are not checked yet. */
 export interface Stated {
   readonly tenant: unknown;
   readonly user: unknown;

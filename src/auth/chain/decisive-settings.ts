@@ -3,7 +3,7 @@ import type { LoginSettings } from './settings.js';
 const TUNING_KEY = /^(timeoutMs|connectionsMax|queueMax|cache|jwksRefresh|jwksStale)/;
 /** With these keys and headers, the broker and the server prove who they are. */
 const CREDENTIAL_KEY = /^(username|password|caFile|caPem|serverName)/;
-const CREDENTIAL_HEADER = /authorization|key|secret|token/i;
+const CREDENTIAL_HEADER = /(authorization|key|secret|token)$/i;
 
 /**
  * Returns the settings that decide whom a source admits. Its clients stay connected through a change of any

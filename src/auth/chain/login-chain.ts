@@ -14,58 +14,63 @@ import {
 } from '../../plugin/plugin.js';
 import { SAVED_SOURCE } from '../saved-login.js';
 
-export interface LoginLink {
-  /** The link's name in the log, such as `auth.login[0] (jwt)`. */
+export interface LoginSource {
+  /** The source's name in the log, such as `auth.login[0] (jwt)`. */
   readonly name: string;
   /** See `Grant.source`. */
-  readonly source: string;
-  readonly authenticator: LinkAuthenticator;
-  /** The only tenant that the link's listener serves. */
+  readonly id: string;
+  readonly authenticator: SourceAuthenticator;
+  /** The only tenant that the source's listener serves. */
   readonly tenant?: string | undefined;
   /** True if a login of the default tenant is meant for that tenant, and so cannot join the listener's. */
   readonly namesTenants?: boolean;
-  /** True if the link decides on every client, whatever `hasUser` says. */
+  /** True if the source decides on every client, whatever `hasUser` says. */
   readonly isFinal?: boolean;
-  /** True if the link admits only tokens that its own keys have signed. */
+  /** True if the source admits only tokens that its own keys have signed. */
   readonly verifiesTokens?: boolean;
 }
 
-export interface LinkAuthenticator extends Authenticator {
+export interface SourceAuthenticator extends Authenticator {
   /** The server that the source asks, if it has one. */
   readonly server?: OutsideServer | undefined;
   /**
-   * Tells without hashing whether a store of passwords has the user. If it has not, the chain asks it only after all
-   * other links have passed, so that an unknown user takes as long as a wrong password and later links pay nothing.
+   * Tells without hashing whether a store of passwords has the user. If it has not, the chain asks it only
+   * after all other sources have passed, so that an unknown user takes as long as a wrong password and later
+   * sources pay nothing.
    */
   hasUser?(request: AuthRequest): boolean;
-  /** Takes as long as a wrong password. A link that cannot answer `hasUser` at once has this for the same purpose. */
+  /**
+   * Takes as long as a wrong password. A source that cannot answer `hasUser` at once has this for the same
+   * purpose.
+   */
   verifyDecoy?(request: AuthRequest): Promise<void>;
 }
 
-/** The exchange of one link, with the request that began it. */
+/** The exchange of one source, with the request that began it. */
 interface Exchange {
-  readonly link: LoginLink;
+  readonly source: LoginSource;
   readonly inner: object;
   readonly request: AuthRequest;
 }
 
 /**
- * Asks its links in order. The first that does not pass decides.
+ * Asks its sources in order. The first that does not pass decides.
  *
- * A link whose server is unavailable ends the chain, because a later link might admit a client that it would refuse. The
- * exception is a link that cannot fetch its keys: a token that a later link verifies is from another provider.
+ * A source whose server is unavailable ends the chain, because a later source might admit a client that it
+ * would refuse. The exception is a source that cannot fetch its keys: a token that a later source verifies is
+ * from another provider.
  */
 export class LoginChain implements Authenticator {
-  private readonly links: readonly LoginLink[];
+  private readonly sources: readonly LoginSource[];
   private readonly seen: unknown[] = [];
   private changes = 0;
 
-  constructor(links: readonly LoginLink[]) {
-    this.links = links;
+  constructor(sources: readonly LoginSource[]) {
+    this.sources = sources;
   }
 
   get version(): number {
-    for (const [at, { authenticator }] of this.links.entries()) {
+    for (const [at, { authenticator }] of this.sources.entries()) {
       if (this.seen[at] !== authenticator.version) this.changes++;
       this.seen[at] = authenticator.version;
     }
@@ -74,28 +79,30 @@ export class LoginChain implements Authenticator {
 
   async authenticate(request: AuthRequest): Promise<AuthDecision> {
     const passed: string[] = [];
-    let decoy: LoginLink | undefined;
+    let decoy: LoginSource | undefined;
     let outage: AuthDecision | undefined;
-    for (const link of this.links) {
-      if (outage !== undefined && !link.verifiesTokens) continue;
-      const isUnknown = !link.isFinal && link.authenticator.hasUser?.(request) === false;
-      if (isUnknown) decoy ??= link;
+    for (const source of this.sources) {
+      if (outage !== undefined && !source.verifiesTokens) continue;
+      const isUnknown = !source.isFinal && source.authenticator.hasUser?.(request) === false;
+      if (isUnknown) decoy ??= source;
       const decision = isUnknown
         ? pass('there is no such user')
-        : await link.authenticator.authenticate(request);
-      if (decision.kind !== 'refuse') return decidedBy(link, request, decision);
-      if (link.verifiesTokens && decision.reasonCode === REFUSE.SERVER_UNAVAILABLE)
-        outage ??= decidedBy(link, request, decision);
-      else if (decision.passes) passed.push(`${link.name}: ${decision.detail ?? decision.reason}`);
+        : await source.authenticator.authenticate(request);
+      if (decision.kind !== 'refuse') return decidedBy(source, request, decision);
+      if (source.verifiesTokens && decision.reasonCode === REFUSE.SERVER_UNAVAILABLE)
+        outage ??= decidedBy(source, request, decision);
+      else if (decision.passes) passed.push(`${source.name}: ${decision.detail ?? decision.reason}`);
       else
-        return decidedBy(link, request, {
+        return decidedBy(source, request, {
           ...decision,
-          detail: decision.detail ?? passwordFault(link, request, decision.reasonCode),
+          detail: decision.detail ?? passwordFault(source, request, decision.reasonCode),
         });
     }
     if (outage !== undefined) return outage;
     if (decoy === undefined)
-      await this.links.find(link => link.authenticator.verifyDecoy)?.authenticator.verifyDecoy?.(request);
+      await this.sources
+        .find(source => source.authenticator.verifyDecoy)
+        ?.authenticator.verifyDecoy?.(request);
     const decision =
       decoy === undefined || showsNothing(request)
         ? refusalOfUnknown(request)
@@ -104,43 +111,46 @@ export class LoginChain implements Authenticator {
   }
 
   async continue(exchange: object, data: Uint8Array | undefined): Promise<AuthDecision> {
-    const { link, inner, request } = exchange as Exchange;
-    return decidedBy(link, request, await link.authenticator.continue(inner, data));
+    const { source, inner, request } = exchange as Exchange;
+    return decidedBy(source, request, await source.authenticator.continue(inner, data));
   }
 
-  /** Asks only the link that admitted the client. */
+  /** Asks only the source that admitted the client. */
   isKnown(identity: Identity): boolean {
     const { grant } = identity;
-    const link = this.links.find(({ source, name }) =>
-      grant?.source === SAVED_SOURCE ? name === grant.link : source === grant?.source,
+    const source = this.sources.find(({ id, name }) =>
+      grant?.source === SAVED_SOURCE ? name === grant.link : id === grant?.source,
     );
     const admitted = grant?.hasListenerTenant ? { ...identity, tenant: DEFAULT_TENANT } : identity;
-    return link?.authenticator.isKnown?.(admitted) ?? true;
+    return source?.authenticator.isKnown?.(admitted) ?? true;
   }
 }
 
-function decidedBy(link: LoginLink, request: AuthRequest, decision: AuthDecision): AuthDecision {
+function decidedBy(source: LoginSource, request: AuthRequest, decision: AuthDecision): AuthDecision {
   if (decision.kind === 'continue')
-    return { ...decision, exchange: { link, inner: decision.exchange, request } satisfies Exchange };
+    return { ...decision, exchange: { source, inner: decision.exchange, request } satisfies Exchange };
   if (decision.kind === 'refuse')
     return {
       ...decision,
-      detail: decision.detail === undefined ? link.name : `${link.name}: ${decision.detail}`,
+      detail: decision.detail === undefined ? source.name : `${source.name}: ${decision.detail}`,
     };
   const { established, remoteAddress, certificate } = request;
   const peer = established?.grant?.peer ?? { remoteAddress, commonName: certificate?.commonName ?? '' };
-  const grant = { ...decision.terms, link: link.name, source: link.source, peer };
-  const { tenant = decision.tenant } = link;
+  const grant = { ...decision.terms, link: source.name, source: source.id, peer };
+  const { tenant = decision.tenant } = source;
   if (tenant === decision.tenant) return { ...decision, grant };
-  if (decision.tenant === DEFAULT_TENANT && (!link.namesTenants || isAnonymous(request)))
+  if (decision.tenant === DEFAULT_TENANT && (!source.namesTenants || isAnonymous(request)))
     return { ...decision, tenant, grant: { ...grant, hasListenerTenant: true } };
   const tenants = `${JSON.stringify(decision.tenant)}, but the listener serves only ${JSON.stringify(tenant)}`;
-  return wrongLogin(`${link.name}: the login belongs to the tenant ${tenants}`);
+  return wrongLogin(`${source.name}: the login belongs to the tenant ${tenants}`);
 }
 
-/** A store of passwords gives a wrong password and an unknown user the same answer, but operators may know more. */
+/**
+ * A store of passwords gives a wrong password and an unknown user the same answer, but operators may know
+ * more.
+ */
 function passwordFault(
-  { authenticator }: LoginLink,
+  { authenticator }: LoginSource,
   request: AuthRequest,
   reasonCode: number,
 ): string | undefined {
@@ -174,7 +184,7 @@ export function wrongLogin(detail?: string): AuthDecision {
   };
 }
 
-/** Refuses a client because a server that a link depends on has given no response. */
+/** Refuses a client because a server that a source depends on has given no response. */
 export function unavailable(detail: string): AuthDecision {
   return {
     kind: 'refuse',
@@ -184,7 +194,7 @@ export function unavailable(detail: string): AuthDecision {
   };
 }
 
-/** Returns a link that decides without an exchange of AUTH packets. */
+/** Returns a source that decides without an exchange of AUTH packets. */
 export function inOneStep(authenticate: Authenticator['authenticate']): Authenticator {
   return { authenticate, continue: acceptAll.continue };
 }

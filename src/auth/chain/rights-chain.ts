@@ -15,37 +15,42 @@ export interface RightsRequest {
 
 export type Verdict = 'allow' | 'deny' | 'pass';
 
-export interface RightsLink {
-  /** The link's name in the log, such as `auth.rights[0] (http)`. */
+export interface NamedRights {
+  /** The source's name in the log, such as `auth.rights[0] (http)`. */
   readonly name: string;
-  readonly source: RightsSource;
+  readonly rights: RightsSource;
 }
 
 export interface RightsSource {
   /** The server that the source asks, if it has one. */
   readonly server?: OutsideServer | undefined;
   readonly version: number;
-  /** Answers from the link's rules, or says that only `request` has the response. */
+  /** Answers from the source's rules, or says that only `request` has the response. */
   check(request: RightsRequest): Verdict | 'ask';
   /** Throws or rejects with an {@link UnavailableError} if there is no response. */
   request?(request: RightsRequest): Verdict | Promise<Verdict>;
   /** Returns the monotonic time until which the last response that `request` gave at once is kept. */
   validUntilMs?(): number;
-  /** Stands in for `request` where a filter is checked that the link has not allowed. The default is `pass`. */
+  /**
+   * Stands in for `request` where a filter is checked that the source has not allowed. The default is `pass`.
+   */
   readonly otherwise?: 'deny' | 'pass';
-  /** Returns whether the link may allow some topics of a filter that it does not allow whole. The default is false. */
+  /**
+   * Returns whether the source may allow some topics of a filter that it does not allow whole. The default is
+   * false.
+   */
   allowsPart?(request: RightsRequest): boolean;
-  /** Names the rule by which the link denies. */
+  /** Names the rule by which the source denies. */
   explain?(request: RightsRequest): string | undefined;
   changedFor?(identity: Identity, since: number): boolean;
 }
 
-/** The response of a link's `request` about a filter. */
+/** The response of a source's `request` about a filter. */
 interface FilterVerdict {
-  readonly link: RightsLink;
+  readonly source: NamedRights;
   readonly filter: string;
   readonly verdict: Verdict;
-  /** The link's version when it was asked. */
+  /** The source's version when it was asked. */
   readonly version: number;
 }
 
@@ -63,31 +68,32 @@ const VERSIONS_KEPT = 256;
 const SPARE_FILTERS = 64;
 
 /**
- * Asks its links in order. The first that allows or denies an action decides, and an action that no link allows is
- * denied.
+ * Asks its sources in order. The first that allows or denies an action decides, and an action that no source
+ * allows is denied.
  *
- * If a link has `request`, the chain has `decide`, which the broker calls before `maySubscribe` and beside `mayPublish`.
- * `mayPublish` leaves the rest to `decide` when it reaches such a link, and `maySubscribe` uses the remembered answers.
- * When rules change, a subscription may reach a link that was never asked about it, and `confirm` then asks that link.
+ * If a source has `request`, the chain has `decide`, which the broker calls before `maySubscribe` and beside
+ * `mayPublish`. `mayPublish` leaves the rest to `decide` when it reaches such a source, and `maySubscribe`
+ * uses the remembered answers. When rules change, a subscription may reach a source that was never asked
+ * about it, and `confirm` then asks that source.
  */
 export class RightsChain implements Authorizer {
   readonly takesWider: boolean;
   readonly decide?: NonNullable<Authorizer['decide']>;
   readonly confirm?: NonNullable<Authorizer['confirm']>;
-  private readonly links: readonly RightsLink[];
+  private readonly sources: readonly NamedRights[];
   private readonly responses = new WeakMap<object, ClientVerdicts>();
-  /** The links' versions at each recent version of the chain. */
+  /** The sources' versions at each recent version of the chain. */
   private readonly history = new Map<number, readonly number[]>();
   private latest: readonly number[];
   private changes = 0;
   private untilMs = 0;
 
-  constructor(links: readonly RightsLink[], takesWider: boolean) {
-    this.links = links;
+  constructor(sources: readonly NamedRights[], takesWider: boolean) {
+    this.sources = sources;
     this.takesWider = takesWider;
-    this.latest = links.map(({ source }) => source.version);
+    this.latest = sources.map(({ rights }) => rights.version);
     this.history.set(0, this.latest);
-    if (links.every(({ source }) => source.request === undefined)) return;
+    if (sources.every(({ rights }) => rights.request === undefined)) return;
     this.decide = (identity, action, topic, qos, retain = false) => {
       this.untilMs = Number.POSITIVE_INFINITY;
       return this.requestFrom(0, { identity, action, topic, qos, retain }, false);
@@ -101,10 +107,10 @@ export class RightsChain implements Authorizer {
   }
 
   get version(): number {
-    const { links, latest, history } = this;
-    for (let at = 0; at < links.length; at++) {
-      if (links[at]!.source.version === latest[at]) continue;
-      this.latest = links.map(({ source }) => source.version);
+    const { sources, latest, history } = this;
+    for (let at = 0; at < sources.length; at++) {
+      if (sources[at]!.rights.version === latest[at]) continue;
+      this.latest = sources.map(({ rights }) => rights.version);
       history.set(++this.changes, this.latest);
       history.delete(this.changes - VERSIONS_KEPT);
       break;
@@ -115,9 +121,9 @@ export class RightsChain implements Authorizer {
   changedFor(identity: Identity, since: number): boolean {
     const before = this.history.get(since);
     if (before === undefined) return true;
-    return this.links.some(
-      ({ source }, at) =>
-        source.version !== before[at] && (source.changedFor?.(identity, before[at]!) ?? true),
+    return this.sources.some(
+      ({ rights }, at) =>
+        rights.version !== before[at] && (rights.changedFor?.(identity, before[at]!) ?? true),
     );
   }
 
@@ -142,98 +148,101 @@ export class RightsChain implements Authorizer {
     const request = { identity, action, topic, qos, retain };
     const found = this.check(request);
     if (found === undefined) return this.nobodyAllows(request);
-    return found.verdict === 'deny' ? denialBy(found.link, request) : 'a rule for its QoS denies it';
+    return found.verdict === 'deny' ? denialBy(found.source, request) : 'a rule for its QoS denies it';
   }
 
   prune(identity: Identity, count: number, filters: () => Iterable<string>): void {
     const responses = this.responses.get(keyOf(identity))?.filters;
-    if (responses === undefined || responses.size <= 2 * count * this.links.length + SPARE_FILTERS) return;
+    if (responses === undefined || responses.size <= 2 * count * this.sources.length + SPARE_FILTERS) return;
     const kept = new Set(filters());
     for (const [key, { filter }] of responses) if (!kept.has(filter)) responses.delete(key);
   }
 
-  /** Returns the first link that does not pass. It sends no request. */
-  private check(request: RightsRequest): { link: RightsLink; verdict: Verdict | 'ask' } | undefined {
-    for (const link of this.links) {
-      let verdict = link.source.check(request);
-      if (verdict === 'ask' && request.action === 'subscribe') verdict = this.recall(link, request);
-      if (verdict !== 'pass') return { link, verdict };
+  /** Returns the first source that does not pass. It sends no request. */
+  private check(request: RightsRequest): { source: NamedRights; verdict: Verdict | 'ask' } | undefined {
+    for (const source of this.sources) {
+      let verdict = source.rights.check(request);
+      if (verdict === 'ask' && request.action === 'subscribe') verdict = this.recall(source, request);
+      if (verdict !== 'pass') return { source, verdict };
     }
     return undefined;
   }
 
-  /** Returns a link's cached verdict on a filter. Without one, an allowed filter that covers this filter counts. */
-  private recall(link: RightsLink, request: RightsRequest): Verdict {
+  /**
+   * Returns a source's cached verdict on a filter. Without one, an allowed filter that covers this filter
+   * counts.
+   */
+  private recall(source: NamedRights, request: RightsRequest): Verdict {
     const responses = this.responses.get(keyOf(request.identity))?.filters;
-    const response = responses?.get(verdictKey(link, request));
+    const response = responses?.get(verdictKey(source, request));
     if (response !== undefined) return response.verdict;
     if (responses !== undefined && request.filter === undefined) {
       const levels = request.topic.split('/');
-      for (const { link: requested, verdict, filter } of responses.values())
-        if (requested === link && verdict === 'allow' && covers(filter.split('/'), levels)) return 'allow';
+      for (const { source: requested, verdict, filter } of responses.values())
+        if (requested === source && verdict === 'allow' && covers(filter.split('/'), levels)) return 'allow';
     }
-    return link.source.otherwise ?? 'pass';
+    return source.rights.otherwise ?? 'pass';
   }
 
   /**
-   * A subscription that a link's rules deny or pass is still put to that link and the later ones, because the client
-   * may read a part of it. `isKnown` is true for a subscription that the client already has.
+   * A subscription that a source's rules deny or pass is still put to that source and the later ones, because
+   * the client may read a part of it. `isKnown` is true for a subscription that the client already has.
    */
   private requestFrom(start: number, request: RightsRequest, isKnown: boolean): boolean | Promise<boolean> {
     const isSubscription = request.action === 'subscribe';
-    for (let at = start; at < this.links.length; at++) {
-      const link = this.links[at]!;
-      const checked = link.source.check(request);
+    for (let at = start; at < this.sources.length; at++) {
+      const source = this.sources[at]!;
+      const checked = source.rights.check(request);
       if (checked === 'allow') return true;
-      if (checked === 'deny' && !isSubscription) return this.deny(request, denialBy(link, request));
-      if (isSubscription ? link.source.request === undefined : checked === 'pass') continue;
+      if (checked === 'deny' && !isSubscription) return this.deny(request, denialBy(source, request));
+      if (isSubscription ? source.rights.request === undefined : checked === 'pass') continue;
       const proceed = (verdict: Verdict) => {
         if (verdict === 'deny') return this.onDenied(at, request, isKnown);
         return (verdict === 'allow' && checked === 'ask') || this.requestFrom(at + 1, request, isKnown);
       };
-      const response = (isKnown && this.validVerdict(link, request)) || this.request(link, request);
+      const response = (isKnown && this.validVerdict(source, request)) || this.request(source, request);
       return typeof response === 'string' ? proceed(response) : response.then(proceed);
     }
     return isSubscription || this.deny(request, this.nobodyAllows(request));
   }
 
-  private validVerdict(link: RightsLink, request: RightsRequest): Verdict | undefined {
-    const { source } = link;
-    const response = this.responses.get(keyOf(request.identity))?.filters.get(verdictKey(link, request));
+  private validVerdict(source: NamedRights, request: RightsRequest): Verdict | undefined {
+    const { rights } = source;
+    const response = this.responses.get(keyOf(request.identity))?.filters.get(verdictKey(source, request));
     if (response === undefined) return undefined;
     const isValid =
-      response.version === source.version ||
-      source.changedFor?.(request.identity, response.version) === false;
+      response.version === rights.version ||
+      rights.changedFor?.(request.identity, response.version) === false;
     return isValid ? response.verdict : undefined;
   }
 
-  private request(link: RightsLink, request: RightsRequest): Verdict | Promise<Verdict> {
-    const { version } = link.source;
-    const response = link.source.request!(request);
-    this.untilMs = Math.min(this.untilMs, link.source.validUntilMs?.() ?? 0);
-    if (typeof response === 'string') return this.remember(link, request, response, version);
+  private request(source: NamedRights, request: RightsRequest): Verdict | Promise<Verdict> {
+    const { version } = source.rights;
+    const response = source.rights.request!(request);
+    this.untilMs = Math.min(this.untilMs, source.rights.validUntilMs?.() ?? 0);
+    if (typeof response === 'string') return this.remember(source, request, response, version);
     return response.then(
-      verdict => this.remember(link, request, verdict, version),
+      verdict => this.remember(source, request, verdict, version),
       (error: unknown) => {
         if (error instanceof UnavailableError)
-          this.deny(request, `${link.name} is unavailable: ${error.message}`);
+          this.deny(request, `${source.name} is unavailable: ${error.message}`);
         throw error;
       },
     );
   }
 
-  private remember(link: RightsLink, request: RightsRequest, verdict: Verdict, version: number): Verdict {
+  private remember(source: NamedRights, request: RightsRequest, verdict: Verdict, version: number): Verdict {
     if (request.action !== 'subscribe') return verdict;
     const responses = this.verdictsOf(request.identity);
     if (responses.denial?.topic === request.topic) responses.denial = undefined;
-    responses.filters.set(verdictKey(link, request), { link, filter: request.topic, verdict, version });
+    responses.filters.set(verdictKey(source, request), { source, filter: request.topic, verdict, version });
     return verdict;
   }
 
-  /** An existing subscription outlasts a link's denial if an earlier link allows some of its topics. */
+  /** An existing subscription outlasts a source's denial if an earlier source allows some of its topics. */
   private onDenied(at: number, request: RightsRequest, isKnown: boolean): boolean {
-    this.deny(request, denialBy(this.links[at]!, request));
-    return isKnown && this.links.slice(0, at).some(({ source }) => source.allowsPart?.(request));
+    this.deny(request, denialBy(this.sources[at]!, request));
+    return isKnown && this.sources.slice(0, at).some(({ rights }) => rights.allowsPart?.(request));
   }
 
   private deny({ identity, action, topic }: RightsRequest, reason: string): false {
@@ -248,7 +257,7 @@ export class RightsChain implements Authorizer {
   }
 
   private nobodyAllows({ action }: RightsRequest): string {
-    const names = this.links.map(({ name }) => name).join(', ');
+    const names = this.sources.map(({ name }) => name).join(', ');
     return `none of these has allowed the client to ${action} there: ${names}`;
   }
 }
@@ -258,11 +267,11 @@ function keyOf(identity: Identity): object {
   return identity.grant?.peer ?? identity;
 }
 
-function verdictKey({ name }: RightsLink, { topic, filter = topic, qos }: RightsRequest): string {
+function verdictKey({ name }: NamedRights, { topic, filter = topic, qos }: RightsRequest): string {
   return `${name}\0${qos}${filter}`;
 }
 
-function denialBy({ name, source }: RightsLink, request: RightsRequest): string {
-  const rule = source.explain?.(request);
+function denialBy({ name, rights }: NamedRights, request: RightsRequest): string {
+  const rule = rights.explain?.(request);
   return rule === undefined ? `${name} denies it` : `the rule ${rule} of ${name} applies`;
 }

@@ -3,7 +3,7 @@ import type { AclAuthorizer } from '../acl.js';
 import type { RightsRequest, RightsSource } from './rights-chain.js';
 import { ClientRules, ruleText } from './topic-rules.js';
 
-/** Presents the rights of a login, an ACL file and a plugin as links of a chain. */
+/** Presents the rights of a login, an ACL file and a plugin as sources of a chain. */
 
 /**
  * Applies the rights that came with a client's login. If `isAlone`, no other source is configured, and a client whose
@@ -31,7 +31,7 @@ export function loginRights(isAlone: boolean): RightsSource {
   };
 }
 
-/** A `deny` line denies, and an action that no line allows is left to the next link. */
+/** A `deny` line denies, and an action that no line allows is left to the next source. */
 export function aclFileRights(acl: AclAuthorizer): RightsSource {
   return {
     get version() {

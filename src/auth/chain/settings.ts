@@ -1,10 +1,10 @@
 import type { Scheme } from '../foreign-hashes.js';
 
-/** The links of `auth.login` and `auth.rights` as plain data. config/auth-links.ts validates them. */
+/** The sources of `auth.login` and `auth.rights` as plain data. config/auth-sources.ts validates them. */
 
 export type Json = string | number | boolean | null | Json[] | { [name: string]: Json };
 
-/** The brokers whose servers a link can ask. mosquitto-go-auth has three forms of responses. */
+/** The brokers whose servers a source can ask. mosquitto-go-auth has three forms of responses. */
 export const RESPONSE_FORMATS = [
   'emqx',
   'go-auth-status',
@@ -14,7 +14,7 @@ export const RESPONSE_FORMATS = [
 ] as const;
 export type ResponseFormat = (typeof RESPONSE_FORMATS)[number];
 
-/** The limits of a link that asks a server. */
+/** The limits of a source that asks a server. */
 export interface ServerLimits {
   readonly timeoutMs: number;
   readonly connectionsMax: number;

@@ -40,7 +40,9 @@ export function bindQuery(query: string, purpose: QueryPurpose): BoundQuery {
   return { text, placeholders, error };
 }
 
-/** Returns whether a login's query seems to ignore the letter case of names without selecting the true one. */
+/**
+ * Returns whether a login's query seems to ignore the letter case of names without selecting the true one.
+ */
 export function admitsOtherSpellings(query: string): boolean {
   const ignoresCase = /(\b(lower|upper|casefold)\s*\(|\bilike)\s*\$\{username\}|\bcitext\b/i.test(query);
   return ignoresCase && !/(\busername"?|\*)\s*(,|from\b)/i.test(query);

@@ -6,12 +6,12 @@ import {
   anonymously,
   byCertificate,
   inOneStep,
-  type LinkAuthenticator,
   LoginChain,
-  type LoginLink,
+  type LoginSource,
+  type SourceAuthenticator,
   showsNothing,
 } from '../chain/login-chain.js';
-import { RightsChain, type RightsLink, type RightsSource } from '../chain/rights-chain.js';
+import { type NamedRights, RightsChain, type RightsSource } from '../chain/rights-chain.js';
 import { aclFileRights, loginRights, pluginRights } from '../chain/rights-sources.js';
 import type { LoginSettings, RightsSettings } from '../chain/settings.js';
 import { StoredRules } from '../chain/stored-rules.js';
@@ -40,8 +40,9 @@ export function isShared(section = 'auth'): boolean {
 }
 
 /**
- * Translates the access settings of a listener into its chains. The code of a kind of link is loaded only if a chain
- * has it. Equal settings give the same object, so that a reload leaves the clients of an unchanged listener alone.
+ * Translates the access settings of a listener into its chains. The code of a kind of source is loaded only
+ * if a chain has it. Equal settings give the same object, so that a reload leaves the clients of an unchanged
+ * listener alone.
  */
 export async function openAccess(
   auth: AccessSettings,
@@ -49,22 +50,23 @@ export async function openAccess(
   sources: Sources,
 ): Promise<Access> {
   const own = (section: string | undefined) => (isShared(section) ? plugin : {});
-  const { links, logins } = await loginLinks(auth, own(auth.loginSection).authenticator, sources);
+  const { chain, logins } = await loginSources(auth, own(auth.loginSection).authenticator, sources);
   const authorizer = await rightsChain(auth, own(auth.rightsSection).authorizer, sources);
-  // A link that decides alone needs no chain around it, unless a tenant or a chain of rights depends on its grants.
-  const isAlone = links[0]!.isFinal && auth.tenant === undefined && !(authorizer instanceof RightsChain);
+  // A source that decides alone needs no chain around it, unless a tenant or a chain of rights depends on its
+  // grants.
+  const isAlone = chain[0]!.isFinal && auth.tenant === undefined && !(authorizer instanceof RightsChain);
   const authenticator = isAlone
-    ? links[0]!.authenticator
-    : new LoginChain(links.map(link => ({ ...link, tenant: auth.tenant })));
+    ? chain[0]!.authenticator
+    : new LoginChain(chain.map(source => ({ ...source, tenant: auth.tenant })));
   return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins }));
 }
 
-/** The sources that `passwordFile`, `plugin` and `certificateLogin` name are the first links. */
-async function loginLinks(
+/** The sources that `passwordFile`, `plugin` and `certificateLogin` name come first. */
+async function loginSources(
   auth: AccessSettings,
   plugin: Authenticator | undefined,
   sources: Sources,
-): Promise<{ links: LoginLink[]; logins: LoginSources }> {
+): Promise<{ chain: LoginSource[]; logins: LoginSources }> {
   const { login = [], certificateLogin = 'fallback', loginSection: section = 'auth' } = auth;
   const { passwordFile, anonymous, tenant } = auth;
   const passwords =
@@ -73,49 +75,49 @@ async function loginLinks(
   const authenticator = plugin ?? withCertificateLogin(builtIn, certificateLogin);
   const key = plugin ? 'plugin' : passwords ? 'passwordFile' : 'anonymous';
   const value = { plugin: auth.plugin, passwordFile, anonymous: anonymous !== false }[key];
-  const source = JSON.stringify([tenant, key, value, plugin ? '' : certificateLogin]);
-  const ofAnonymous = plugin ? source : JSON.stringify([tenant, 'anonymous']);
+  const id = JSON.stringify([tenant, key, value, plugin ? '' : certificateLogin]);
+  const ofAnonymous = plugin ? id : JSON.stringify([tenant, 'anonymous']);
   // The sources in `auth` serve all listeners, so their default tenant is a tenant like any other.
   const namesTenants = isShared(section);
   const first = {
     name: `${section}.${key}`,
-    source,
+    id,
     authenticator,
     namesTenants: namesTenants && key !== 'anonymous',
   };
-  const chainOf = (links: LoginLink[], ...more: string[]) => {
-    const all = new Set([...links.map(link => link.source), ...more]);
-    return { links, logins: { all, first: { link: first.name, source }, anonymous: ofAnonymous } };
+  const chainOf = (chain: LoginSource[], ...more: string[]) => {
+    const all = new Set([...chain.map(source => source.id), ...more]);
+    return { chain, logins: { all, first: { link: first.name, source: id }, anonymous: ofAnonymous } };
   };
   if (login.length === 0)
-    return chainOf([{ ...first, isFinal: true }], (anonymous ?? key === 'anonymous') ? ofAnonymous : source);
-  const links: LoginLink[] = [];
-  if (plugin) links.push(first);
+    return chainOf([{ ...first, isFinal: true }], (anonymous ?? key === 'anonymous') ? ofAnonymous : id);
+  const chain: LoginSource[] = [];
+  if (plugin) chain.push(first);
   else if (certificateLogin === 'always' || (certificateLogin === 'fallback' && passwords))
-    links.push({
+    chain.push({
       name: `${section}.certificateLogin`,
-      source: passwords ? source : JSON.stringify([tenant, 'certificateLogin']),
+      id: passwords ? id : JSON.stringify([tenant, 'certificateLogin']),
       authenticator: forCertificates(authenticator, certificateLogin),
       namesTenants,
     });
-  if (passwords) links.push({ ...first, authenticator: passwords });
+  if (passwords) chain.push({ ...first, authenticator: passwords });
   for (const [at, settings] of login.entries()) {
     const name = `${section}.login[${at}] (${settings.kind})`;
-    links.push({
+    chain.push({
       name,
-      source: JSON.stringify([tenant, decisiveSettings(settings)]),
-      authenticator: await loginLink(name, settings, sources),
+      id: JSON.stringify([tenant, decisiveSettings(settings)]),
+      authenticator: await openLogin(name, settings, sources),
       verifiesTokens: settings.kind === 'jwt',
       namesTenants:
         namesTenants || settings.kind === 'users' || 'tenantClaim' in settings || 'tenantField' in settings,
     });
   }
   if (anonymous === true)
-    links.push({ name: `${section}.anonymous`, source: ofAnonymous, authenticator: anonymously });
-  return chainOf(links);
+    chain.push({ name: `${section}.anonymous`, id: ofAnonymous, authenticator: anonymously });
+  return chainOf(chain);
 }
 
-/** The rights that come with a login are the first link, and those of `aclFile` or `plugin` the second. */
+/** The rights that come with a login are the first source, and those of `aclFile` or `plugin` the second. */
 async function rightsChain(
   auth: AccessSettings,
   hook: Authorizer | undefined,
@@ -126,29 +128,29 @@ async function rightsChain(
   const acl = aclFile === undefined ? undefined : await sources.aclFile(aclFile, isFiltered);
   const bringsRights = login.some(({ kind }) => ['jwt', 'http', 'postgres'].includes(kind));
   if (rights.length === 0 && !bringsRights) return acl ?? hook ?? permitAll;
-  const links: RightsLink[] = [];
-  if (acl) links.push({ name: `${section}.aclFile`, source: aclFileRights(acl) });
+  const chain: NamedRights[] = [];
+  if (acl) chain.push({ name: `${section}.aclFile`, rights: aclFileRights(acl) });
   else if (hook) {
     if (rights.length > 0)
-      throw pluginError(plugin!, 'has an authorizer, so auth.rights would not be used', AS_LINK);
-    links.push({ name: 'auth.plugin', source: pluginRights(hook, 'deny') });
+      throw pluginError(plugin!, 'has an authorizer, so auth.rights would not be used', AS_SOURCE);
+    chain.push({ name: 'auth.plugin', rights: pluginRights(hook, 'deny') });
   }
   for (const [at, settings] of rights.entries()) {
     const name = `${section}.rights[${at}] (${settings.kind})`;
-    links.push({ name, source: await rightsLink(name, settings, sources) });
+    chain.push({ name, rights: await openRights(name, settings, sources) });
   }
-  if (bringsRights) links.unshift({ name: "the client's login", source: loginRights(links.length === 0) });
+  if (bringsRights) chain.unshift({ name: "the client's login", rights: loginRights(chain.length === 0) });
   const takesWider = isFiltered || (acl ?? hook)?.takesWider === true;
   // A chain remembers the filters that a server has allowed, so a reload keeps it if its settings are the same.
   const settings = ['rights', section, rights, aclFile, plugin, bringsRights, takesWider];
-  return sources.shared(settings, () => new RightsChain(links, takesWider));
+  return sources.shared(settings, () => new RightsChain(chain, takesWider));
 }
 
-async function loginLink(
+async function openLogin(
   name: string,
   settings: LoginSettings,
   sources: Sources,
-): Promise<LinkAuthenticator> {
+): Promise<SourceAuthenticator> {
   const { env, stored } = sources;
   switch (settings.kind) {
     case 'certificate':
@@ -166,13 +168,13 @@ async function loginLink(
       );
     }
     case 'http': {
-      const { openHttpLogin } = await import('./http-links.js');
+      const { openHttpLogin } = await import('./http-sources.js');
       return sources.withServer(name, ['login', settings], ({ scope }) =>
         openHttpLogin(name, settings, env.clock, scope),
       );
     }
     case 'postgres': {
-      const { openPostgresLogin } = await import('./postgres-links.js');
+      const { openPostgresLogin } = await import('./postgres-sources.js');
       return sources.withServer(name, ['login', settings], ({ scope }) =>
         openPostgresLogin(settings, sources.passwordOptions(), env.clock, scope),
       );
@@ -184,20 +186,20 @@ async function loginLink(
   }
 }
 
-async function rightsLink(name: string, settings: RightsSettings, sources: Sources): Promise<RightsSource> {
+async function openRights(name: string, settings: RightsSettings, sources: Sources): Promise<RightsSource> {
   switch (settings.kind) {
     case 'aclFile':
       return aclFileRights(await sources.aclFile(settings.file));
     case 'rules':
       return (sources.stored.rules ??= new StoredRules());
     case 'http': {
-      const { openHttpRights } = await import('./http-links.js');
+      const { openHttpRights } = await import('./http-sources.js');
       return sources.withServer(name, ['rights', settings], ({ scope }) =>
         openHttpRights(name, settings, sources.env.clock, scope),
       );
     }
     case 'postgres': {
-      const { openPostgresRights } = await import('./postgres-links.js');
+      const { openPostgresRights } = await import('./postgres-sources.js');
       return sources.withServer(name, ['rights', settings], ({ scope }) =>
         openPostgresRights(settings, sources.env.clock, scope),
       );
@@ -211,19 +213,19 @@ async function rightsLink(name: string, settings: RightsSettings, sources: Sourc
   }
 }
 
-const AS_LINK = 'Name the module in a source of auth.rights instead: { kind: plugin, module: FILE }.';
+const AS_SOURCE = 'Name the module in a source of auth.rights instead: { kind: plugin, module: FILE }.';
 
-function lacks(module: string, hook: string, link: string): never {
-  throw pluginError(module, `has no ${hook}, which ${link} needs`);
+function lacks(module: string, hook: string, source: string): never {
+  throw pluginError(module, `has no ${hook}, which ${source} needs`);
 }
 
 /** Passes every client except those that `auth.certificateLogin` admits by their certificate. */
 function forCertificates(inner: Authenticator, mode: CertificateLogin): Authenticator {
-  const link = inOneStep(request => {
+  const source = inOneStep(request => {
     const { certificate } = request;
     const applies = mode === 'always' ? certificate : certificate?.commonName && showsNothing(request);
     return applies ? inner.authenticate(request) : pass('no certificate logs the client in');
   });
-  // The password file has the same source, so this link also answers for its users.
-  return { ...link, isKnown: identity => inner.isKnown?.(identity) ?? true };
+  // The password file has the same id, so this source also answers for its users.
+  return { ...source, isKnown: identity => inner.isKnown?.(identity) ?? true };
 }

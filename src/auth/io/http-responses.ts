@@ -34,7 +34,8 @@ const READERS: Readonly<Record<ResponseFormat, (response: HttpResponse) => Respo
 };
 
 /**
- * A failure of the server is no response. EMQX ignores it, but a later link could then allow what this one denies.
+ * A failure of the server is no response. EMQX ignores it, but a later source could then allow what this one
+ * denies.
  *
  * @throws UnavailableError.
  */
@@ -76,7 +77,10 @@ function rabbitResponse({ status, text }: HttpResponse): Response {
   return { verdict, reason: `the server answers ${verdict}`, fields: {} };
 }
 
-/** A status that blames the request leaves the client to the next link. Any other is a failure of the server. */
+/**
+ * A status that blames the request leaves the client to the next source. Any other is a failure of the
+ * server.
+ */
 function rejection(status: number): Response {
   if (status < 400 || status >= 500 || status === 408 || status === 429)
     throw new UnavailableError(statusText(status));

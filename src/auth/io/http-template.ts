@@ -4,7 +4,7 @@ import type { HttpRequest } from './http-client.js';
 
 export const FORM = 'application/x-www-form-urlencoded';
 
-/** The request of an HTTP link. Each value is escaped for the place where it goes. */
+/** The request of an HTTP source. Each value is escaped for the place where it goes. */
 export class HttpTemplate {
   /** The scheme, credentials, host and port. The configuration allows no placeholder in them. */
   readonly origin: URL;

@@ -85,15 +85,15 @@ export class KeySet {
   }
 
   private async fetch(): Promise<void> {
-    const { name: link, env } = this;
+    const { name, env } = this;
     try {
       this.keys = await this.server.watch(this.download());
       this.fetchedMs = env.clock.monotonicMs();
-      if (this.failure !== undefined) env.log.info({ link }, 'a key set can be fetched again');
+      if (this.failure !== undefined) env.log.info({ link: name }, 'a key set can be fetched again');
       this.failure = undefined;
     } catch (error) {
       const reason = (error as UnavailableError).message;
-      if (this.failure === undefined) env.log.warn({ link, reason }, 'a key set cannot be fetched');
+      if (this.failure === undefined) env.log.warn({ link: name, reason }, 'a key set cannot be fetched');
       this.failure = reason;
     }
     this.attemptedMs = env.clock.monotonicMs();

@@ -10,7 +10,10 @@ import { KEY_SET_LIMITS, KeySet } from './jwt-key-set.js';
 import { readAuthorities } from './server-files.js';
 import type { Resources } from './sources.js';
 
-/** The keys of a JWT link, and the only algorithms with which they are used. Both change when the key's file does. */
+/**
+ * The keys of a JWT source, and the only algorithms with which they are used. Both change when the key's file
+ * does.
+ */
 export interface JwtKeys {
   key: JWTVerifyGetKey;
   algorithms: string[];

@@ -3,7 +3,7 @@ import type { Env } from '../../base/env.js';
 import { ShoalError } from '../../base/errors.js';
 import { type AuthDecision, type AuthRequest, pass, UnavailableError } from '../../plugin/plugin.js';
 import { acceptanceOf, type Claims, claimOf, textOf, timeMsOf } from '../chain/claims.js';
-import { inOneStep, type LinkAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
+import { inOneStep, type SourceAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
 import type { JwtSettings } from '../chain/settings.js';
 import {
   fill,
@@ -17,8 +17,9 @@ import { type JwtKeys, openJwtKeys } from './jwt-keys.js';
 import type { Resources } from './sources.js';
 
 /**
- * The link that admits clients by a JSON Web Token. It passes a token from another issuer, for another audience or
- * signed with another key, because that may be meant for another link. It refuses any other token with a wrong claim.
+ * The source that admits clients by a JSON Web Token. It passes a token from another issuer, for another
+ * audience or signed with another key, because that may be meant for another source. It refuses any other
+ * token with a wrong claim.
  */
 
 /** With this authentication method of MQTT 5, the token is the authentication data, and can be renewed by AUTH. */
@@ -32,7 +33,7 @@ export async function openJwt(
   settings: JwtSettings,
   env: Env,
   resources: Resources,
-): Promise<LinkAuthenticator> {
+): Promise<SourceAuthenticator> {
   const error = placeholderError(Object.values(settings.claims).flatMap(placeholdersOf), LOGIN_PLACEHOLDERS);
   if (error !== undefined) throw new ShoalError('SHOAL_CONFIG_INVALID', `${name} ${error}`);
   const keys = await openJwtKeys(name, settings, env, resources);
@@ -61,7 +62,7 @@ function tokenOf({ authMethod, authData, userName, password }: AuthRequest, { fr
   return from === 'username' ? (userName ?? '') : Buffer.from(password ?? []).toString();
 }
 
-/** Returns the reason why a token is not meant for this link, if there is one. */
+/** Returns the reason why a token is not meant for this source, if there is one. */
 function foreignReason({ iss, aud }: Claims, { issuer, audience, claims }: JwtSettings): string | undefined {
   if (issuer !== undefined && ![issuer].flat().some(one => one === iss))
     return iss === undefined ? 'the token lacks the claim iss' : 'the token is from another issuer';

@@ -82,7 +82,7 @@ export async function openAuth(
 /** VerneMQ's file looks like mosquitto's, but its rules before the first `user` line apply to all clients. */
 async function warnOfVoidRules(inForce: readonly AccessSettings[], sources: Sources): Promise<void> {
   const filesOf = ({ aclFile, rights = [] }: AccessSettings) =>
-    [aclFile ?? [], rights.flatMap(link => (link.kind === 'aclFile' ? link.file : []))].flat();
+    [aclFile ?? [], rights.flatMap(source => (source.kind === 'aclFile' ? source.file : []))].flat();
   const reached = new Set(inForce.filter(mayAdmitAnonymous).flatMap(filesOf));
   for (const settings of inForce)
     for (const file of filesOf(settings)) {

@@ -36,8 +36,8 @@ export class PostgresClient implements Closable {
   }
 
   /**
-   * Checks a query without running it, and returns its columns unless it takes no NULL. It uses a connection of
-   * its own, because those of the pool outlast a change of the password.
+   * Checks a query without running it, and returns its columns unless it takes no NULL. It uses a connection
+   * of its own, because those of the pool outlast a change of the password.
    *
    * @throws UnavailableError.
    */

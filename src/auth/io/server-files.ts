@@ -4,7 +4,10 @@ import { readPem, readSecret, withHome } from '../../base/io/written-file.js';
 import { writtenPem } from '../../base/written-text.js';
 import type { HttpSettings } from '../chain/settings.js';
 
-/** Reads the files with which a link connects to its server. Each function throws ShoalError SHOAL_AUTH_FILE. */
+/**
+ * Reads the files with which a source connects to its server. Each function throws ShoalError
+ * SHOAL_AUTH_FILE.
+ */
 
 const PASSWORD_BYTES_MAX = 65_535;
 

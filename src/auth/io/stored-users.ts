@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/env.js';
 import { joinLogin } from '../../plugin/login-name.js';
 import type { AuthDecision, AuthRequest, Identity } from '../../plugin/plugin.js';
-import { type LinkAuthenticator, wrongLogin } from '../chain/login-chain.js';
+import { type SourceAuthenticator, wrongLogin } from '../chain/login-chain.js';
 import type { Credentials } from '../credentials.js';
 import { PasswordAuthenticator, type PasswordOptions } from './password.js';
 
@@ -15,7 +15,7 @@ interface Exchange {
  * One thread's copy of the users that are stored in the cluster. A login holds until its user is deleted or gets
  * another password.
  */
-export class StoredUsers implements LinkAuthenticator {
+export class StoredUsers implements SourceAuthenticator {
   version = 0;
   private readonly passwords: PasswordAuthenticator;
   /** Each user's hash, and the version at which it was set. */

@@ -5,8 +5,8 @@ import { PROBE_MS_MAX } from '../outside-server.js';
 import { hostOf, tlsOptionsOf } from './remote-host.js';
 
 /**
- * Connects to an HTTP server, and checks its certificate. It sends no request, because the server would take an
- * invented one for a real login or event. A `Host` header names the certificate, as it does for a request.
+ * Connects to an HTTP server, and checks its certificate. It sends no request, because the server would take
+ * an invented one for a real login or event. A `Host` header names the certificate, as it does for a request.
  */
 export async function reachOrigin(url: URL, ca?: Buffer, hostHeader?: string): Promise<void> {
   const isSecure = url.protocol === 'https:';

@@ -102,10 +102,10 @@ function chainText(chain: ChainDefinition): string {
 
 async function chainOf(sources: readonly string[], { file, anonymous }: Options): Promise<Chain> {
   const texts = file === undefined ? sources : [...sources, await readInput(file)];
-  return { links: texts.flatMap(linksOf), anonymous };
+  return { links: texts.flatMap(sourcesOf), anonymous };
 }
 
-function linksOf(text: string): Settings[] {
+function sourcesOf(text: string): Settings[] {
   try {
     return [yaml().parse(text, { logLevel: 'error' })]
       .flat()

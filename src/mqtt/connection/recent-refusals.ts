@@ -154,7 +154,10 @@ export class RecentRefusals {
   }
 }
 
-/** Returns the key of the oldest other entry of a user at an address, which may be a device with random client ids. */
+/**
+ * Returns the key of the oldest other entry of a user at an address, which may be a device with random client
+ * ids.
+ */
 function olderTwinOf(entry: ClientEntry, { clients }: Group): string | undefined {
   const { user, address } = entry.client;
   for (const [key, other] of clients)

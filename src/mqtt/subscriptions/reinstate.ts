@@ -10,8 +10,8 @@ import { packetOf, Subscribing } from './subscribe.js';
 const NO_RETAINED = 2;
 
 /**
- * Puts a suspended subscription into effect again if the rights allow it now. It is ordered like a SUBSCRIBE, so
- * it does nothing if an earlier packet of the client has removed or replaced the subscription.
+ * Puts a suspended subscription into effect again if the rights allow it now. It is ordered like a SUBSCRIBE,
+ * so it does nothing if an earlier packet of the client has removed or replaced the subscription.
  */
 export class Reinstating extends Subscribing {
   private readonly subscription: Subscription;

@@ -6,9 +6,9 @@ import { drop } from './attach.js';
 import { readsWholeQueue } from './queue-subscriptions.js';
 
 /**
- * Applies a client's present rights to its subscriptions and its queue. A subscription for which a server must be asked
- * stays as it is until the response arrives. A refused one stays and delivers nothing. It is suspended if a
- * new authorizer has refused it, as at the CONNECT of a resumed session.
+ * Applies a client's present rights to its subscriptions and its queue. A subscription for which a server
+ * must be asked stays as it is until the response arrives. A refused one stays and delivers nothing, but is
+ * suspended if a new authorizer has refused it, as at the CONNECT of a resumed session.
  */
 export function restrictAll(session: Session, policy?: 'suspend-refused'): void {
   const { turns, connection, identity, subscriptions } = session;
@@ -30,9 +30,9 @@ export function restrictAll(session: Session, policy?: 'suspend-refused'): void 
 }
 
 /**
- * Lets a subscription deliver what the rules allow, or nothing if `Authorizer.decide` has refused it. A shared one that
- * is not allowed as a whole is suspended, because no other member would receive the messages that this one skips. A queue
- * keeps them, so its member stays.
+ * Lets a subscription deliver what the rules allow, or nothing if `Authorizer.decide` has refused it. A
+ * shared one that is not allowed as a whole is suspended, because no other member would receive the messages
+ * that this one skips. A queue keeps them, so its member stays.
  */
 export function restrict(session: Session, subscription: Subscription, isDecided: boolean): void {
   const { filter, group, qos } = subscription;

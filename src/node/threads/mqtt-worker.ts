@@ -445,7 +445,7 @@ class MqttWorker implements ThreadContext {
       const unused = this.auth;
       this.auth = await this.openExtendedAuth(this.config);
       await this.listeners.apply(this.config, this.auth, this.willPolicy);
-      // Logins wait for this method, and must not wait for the server of a former link.
+      // Logins wait for this method, and must not wait for the server of a former source.
       unused.close().catch(this.fail);
     });
   }

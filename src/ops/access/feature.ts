@@ -21,11 +21,11 @@ export const accessFeature = feature({
   },
   async routes({ records, keys }, context) {
     const { config, env } = context;
-    const { unusedLink } = await import('./doctor.js');
+    const { unusedSource } = await import('./doctor.js');
     const sources: AccessSources = {
       records,
       env,
-      unusedLink: link => unusedLink(withStoredChains(config, records), link),
+      unusedSource: source => unusedSource(withStoredChains(config, records), source),
     };
     const { userRoutes, ruleRoutes } = await import('./routes.js');
     return [

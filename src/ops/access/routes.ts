@@ -26,7 +26,7 @@ import { bytesOf } from '../../records/budgets.js';
 import { prefixOf, type RecordKind, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
-import type { StoredLink } from './doctor.js';
+import type { StoredSource } from './doctor.js';
 
 /**
  * The routes for the users and rules that are stored in the cluster. A list without a tenant shows all tenants, and any
@@ -37,7 +37,7 @@ export interface AccessSources {
   readonly records: Records;
   readonly env: Pick<Env, 'clock'>;
   /** Returns a finding if no listener of this node consults the stored users, or the stored rules. */
-  readonly unusedLink: (link: StoredLink) => Finding | undefined;
+  readonly unusedSource: (source: StoredSource) => Finding | undefined;
 }
 
 /** A key that is bound to a tenant can store this many users, and as many lists, so that it cannot use up the records. */
@@ -291,10 +291,10 @@ function delayWarning({ rules }: RuleList): string | undefined {
 
 export function warningsOf(
   sources: AccessSources,
-  link: StoredLink,
+  source: StoredSource,
   ...others: (string | undefined)[]
 ): string[] | undefined {
-  const finding = sources.unusedLink(link);
+  const finding = sources.unusedSource(source);
   const all = [finding && `${finding.what} ${finding.remedy}`, ...others].filter(text => text !== undefined);
   return all.length === 0 ? undefined : all;
 }

@@ -16,8 +16,8 @@ import {
   settle,
 } from './preconditions.js';
 import { type ChainDefinition, describeChain, failuresOf } from './report.js';
-import { droppedLinkSecrets, hiddenKeyError, withKeptLinkSecrets } from './secrets.js';
-import { checkChain, LINK_SCHEMAS } from './stored.js';
+import { droppedSourceSecrets, hiddenKeyError, withKeptSourceSecrets } from './secrets.js';
+import { checkChain, SOURCE_SCHEMAS } from './stored.js';
 import type {
   ChainTrial,
   ClientCounts,
@@ -34,8 +34,8 @@ type Tried = Omit<TrialResult, 'problem' | 'failures'> & {
 
 /** Reads an edit as the configuration file is read, and adds the secrets that it may keep. */
 function resolve(name: ChainName, edit: Chain, stored: Chain | undefined): Chain {
-  const links = withKeptLinkSecrets(
-    withReadFields(LINK_SCHEMAS[name], edit.links) as Settings[],
+  const links = withKeptSourceSecrets(
+    withReadFields(SOURCE_SCHEMAS[name], edit.links) as Settings[],
     stored?.links ?? [],
   );
   const chain = { links, anonymous: edit.anonymous === true };
@@ -115,7 +115,7 @@ export async function tryChain(
   const states = await definitions.requests.state.requestAll({});
   const trial = { client, countsSubscriptions: name === 'rights' };
   const { hasNewFailure: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
-  return { ...tried, warnings: droppedLinkSecrets(edit.links, chain.links, present?.links) };
+  return { ...tried, warnings: droppedSourceSecrets(edit.links, chain.links, present?.links) };
 }
 
 /**
@@ -134,7 +134,7 @@ export async function setChain(
   const { connected, failures, hasNewFailure } = await tryOn(definitions, states, name, chain);
   const warnings = [
     ...failures.map(failure => clean(failureText(failure))),
-    ...droppedLinkSecrets(edit.links, chain.links, present?.links),
+    ...droppedSourceSecrets(edit.links, chain.links, present?.links),
   ];
   const onlyAppends = present?.links.every((source, at) => isDeepStrictEqual(source, chain.links[at]));
   if (hasNewFailure && connected > 0 && !onlyAppends && !edit.force)

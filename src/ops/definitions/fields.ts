@@ -4,7 +4,7 @@ import { type Data, model } from '../../base/data.js';
 import { appliesTo, BRIDGE_KINDS, bridgeSchema } from '../../config/bridges.js';
 import type { ChainName } from '../../config/stored-chains.js';
 import { SECRET_KEYS } from './secrets.js';
-import { isLocalKey, LINK_SCHEMAS } from './stored.js';
+import { isLocalKey, SOURCE_SCHEMAS } from './stored.js';
 
 const field = model('DefinitionField', {
   key: z.string(),
@@ -30,12 +30,12 @@ export function allFields(): Data<typeof fieldsSchema> {
   const bridge = Object.fromEntries(
     BRIDGE_KINDS.map(kind => [kind, fields.filter(({ key }) => appliesTo(kind, key))]),
   );
-  return { bridge, login: linkFields('login'), rights: linkFields('rights') };
+  return { bridge, login: sourceFields('login'), rights: sourceFields('rights') };
 }
 
 /** Leaves out the kinds that cannot work without a local file. */
-function linkFields(name: ChainName): Record<string, Field[]> {
-  const shapes = LINK_SCHEMAS[name].element.options.map(({ shape }) => shape);
+function sourceFields(name: ChainName): Record<string, Field[]> {
+  const shapes = SOURCE_SCHEMAS[name].element.options.map(({ shape }) => shape);
   const storable = shapes.filter(shape => !('file' in shape || 'module' in shape));
   return Object.fromEntries(storable.map(({ kind, ...shape }) => [kind.value, fieldsOf(shape)]));
 }

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { warnings } from '../../base/data.js';
-import { LINKS_MAX } from '../../config/auth-links.js';
+import { SOURCES_MAX } from '../../config/auth-sources.js';
 import { CHAIN_NAMES } from '../../config/stored-chains.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
@@ -34,7 +34,7 @@ const bridge = z.strictObject({
 const chain = z.strictObject({
   links: z
     .array(settings)
-    .max(LINKS_MAX)
+    .max(SOURCES_MAX)
     .describe(`The sources, as in auth.login or auth.rights. ${SECRETS}`),
   anonymous: z.boolean().optional().describe('Also admit clients that send no user name.'),
 });

@@ -76,20 +76,20 @@ export function withKeptSecrets(edit: Settings, stored: Settings | undefined): S
 }
 
 /**
- * Does the same for the links of a chain, which may have moved. Links that look alike keep their secrets only if all of them
+ * Does the same for the sources of a chain, which may have moved. Sources that look alike keep their secrets only if all of them
  * stay, because a guess could keep the very secret that was to be revoked.
  */
-export function withKeptLinkSecrets(edits: readonly Settings[], stored: readonly Settings[]): Settings[] {
-  const looksLike = (edit: Settings, link: Settings) =>
-    isDeepStrictEqual(withoutNulls(edit), withoutSecrets(link));
-  const changed = stored.filter(link => !edits.some(edit => looksLike(edit, link)));
+export function withKeptSourceSecrets(edits: readonly Settings[], stored: readonly Settings[]): Settings[] {
+  const looksLike = (edit: Settings, source: Settings) =>
+    isDeepStrictEqual(withoutNulls(edit), withoutSecrets(source));
+  const changed = stored.filter(source => !edits.some(edit => looksLike(edit, source)));
   return edits.map(edit => {
-    const alike = stored.filter(link => looksLike(edit, link));
+    const alike = stored.filter(source => looksLike(edit, source));
     if (alike.length > 0) {
       const twins = edits.filter(other => looksLike(other, alike[0]!));
       return withKeptSecrets(edit, twins.length === alike.length ? alike[twins.indexOf(edit)] : undefined);
     }
-    const candidates = changed.filter(link => hasSameTarget(edit, link));
+    const candidates = changed.filter(source => hasSameTarget(edit, source));
     return withKeptSecrets(edit, candidates.length === 1 ? candidates[0] : undefined);
   });
 }
@@ -113,7 +113,7 @@ export function droppedSecrets(edit: Settings, result: Settings, stored: Setting
 }
 
 /** Does the same for a chain. An edited source is compared with the first replaced one of its kind. */
-export function droppedLinkSecrets(
+export function droppedSourceSecrets(
   edits: readonly Settings[],
   results: readonly Settings[],
   stored: readonly Settings[] = [],

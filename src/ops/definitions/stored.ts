@@ -1,5 +1,5 @@
 /** Checks definitions with the configuration's schema, and reads the stored ones. No problem's text quotes a value. */
-import { linkErrors, loginLinks, rightsLinks } from '../../config/auth-links.js';
+import { loginSources, rightsSources, sourceErrors } from '../../config/auth-sources.js';
 import { type BridgeSettings, bridgeErrors, bridgeSchema } from '../../config/bridges.js';
 import type { Config } from '../../config/config.js';
 import { shownKey } from '../../config/redaction.js';
@@ -13,7 +13,7 @@ import {
 import { BRIDGE, CHAIN, type Chain, type Settings } from '../../records/definitions.js';
 import { prefixOf, type Records } from '../../records/records.js';
 
-export const LINK_SCHEMAS = { login: loginLinks, rights: rightsLinks } as const;
+export const SOURCE_SCHEMAS = { login: loginSources, rights: rightsSources } as const;
 /** These are the names that the configuration allows. Every object has a property `constructor`. */
 export const BRIDGE_NAME = /^(?!constructor$)[a-z][a-z0-9_-]{0,31}$/;
 
@@ -51,8 +51,8 @@ export function checkChain(name: ChainName, chain: Chain | undefined): CheckedCh
   if (chain.anonymous && name !== 'login') return failed('only the chain of logins takes anonymous');
   const local = chain.links.map(localKeyError).find(Boolean);
   if (local !== undefined) return failed(local);
-  const { data, error } = LINK_SCHEMAS[name].safeParse(chain.links);
-  if (error !== undefined) return failed(linkErrors(`auth.${name}`, 'the definition', error));
+  const { data, error } = SOURCE_SCHEMAS[name].safeParse(chain.links);
+  if (error !== undefined) return failed(sourceErrors(`auth.${name}`, 'the definition', error));
   return { links: data, anonymous: chain.anonymous === true };
 }
 

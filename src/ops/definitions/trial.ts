@@ -31,8 +31,8 @@ const FORECAST_MS_MAX = 5_000;
 const SUBSCRIPTIONS_PER_TURN = 1_000;
 
 /**
- * Counts the clients that would have to log in again, and those of them that no link could admit. The broker keeps no
- * passwords, so it cannot tell whether the others would succeed.
+ * Counts the clients that would have to log in again, and those of them that no source could admit. The
+ * broker keeps no passwords, so it cannot tell whether the others would succeed.
  */
 export async function countClients(
   { shard, main }: ThreadContext,
@@ -83,7 +83,10 @@ export async function checkServers(
   return (await Promise.all(probes)).flat();
 }
 
-/** Counts the subscriptions that the rights would deny. An absent client has no login by which it could be judged. */
+/**
+ * Counts the subscriptions that the rights would deny. An absent client has no login by which it could be
+ * judged.
+ */
 export async function countSubscriptions(
   { shard, main }: ThreadContext,
   auth: Auth,

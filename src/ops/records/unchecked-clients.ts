@@ -1,4 +1,6 @@
-/** Ends the clients that an mqtt thread has admitted without the stored chains. Any of them may be a stranger. */
+/**
+ * Ends the clients that an mqtt thread has admitted without the stored chains. Any of them may be a stranger.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { AUTH_RESULT, AUTH_RESULTS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
@@ -13,8 +15,9 @@ const ROUNDS = 2;
 const WAIT_MS_MAX = 6 * TIMINGS.refuseAfterMs;
 
 /**
- * Drops the unread input and the wills of the listeners' clients. It resolves when the stores have refused the
- * messages that wait for a majority, which would otherwise be stored as soon as the node links to its cluster.
+ * Drops the unread input and the wills of the listeners' clients. It resolves when the stores have refused
+ * the messages that wait for a majority, which would otherwise be stored as soon as the node links to its
+ * cluster.
  */
 export async function endUncheckedClients(
   { shard, env }: Pick<ThreadContext, 'shard' | 'env'>,

@@ -1,7 +1,8 @@
 /**
- * Watches the outside servers of logins, rights, keys and events, for the alarms `auth-servers` and `webhook`.
- * Bridges and sinks have states of their own. Each thread counts the outcomes of its requests, and the main
- * thread adds them up in rounds. A verdict refuses no client: every request still goes to its server.
+ * Watches the outside servers of logins, rights, keys and events, for the alarms `auth-servers` and
+ * `webhook`. Bridges and sinks have states of their own. Each thread counts the outcomes of its requests, and
+ * the main thread adds them up in rounds. A verdict refuses no client: every request still goes to its
+ * server.
  */
 import { everyTick } from '../../base/io/every-tick.js';
 import { TIMINGS } from '../../base/timings.js';

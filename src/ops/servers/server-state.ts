@@ -2,10 +2,14 @@ import type { Outcomes } from '../../base/outside-server.js';
 
 /** A server that seems well is probed after this many rounds without a request. */
 const QUIET_ROUNDS = 4;
-/** A probe may pass although requests fail, so it ends their failure only after this many rounds without one. */
+/**
+ * A probe may pass although requests fail, so it ends their failure only after this many rounds without one.
+ */
 const DOUBTED_ROUNDS = 9;
 
-/** Decides in rounds whether one server fails. Its requests decide if it has had any, and otherwise a probe. */
+/**
+ * Decides in rounds whether one server fails. Its requests decide if it has had any, and otherwise a probe.
+ */
 export class ServerState {
   /** The reason why the server fails, if it does. */
   problem: string | undefined;

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest';
 import { formatScram } from '../../../src/auth/credentials.js';
 import { deriveScramKeys } from '../../../src/auth/io/scram.js';
 import { withoutSecrets } from '../../../src/config/config.js';
-import { unusedLink } from '../../../src/ops/access/doctor.js';
+import { unusedSource } from '../../../src/ops/access/doctor.js';
 import { ruleRoutes, userRoutes } from '../../../src/ops/access/routes.js';
 import { permitAll } from '../../../src/plugin/plugin.js';
 import { applyAccess } from '../../../src/records/access.js';
@@ -131,7 +131,7 @@ describe('stored users and rules', () => {
     records.onChange = change => applyAccess(rig.auth.stored, [change]);
     const sources = {
       records,
-      unusedLink: findUnused,
+      unusedSource: findUnused,
       env: { clock: { wallMs: () => 0, monotonicMs: () => 0 } },
     };
     const routes = [...userRoutes(sources), ...ruleRoutes(sources)];
@@ -168,7 +168,7 @@ describe('stored users and rules', () => {
 
   it('come with a warning if they cannot take effect', async () => {
     let isUsed = true;
-    const rig = await start({}, link => (isUsed ? undefined : unusedLink(configWith({}), link)));
+    const rig = await start({}, link => (isUsed ? undefined : unusedSource(configWith({}), link)));
     const warnings = async (name: string, query?: object) => {
       const { body } = await rig.send('PUT', 'access-rules/users/:name', name, { rules: [] }, query);
       return (body as { warnings?: string[] }).warnings;

@@ -13,7 +13,7 @@ it.each([
   [{ url: 'postgres://me:old@db/iot?options=-csearch_path=b' }, false, POSTGRES],
   [{ query: 'b' }, false, POSTGRES],
   [{ url: 'https://me:old@id/auth?realm=b' }, false, HTTP],
-  [{ headers: { 'X-Realm': 'b' } }, false, HTTP],
+  [{ headers: { 'X-Keycloak-Realm': 'b' } }, false, HTTP],
   [{ secret: 'new' }, false, { kind: 'jwt', secret: 'old' }],
 ])('a source keeps its clients through %j: %s', (change, isSame, source) => {
   const [before, after] = [source, { ...source, ...change }].map(one => decisiveSettings(one as never));

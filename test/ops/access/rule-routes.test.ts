@@ -23,7 +23,7 @@ beforeEach(() => {
 });
 
 async function send(route: string, request: object): Promise<unknown> {
-  const sources = { records, env: ENV, unusedLink: () => undefined };
+  const sources = { records, env: ENV, unusedSource: () => undefined };
   const routes = [...ruleRoutes(sources), ...userRoutes(sources)];
   return (await call(routes, route, { params: { name: 'site/pump' }, ...request })).body;
 }

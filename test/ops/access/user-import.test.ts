@@ -156,7 +156,7 @@ describe('the route', () => {
 
   /** Returns the outcome, or the status of a refusal. */
   async function send(records: Records, users: object[], isUpgraded = true): Promise<unknown> {
-    const sources = { records, env: { clock: { wallMs: () => 0 } }, unusedLink: () => undefined };
+    const sources = { records, env: { clock: { wallMs: () => 0 } }, unusedSource: () => undefined };
     const answer = await call([importRoute(sources, () => isUpgraded)], 'POST /api/v1/users/import', {
       body: { users },
     });

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest';
 import { HIDDEN } from '../../../src/config/redaction.js';
 import {
   hiddenKeyError,
-  withKeptLinkSecrets,
   withKeptSecrets,
+  withKeptSourceSecrets,
   withoutSecrets,
 } from '../../../src/ops/definitions/secrets.js';
 
@@ -56,7 +56,7 @@ describe('the secrets of a definition', () => {
   it('follow their links when those move or change', () => {
     const [one, other] = ['a', 'b'].map(issuer => ({ kind: 'jwt', issuer, secret: `of ${issuer}` }));
     const edits = [{ ...withoutSecrets(other), leewaySeconds: 5 }, { kind: 'users' }, withoutSecrets(one)];
-    expect(withKeptLinkSecrets(edits, [one, other])).toEqual([
+    expect(withKeptSourceSecrets(edits, [one, other])).toEqual([
       { ...other, leewaySeconds: 5 },
       { kind: 'users' },
       one,
@@ -65,8 +65,8 @@ describe('the secrets of a definition', () => {
 
   it('are not guessed when one of two links that look alike is removed', () => {
     const stored = ['old', 'new'].map(secret => ({ kind: 'jwt', secret }));
-    expect(withKeptLinkSecrets(stored.map(withoutSecrets), stored)).toEqual(stored);
-    expect(withKeptLinkSecrets([withoutSecrets(stored[1])], stored)).toEqual([
+    expect(withKeptSourceSecrets(stored.map(withoutSecrets), stored)).toEqual(stored);
+    expect(withKeptSourceSecrets([withoutSecrets(stored[1])], stored)).toEqual([
       { kind: 'jwt', secret: HIDDEN },
     ]);
   });

@@ -7,7 +7,7 @@ import { sinkKindOf, urlError, withLoginHint } from './bridge-urls.js';
 import { HIDDEN, shownKey, shownUrl } from './redaction.js';
 import { pem, text, whole, withFacts } from './values.js';
 
-/** Declares the links of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
+/** Declares the sources of `auth.login` and `auth.rights`. docs/logins.md explains their keys. */
 
 const texts = z.union([text, z.array(text).min(1)]);
 /** YAML reads `7` and `true` as no strings, but they mean the same here. */
@@ -139,12 +139,15 @@ const jwt = z
     'needs HS algorithms for a secret, and others for public keys',
   );
 
-export const LINKS_MAX = 16;
+export const SOURCES_MAX = 16;
 
-const chainOf = <Link extends z.ZodType>(link: Link) =>
-  withFacts({ isSecret: true, redactItem: withoutLinkSecrets, holds: 'items' }, z.array(link).max(LINKS_MAX));
+const chainOf = <Source extends z.ZodType>(source: Source) =>
+  withFacts(
+    { isSecret: true, redactItem: withoutSourceSecrets, holds: 'items' },
+    z.array(source).max(SOURCES_MAX),
+  );
 
-export const loginLinks = chainOf(
+export const loginSources = chainOf(
   z.discriminatedUnion('kind', [
     z.strictObject({ kind: z.literal('certificate') }),
     z.strictObject({ kind: z.literal('passwordFile'), file: text }),
@@ -156,7 +159,7 @@ export const loginLinks = chainOf(
   ]),
 );
 
-export const rightsLinks = chainOf(
+export const rightsSources = chainOf(
   z.discriminatedUnion('kind', [
     z.strictObject({ kind: z.literal('aclFile'), file: text }),
     z.strictObject({ kind: z.literal('rules') }),
@@ -170,8 +173,8 @@ export const rightsLinks = chainOf(
   ]),
 );
 
-/** Describes the faults inside a list of links without their values, which may be secrets. */
-export function linkErrors(key: string, source: string, { issues }: z.ZodError): string {
+/** Describes the faults inside a list of sources without their values, which may be secrets. */
+export function sourceErrors(key: string, source: string, { issues }: z.ZodError): string {
   const placeOf = (path: readonly PropertyKey[]) =>
     path.map(step => (typeof step === 'number' ? `[${step}]` : `.${shownKey(String(step))}`)).join('');
   const textOf = (issue: z.core.$ZodIssue) => {
@@ -185,9 +188,9 @@ export function linkErrors(key: string, source: string, { issues }: z.ZodError):
   return issues.map(issue => `${key}${placeOf(issue.path)} (from ${source}): ${textOf(issue)}`).join('; ');
 }
 
-/** Hides every part of a link's requests that could hold a secret. Only a placeholder by itself is certainly none. */
-function withoutLinkSecrets(link: object): object {
-  const shown = Object.entries(link).map(([name, value]) => {
+/** Hides every part of a source's requests that could hold a secret. Only a placeholder by itself is certainly none. */
+function withoutSourceSecrets(source: object): object {
+  const shown = Object.entries(source).map(([name, value]) => {
     if (name === 'password' || name === 'secret') return [name, HIDDEN];
     if (name === 'headers' || name === 'body') return [name, hidden(value)];
     return [name, name === 'url' || name === 'jwksUrl' ? shownUrl(value) : value];

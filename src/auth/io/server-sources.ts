@@ -10,15 +10,18 @@ import {
   UnavailableError,
 } from '../../plugin/plugin.js';
 import { acceptanceOf, type Claims, claimOf, timeMsOf } from '../chain/claims.js';
-import { inOneStep, type LinkAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
+import { inOneStep, type SourceAuthenticator, unavailable, wrongLogin } from '../chain/login-chain.js';
 import { type CacheTerms, ResponseCache } from '../chain/response-cache.js';
 import type { RightsRequest, RightsSource, Verdict } from '../chain/rights-chain.js';
 import type { ServerLimits } from '../chain/settings.js';
 import { ACTION_PLACEHOLDERS, identityValues, requestValues, type Values } from '../chain/template.js';
 
-/** The behaviour that all links to servers share: the cache, the statements about a client, and the result of an outage. */
+/**
+ * The behaviour that all sources to servers share: the cache, the statements about a client, and the result
+ * of an outage.
+ */
 
-export interface LinkServer<Response> extends Pick<CacheTerms<Response>, 'weightOf'> {
+export interface SourceServer<Response> extends Pick<CacheTerms<Response>, 'weightOf'> {
   readonly placeholders: readonly string[];
   /** @throws UnavailableError. */
   request(values: Values): Promise<Response>;
@@ -26,9 +29,12 @@ export interface LinkServer<Response> extends Pick<CacheTerms<Response>, 'weight
   readonly probe: () => Promise<unknown>;
 }
 
-/** `decide` judges a client by the server's response. Its argument `admit` accepts the client on the terms in `fields`. */
+/**
+ * `decide` judges a client by the server's response. Its argument `admit` accepts the client on the terms in
+ * `fields`.
+ */
 export function serverLogin<Response extends { readonly fields: Claims }>(
-  server: LinkServer<Response>,
+  server: SourceServer<Response>,
   {
     cacheSeconds,
     cacheEntriesMax,
@@ -40,7 +46,7 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
     admit: () => AuthDecision,
     request: AuthRequest,
   ) => AuthDecision | Promise<AuthDecision>,
-): LinkAuthenticator {
+): SourceAuthenticator {
   const { placeholders } = server;
   const cache = new ResponseCache<Response>(clock, cacheSeconds, cacheEntriesMax, {
     ...server,
@@ -100,7 +106,7 @@ function expiryOf({ expire_at: expiry }: Claims): number | undefined {
 }
 
 export function serverRights<Response>(
-  server: LinkServer<Response>,
+  server: SourceServer<Response>,
   { cacheSeconds, cacheEntriesMax }: ServerLimits,
   clock: Clock,
   verdictOf: (response: Response, query: RightsRequest) => Verdict,

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/env.js';
 import type { Scope } from '../../base/scope.js';
 import { type AuthDecision, type Identity, pass, type TopicRule } from '../../plugin/plugin.js';
-import { type LinkAuthenticator, showsNothing, wrongLogin } from '../chain/login-chain.js';
+import { type SourceAuthenticator, showsNothing, wrongLogin } from '../chain/login-chain.js';
 import type { RightsRequest, RightsSource } from '../chain/rights-chain.js';
 import type { PostgresLoginSettings, PostgresSettings } from '../chain/settings.js';
 import { bindQuery, type QueryPurpose } from '../chain/sql-template.js';
@@ -12,9 +12,9 @@ import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
 import { PostgresClient } from './postgres-client.js';
 import { type FoundUser, type Rows, rulesOf, userOf } from './postgres-rows.js';
 import { readAuthorities, readPassword } from './server-files.js';
-import { type LinkServer, serverLogin, serverRights } from './server-links.js';
+import { type SourceServer, serverLogin, serverRights } from './server-sources.js';
 
-/** The links that read users and rules from PostgreSQL. A client's password never reaches the database. */
+/** The sources that read users and rules from PostgreSQL. A client's password never reaches the database. */
 
 /** A cached result counts as one entry for each piece of this length that it has as JSON. */
 const ENTRY_LENGTH = 512;
@@ -24,11 +24,14 @@ export async function openPostgresLogin(
   options: VerifierOptions,
   clock: Clock,
   scope: Scope,
-): Promise<LinkAuthenticator> {
+): Promise<SourceAuthenticator> {
   const server = await openServer('login', settings, scope, result => userOf(result, settings));
   const verifier = new PasswordVerifier(options, clock);
   const wrongPassword = wrongLogin('the password is wrong');
-  /** Without `admit` the hash is a decoy. The hash stands for the login, because a query may find its row by any value. */
+  /**
+   * Without `admit` the hash is a decoy. The hash stands for the login, because a query may find its row by
+   * any value.
+   */
   const verify = (
     { password, [WAITER]: waiter }: QueuedRequest,
     hash: string,
@@ -40,16 +43,16 @@ export async function openPostgresLogin(
   };
   let decoyHash: string | undefined;
   const byTrueName = { ...server, request: (values: Values) => findUser(server, values) };
-  const link = serverLogin(byTrueName, settings, clock, (user, admit, request) => {
+  const source = serverLogin(byTrueName, settings, clock, (user, admit, request) => {
     if ('refusal' in user) return user.refusal;
     decoyHash ??= user.hash;
     return verify(request, user.hash, admit);
   });
   const isByName = server.placeholders.every(name => name === 'username');
   return {
-    ...link,
+    ...source,
     authenticate: request =>
-      isByName && showsNothing(request) ? pass('the client is anonymous') : link.authenticate(request),
+      isByName && showsNothing(request) ? pass('the client is anonymous') : source.authenticate(request),
     async verifyDecoy(request) {
       if (decoyHash !== undefined) await verify(request, decoyHash);
     },
@@ -57,10 +60,10 @@ export async function openPostgresLogin(
 }
 
 /**
- * A comparison of `char(n)` ignores trailing blanks, with which a user could escape its ban and its rules. If the
- * name without its outer blanks finds the same row, that name is therefore the user.
+ * A comparison of `char(n)` ignores trailing blanks, with which a user could escape its ban and its rules. If
+ * the name without its outer blanks finds the same row, that name is therefore the user.
  */
-async function findUser(server: LinkServer<FoundUser>, values: Values): Promise<FoundUser> {
+async function findUser(server: SourceServer<FoundUser>, values: Values): Promise<FoundUser> {
   const found = await server.request(values);
   const isNamedByClient =
     'hash' in found && !found.fields.username && server.placeholders.includes('username');
@@ -103,7 +106,7 @@ async function openServer<Response>(
   settings: PostgresSettings,
   scope: Scope,
   read: (result: Rows) => Response,
-): Promise<LinkServer<Response>> {
+): Promise<SourceServer<Response>> {
   const { text, placeholders } = bindQuery(settings.query, purpose);
   const options = {
     name: purpose,

@@ -3,7 +3,7 @@ import { ShoalError } from '../../base/errors.js';
 import { reachOrigin } from '../../base/io/reach-origin.js';
 import type { Scope } from '../../base/scope.js';
 import { pass } from '../../plugin/plugin.js';
-import { type LinkAuthenticator, wrongLogin } from '../chain/login-chain.js';
+import { type SourceAuthenticator, wrongLogin } from '../chain/login-chain.js';
 import type { RightsSource } from '../chain/rights-chain.js';
 import type { HttpLoginSettings, HttpSettings } from '../chain/settings.js';
 import { LOGIN_PLACEHOLDERS, placeholderError, RIGHTS_PLACEHOLDERS, type Values } from '../chain/template.js';
@@ -11,9 +11,9 @@ import { HttpClient } from './http-client.js';
 import { type Response, responseOf } from './http-responses.js';
 import { HttpTemplate } from './http-template.js';
 import { readAuthorities } from './server-files.js';
-import { type LinkServer, serverLogin, serverRights } from './server-links.js';
+import { type SourceServer, serverLogin, serverRights } from './server-sources.js';
 
-/** The links that ask an HTTP server about logins and rights. */
+/** The sources that ask an HTTP server about logins and rights. */
 
 const NO_PATH: Response = {
   verdict: 'deny',
@@ -26,7 +26,7 @@ export async function openHttpLogin(
   settings: HttpLoginSettings,
   clock: Clock,
   scope: Scope,
-): Promise<LinkAuthenticator> {
+): Promise<SourceAuthenticator> {
   const server = await openServer(name, settings, LOGIN_PLACEHOLDERS, scope);
   return serverLogin(server, settings, clock, ({ verdict, reason }, admit) => {
     if (verdict === 'allow') return admit();
@@ -51,7 +51,7 @@ async function openServer(
   settings: HttpSettings,
   allowed: readonly string[],
   scope: Scope,
-): Promise<LinkServer<Response>> {
+): Promise<SourceServer<Response>> {
   const template = new HttpTemplate(settings);
   const { placeholders, origin } = template;
   const error = placeholderError(placeholders, allowed);

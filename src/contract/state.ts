@@ -91,7 +91,8 @@ function endOf(bytes: Uint8Array, at: number): number {
  * READ_FROM starts an export like READ, of as many keys from `from` on as the store has replicas for. The last page
  * names the key at which another export must continue.
  *   request: u53 0, blob from, [as in READ]
- * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held`, `steps` and the last two.
+ * IMPORT takes the piece of a stream that begins at byte `at`. Only an empty piece gets `held` and `steps`, and
+ * behind the start of the stream also the skipped records.
  *   request: u53 source, u53 at, piece
  *   answer:  u8 STATE, u53 held, u53 steps, u53 taken, [u53 expired, u53 present]
  * PLACE asks the ranges to take one step of a tenant's move.

@@ -621,6 +621,17 @@ golden.format('status of an import', fields(state.writeImportStatus, state.readI
   steps: 8,
   taken: 9,
 });
+golden.format(
+  'status of an import with its skipped records',
+  fields(state.writeImportStatus, state.readImportStatus),
+  {
+    state: state.STATE.OK,
+    held: 7,
+    steps: 8,
+    taken: 9,
+    skipped: { expired: 10, present: 11 },
+  },
+);
 golden.format('page of placements', fields(state.writePlacements, state.readPlacements), {
   state: state.STATE.ELSEWHERE,
   change: 7,

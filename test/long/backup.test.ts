@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { beforeEach, describe, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { findAdmin } from '../../src/api/io/client.js';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { BackupWriter, checkBackup, FILE_RECORD, readBackup } from '../../src/cli/state/backup-file.js';
@@ -21,21 +21,25 @@ import {
   SHORT_EXPIRY_MS,
   store,
 } from '../cluster/stored/contents.js';
-import { unpack, unpackBackup } from '../cluster/stored/data.js';
+import { settings, unpack, unpackBackup } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, runCli } from '../e2e/broker.js';
+import { type Broker, runCli, useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
+import { ClusterHost, expectReplicated } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
+import { lacks } from '../requirements.js';
 import { dataOf, openAlone, openCluster, refused, run, scratchFolder } from './backups.js';
 import { expectBusy, storeBusy } from './busy-state.js';
+import { SmallDisk } from './netns/small-disk.js';
 
 /** A run with 100,000 sessions takes a minute and a half. */
 const SESSIONS = Number(process.env.E2E_BACKUP_SESSIONS ?? 2_000);
 /** This many of the sessions are resumed by a client. */
 const CLIENTS = Math.min(SESSIONS, 500);
 
+const brokers = useBrokers();
 let folder: string;
 beforeEach(() => {
   folder = scratchFolder();
@@ -231,6 +235,38 @@ describe('a backup', () => {
     back.drop();
     await expired.receive({ payload: 'gone' });
   });
+
+  it.skipIf(lacks(process.getuid?.() === 0 ? undefined : 'only root can mount a small disk'))(
+    "is complete through a cluster's node whose disk is full",
+    async () => {
+      const file = join(folder, 'all');
+      const disk = new SmallDisk();
+      onTestFinished(() => disk.close());
+      const hosts = await openCluster([undefined, undefined]);
+      const { broker: full } = await ClusterHost.make('full', hosts[0], {
+        ...(await settings()),
+        'node.dataDir': disk.path,
+      });
+      brokers.push(full);
+      await full.start();
+      await expectReplicated(hosts);
+      const reader = await connect(hosts[0].broker, {
+        version: 5,
+        clean: false,
+        clientId: 'reader',
+        expiry: 600,
+      });
+      for (let at = 0; !full.log().includes('a write failed'); at++) {
+        disk.free();
+        disk.fill();
+        await reader.publish(`large/${at}`, 'x'.repeat(200_000), { qos: 1, retain: true });
+      }
+      await reader.subscribe('last filter', { qos: 1 });
+      await reader.publish('lamp', 'last retained', { qos: 1, retain: true });
+      expect(await new ApiClient(full).run('backup', file)).toMatchObject({ code: 0 });
+      expect(['last filter', 'last retained'].filter(text => !readFileSync(file).includes(text))).toEqual([]);
+    },
+  );
 
   it('declares a queue only when its jobs are restored', async () => {
     const file = join(folder, 'all');

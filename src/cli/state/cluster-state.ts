@@ -124,7 +124,7 @@ export class Feed {
   /** Sends the remaining records, and waits until the cluster has imported all of them. */
   async finish(): Promise<void> {
     await this.send();
-    while ((await this.request({})).steps < this.records)
+    while ((await this.request({ at: this.at })).steps < this.records)
       await this.backoff.wait('the cluster has imported nothing');
   }
 }

@@ -69,7 +69,7 @@ export class Migration implements Closable {
 
   /** Asks the ranges of sessions for their progress, and then calls `next`, also if some do not answer. */
   private survey(next: () => void): void {
-    this.ranges.survey.progress(SERVICE.SESSIONS, this.v2Store.source, progress => {
+    this.ranges.survey.progress(SERVICE.SESSIONS, { source: this.v2Store.source }, progress => {
       this.partsDone = Math.max(this.partsDone, progress?.steps ?? 0);
       next();
     });

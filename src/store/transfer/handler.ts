@@ -126,13 +126,13 @@ export class TransferHandler implements Closable {
     return writeImportStatus(response.reset(), { ...NO_PROGRESS, ...taken });
   }
 
-  private reportProgress({ service, source }: ImportRequest, reply: Reply): void {
+  private reportProgress({ service, source, at }: ImportRequest, reply: Reply): void {
     const statusOf = (status: ImportStatus) => writeImportStatus(new ByteWriter(32), status);
     const respond = this.defer(reply, statusOf({ ...NO_PROGRESS, state: STATE.LATER }));
-    this.ranges.survey.progress(service, source, progress => {
+    const own = at > 0 ? this.importOf(service, source)?.skipped : undefined;
+    this.ranges.survey.progress(service, { source, wantsMerged: own !== undefined }, progress => {
       if (progress === undefined) return;
       const { held, steps, merged } = progress;
-      const own = this.importOf(service, source)?.skipped;
       const skipped = own && { ...own, present: own.present + merged };
       respond(statusOf({ state: STATE.OK, held, steps, taken: 0, skipped }));
     });

@@ -26,6 +26,8 @@ export interface StatusQuery {
   readonly span?: Boundary;
   /** The import whose progress is wanted. */
   readonly source?: number;
+  /** True if the status of a range of sessions must have `merged`. */
+  readonly wantsMerged?: boolean;
   /** The tenant whose placement is wanted. An outdated placement does no harm, so local replicas need not catch up. */
   readonly tenant?: string;
 }
@@ -85,16 +87,16 @@ export class Survey {
 
   /** Reports the status of each range, in key order. A range of sessions includes all that it has committed so far. */
   statuses(service: number, query: StatusQuery, done: Done<readonly RangeStatus[]>): void {
-    const { span = SESSIONS, source = 0, tenant = '' } = query;
+    const { span = SESSIONS, source = 0, tenant = '', wantsMerged = false } = query;
     const { isAllLocal, replicas } = this.directoryOf(service);
     if (service === SERVICE.RETAINED || (tenant !== '' && isAllLocal))
       return done(replicas.map(replica => this.statusOf(replica, source, tenant)));
     const found: RangeStatus[] = [];
     const body = new ByteWriter(64).u53(source).text(tenant);
-    if (source !== 0) body.u8(WANTS_MERGED);
+    if (wantsMerged) body.u8(WANTS_MERGED);
     this.reads.requestEach(
       { kind: READ.STATUS, span, body: body.view() },
-      response => found.push(readStatus(response.span.start, new ByteReader(response.body), source !== 0)),
+      response => found.push(readStatus(response.span.start, new ByteReader(response.body), wantsMerged)),
       missing =>
         done(
           missing.length > 0 ? undefined : found.sort((one, other) => compareKeys(one.start, other.start)),
@@ -103,15 +105,15 @@ export class Survey {
   }
 
   /**
-   * Reports the number of items that the service stores, and how many steps of `source` all ranges have applied. By
+   * Reports the number of items that the service stores, and how many steps of a source all ranges have applied. By
    * then all nodes know the subscriptions that these steps have brought, so no later message misses an imported session.
    */
   progress(
     service: number,
-    source: number,
+    query: StatusQuery,
     done: Done<Pick<RangeStatus, 'held' | 'steps' | 'merged'>>,
   ): void {
-    this.statuses(service, { source }, statuses => {
+    this.statuses(service, query, statuses => {
       if (statuses === undefined) return done(undefined);
       const held = statuses.reduce((sum, status) => sum + status.held, 0);
       const steps = Math.min(...statuses.map(status => status.steps));

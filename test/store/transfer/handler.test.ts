@@ -180,7 +180,7 @@ describe('export and import', () => {
     world.store.nowMs += 20_000;
     world.give(SERVICE.RETAINED, [CHAIN_GUARD, ...from.records(SERVICE.RETAINED)]);
     world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS));
-    const statusOf = (service: number) => world.giveBytes(service, Buffer.alloc(0));
+    const statusOf = (service: number) => world.giveBytes(service, Buffer.alloc(0), SOURCE, 1);
     expect(statusOf(SERVICE.RETAINED)).toMatchObject({ held: 4, skipped: { expired: 1, present: 3 } });
     expect(statusOf(SERVICE.SESSIONS)).toMatchObject({ held: 2, skipped: { expired: 1, present: 1 } });
   });

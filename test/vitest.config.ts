@@ -51,6 +51,7 @@ const ISOLATED = [
 
 /** These unit tests replace modules, or test files that are not in dist, so vitest must load the source for them. */
 const WITH_MOCKS = [
+  'test/dashboard/forms.test.ts',
   'test/dashboard/values.test.ts',
   'test/kv/replicated/versions.test.ts',
   'test/transport/io/tcp/tcp-choice.test.ts',

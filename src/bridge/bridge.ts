@@ -468,7 +468,7 @@ export class Bridge {
       );
     }
     this.backoff.onFailed();
-    this.reporter.setState('disconnected', reason + this.remedyFor(loss));
+    this.reporter.setState('disconnected', reason + this.remedyFor(loss), loss.remedy);
     if (!wasAccepted) this.urlIndex = (this.urlIndex + 1) % settings.url.length;
     this.connectIfDue();
   }

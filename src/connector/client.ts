@@ -49,11 +49,12 @@ export interface StreamHandler {
   onData(bytes: Buffer): void;
   /** Called when `pendingBytes` has fallen. */
   onDrain(): void;
-  onClose(reason: string): void;
+  onClose(reason: string, remedy?: string): void;
 }
 
 export interface Loss {
   readonly reason: string;
+  readonly remedy?: string | undefined;
   /** The reason code of a CONNACK that refused the client. */
   readonly refusal?: number;
   /** True if the broker ended the connection, and named no reason that is unrelated to the messages it got. */
@@ -266,8 +267,8 @@ export class Client implements StreamHandler {
     if (!this.isClosed) this.handler.onDrain();
   }
 
-  onClose(reason: string): void {
-    this.fail({ reason, mayBeAboutMessage: true });
+  onClose(reason: string, remedy?: string): void {
+    this.fail({ reason, remedy, mayBeAboutMessage: true });
   }
 
   private readonly onPacket = (bytes: Buffer, start: number, bodyStart: number, end: number): void => {

@@ -50,7 +50,7 @@ export async function invoke(route: Route, raw: RawRequest): Promise<Reply> {
   const given = withTenantInPlace(route, raw);
   if ('status' in given) return given;
   const params = route.params?.safeParse(raw.params);
-  if (params?.success === false) return invalid('path', params.error);
+  if (params?.success === false) return invalidParameter(params.error);
   const query = route.query?.safeParse(given.query);
   if (query?.success === false) return invalid('query', query.error);
   const body = route.body?.safeParse(given.body ?? {});
@@ -110,7 +110,12 @@ function withWarning(reply: Reply, { response }: Route, warning: string): Reply 
   return { ...reply, headers, body: { ...reply.body, warnings } };
 }
 
-function invalid(part: string, { issues }: z.ZodError): Refusal {
+/** Names the parameter, because the user of a command or a form knows of no path. */
+function invalidParameter({ issues: [issue] }: z.ZodError): Refusal {
+  return invalid(String(issue!.path[0] ?? 'path'), { issues: [{ ...issue!, path: [] }] });
+}
+
+function invalid(part: string, { issues }: Pick<z.ZodError, 'issues'>): Refusal {
   const errors = issues.slice(0, ISSUES_SHOWN_MAX).map(({ path, message }) => {
     const error = message
       .replace(/^Invalid input: /, '')

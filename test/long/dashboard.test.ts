@@ -287,7 +287,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     const api = new ApiClient(hosts[0].broker);
     await api.send('PUT /api/v1/queues/print', { filter: 'print/#', ageSecondsMax: 99 });
     await open('Queues');
-    await confirm('Change', card('print'), { 'Seconds for': '77' });
+    await confirm('Change', card('print'), { 'Time for': '77' });
     await picture('queues');
     await submit('Add queue', page, { Name: 'print', 'Topic filter': 'print/#' });
     await sees('exists already', dialog());
@@ -460,7 +460,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await card('Last backup').getByText('/backups/<b>').waitFor();
     await picture('cluster');
     fleet.close();
-    await confirm('Drain', card('c'), { 'Notice in seconds': '1' });
+    await confirm('Drain', card('c'), { Notice: '1' });
     await card('c').getByText('drained', { exact: true }).waitFor();
     await confirm('Undrain', card('c'));
     await card('c').getByText('serving', { exact: true }).waitFor();

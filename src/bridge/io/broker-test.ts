@@ -41,7 +41,7 @@ export function testBroker(options: RemoteOptions, defaultClientId: string, env:
     const handler: ClientHandler = {
       onConnected: ({ qosMax }) =>
         finish(true, `the broker accepted the connection with MQTT ${version}, up to QoS ${qosMax}`),
-      onLost: ({ reason, refusal }) => finish(false, reason, remedyFor(refusal)),
+      onLost: ({ reason, refusal, remedy }) => finish(false, reason, remedy ?? remedyFor(refusal)),
       onMessage: ignore,
       onMalformed: ignore,
       onAck: ignore,

@@ -10,7 +10,7 @@ import { hostOf, textOf } from '../../base/io/remote-host.js';
 import type { BridgeSettings } from '../../config/bridges.js';
 import type { Stream, StreamHandler } from '../../connector/client.js';
 import { Batch } from '../../connector/io/batch.js';
-import { readSecrets } from '../../connector/io/secrets.js';
+import { certificateRemedy, readSecrets } from '../../connector/io/secrets.js';
 import { PACKET_BYTES_MAX } from '../../connector/packets.js';
 
 const PORTS: Readonly<Record<string, number>> = { 'mqtt:': 1883, 'mqtts:': 8883, 'ws:': 80, 'wss:': 443 };
@@ -27,6 +27,7 @@ export interface RemoteOptions {
 
 /** A connection to the other broker. The files are read for each connection, so renewed secrets need no reload. */
 export class RemoteStream implements Stream {
+  private readonly name: string;
   private readonly handler: StreamHandler;
   private readonly batch = new Batch(bytes => this.duplex?.write(bytes, () => this.handler.onDrain()));
   private socket: Socket | undefined;
@@ -35,6 +36,7 @@ export class RemoteStream implements Stream {
   private isEnded = false;
 
   constructor(options: RemoteOptions, handler: StreamHandler) {
+    this.name = options.name;
     this.handler = handler;
     this.open(options).catch(this.onError);
   }
@@ -85,7 +87,8 @@ export class RemoteStream implements Stream {
     this.duplex.on('end', onClose).on('close', onClose);
   }
 
-  private readonly onError = (error: unknown): void => this.handler.onClose(textOf(error));
+  private readonly onError = (error: unknown): void =>
+    this.handler.onClose(textOf(error), certificateRemedy(error, this.name));
 }
 
 function openSocket(url: URL, { serverName, alpn }: BridgeSettings, tls: ConnectionOptions): Socket {

@@ -83,3 +83,14 @@ export async function readSecrets(name: string, settings: BridgeSettings): Promi
   await read('keyFile', async () => createSecureContext(tls));
   return { password: await read('passwordFile', readLine), tls };
 }
+
+/** Returns the remedy if the error says that a bridge does not trust its target's certificate. */
+export function certificateRemedy(error: unknown, name: string): string | undefined {
+  const { code = '' } = error as NodeJS.ErrnoException;
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+    return `Set bridges.${name}.serverName to a name in the server's certificate.`;
+  if (/^CERT_(HAS_EXPIRED|NOT_YET_VALID)$/.test(code))
+    return "Renew the server's certificate, or correct this node's clock.";
+  if (!/SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code)) return undefined;
+  return `Set bridges.${name}.caFile to the authority that has signed the server's certificate. A stored bridge takes it as caPem.`;
+}

@@ -80,10 +80,17 @@ export function NewBan(props: {
     return `${who} is banned in ${tenant ? `the tenant ${tenant}` : 'all tenants'}.`;
   };
   return (
-    <Dialog action="Ban" title="New ban" onSubmit={add} isPrimary={props.who === undefined} isDangerous>
+    <Dialog
+      action="Ban"
+      title="New ban"
+      mainField="who"
+      onSubmit={add}
+      isPrimary={props.who === undefined}
+      isDangerous
+    >
       <TenantSelect value={props.tenant ?? ''} allowsAll />
       <Select label="Kind" name="kind" options={KINDS} />
-      <Input label="Who" name="who" value={props.who} required />
+      <Input label="Who" name="who" blanks="ask" value={props.who} required />
       <Select label="Duration" name="seconds" value="3600" options={DURATIONS} />
       <Input label="Reason (optional)" name="reason" />
     </Dialog>

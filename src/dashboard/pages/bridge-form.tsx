@@ -7,6 +7,7 @@ import { NEVER, useLoad } from '../loading.js';
 import { call, messageOf } from '../requests.js';
 import { useSession } from '../session.js';
 import { rowsOf, settingsOf, textOf } from '../values/definitions.js';
+import { FieldError } from '../values/field-errors.js';
 import { plural, visible } from '../values/format.js';
 import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
 import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
@@ -38,6 +39,9 @@ export function BridgeDialog({
 }: Editing & { readonly bridge?: BridgeDefinition }): VNode {
   const stored = bridge?.settings;
   const requestOf = (values: Values) => {
+    const kind = values.kind ?? kindOf(stored);
+    if (!stored && kindOf(values) !== kind)
+      throw new FieldError('url', `it must be a URL such as ${MAIN_FIELDS[kind]!.url}`);
     const topics = rowsOf(values).map(([id, row]) => {
       const entries = Object.entries({ ...topicsOf(stored)[id], ...row, qos: Number(row.qos) }) as [
         string,
@@ -45,7 +49,7 @@ export function BridgeDialog({
       ][];
       return Object.fromEntries(entries.filter(([key, value]) => value !== '' || key === 'filter'));
     });
-    const settings = { ...settingsOf(fields[values.kind ?? kindOf(stored)]!, values, stored), topics };
+    const settings = { ...settingsOf(fields[kind]!, values, stored), topics };
     return { name: bridge?.name ?? values.name!, body: { settings } };
   };
   const save = async (values: Values) => {
@@ -107,6 +111,12 @@ function BridgeFields({
   );
 }
 
+/** The node checks a filter together with its prefixes, and so cannot say which of them is at fault. */
+function checkWildcards(filter: string): void {
+  if (/#.|[^/][+#]|\+[^/]/.test(filter))
+    throw new Error('a wildcard must be a whole level, and # can only be the last level');
+}
+
 function Topics({
   stored,
   isSink,
@@ -126,6 +136,7 @@ function Topics({
           label="Topic filter"
           {...field('filter')}
           placeholder="sensors/#"
+          check={checkWildcards}
           required={stored[id]?.filter !== ''}
         />
         {!isSink && (

@@ -6,9 +6,11 @@ import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { useLoad, usePages } from '../loading.js';
 import { call, messageOf } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { amountOf } from '../values/amounts.js';
 import { payloadOf } from '../values/bytes.js';
+import { FieldError } from '../values/field-errors.js';
 import { count, plural, protocolName, size, visible } from '../values/format.js';
-import { Dialog, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
+import { Amount, Dialog, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
 import {
   Await,
   Card,
@@ -144,21 +146,21 @@ const TONES: Readonly<Record<Explanation['verdict'], Tone>> = {
 
 function Explain(name: ClientProps): VNode {
   const [response, setResponse] = useState<Explanation | undefined>(undefined);
-  const request = async ({ topic = '', qos, payloadBytes }: Values) => {
+  const request = async ({ topic = '', qos, ...values }: Values) => {
     setResponse(undefined);
     const message = {
       topic,
       qos: Number(qos),
-      payloadBytes: payloadBytes ? Number(payloadBytes) : undefined,
+      payloadBytes: amountOf(values, 'payloadBytes'),
     };
     setResponse(await call('GET /api/v1/clients/:id/explain', { ...name, ...message }));
   };
   return (
     <Card title="Would this client get a message?">
       <Form action="Explain" onSubmit={request}>
-        <Input label="Topic" name="topic" placeholder="home/lamp" required />
+        <Input label="Topic" name="topic" blanks="ask" placeholder="home/lamp" required />
         <QosSelect />
-        <Input label="Payload bytes (optional)" name="payloadBytes" type="number" />
+        <Amount label="Payload size (optional)" name="payloadBytes" placeholder="2 kB" />
       </Form>
       {response && (
         <Notice tone={TONES[response.verdict]}>
@@ -242,7 +244,8 @@ function Subscriptions({ id, tenant }: ClientProps): VNode {
   const { mayChange } = useSession();
   const paged = usePages('GET /api/v1/subscriptions', { clientId: id, tenant }, PER_PAGE);
   const confirm = ({ results: [result] }: FilterResults, verb: string) => {
-    if (result!.reasonCode >= 0x80) throw new Error(`the broker refused it: ${result!.reason}`);
+    if (result!.reasonCode >= 0x80)
+      throw new FieldError('filter', `the broker refused it: ${result!.reason}`);
     paged.reload();
     return `${id} ${verb} ${result!.filter}.`;
   };

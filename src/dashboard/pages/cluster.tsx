@@ -4,8 +4,9 @@ import { duration } from '../../base/duration.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
+import { amountOf } from '../values/amounts.js';
 import { compact, count, percent, plural, size, visible } from '../values/format.js';
-import { Dialog, Input, type Values } from '../widgets/forms.js';
+import { Amount, Dialog, type Values } from '../widgets/forms.js';
 import { LastBackup } from '../widgets/last-backup.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
@@ -105,8 +106,12 @@ function NodeCard(props: NodeProps): VNode {
   const { load } = member;
   const [tone, state] = stateOf(props);
   const node = String(member.id);
-  const start = async ({ rate, notice }: Values) => {
-    const body = { node, clientsPerSecond: Number(rate), noticeSeconds: Number(notice) };
+  const start = async (values: Values) => {
+    const body = {
+      node,
+      clientsPerSecond: amountOf(values, 'clientsPerSecond')!,
+      noticeSeconds: amountOf(values, 'noticeSeconds'),
+    };
     await call('POST /node/drain', { body });
     onChange();
     return `${member.name} is draining.`;
@@ -142,8 +147,8 @@ function NodeCard(props: NodeProps): VNode {
             First its <code>/readyz</code> fails, so that load balancers send it no new clients. After the
             notice, its clients and leaderships move to other nodes, and it can be stopped.
           </p>
-          <Input label="Notice in seconds" name="notice" type="number" value="10" required />
-          <Input label="Clients a second" name="rate" type="number" value="500" required />
+          <Amount label="Notice" name="noticeSeconds" value={10} required />
+          <Amount label="Clients a second" name="clientsPerSecond" value={500} min={1} required />
         </Dialog>
       )}
       {mayChange && tone === 'warn' && (

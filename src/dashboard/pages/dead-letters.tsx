@@ -192,6 +192,7 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
         title={`Send ${which} again?`}
         tenant={tenant}
         onSubmit={resend}
+        mainField="to"
         isPrimary
       >
         <p>No other subscriber gets them again. A message that still fails comes back here.</p>

@@ -38,7 +38,7 @@ export function LoginPage(props: {
       <Card title="Log in with an API key">
         <Form action="Log in" onSubmit={submit} isStacked>
           <Input label="Key" name="key" required />
-          <Input label="Secret" name="secret" type="password" required />
+          <Input label="Secret" name="secret" blanks="trim" type="password" required />
         </Form>
       </Card>
     </main>

@@ -4,6 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { NEVER, useLoad } from '../loading.js';
 import { messageOf } from '../requests.js';
 import type { PayloadBytes } from '../values/bytes.js';
+import { FieldError } from '../values/field-errors.js';
 import { timeOfDay } from '../values/format.js';
 import { Checkbox, Form, Input, QosSelect, type Values } from '../widgets/forms.js';
 import { Badge, Card, Empty, Heading, Name, Notice } from '../widgets/layout.js';
@@ -50,7 +51,9 @@ async function connect(
   return new Promise((resolve, reject) => {
     client.once('connect', () => resolve(client));
     client.on('error', reject);
-    client.once('close', () => reject(new Error('no WebSocket listener answers at this address')));
+    client.once('close', () =>
+      reject(new FieldError('url', 'no WebSocket listener answers at this address')),
+    );
   });
 }
 
@@ -154,7 +157,7 @@ function Commands({ client }: { readonly client: MqttClient }): VNode {
       <Card title="Publish">
         <Form action="Publish" onSubmit={publish}>
           <Input label="Topic" name="topic" value="demo/hello" required />
-          <Input label="Payload" name="payload" value="it works" />
+          <Input label="Payload" name="payload" blanks="keep" value="it works" />
           <QosSelect />
           <Checkbox label="Retain" name="retain" />
         </Form>

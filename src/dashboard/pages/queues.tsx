@@ -5,8 +5,10 @@ import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
+import { amountOf } from '../values/amounts.js';
+import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
-import { Dialog, Input, type Values } from '../widgets/forms.js';
+import { Amount, Dialog, Input, type Values } from '../widgets/forms.js';
 import {
   Await,
   Badge,
@@ -147,7 +149,8 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
 function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded: () => void }): VNode {
   const add = async ({ tenant, name = '', filter = '', ...values }: Values) => {
     const { items } = await call('GET /api/v1/queues', { tenant });
-    if (items.some(one => one.name === name)) throw new Error(`The queue ${name} exists already.`);
+    if (items.some(one => one.name === name))
+      throw new FieldError('name', `The queue ${name} exists already.`);
     const body = { filter, ...settingsOf(values) };
     await call('PUT /api/v1/queues/:name', { name, tenant, body });
     props.onAdded();
@@ -164,38 +167,37 @@ function NewQueue(props: { readonly tenant: string | undefined; readonly onAdded
 }
 
 function Settings({ queue }: { readonly queue?: Queue }): VNode {
-  const { attemptsMax = '', ackTimeoutSeconds = 30, inflightMax = 10 } = queue ? declarationOf(queue) : {};
+  const { attemptsMax, ackTimeoutSeconds = 30, inflightMax = 10 } = queue ? declarationOf(queue) : {};
   return (
     <>
-      <Input
+      <Amount
         label="Attempts for each job"
-        name="attempts"
-        type="number"
-        value={`${attemptsMax}`}
+        name="attemptsMax"
+        value={attemptsMax}
         placeholder="5, not counting outages"
       />
-      <Input
-        label="Seconds for an acknowledgement"
-        name="seconds"
-        type="number"
-        value={`${ackTimeoutSeconds}`}
+      <Amount
+        label="Time for an acknowledgement"
+        name="ackTimeoutSeconds"
+        value={ackTimeoutSeconds}
+        min={1}
         required
       />
-      <Input
+      <Amount
         label="Jobs in flight for each worker"
-        name="inflight"
-        type="number"
-        value={`${inflightMax}`}
+        name="inflightMax"
+        value={inflightMax}
+        min={1}
         required
       />
     </>
   );
 }
 
-function settingsOf({ attempts, seconds, inflight }: Values) {
+function settingsOf(values: Values) {
   return {
-    attemptsMax: attempts ? Number(attempts) : undefined,
-    ackTimeoutSeconds: Number(seconds),
-    inflightMax: Number(inflight),
+    attemptsMax: amountOf(values, 'attemptsMax'),
+    ackTimeoutSeconds: amountOf(values, 'ackTimeoutSeconds'),
+    inflightMax: amountOf(values, 'inflightMax'),
   };
 }

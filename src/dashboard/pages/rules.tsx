@@ -3,6 +3,7 @@ import type { ItemOf } from '../../api/calls.js';
 import { usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
+import { FieldError } from '../values/field-errors.js';
 import { parseRules, ruleText } from '../values/rules.js';
 import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.js';
 import { Card, Empty, Name } from '../widgets/layout.js';
@@ -25,7 +26,7 @@ const EXAMPLE =
 function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
   // A name together with "all clients" is a mistake that would give one user's rights to every client.
   if ((kind === 'all') !== (name === ''))
-    throw new Error('give a name for a user or a client id, and none for all clients');
+    throw new FieldError('name', 'give a name for a user or a client id, and none for all clients');
   return { tenant, kind: kind as RuleList['kind'], name };
 }
 
@@ -95,6 +96,7 @@ export function Rules(): VNode {
       <Dialog
         action="Change"
         title="Change these rules"
+        mainField="rules"
         tenant={list.tenant}
         onSubmit={values => set(list, values)}
       >
@@ -117,13 +119,14 @@ export function Rules(): VNode {
     <Dialog
       action="Add rules"
       title="New rules"
+      mainField="rules"
       onSubmit={values => set(subjectOf(values), values)}
       warningFor={warningFor}
       isPrimary
     >
       <TenantSelect value={firstTenant} />
       <Select label="For" name="kind" options={SUBJECTS} />
-      <Input label="Name" name="name" />
+      <Input label="Name" name="name" blanks="ask" />
       <RulesField />
     </Dialog>
   );

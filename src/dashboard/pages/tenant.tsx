@@ -10,6 +10,7 @@ import { call } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { count, plural, size } from '../values/format.js';
 import { LABELS, parseSetting, settingText } from '../values/settings.js';
+import { Labelled } from '../widgets/field.js';
 import { Dialog, Form, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name } from '../widgets/layout.js';
 
@@ -173,7 +174,6 @@ function Setting({ row, section, name, label, edit, onEdit }: SettingProps): VNo
   const domain = SETTINGS[section][name]!;
   const unit = unitOf(name);
   const field = {
-    id,
     title: id,
     class: edit === undefined ? undefined : 'edited',
     value: edit ?? settingText(name, row[section][name]),
@@ -189,37 +189,41 @@ function Setting({ row, section, name, label, edit, onEdit }: SettingProps): VNo
     milliseconds: ' (ms, s, min)',
   }[unit];
   return (
-    <div class="field">
-      <label for={id}>{label}</label>
-      {'choices' in domain ? (
-        <select {...field}>
-          {['', ...domain.choices.map(String)].map(choice => (
-            <option key={choice} value={choice}>
-              {CHOICES[choice] ?? choice}
-            </option>
-          ))}
-        </select>
-      ) : (
-        <input
-          {...field}
-          placeholder={`${resource ? 'no quota' : CHOICES['']}${example}`}
-          autocomplete="off"
-        />
-      )}
-      {used !== undefined && (
-        <div class="load">
-          {unit === 'bytes' ? size(used) : count(used)} used
-          {quota !== undefined && (
-            <meter
-              value={quota === 0 ? 1 : used / quota}
-              low={0.75}
-              high={0.9}
-              optimum={0}
-              aria-label="Part used"
+    <Labelled label={label} name={id} check={text => edit === undefined || parseSetting(section, name, text)}>
+      {control => (
+        <>
+          {'choices' in domain ? (
+            <select {...control} {...field}>
+              {['', ...domain.choices.map(String)].map(choice => (
+                <option key={choice} value={choice}>
+                  {CHOICES[choice] ?? choice}
+                </option>
+              ))}
+            </select>
+          ) : (
+            <input
+              {...control}
+              {...field}
+              placeholder={`${resource ? 'no quota' : CHOICES['']}${example}`}
+              autocomplete="off"
             />
           )}
-        </div>
+          {used !== undefined && (
+            <div class="load">
+              {unit === 'bytes' ? size(used) : count(used)} used
+              {quota !== undefined && (
+                <meter
+                  value={quota === 0 ? 1 : used / quota}
+                  low={0.75}
+                  high={0.9}
+                  optimum={0}
+                  aria-label="Part used"
+                />
+              )}
+            </div>
+          )}
+        </>
       )}
-    </div>
+    </Labelled>
   );
 }

@@ -7,6 +7,7 @@ import { call } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf, textOf } from '../values/bytes.js';
+import { FieldError } from '../values/field-errors.js';
 import { count, precise, timeOfDay, visible } from '../values/format.js';
 import { jsonLines, numbersIn } from '../values/json.js';
 import { matches } from '../values/live-tree.js';
@@ -219,10 +220,12 @@ function NumberChart({
 }
 
 function payloadIn({ payload = '', format }: Values): { payload: string } | { payloadBase64: string } {
-  if (format === 'json' && jsonLines(payload) === undefined) throw new Error('the payload is not valid JSON');
+  if (format === 'json' && jsonLines(payload) === undefined)
+    throw new FieldError('payload', 'the payload is not valid JSON');
   if (format !== 'hex') return { payload };
   const payloadBase64 = base64OfHex(payload);
-  if (payloadBase64 === undefined) throw new Error('give pairs of hexadecimal digits, such as 00 ff 1a');
+  if (payloadBase64 === undefined)
+    throw new FieldError('payload', 'give pairs of hexadecimal digits, such as 00 ff 1a');
   return { payloadBase64 };
 }
 
@@ -251,7 +254,14 @@ export function Publish(props: {
   return (
     <Card title="Publish" aside={where}>
       <Form action="Publish" onSubmit={publish} warningFor={warningFor}>
-        <Input label="Topic" name="topic" value={props.topic} placeholder="home/lamp/set" required />
+        <Input
+          label="Topic"
+          name="topic"
+          blanks="ask"
+          value={props.topic}
+          placeholder="home/lamp/set"
+          required
+        />
         <TextArea label="Payload" name="payload" rows={3} />
         <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
         <QosSelect />

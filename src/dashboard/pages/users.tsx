@@ -44,7 +44,14 @@ function PasswordFields({ scram }: { readonly scram: boolean }): VNode {
 
 function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown }): VNode {
   return (
-    <Dialog action="Add user" title="New user" onSubmit={onSubmit} warningFor={warningFor} isPrimary>
+    <Dialog
+      action="Add user"
+      title="New user"
+      mainField="name"
+      onSubmit={onSubmit}
+      warningFor={warningFor}
+      isPrimary
+    >
       <TenantSelect value={useOneTenant()} />
       <Input label="Name" name="name" required />
       <PasswordFields scram={false} />

@@ -1,40 +1,57 @@
 /** Converts between the settings of a definition and the texts of its form. */
 import type { Field } from '../../ops/definitions/fields.js';
 import type { Settings } from '../../records/definitions.js';
+import { amountIn, shownAmount } from './amounts.js';
+import { FieldError } from './field-errors.js';
 
 type Texts = Readonly<Record<string, string>>;
 
-const LIST_SEPARATOR = ', ';
+/** A URL may contain commas, so only the scheme of the next one ends it. */
+const BETWEEN_URLS = /[\s,]+(?=\w+:\/\/)/;
 
 export function textOf(value: unknown): string {
-  if (Array.isArray(value)) return value.join(LIST_SEPARATOR);
+  if (Array.isArray(value)) return value.join(', ');
   if (typeof value !== 'object' || value === null) return String(value ?? '');
   return Object.entries(value)
     .map(([name, one]) => `${name}: ${one}`)
     .join('\n');
 }
 
-function parsed({ key, type }: Field, text: string): unknown {
-  if (type === 'integer') return Number(text);
+/** Returns the text with which a field begins. Browsers end its lines with LF. */
+export function fieldText({ key }: Field, value: unknown): string {
+  return typeof value === 'number' ? shownAmount(key, value) : textOf(value).replace(/\r\n?/g, '\n');
+}
+
+/** @throws FieldError. */
+export function parseField(field: Field, text: string): unknown {
+  const { key, type } = field;
+  const itemsOf = (separator: string | RegExp) =>
+    text
+      .split(separator)
+      .map(item => item.trim())
+      .filter(Boolean);
+  if (type === 'integer') return amountIn(key, text, field);
   if (type === 'boolean') return text === 'true';
-  if (type === 'texts') return text.trim().split(LIST_SEPARATOR);
+  if (type === 'texts') return itemsOf(key === 'url' ? BETWEEN_URLS : ',');
   if (type !== 'mapping') return text;
-  const lines = text.split('\n').filter(line => line.trim() !== '');
   return Object.fromEntries(
-    lines.map(line => {
-      const [, name, value] = /^(.+?): (.*)$/.exec(line) ?? [];
-      if (name === undefined) throw new Error(`write each line of ${key} as NAME: VALUE`);
-      return [name.trim(), value!.trim()];
+    itemsOf('\n').map(line => {
+      // The name of a claim may contain colons.
+      const [, left, right] = /^(\S+?)\s*:\s(.*)$/.exec(line) ?? /^(.+?):(?!\/\/)(.*)$/.exec(line) ?? [];
+      if (left === undefined) throw new FieldError(key, 'write each line as NAME: VALUE');
+      return [left.trim(), right!.trim()];
     }),
   );
 }
 
 /** Applies a form to the stored settings. A field that was emptied becomes null, which also removes a secret. */
 export function settingsOf(fields: readonly Field[], texts: Texts, stored: Settings = {}): Settings {
-  const edited = fields.filter(({ key }) => key in texts && texts[key] !== textOf(stored[key]));
+  const edited = fields.filter(
+    field => field.key in texts && texts[field.key] !== fieldText(field, stored[field.key]),
+  );
   const entries = edited.map(field => [
     field.key,
-    texts[field.key] === '' ? null : parsed(field, texts[field.key]!),
+    texts[field.key] === '' ? null : parseField(field, texts[field.key]!),
   ]);
   return { ...stored, ...Object.fromEntries(entries) };
 }

@@ -1,5 +1,6 @@
 /** Access rules as lines of text, one rule in each. */
 import type { InputOf, ItemOf } from '../../api/calls.js';
+import { FieldError } from './field-errors.js';
 
 type NewRule = InputOf<'PUT /api/v1/access-rules/all'>['body']['rules'][number];
 type StoredRule = ItemOf<'GET /api/v1/access-rules'>['rules'][number];
@@ -19,7 +20,10 @@ export function parseRules(text: string): NewRule[] {
     const [, permission, action, qos, retain, topic] = RULE.exec(line.trim()) ?? [];
     // A condition that is misspelt or out of order would otherwise become a part of the topic.
     if (topic === undefined || /^(qos|retain)=/.test(topic))
-      throw new Error(`line ${at + 1} is not a rule such as "allow publish qos=0,1 retain=false home/#"`);
+      throw new FieldError(
+        'rules',
+        `line ${at + 1} is not a rule such as "allow publish qos=0,1 retain=false home/#"`,
+      );
     return {
       permission: permission as NewRule['permission'],
       action: action as NewRule['action'],

@@ -1,7 +1,7 @@
 /** The settings of a tenant as the fields of a form. */
 
-import { amountText, EXAMPLES, parseAmount, unitOf } from '../../base/units.js';
 import { SETTINGS, type Section, type Settings } from '../../tenants/settings.js';
+import { amountIn, shownAmount } from './amounts.js';
 
 export type SettingValue = number | string | boolean;
 
@@ -61,19 +61,13 @@ export const LABELS: { readonly [One in Section]: Readonly<Record<keyof Settings
 
 /** Returns the text of a field, which is empty if the setting is not set. */
 export function settingText(key: string, value: SettingValue | undefined): string {
-  return typeof value === 'number' ? amountText(value, unitOf(key)) : String(value ?? '');
+  return typeof value === 'number' ? shownAmount(key, value) : String(value ?? '');
 }
 
-/** Returns the value that the text of a field means, or null if it is empty. Throws an error that names the field. */
+/** Returns the value that the text of a field means, or null if it is empty. @throws FieldError. */
 export function parseSetting(section: Section, key: string, text: string): SettingValue | null {
   if (text.trim() === '') return null;
   const domain = SETTINGS[section][key]!;
   if ('choices' in domain) return domain.choices.find(choice => String(choice) === text)!;
-  const label = (LABELS[section] as Readonly<Record<string, string>>)[key];
-  const value = parseAmount(text, unitOf(key));
-  if (value === undefined) throw new Error(`"${label}" takes ${EXAMPLES[unitOf(key)]}, and not "${text}"`);
-  if (value >= domain.min && value <= domain.max) return value;
-  throw new Error(
-    `"${label}" must be from ${settingText(key, domain.min)} to ${settingText(key, domain.max)}`,
-  );
+  return amountIn(`${section}.${key}`, text, domain);
 }

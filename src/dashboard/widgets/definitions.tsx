@@ -1,13 +1,13 @@
 /** The parts that the forms of bridges and of chains share. */
 import type { ComponentChildren, VNode } from 'preact';
-import { useId } from 'preact/hooks';
 import type { ResultOf } from '../../api/calls.js';
 import type { Field } from '../../ops/definitions/fields.js';
 import type { Settings } from '../../records/definitions.js';
 import { type Loaded, NEVER, useLoad } from '../loading.js';
 import { administersCluster, useSession } from '../session.js';
-import { textOf } from '../values/definitions.js';
-import { Select, type Values } from './forms.js';
+import { CAPTIONS, GROUPS } from '../values/definition-labels.js';
+import { fieldText, parseField } from '../values/definitions.js';
+import { Input, Select, TextArea, type Values } from './forms.js';
 import { Notice } from './layout.js';
 
 export type FieldsByKind = Readonly<Record<string, readonly Field[]>>;
@@ -33,28 +33,10 @@ export function FilesOnly(): VNode {
   );
 }
 
-const LABELS: Values = {
-  url: 'URL',
-  username: 'User name',
-  password: 'Password',
-  version: 'MQTT version',
-  table: 'Table',
-  tenant: 'Tenant',
-  format: 'Format',
-  headers: 'Headers',
-  body: 'Body',
-  query: 'Query',
-  hash: 'Hash',
-  salt: 'Salt',
-  saslMechanism: 'SASL mechanism',
-  secret: 'Shared secret',
-  jwksUrl: 'Or the URL of a key set',
-  publicKeyPem: 'Or a public key',
-  issuer: 'Issuer',
-  audience: 'Audience',
-};
+const SWITCH: Values = { true: 'yes', false: 'no' };
+const SECRET_KEPT = 'The stored secret is kept while the target stays the same.';
 
-/** Renders the fields that `main` names, with its texts as examples, and folds the others away under their keys. */
+/** Renders the fields that `main` names, with its texts as examples, and folds the others away in groups. */
 export function SettingsFields(props: {
   readonly fields: readonly Field[];
   readonly main: Values;
@@ -68,23 +50,34 @@ export function SettingsFields(props: {
       key={field.key}
       field={field}
       name={prefix + field.key}
-      value={textOf(settings[field.key])}
+      value={fieldText(field, settings[field.key])}
       example={main[field.key]}
     />
   );
+  const inputs = (keys: string[]) =>
+    keys.flatMap(key => fields.filter(field => field.key === key).map(input));
   const others = fields.filter(({ key, type }) => !(key in main) && type !== 'items');
+  const groups = Object.entries(GROUPS)
+    .map(([title, captions]) => [title, inputs(Object.keys(captions).filter(key => !(key in main)))] as const)
+    .filter(([, members]) => members.length > 0);
   const setCount = others.filter(({ key }) => key in settings).length;
   return (
     <>
-      <div class="pairs">
-        {Object.keys(main).flatMap(key => fields.filter(field => field.key === key).map(input))}
-      </div>
+      <div class="pairs">{inputs(Object.keys(main))}</div>
       {props.children}
       {others.length > 0 && (
         // A browser cannot report an invalid field that is folded away.
         <details onInvalidCapture={event => event.currentTarget.setAttribute('open', '')}>
           <summary>TLS and further settings{setCount > 0 && ` (${setCount} set)`}</summary>
-          <div class="pairs">{others.map(input)}</div>
+          <p class="muted">
+            An empty field keeps its default. Sizes and times take units, such as 256 kB or 30 d.
+          </p>
+          {groups.map(([title, members]) => (
+            <fieldset key={title} class="pairs">
+              <legend>{title}</legend>
+              {members}
+            </fieldset>
+          ))}
         </details>
       )}
     </>
@@ -98,58 +91,41 @@ function Setting(props: {
   readonly example: string | undefined;
 }): VNode {
   const { field, name, value, example } = props;
-  const { key, type, choices, min, max } = field;
-  const id = useId();
-  const label = example === undefined ? key : (LABELS[key] ?? key);
-  const hint = example === undefined && field.meaning && <small class="muted">{field.meaning}</small>;
-  if (choices !== undefined) {
-    const initial = ['', field.default === undefined ? 'not set' : `${field.default} (default)`] as const;
-    const others = [...new Set([...choices.filter(one => one !== field.default), value])].filter(Boolean);
-    return (
-      <div class="field">
-        <Select
-          label={label}
-          name={name}
-          value={value}
-          options={[initial, ...others.map(one => [one, one] as const)]}
-        />
-        {hint}
-      </div>
-    );
-  }
-  const isLong = type === 'mapping' || /Pem$|^query$|^statement$/.test(key);
-  const placeholder =
-    example ||
-    field.default ||
-    (key.endsWith('Pem') ? '-----BEGIN …' : type === 'mapping' ? 'Name: value' : '');
+  const { key, type, isSecret } = field;
+  const { label, hint } = CAPTIONS[key]!;
   const common = {
-    id,
+    label,
     name,
-    placeholder,
-    defaultValue: value,
-    required: field.isRequired,
-    spellcheck: false,
+    value,
+    configKey: example === undefined ? key : undefined,
+    hint: isSecret && value !== '' ? SECRET_KEPT : hint,
   };
-  const inputType = field.isSecret ? 'password' : type === 'integer' ? 'number' : 'text';
+  if (field.choices !== undefined) return <Select {...common} options={optionsOf(field, value)} />;
+  const text = {
+    ...common,
+    placeholder: example || placeholderOf(field),
+    required: field.isRequired,
+    check: (entered: string) => parseField(field, entered),
+  };
+  if (type === 'mapping' || /Pem$|^query$|^statement$/.test(key))
+    return <TextArea {...text} blanks="trim" rows={2} />;
+  if (isSecret) return <Input {...text} type="password" autocomplete="new-password" />;
+  return <Input {...text} class={key === 'url' ? 'whole' : ''} autocomplete="off" />;
+}
+
+function optionsOf(field: Field, value: string): [value: string, label: string][] {
+  const { empty = 'not set', choices = SWITCH } = CAPTIONS[field.key]!;
+  const wordsOf = (choice: string) => choices[choice] ?? choice;
+  const initial = field.default === undefined ? empty : wordsOf(field.default);
+  const others = new Set([...field.choices!.filter(one => wordsOf(one) !== initial), value].filter(Boolean));
+  return [['', `${initial} (default)`], ...[...others].map((one): [string, string] => [one, wordsOf(one)])];
+}
+
+function placeholderOf(field: Field): string | undefined {
+  const { key, type, default: initial } = field;
+  if (key.endsWith('Pem')) return '-----BEGIN …';
+  if (type === 'mapping') return 'Name: value';
   return (
-    <div class={isLong || key === 'url' ? 'field whole' : 'field'}>
-      <label for={id}>{label}</label>
-      {isLong ? (
-        <textarea {...common} rows={2} />
-      ) : (
-        <input
-          {...common}
-          type={inputType as 'text'}
-          min={min}
-          max={max}
-          autocapitalize="off"
-          autocomplete={field.isSecret ? 'new-password' : 'off'}
-        />
-      )}
-      {hint}
-      {field.isSecret && value !== '' && (
-        <small class="muted">The stored secret is kept while the target stays the same.</small>
-      )}
-    </div>
+    CAPTIONS[key]!.empty ?? (initial && fieldText(field, type === 'integer' ? Number(initial) : initial))
   );
 }

@@ -1,7 +1,11 @@
 import type { ComponentChildren, VNode } from 'preact';
 import { useEffect, useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { messageOf } from '../requests.js';
+import { messageOf, RequestError } from '../requests.js';
+import { amountIn, shownAmount } from '../values/amounts.js';
+import { rowsOf } from '../values/definitions.js';
+import { FieldError, placeErrors } from '../values/field-errors.js';
 import { visible } from '../values/format.js';
+import { FieldErrors, type FieldProps, fieldNamesOf, Labelled, readForm, revealErrors } from './field.js';
 import { Name, Notice } from './layout.js';
 import { announce } from './toast.js';
 
@@ -19,6 +23,8 @@ interface FormProps {
   readonly warnedAction?: string;
   /** Adds the button Test. The result is shown until a value changes. */
   readonly onTest?: (values: Values) => Promise<ComponentChildren>;
+  /** The field at fault if the node finds the request invalid, and names no field. */
+  readonly mainField?: string;
   readonly isStacked?: boolean;
   readonly isDangerous?: boolean | undefined;
   readonly children?: ComponentChildren;
@@ -26,37 +32,69 @@ interface FormProps {
   readonly buttons?: ComponentChildren;
 }
 
-/** Renders a form that waits for `onSubmit`, and shows the error that it throws. */
-export function Form(props: FormProps): VNode {
-  const [state, setState] = useState<{
-    isBusy?: boolean;
-    error?: string;
-    warning?: ComponentChildren;
-    tested?: ComponentChildren;
-  }>({});
+interface FormState {
+  readonly isBusy?: boolean;
+  /** The errors of single fields, by their names. */
+  readonly errors?: Values;
+  readonly error?: string;
+  readonly warning?: ComponentChildren;
+  readonly tested?: ComponentChildren;
+}
+
+function stateAfter(error: unknown, names: readonly string[], values: Values, mainField?: string): FormState {
+  if (error instanceof FieldError && names.includes(error.field))
+    return { errors: { [error.field]: error.message } };
+  if (!(error instanceof RequestError) || error.status !== 400) return { error: messageOf(error) };
+  const ids = rowsOf(values).map(([id]) => id);
+  const { byField, rest } = placeErrors(error.message, names, ids);
+  if (rest && mainField) return { errors: { [mainField]: rest, ...byField } };
+  return { errors: byField, error: rest && messageOf(rest) };
+}
+
+function useForm(props: FormProps) {
+  const [state, setState] = useState<FormState>({});
+  /** The state that the last submission has left. Later edits change `state`, and must not move the focus. */
+  const [outcome, setOutcome] = useState<FormState>({});
+  const [questioned] = useState(() => new Map<string, string>());
   const form = useRef<HTMLFormElement>(null);
-  // The outcome appears at the end of a form, which a long dialog has to scroll to.
-  useEffect(() => {
-    if (state.error || state.warning || state.tested)
-      form.current?.closest('dialog')?.scrollBy(0, form.current.scrollHeight);
-  }, [state]);
-  const onEdit = () => (state.warning || state.tested) && setState({});
+  useLayoutEffect(() => {
+    // These appear at the end of a form, which a long dialog has to scroll to.
+    if (outcome.error || outcome.warning || outcome.tested)
+      form.current!.closest('dialog')?.scrollBy(0, form.current!.scrollHeight);
+    revealErrors(form.current!, outcome.errors);
+  }, [outcome]);
+  const onEdit = ({ target }: Event) => {
+    const { [(target as HTMLInputElement).name]: mended, ...errors } = state.errors ?? {};
+    if (state.warning || state.tested || mended) setState({ errors });
+  };
+  const act = async (values: Values, isTest: boolean): Promise<FormState> => {
+    if (isTest) return { tested: await props.onTest!(values) };
+    const warning = !state.warning && (await props.warningFor?.(values));
+    if (warning) return { warning };
+    const confirmation = await props.onSubmit(values);
+    if (typeof confirmation === 'string') announce(confirmation);
+    return {};
+  };
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     if (state.isBusy) return;
-    const values = Object.fromEntries(new FormData(event.currentTarget as HTMLFormElement)) as Values;
+    const names = fieldNamesOf(form.current!);
+    const { values, errors } = readForm(form.current!, questioned);
+    const isTest = event.submitter?.dataset.test !== undefined;
     setState({ isBusy: true });
-    try {
-      if (event.submitter?.dataset.test) return setState({ tested: await props.onTest!(values) });
-      const warning = !state.warning && (await props.warningFor?.(values));
-      if (warning) return setState({ warning });
-      const confirmation = await props.onSubmit(values);
-      if (typeof confirmation === 'string') announce(confirmation);
-      setState({});
-    } catch (error) {
-      setState({ error: messageOf(error) });
-    }
+    const next =
+      Object.keys(errors).length > 0
+        ? { errors }
+        : await act(values, isTest).catch(error => stateAfter(error, names, values, props.mainField));
+    setState(next);
+    setOutcome(next);
   };
+  return { form, state, submit, onEdit, clear: () => state.isBusy || setState({}) };
+}
+
+/** Renders a form that waits for `onSubmit`. It shows an error at its field, or else beside the buttons. */
+export function Form(props: FormProps): VNode {
+  const { form, state, submit, onEdit, clear } = useForm(props);
   return (
     <form
       ref={form}
@@ -64,10 +102,11 @@ export function Form(props: FormProps): VNode {
       onSubmit={submit}
       onInput={onEdit}
       // A plain button adds, moves or removes fields.
-      onClickCapture={({ target }) => (target as HTMLButtonElement).type === 'button' && onEdit()}
+      onClickCapture={({ target }) => (target as HTMLButtonElement).type === 'button' && clear()}
       aria-busy={state.isBusy}
     >
-      {props.children}
+      <FieldErrors.Provider value={state.errors ?? {}}>{props.children}</FieldErrors.Provider>
+      {state.error && <Notice tone="bad">{visible(state.error)}</Notice>}
       {state.warning && <Notice tone="warn">{state.warning}</Notice>}
       {state.tested}
       <div class="row">
@@ -82,87 +121,110 @@ export function Form(props: FormProps): VNode {
         </button>
         {props.buttons}
       </div>
-      {state.error && <Notice tone="bad">{visible(state.error)}</Notice>}
     </form>
   );
 }
 
-interface FieldProps {
-  readonly label: string;
-  readonly name: string;
+interface ValueProps extends FieldProps {
   /** The initial value. */
   readonly value?: string | undefined;
 }
 
-interface InputProps extends FieldProps {
-  readonly type?: 'password' | 'number';
-  readonly placeholder?: string;
+interface TextProps extends ValueProps {
+  readonly placeholder?: string | undefined;
   readonly required?: boolean;
-  readonly autocomplete?: 'new-password';
 }
 
-export function Input({ label, value, type, ...input }: InputProps): VNode {
+interface InputProps extends TextProps {
+  /** There is no type for numbers, because browsers drop the letters of a unit from such a field. */
+  readonly type?: 'password' | undefined;
+  readonly autocomplete?: 'new-password' | 'off';
+  readonly class?: string;
+}
+
+export function Input({ value, type, placeholder, required, autocomplete, ...field }: InputProps): VNode {
   return (
-    <label class={type === 'number' ? 'field' : 'field grow'}>
-      <span>{label}</span>
-      <input
-        {...input}
-        key={value}
-        type={type as 'text'}
-        defaultValue={value ?? ''}
-        spellcheck={false}
-        autocapitalize="off"
-      />
-    </label>
+    <Labelled class="grow" blanks={type === 'password' ? 'ask' : 'trim'} {...field}>
+      {control => (
+        <input
+          {...control}
+          key={value}
+          type={type as 'text'}
+          defaultValue={value ?? ''}
+          placeholder={placeholder}
+          required={required}
+          autocomplete={autocomplete}
+          spellcheck={false}
+          autocapitalize="off"
+        />
+      )}
+    </Labelled>
   );
 }
 
-interface SelectProps extends FieldProps {
+/** Renders a field for a number in the unit that its name states. `amountOf` reads it. */
+export function Amount({
+  value,
+  min,
+  ...input
+}: Omit<TextProps, 'value'> & { readonly value?: number | undefined; readonly min?: number }): VNode {
+  const text = value === undefined ? '' : shownAmount(input.name, value);
+  return <Input {...input} class="" value={text} check={entered => amountIn(input.name, entered, { min })} />;
+}
+
+interface SelectProps extends ValueProps {
   /** The values with their labels. A list keeps its order, which an object does not for keys that are numbers. */
   readonly options: Values | readonly (readonly [value: string, label: string])[];
   readonly onChange?: (value: string) => void;
   readonly onFocus?: () => void;
 }
 
-export function Select({ label, name, value, options, onChange, onFocus }: SelectProps): VNode {
-  const id = useId();
+export function Select({ value, options, onChange, onFocus, ...field }: SelectProps): VNode {
   const select = useRef<HTMLSelectElement>(null);
   useLayoutEffect(() => {
     if (value !== undefined) select.current!.value = value;
   }, [value]);
   return (
-    <div class="field">
-      <label for={id}>{label}</label>
-      <select
-        id={id}
-        name={name}
-        ref={select}
-        onChange={event => onChange?.(event.currentTarget.value)}
-        onFocus={onFocus}
-      >
-        {(Array.isArray(options) ? options : Object.entries(options)).map(([option, text]) => (
-          <option key={option} value={option}>
-            {text}
-          </option>
-        ))}
-      </select>
-    </div>
+    <Labelled {...field}>
+      {control => (
+        <select
+          {...control}
+          ref={select}
+          onChange={event => onChange?.(event.currentTarget.value)}
+          onFocus={onFocus}
+        >
+          {(Array.isArray(options) ? options : Object.entries(options)).map(([option, text]) => (
+            <option key={option} value={option}>
+              {text}
+            </option>
+          ))}
+        </select>
+      )}
+    </Labelled>
   );
 }
 
-interface TextAreaProps extends FieldProps {
-  readonly placeholder?: string;
-  readonly required?: boolean;
-  readonly rows: number;
-}
-
-export function TextArea({ label, value, ...area }: TextAreaProps): VNode {
-  const id = useId();
+export function TextArea({
+  value,
+  placeholder,
+  required,
+  rows,
+  ...field
+}: TextProps & { readonly rows: number }): VNode {
   return (
-    <div class="field whole">
-      <label for={id}>{label}</label>
-      <textarea {...area} id={id} key={value} defaultValue={value ?? ''} spellcheck={false} />
-    </div>
+    <Labelled class="whole" blanks="keep" {...field}>
+      {control => (
+        <textarea
+          {...control}
+          key={value}
+          defaultValue={value ?? ''}
+          placeholder={placeholder}
+          required={required}
+          rows={rows}
+          spellcheck={false}
+        />
+      )}
+    </Labelled>
   );
 }
 

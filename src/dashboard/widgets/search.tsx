@@ -35,6 +35,7 @@ export function SearchForm(props: SearchProps): VNode {
         <Input
           label="Text"
           name="text"
+          blanks="ask"
           value={text}
           placeholder={conditions[chosen]?.example ?? ''}
           required={isRequired}

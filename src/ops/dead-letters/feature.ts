@@ -12,7 +12,7 @@ import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { queuesFeature } from '../queues/feature.js';
 import type { LetterSources } from './commands.js';
-import type { SourceName } from './report.js';
+import type { SourceName, SourceRow } from './report.js';
 
 const SWEEP_SECONDS = 60;
 
@@ -87,7 +87,17 @@ export class DeadLetterControl implements Hooks, LetterSources {
     const { letterFindings, reportLetters } = await import('./report.js');
     const { items } = await reportLetters(this.access);
     this.hadLetters = items.length > 0;
-    return letterFindings(items);
+    return letterFindings(await this.withoutRemovedSinks(items));
+  }
+
+  /** Nothing is left to repair about a removed sink. Its dead letters stay, and can still be listed. */
+  private async withoutRemovedSinks(rows: readonly SourceRow[]): Promise<readonly SourceRow[]> {
+    const isQueue = ({ source }: SourceRow) => source.startsWith(QUEUE_SOURCE_PREFIX);
+    if (rows.every(isQueue)) return rows;
+    const { items, leftovers = [], missing } = await this.bridges.report();
+    const isKnown = ({ tenant, source }: SourceRow) =>
+      [...items, ...leftovers].some(one => one.tenant === tenant && one.name === source);
+    return missing.length > 0 ? rows : rows.filter(row => isQueue(row) || isKnown(row));
   }
 
   open(): void {

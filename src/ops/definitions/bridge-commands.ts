@@ -15,6 +15,7 @@ import { BRIDGE, type Settings } from '../../records/definitions.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
+import { reportLetters } from '../dead-letters/report.js';
 import type { Definitions } from './feature.js';
 import {
   nodesWith,
@@ -193,5 +194,11 @@ export async function deleteBridge(
     await clients.endSession({ tenant, clientId: BIRTHS_ID_PREFIX + name }).catch(error => {
       if (!(error instanceof ClientsError)) throw error;
     });
+  const { items: sources } = await reportLetters(context.use(clientsFeature).access, tenant);
+  const letters = sources.find(({ source }) => source === name);
+  if (!isInFile && letters !== undefined)
+    warnings.push(
+      `The broker keeps its ${counted(letters.messages, 'dead letter')}, which you can send to another sink or delete, in the dashboard or with "shoalmq dead-letters".`,
+    );
   return { dropped, warnings };
 }

@@ -74,7 +74,9 @@ export function definitionRoutes(definitions: Definitions) {
 
 function bridgeRoutes(definitions: Definitions) {
   const path = '/api/v1/definitions/bridges/:name';
-  const name = z.string().regex(BRIDGE_NAME, 'must be a lower-case letter and up to 31 of a-z, 0-9, _ and -');
+  const name = z
+    .string()
+    .regex(BRIDGE_NAME, 'must be a lower-case letter and up to 31 of a-z, 0-9, _ and -, as in archive-db');
   const common = { ...ACCESS, params: z.object({ name }) };
   const response = bridgeRow.extend({ warnings });
   const result = z.object({

@@ -10,11 +10,12 @@ import {
   Writer,
 } from '@platformatic/kafka';
 import { hostOf, textOf } from '../../base/io/remote-host.js';
+import { certificateRemedy } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 import { encodeRecordBatch, type KafkaRecord } from './kafka-batch.js';
 import { connectionOptionsOf } from './kafka-connection.js';
-import { certificateRemedy, loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
+import { loginRemedy, STORED, type Target, type TargetOptions } from './target.js';
 
 const TOO_LARGE = ['MESSAGE_TOO_LARGE', 'RECORD_LIST_TOO_LARGE'];
 const REJECTIONS = [...TOO_LARGE, 'INVALID_TIMESTAMP', 'INVALID_RECORD'];

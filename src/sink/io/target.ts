@@ -1,6 +1,6 @@
 import { SetupError, textOf } from '../../base/io/remote-host.js';
 import type { BridgeSettings } from '../../config/bridges.js';
-import type { Secrets } from '../../connector/io/secrets.js';
+import { certificateRemedy, type Secrets } from '../../connector/io/secrets.js';
 import type { SinkRecord } from '../../connector/sink-record.js';
 import type { Outcome } from '../sink.js';
 
@@ -34,12 +34,4 @@ export function loginRemedy(name: string): string {
 export function failureOf(error: unknown, name: string): Outcome {
   const remedy = error instanceof SetupError ? error.remedy : certificateRemedy(error, name);
   return { kind: 'failed', reason: textOf(error), remedy };
-}
-
-export function certificateRemedy(error: unknown, name: string): string | undefined {
-  const { code = '' } = error as NodeJS.ErrnoException;
-  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
-    return `Set bridges.${name}.serverName to a name in the server's certificate.`;
-  if (!/SELF_SIGNED_CERT|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code)) return undefined;
-  return `Set bridges.${name}.caFile to the authority that has signed the server's certificate. A stored bridge takes it as caPem.`;
 }

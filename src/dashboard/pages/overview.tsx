@@ -5,6 +5,7 @@ import { useLoad } from '../loading.js';
 import { linkTo } from '../location.js';
 import { NO_RESPONSE } from '../requests.js';
 import type { PageProps } from '../session.js';
+import { subscribeCommand } from '../values/first-steps.js';
 import { compact, count, percent, plural, size } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
 import { Tabs } from '../widgets/forms.js';
@@ -12,6 +13,7 @@ import { HealthPanel } from '../widgets/health.js';
 import { Await, Badge, Card, Empty, Heading, Link, Notice } from '../widgets/layout.js';
 import { type Column, Table } from '../widgets/table.js';
 import { dropsOf } from './bridges.js';
+import { useFirstSteps } from './first-steps.js';
 
 type Stats = ResultOf<'GET /api/v1/stats'>;
 type Drop = readonly [reason: string, messages: number];
@@ -47,12 +49,14 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
     dropsOf(bridge).map(([reason, messages]): Drop => [`Bridge ${bridge.name}, ${reason}`, messages]),
   );
   const nodes = stats.data?.nodes;
+  const steps = useFirstSteps(nodes);
   const about =
     nodes &&
     `${plural(nodes.length, 'node')}, version ${[...new Set(nodes.map(({ version }) => version))].join(' and ')}`;
   return (
     <>
       <Heading title="Overview" about="All tenants together.">
+        {steps.button}
         <Tabs
           label="Period"
           options={SPANS}
@@ -64,7 +68,7 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
       <Await loaded={stats}>
         {report => (
           <>
-            {report.total.connections === 0 && <FirstClient report={report} />}
+            {steps.card || (report.total.connections === 0 && <FirstClient report={report} />)}
             <Tiles total={report.total} bridgeDrops={bridgeDrops} />
             {history.error && history.error.status !== NO_RESPONSE && (
               <Notice tone="bad">{history.error.message}</Notice>
@@ -82,13 +86,13 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
 }
 
 function FirstClient({ report: { nodes } }: { readonly report: Stats }): VNode {
-  const port = nodes.find(({ isSelf }) => isSelf)?.listeners.find(({ kind }) => kind === 'tcp')?.port;
+  const command = subscribeCommand(nodes, location.hostname);
   return (
     <Notice tone="accent">
       No client is connected. Connect one with the <Link to="try">MQTT client</Link> of this page
-      {port && (
+      {command && (
         <>
-          , or run <code>{`mosquitto_sub -h ${location.hostname} -p ${port} -t 'demo/#' -v`}</code>
+          , or run <code>{command}</code>
         </>
       )}
     </Notice>

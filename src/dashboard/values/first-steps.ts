@@ -1,0 +1,67 @@
+/** The checks and the lines of the steps that set a new broker up. */
+import type { ResultOf } from '../../api/calls.js';
+
+export type Nodes = ResultOf<'GET /api/v1/stats'>['nodes'];
+type Listener = Nodes[number]['listeners'][number];
+
+export interface Check {
+  readonly isDone: boolean;
+  /** Says what the broker has found. */
+  readonly state: string;
+}
+
+/** The name goes into shell commands, so it must have no other characters. */
+export const HOST_NAME = /^[a-z\d][a-z\d.-]*$/i;
+
+export const TLS_LINES = `auth:
+  requireLogins: true
+listeners:
+  tcp: { host: 127.0.0.1 }
+  ws: { host: 127.0.0.1 }
+  tls: { enabled: true, certFile: host.pem, keyFile: host.key }`;
+
+const listenersOf = (nodes: Nodes) => nodes.flatMap(({ listeners }) => listeners);
+const isLocal = ({ details }: Listener) => /^(127\.|::1$|localhost$)/.test(details?.host ?? 'localhost');
+const isOpenWithTls = (listener: Listener) => ['tls', 'wss'].includes(listener.kind) && !isLocal(listener);
+const pending = (state: string): Check => ({ isDone: false, state });
+
+/** The sessions of the broker's own bridges and queues use no listener, and so do not count. */
+export function clientsOf(nodes: Nodes): number {
+  return listenersOf(nodes).reduce((sum, { details }) => sum + (details?.connections ?? 0), 0);
+}
+
+export function loginCheck(nodes: Nodes, hasUsers: boolean): Check {
+  const listeners = listenersOf(nodes);
+  const open = new Set(listeners.filter(({ details }) => details?.anonymous ?? true).map(({ name }) => name));
+  if (open.size > 0)
+    return pending(`These listeners admit clients without a login: ${[...open].join(', ')}.`);
+  if (!hasUsers && listeners.every(({ details }) => details!.logins.every(kind => kind === 'users')))
+    return pending('Logins are required, but there is no user yet.');
+  return { isDone: true, state: 'Every listener requires a login.' };
+}
+
+export function tlsCheck(nodes: Nodes): Check {
+  const open = listenersOf(nodes).find(isOpenWithTls);
+  if (open === undefined) return pending('No listener serves other machines with TLS.');
+  const lacking = nodes.filter(({ listeners }) => listeners.length > 0 && !listeners.some(isOpenWithTls));
+  if (lacking.length > 0)
+    return pending(`These nodes lack such a listener: ${lacking.map(({ name }) => name).join(', ')}.`);
+  return { isDone: true, state: `Port ${open.port} listens for other machines with TLS.` };
+}
+
+export function certificateCommand(host: string): string {
+  return `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 \\
+  -keyout host.key -out host.pem -subj /CN=shoalmq -addext subjectAltName=${/^[\d.]+$/.test(host) ? 'IP' : 'DNS'}:${host}`;
+}
+
+/** Returns a command with which a client reaches this node, unless the node has no listener for it. */
+export function subscribeCommand(nodes: Nodes, host: string): string | undefined {
+  const own = listenersOf(nodes.filter(({ isSelf }) => isSelf));
+  const listener =
+    own.find(one => one.kind === 'tls' && !isLocal(one)) ?? own.find(({ kind }) => kind === 'tcp');
+  if (listener === undefined) return undefined;
+  const tls = listener.kind === 'tls' ? ' --cafile host.pem' : '';
+  const login = listener.details?.anonymous ? '' : ' -u USER -P PASSWORD';
+  const address = isLocal(listener) ? listener.details?.host : host;
+  return `mosquitto_sub -h ${address} -p ${listener.port}${tls}${login} -t 'demo/#' -v`;
+}

@@ -1,0 +1,115 @@
+/**
+ * A new user follows the first steps of the Overview in Chromium, and runs the lines that the page shows. Only
+ * ports are replaced. With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are saved there as pictures.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { chromium } from 'playwright-core';
+import { expect, it, onTestFinished } from 'vitest';
+import { freePort } from '../e2e/broker.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
+import { findProgram, lacksProgram } from '../requirements.js';
+import { QUIET } from './browser.js';
+
+const PORT_KEYS = ['admin', 'metrics', 'listeners.tcp', 'listeners.ws', 'listeners.tls'];
+
+/** Runs commands in a new folder, and ends them with the test. */
+class Terminal {
+  readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-steps-'));
+  private readonly children: ChildProcess[] = [];
+
+  constructor() {
+    onTestFinished(() => {
+      for (const child of this.children) child.kill('SIGKILL');
+      rmSync(this.folder, { recursive: true, force: true, maxRetries: 5 });
+    });
+  }
+
+  start(command: string): ChildProcess {
+    const line = command.replace('npx shoalmq', `"${process.execPath}" "${resolve('dist/cli.js')}"`);
+    this.children.push(spawn('sh', ['-c', `exec ${line} 2>&1`], { cwd: this.folder }));
+    return this.children.at(-1)!;
+  }
+
+  async run(command: string): Promise<string> {
+    const child = this.start(command);
+    const [chunks, [code]] = await Promise.all([child.stdout!.toArray(), once(child, 'close')]);
+    expect(code, chunks.join('')).toBe(0);
+    return chunks.join('');
+  }
+}
+
+it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
+  'the first steps set a broker up',
+  async () => {
+    const terminal = new Terminal();
+    const ports: number[] = [];
+    for (const _ of PORT_KEYS) ports.push(await freePort());
+    const browser = await chromium.launch({ executablePath: findProgram('chromium')!, args: QUIET });
+    onTestFinished(() => browser.close());
+    const page = await browser.newPage({ viewport: { width: 1280, height: 900 } });
+    page.setDefaultTimeout(DEADLINE_MS);
+    const steps = page.getByRole('region', { name: 'First steps' });
+    const dialog = page.getByRole('dialog');
+    const press = (name: string, within = page.locator('main')) =>
+      within.getByRole('button', { name, exact: true }).click();
+    const linesAfter = async (done: number) => {
+      await steps.getByText(`${done} of 4 done`).waitFor();
+      const folder = process.env.SHOALMQ_SCREENSHOTS;
+      if (folder !== undefined) await page.screenshot({ path: join(folder, `steps-${done}.png`) });
+      return steps.locator('[open] pre').allTextContents();
+    };
+    const startBroker = async (command: string) => {
+      const child = terminal.start(
+        command + PORT_KEYS.map((key, at) => ` --set ${key}.port=${ports[at]}`).join(''),
+      );
+      await eventually(async () =>
+        expect((await fetch(`http://127.0.0.1:${ports[1]}/readyz`)).ok).toBe(true),
+      );
+      await page.goto(/http\S+#login=\S+/.exec(await terminal.run('npx shoalmq dashboard'))![0]);
+      return child;
+    };
+
+    const broker = await startBroker('npx shoalmq start');
+    await linesAfter(0);
+    await steps.getByRole('link', { name: 'Users' }).click();
+    await press('Add user');
+    await dialog.getByLabel('Name').fill('ann');
+    await dialog.getByLabel('Password').fill('secret');
+    await press('Add user', dialog);
+    await press('Require logins');
+    await press('Require logins', dialog);
+    await dialog.waitFor({ state: 'detached' });
+    await page.goBack();
+    await press('Hide first steps');
+    await page.getByText(`mosquitto_sub -h 127.0.0.1 -p ${ports[2]} -u USER`).waitFor();
+    await press('First steps');
+    await page.locator('.toast p').waitFor({ state: 'detached' });
+    await linesAfter(1);
+
+    await steps.getByLabel('Name or address').fill('mqtts://localhost:8883');
+    await press('Use this name');
+    await steps.getByRole('alert').waitFor();
+    await steps.getByLabel('Name or address').fill('localhost ');
+    await press('Use this name');
+    const [certificate, file, start] = await steps.locator('[open] pre').allTextContents();
+    await terminal.run(certificate);
+    writeFileSync(join(terminal.folder, 'shoalmq.yaml'), file);
+    broker.kill();
+    await once(broker, 'exit');
+    await startBroker(start);
+
+    const [subscribe] = await linesAfter(2);
+    expect(subscribe).toContain(`-h localhost -p ${ports[4]} --cafile`);
+    const device = subscribe.replace('USER', 'ann').replace('PASSWORD', 'secret');
+    // With -E, the command ends when its subscription is acknowledged.
+    await terminal.run(`${device} -E`);
+    terminal.start(device);
+    const [backup] = await linesAfter(3);
+    await terminal.run(backup);
+    expect(await linesAfter(4)).toEqual([]);
+  },
+);

@@ -20,6 +20,7 @@ import { clusterMetrics } from '../src/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
 import { SysTopics } from '../src/ops/monitor/sys-topics.js';
 import { queueMetrics } from '../src/ops/queues/metrics.js';
+import { requestMetrics } from '../src/ops/requests/metrics.js';
 import { kvMetrics } from '../src/ops/storage/metrics.js';
 import { tenantMetrics } from '../src/ops/tenants/metrics.js';
 import { configReference, paragraphsOf } from './config-reference.js';
@@ -95,6 +96,7 @@ function metrics(): string {
     'Bridges and sinks': bridgeMetrics(NOBODY),
     'Dead letters': deadLetterMetrics(NOBODY),
     Backups: backupMetrics(NOBODY, NOBODY),
+    'Requests to devices': requestMetrics(NOBODY),
     Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };
   return Object.entries(sections)

@@ -19,14 +19,17 @@ const TEXT_LENGTH_MAX = 256;
 export function audit(log: Log, route: Route, request: AuditedRequest, status: number): void {
   if (!isChange(route) && status !== 401 && status !== 403) return;
   const { url, body, address, caller } = request;
-  const { name, role, tenant } = caller;
+  const { name, role, tenant, person } = caller;
   const what = {
     method: route.method,
     url: url.slice(0, TEXT_LENGTH_MAX * 4),
     body: route.hasSecretBody ? undefined : boundedSummaryOf(body),
     status,
   };
-  log.info({ audit: true, caller: name, role, tenant, address, ...what }, `audit: ${route.summary}`);
+  log.info(
+    { audit: true, caller: name, ...person, role, tenant, address, ...what },
+    `audit: ${route.summary}`,
+  );
 }
 
 /** Returns the deepest summary that is short enough for a log line. */

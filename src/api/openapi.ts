@@ -17,8 +17,8 @@ const REFERENCE = '#/components/schemas/';
 /** The first words of the paths that share a tag. Any other path has its first word as its tag. */
 const TAGS: Readonly<Record<string, readonly string[]>> = {
   clients: ['kick', 'subscriptions', 'largest-queues', 'slowest-subscribers'],
-  messages: ['publish', 'receivers', 'retained'],
-  access: ['users', 'access-rules', 'bans', 'keys', 'session', 'login-links'],
+  messages: ['publish', 'request', 'receivers', 'retained'],
+  access: ['users', 'access-rules', 'bans', 'keys', 'session', 'login-links', 'sign-on'],
   monitoring: ['stats', 'history', 'alarms', 'trace', 'status', 'health'],
   cluster: ['node', 'services', 'traffic', 'config'],
   storage: ['kv', 'groups', 'records'],

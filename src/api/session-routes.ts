@@ -1,24 +1,50 @@
 import { z } from 'zod';
 import type { Log } from '../base/env.js';
 import { ok, refusal } from '../control/response.js';
-import { type Caller, ROLES, route } from '../control/route.js';
+import { type ApiRequest, type Caller, ROLES, route } from '../control/route.js';
 import { type Gate, LINK_SECONDS } from './io/gate.js';
+import type { SignOn } from './io/sign-on.js';
 
-const identity = z.object({ name: z.string(), role: z.enum(ROLES), tenant: z.string().optional() });
+const identity = z.object({
+  name: z.string(),
+  role: z.enum(ROLES),
+  tenant: z.string().optional(),
+  person: z
+    .object({ issuer: z.string(), subject: z.string() })
+    .optional()
+    .describe('Present after single sign-on.'),
+});
 
 const credentials = z.union(
   [
     z.object({ code: z.string().describe('The code of a login link, which follows "#login=".') }),
     z.object({ key: z.string(), secret: z.string() }),
+    z.object({
+      flow: z.string().describe('The secret from POST /api/v1/sign-on.'),
+      query: z.string().describe('The query with which the provider has sent the browser back.'),
+    }),
   ],
   'it has to be {"code": TEXT} or {"key": TEXT, "secret": TEXT}',
 );
 
-const LOGIN_BYTES_MAX = 4_096;
+/** The code of a provider can have several kilobytes. */
+const LOGIN_BYTES_MAX = 16_384;
+
+const OTHER_SITE = refusal(403, 'pages of other sites may not log in');
+
+/** A form on another site could replace the user's session, or use up the allowed failures. */
+function isFromOtherSite(headers: ApiRequest['headers']): boolean {
+  return (headers['sec-fetch-site'] ?? 'same-origin') !== 'same-origin';
+}
 
 /** Returns the routes with which the dashboard logs in and out. */
-export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
+export function sessionRoutes(gate: Gate, env: { readonly log: Log }, signOn: SignOn) {
   const session = { path: '/api/v1/session', scope: 'none' } as const;
+  const loginOf = (given: z.infer<typeof credentials>, address: string) => {
+    if ('code' in given) return gate.byLink(given.code, address);
+    if ('key' in given) return gate.byKey(given.key, given.secret, address);
+    return signOn.finish(given.flow, given.query, address);
+  };
   return [
     route({
       ...session,
@@ -32,16 +58,13 @@ export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
           .string()
           .describe('Every request of the session has to send this as the header X-CSRF-Token.'),
       }),
-      handle: ({ body, address, headers }) => {
-        // A form on another site could otherwise replace the user's session, or use up the allowed failures.
-        if ((headers['sec-fetch-site'] ?? 'same-origin') !== 'same-origin')
-          return refusal(403, 'pages of other sites may not log in');
-        const login =
-          'code' in body ? gate.byLink(body.code, address) : gate.byKey(body.key, body.secret, address);
+      handle: async ({ body, address, headers }) => {
+        if (isFromOtherSite(headers)) return OTHER_SITE;
+        const login = await loginOf(body, address);
         if ('status' in login) return login;
         const { cookie, csrfToken } = gate.openSession(login, headers);
-        const { name, role, tenant } = login.caller;
-        env.log.info({ audit: true, caller: name, role, tenant, address }, 'audit: Log in');
+        const { name, role, tenant, person } = login.caller;
+        env.log.info({ audit: true, caller: name, ...person, role, tenant, address }, 'audit: Log in');
         return { ...ok({ ...login.caller, csrfToken }), headers: { 'Set-Cookie': cookie } };
       },
     }),
@@ -73,6 +96,31 @@ export function sessionRoutes(gate: Gate, env: { readonly log: Log }) {
         const login = gate.authenticate(headers, address);
         return 'status' in login ? login : ok({ path: gate.newLink(login), validSeconds: LINK_SECONDS });
       },
+    }),
+  ];
+}
+
+/** Returns the routes that begin single sign-on. `POST /api/v1/session` ends it. */
+export function signOnRoutes(signOn: SignOn) {
+  const access = { path: '/api/v1/sign-on', role: 'public', scope: 'none' } as const;
+  return [
+    route({
+      ...access,
+      method: 'GET',
+      summary: 'Get the address at which single sign-on begins',
+      response: z.object({ publicUrl: z.string().optional().describe('Absent if single sign-on is off.') }),
+      handle: () => ok({ publicUrl: signOn.publicUrl }),
+    }),
+    route({
+      ...access,
+      method: 'POST',
+      summary: 'Begin single sign-on',
+      bodyBytesMax: LOGIN_BYTES_MAX,
+      response: z.object({
+        flow: z.string().describe('A secret that the browser keeps until it returns.'),
+        url: z.string().describe("The provider's login page."),
+      }),
+      handle: ({ headers, address }) => (isFromOtherSite(headers) ? OTHER_SITE : signOn.begin(address)),
     }),
   ];
 }

@@ -9,6 +9,7 @@
  * | calls.ts | the types of all calls, which the commands and the dashboard take from the table |
  * | openapi.ts | generates the OpenAPI document |
  * | audit.ts | the log line for each change and each forbidden request |
+ * | io/sign-on.ts, sign-on-rules.ts | single sign-on by OpenID Connect; the rules from claims to rights |
  * | io/ | the fastify application; login links and sessions (io/gate.ts); the token and the client of the commands |
  *
  * control/route.ts defines a route, and control/invoke.ts checks rights and schemas before a handler runs.
@@ -41,15 +42,17 @@ import { emqxNodeRoutes } from './emqx/nodes.js';
 import { emqxQueueRoutes } from './emqx/queues.js';
 import { emqxSubscriptionRoutes } from './emqx/subscriptions.js';
 import type { Gate } from './io/gate.js';
+import type { SignOn } from './io/sign-on.js';
 import { openApiRoute } from './openapi.js';
 import { type Reload, reloadRoutes } from './reload-routes.js';
-import { sessionRoutes } from './session-routes.js';
+import { sessionRoutes, signOnRoutes } from './session-routes.js';
 
 /** The interfaces through which the routes reach the node. node/api-sources.ts provides them. */
 export interface ApiSources {
   readonly version: string;
   readonly context: FeatureContext;
   readonly gate: Gate;
+  readonly signOn: SignOn;
   readonly dashboard: DashboardSource;
   readonly reload: Reload;
 }
@@ -61,7 +64,8 @@ export async function routeTable(sources: ApiSources) {
   const routes = [
     ...(await featureRoutes(sources.context)),
     ...reloadRoutes(sources.reload),
-    ...sessionRoutes(sources.gate, env),
+    ...sessionRoutes(sources.gate, env, sources.signOn),
+    ...signOnRoutes(sources.signOn),
     ...dashboardRoutes(sources.dashboard),
     ...emqxClientRoutes(clients),
     ...emqxSubscriptionRoutes(clients),

@@ -38,12 +38,14 @@ export class TenantRequests {
       .option('--cursor <cursor>', 'continue an earlier list');
   }
 
+  /** `waitMs` is the time for which the route itself may wait. */
   request<Name extends RouteName>(
     options: TenantOptions,
     name: Name,
     input: InputOf<Name>,
+    waitMs = 0,
   ): Promise<ResultOf<Name>> {
-    return call(portOf(options), name, Object.assign({ tenant: options.tenant }, input)).catch(
+    return call({ ...portOf(options), waitMs }, name, Object.assign({ tenant: options.tenant }, input)).catch(
       this.addRemedy,
     );
   }

@@ -8,6 +8,7 @@ import { isSeed } from '../underlay/io/resolve.js';
 import { CLUSTER_KEYS_MAX } from '../underlay/io/seal.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
 import type { Config } from './config.js';
+import { oidcErrors } from './oidc-checks.js';
 import { shownValue } from './redaction.js';
 import { isLoopback } from './security.js';
 
@@ -75,12 +76,13 @@ function resolveAdmin(
   sourceOf: (key: string) => string | undefined,
   errors: string[],
 ): void {
-  const isRequested = ['host', 'allowedHosts', 'port', 'keysFile', 'tls.certFile'].some(
+  const isRequested = ['host', 'allowedHosts', 'port', 'keysFile', 'oidc.issuer', 'tls.certFile'].some(
     name => sourceOf(`admin.${name}`) !== undefined,
   );
   if (admin.enabled === 'auto') admin.enabled = storage.kind !== 'memory' || isRequested;
   if ((admin.tls.certFile === undefined) !== (admin.tls.keyFile === undefined))
     errors.push('admin.tls needs certFile and keyFile together');
+  errors.push(...oidcErrors(admin.oidc));
 }
 
 /** Returns whether other machines reach the admin port without TLS. */

@@ -39,6 +39,7 @@ import type { KeyFacts } from './values.js';
  * | auth-sources.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |
  * | queues.ts | the keys of a queue |
+ * | oidc.ts, oidc-checks.ts | the keys of single sign-on |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |
  * | readings.ts | reads amounts such as `2GiB`, and the fields inside lists |

@@ -5,6 +5,7 @@ import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
+import { oidc } from './oidc.js';
 import { queues } from './queues.js';
 import {
   address,
@@ -526,6 +527,7 @@ export const configSchema = z.strictObject({
         'use the bridges and chains that are stored in the cluster; false allows only those of this configuration',
       ),
       keysFile: file('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
+      oidc: live(oidc).prefault({}),
       tls: z
         .strictObject({
           certFile: file('PEM file with a certificate chain; with it, the port speaks HTTPS'),

@@ -10,7 +10,7 @@ interface Switch {
   readonly remedy: string;
 }
 
-function switchesOf({ listeners, cluster, events, bridges }: Config): Switch[] {
+function switchesOf({ listeners, cluster, events, bridges, admin }: Config): Switch[] {
   const hasWebhook = events.webhook.url !== undefined;
   return [
     ...(['tls', 'wss'] as const).map(name => ({
@@ -36,6 +36,12 @@ function switchesOf({ listeners, cluster, events, bridges }: Config): Switch[] {
       key: 'events.sys',
       isOn: events.sys || hasWebhook,
       remedy: 'events are off; set events.sys to true, or events.webhook.url',
+    },
+    {
+      needing: ['admin.oidc'],
+      key: 'admin.oidc.issuer',
+      isOn: admin.oidc.issuer !== undefined,
+      remedy: 'single sign-on is off; set admin.oidc.issuer',
     },
     ...Object.entries(bridges).map(([name, { notifications }]) => ({
       needing: [`bridges.${name}.notificationTopic`],

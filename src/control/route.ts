@@ -8,11 +8,13 @@ export type Role = (typeof ROLES)[number];
 
 /** The authenticated sender of a request. */
 export interface Caller {
-  /** The name of the API key, as the audit log shows it. */
+  /** The name of the API key or the person, as the audit log shows it. */
   readonly name: string;
   readonly role: Role;
   /** The tenant to which the caller is bound, or undefined if the caller may act on all tenants. */
   readonly tenant: string | undefined;
+  /** Identifies a person who has used single sign-on. Unlike the name, it is unique and never changes. */
+  readonly person?: { readonly issuer: string; readonly subject: string };
 }
 
 export type Method = 'GET' | 'POST' | 'PUT' | 'DELETE';
@@ -51,6 +53,8 @@ export interface Definition<Params = unknown, Query = unknown, Body = unknown, R
   readonly contentType?: string;
   /** True if the route answers with a {@link StreamReply}. */
   readonly isStream?: boolean;
+  /** True if the route waits for a message. Like a stream, it is cut off when its caller's login ends. */
+  readonly waits?: boolean;
   /** True if the route changes nothing although its method is not GET. Only its refusals are then audited. */
   readonly isReadOnly?: boolean;
   /** True if any field of the body may hold a secret. The audit log then leaves the body out. */

@@ -11,6 +11,7 @@
  * | values/ | JSON, bytes, units and the tree of live topics. These files need no browser, and have unit tests |
  * | requests.ts, loading.ts, tracing.ts | calls of the API; hooks that load, refresh and page; the hook that follows a trace |
  * | location.ts | the page and its parameters, kept in the address after `#` |
+ * | sign-on.ts | the way to the provider of single sign-on, and back |
  * | session.ts | the caller, the chosen tenant and the state of health |
  *
  * Invariants
@@ -29,6 +30,7 @@ import type { Caller } from '../control/route.js';
 import { LoginPage } from './pages/login.js';
 import { currentCaller, logIn, messageOf, onSessionEnded } from './requests.js';
 import { Shell } from './shell.js';
+import { beginSignOn, finishSignOn, isBackFromProvider, SIGN_ON_LINK } from './sign-on.js';
 
 const LOGIN_LINK = /^#login=(.+)$/;
 
@@ -37,13 +39,18 @@ interface Start {
   readonly error?: string;
 }
 
-/** Logs in with the link in the address, if there is one, and otherwise resumes the session of an earlier visit. */
+/** Logs in as the address says, and otherwise resumes the session of an earlier visit. */
 async function start(): Promise<Start> {
   const code = LOGIN_LINK.exec(location.hash)?.[1];
-  if (code === undefined) return { caller: await currentCaller() };
-  history.replaceState(null, '', '#/');
   try {
-    return { caller: await logIn({ code }) };
+    if (code !== undefined) {
+      history.replaceState(null, '', '#/');
+      return { caller: await logIn({ code }) };
+    }
+    if (isBackFromProvider()) return { caller: await finishSignOn() };
+    if (!SIGN_ON_LINK.test(location.hash)) return { caller: await currentCaller() };
+    await beginSignOn();
+    return {};
   } catch (error) {
     return { caller: await currentCaller(), error: messageOf(error) };
   }
@@ -57,5 +64,7 @@ function Dashboard({ first }: { readonly first: Start }): VNode {
 }
 
 // A link that is pasted into an open dashboard changes only the part after `#`.
-addEventListener('hashchange', () => LOGIN_LINK.test(location.hash) && location.reload());
+addEventListener('hashchange', () => {
+  if (LOGIN_LINK.test(location.hash) || SIGN_ON_LINK.test(location.hash)) location.reload();
+});
 render(<Dashboard first={await start()} />, document.getElementById('app')!);

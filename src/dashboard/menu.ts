@@ -14,6 +14,7 @@ import { MqttClientPage } from './pages/mqtt-client.js';
 import { OverviewPage } from './pages/overview.js';
 import { QueuesPage } from './pages/queues.js';
 import { RefusalsPage } from './pages/refusals.js';
+import { RequestPage } from './pages/request.js';
 import { RetainedPage } from './pages/retained.js';
 import { SubscriptionsPage } from './pages/subscriptions.js';
 import { TenantPage } from './pages/tenant.js';
@@ -116,6 +117,14 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       isFor: views,
       tenants: 'any',
       icon: 'M4 10.5a6.5 6.5 0 1 0 13 0 6.5 6.5 0 1 0-13 0M15.5 15.5 21 21',
+    },
+    {
+      name: 'request',
+      title: 'Ask a device',
+      View: RequestPage,
+      isFor: ({ role }) => role === 'administrator',
+      tenants: 'one',
+      icon: 'M4 4h16v12H10l-4 4v-4H4zm4 4h8m-8 4h5',
     },
     {
       name: 'try',

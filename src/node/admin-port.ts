@@ -3,15 +3,17 @@ import { Gate } from '../api/io/gate.js';
 import { type HttpListener, openHttp, type Respond } from '../api/io/http.js';
 import type { RequestListener } from '../api/io/server.js';
 import { announceCertificate, announceUrl, renewToken } from '../api/io/token.js';
-import type { Env, Log } from '../base/env.js';
+import type { Log } from '../base/env.js';
 import { ShoalError } from '../base/errors.js';
 import { WatchedFile } from '../base/io/watched-file.js';
 import type { Scope } from '../base/scope.js';
 import { isAdminExposed, readTls } from '../config/cluster.js';
 import type { Config } from '../config/config.js';
+import { readClientSecret } from '../config/oidc-checks.js';
 import { accessFeature } from '../ops/access/feature.js';
 import { type ApiKeys, parseKeysFile } from '../ops/access/keys.js';
 import { newSecret } from '../ops/access/secrets.js';
+import { requestsFeature } from '../ops/requests/feature.js';
 import { formatAddress } from '../underlay/io/address.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
 import type { ApiNode } from './api-sources.js';
@@ -42,6 +44,7 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const { host, keysFile, tls: files } = config.admin;
   const { dataDir } = config.node;
   const tls = readAdminTls(config);
+  await readClientSecret(config.admin.oidc);
   const { keys } = use(accessFeature);
   const { watchedFiles } = node.context.node;
   if (keysFile !== undefined) watchedFiles.push(scope.own(await watchKeys(keysFile, keys, env.log)));
@@ -50,7 +53,7 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const gate = new Gate({ env, token, keys, isTls: tls !== undefined, staleRecords });
   let api: Promise<RequestListener> | undefined;
   const server = scope.own(
-    await listen(config, env, tls, async (request, response) => {
+    await listen(node.context, tls, async (request, response) => {
       api ??= import('./api-sources.js').then(({ serveApi }) => serveApi(node, gate));
       (await api)(request, response);
     }),
@@ -90,12 +93,13 @@ async function watchKeys(file: string, keys: ApiKeys, log: Log): Promise<Watched
 
 /** Binds `admin.port`. If that is `auto` and the default port is taken, it binds a free one. */
 async function listen(
-  { admin }: Config,
-  { log }: Env,
+  { config: { admin }, env: { log }, use }: ApiNode['context'],
   tls: StreamTls | undefined,
   respond: Respond,
 ): Promise<HttpListener> {
-  const limits = { tls, connectionsMax: CONNECTIONS_MAX, headerBytesMax: HEADER_BYTES_MAX };
+  // Calls that wait for devices must not lock the operators out.
+  const exemptCount = () => use(requestsFeature).count;
+  const limits = { tls, exemptCount, connectionsMax: CONNECTIONS_MAX, headerBytesMax: HEADER_BYTES_MAX };
   const open = (port: number) => openHttp('admin', admin.host, port, respond, limits);
   if (admin.port !== 'auto') return open(admin.port);
   try {
@@ -108,11 +112,12 @@ async function listen(
   }
 }
 
-/** Reads the port's files as a start would. @throws ShoalError SHOAL_TLS_CERTIFICATE or SHOAL_AUTH_FILE. */
+/** Reads the port's files as a start would. @throws ShoalError if one cannot be used. */
 export async function checkAdminFiles(config: Config, log: Log): Promise<void> {
   const { enabled, keysFile } = config.admin;
   if (enabled !== true) return;
   readAdminTls(config);
+  await readClientSecret(config.admin.oidc);
   if (keysFile !== undefined)
     await (await WatchedFile.open(keysFile, text => parseKeysFile(text, keysFile), log)).close();
 }

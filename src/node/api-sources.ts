@@ -2,6 +2,7 @@
 import { dashboardFiles } from '../api/io/dashboard-files.js';
 import type { Gate } from '../api/io/gate.js';
 import { createApiServer, type RequestListener } from '../api/io/server.js';
+import { SignOn } from '../api/io/sign-on.js';
 import { type ApiSources, routeTable } from '../api/table.js';
 import { packageVersion } from '../base/io/version.js';
 import type { Config } from '../config/config.js';
@@ -13,7 +14,8 @@ export type ApiNode = Pick<ApiSources, 'context' | 'reload'>;
 export async function serveApi(node: ApiNode, gate: Gate): Promise<RequestListener> {
   const { config, env } = node.context;
   const dashboard = { files: dashboardFiles, webSocketListeners: () => webSocketListeners(config) };
-  const routes = await routeTable({ ...node, version: packageVersion(), gate, dashboard });
+  const signOn = new SignOn(env, () => config.admin.oidc);
+  const routes = await routeTable({ ...node, version: packageVersion(), gate, signOn, dashboard });
   const { host, allowedHosts } = config.admin;
   return createApiServer({ host, allowedHosts, gate, routes, log: env.log });
 }

@@ -4,6 +4,7 @@ import { ShoalError } from '../base/errors.js';
 import { isAgreedAtConnect } from '../config/agreed.js';
 import type { Config } from '../config/config.js';
 import { authSettingsOf } from '../config/listeners.js';
+import { readClientSecret } from '../config/oidc-checks.js';
 import { copyKey, planReload, type ReloadReport } from '../config/reload.js';
 import type { Features } from '../control/control.js';
 import type { Threads } from '../control/threads.js';
@@ -95,6 +96,7 @@ export class Reloads {
     await checkListenerFiles(config);
     if (threads.mqtt.length > 0) await (await openAuth(authSettingsOf(config), node.env)).close();
     await features.check(config);
+    if (config.admin.enabled === true) await readClientSecret(config.admin.oidc);
     try {
       const added = await node.listeners.bind(config);
       for (const thread of threads.mqtt) {

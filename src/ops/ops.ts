@@ -54,6 +54,7 @@ import { placesFeature } from './places/feature.js';
 import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
 import { refusalsFeature } from './refusals/feature.js';
+import { requestsFeature } from './requests/feature.js';
 import { serversFeature } from './servers/feature.js';
 import { servingFeature } from './serving/feature.js';
 import { storageFeature } from './storage/feature.js';
@@ -77,6 +78,7 @@ export const FEATURES = [
   backupsFeature,
   placesFeature,
   clientsFeature,
+  requestsFeature,
   accessFeature,
   tenantsFeature,
   queuesFeature,

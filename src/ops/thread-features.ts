@@ -9,6 +9,7 @@ import { placesInThread } from './places/thread.js';
 import { queuesInThread } from './queues/thread.js';
 import { recordsInThread } from './records/thread.js';
 import { refusalsInThread } from './refusals/thread.js';
+import { requestsInThread } from './requests/thread.js';
 import { serversInThread } from './servers/thread.js';
 import { servingInThread } from './serving/thread.js';
 import { tenantsInThread } from './tenants/thread.js';
@@ -28,6 +29,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   recordsInThread,
   refusalsInThread,
   serversInThread,
+  requestsInThread,
   servingInThread,
   tenantsInThread,
   ticketsInThread,

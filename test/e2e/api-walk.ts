@@ -1,6 +1,7 @@
 /** Walks the whole table of routes on a running broker, so that every route is tested the moment it is added. */
 import { beforeAll, expect, it } from 'vitest';
 import { routeTable } from '../../src/api/table.js';
+import { isObject } from '../../src/base/json.js';
 import { isChange, type Route } from '../../src/control/route.js';
 import { cases, randomFor } from '../seed.js';
 import { ApiClient, type Response } from './api-client.js';
@@ -61,8 +62,10 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     const isFile = ({ method, path, response }: Route) =>
       method === 'GET' && !path.startsWith('/api/') && !response;
     expect(where(route => route.role === 'public' && !isFile(route))).toEqual([
+      'GET /api/v1/sign-on',
       'GET /api/v5/status',
       'POST /api/v1/session',
+      'POST /api/v1/sign-on',
     ]);
     expect(where(({ role, scope }) => role !== 'public' && (role === 'any' || scope === 'none'))).toEqual([
       'DELETE /api/v1/session',
@@ -167,6 +170,8 @@ export function walkSuite(brokerOf: () => Broker, skipped: readonly string[] = [
     for (let round = 0; round < cases(1); round++)
       for (const { route, operation } of random.sample(kept, kept.length)) {
         const [line, body] = odd.request(operation);
+        // No device responds here, so a call would wait for its whole time-out.
+        if (route.waits && isObject(body)) body.timeoutSeconds = 1;
         // Later tests need the default tenant, so it is neither limited nor deleted.
         await send(api, route, [line.replace('/tenants/default', '/tenants/other'), body]);
       }

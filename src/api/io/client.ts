@@ -26,6 +26,8 @@ export interface AdminPort {
   readonly certificate?: string | undefined;
   /** A prefix for all request paths, which selects a store group. */
   readonly scope?: string;
+  /** The time for which the route itself may wait. It is added to the time-out. */
+  readonly waitMs?: number;
 }
 
 export interface AdminOptions {
@@ -108,7 +110,7 @@ export async function requestAdmin<T>(
   path: string,
   body?: object,
 ): Promise<T> {
-  const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS);
+  const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS + (port.waitMs ?? 0));
   let status: number;
   let text: string;
   try {
@@ -185,9 +187,9 @@ function trustOnly(ca: string): object {
   return { ca, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
 }
 
-function unreachable({ url }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
+function unreachable({ url, waitMs = 0 }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
   const { code, message } = cause as NodeJS.ErrnoException;
-  const reason = isLate ? `within ${RESPONSE_TIMEOUT_MS / 1_000} s` : (code ?? message);
+  const reason = isLate ? `within ${(RESPONSE_TIMEOUT_MS + waitMs) / 1_000} s` : (code ?? message);
   return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${shownUrl(url)} (${reason})`, { cause });
 }
 

@@ -20,14 +20,24 @@ const LOGINS_MAX = 100_000;
 /** One machine can use all addresses of an IPv6 network of this size. */
 const IPV6_NETWORK_BITS = 64;
 
-const TOKEN_HOLDER: Caller = { name: 'admin.token', role: 'administrator', tenant: undefined };
+const TOKEN_LOGIN: Login = {
+  kind: 'token',
+  caller: { name: 'admin.token', role: 'administrator', tenant: undefined },
+};
 
 const REVOKED = unauthorized('the API key has been deleted or changed');
+const SIGN_ON_ENDED = unauthorized('the session has ended: sign on again');
 
-/** The proof of a login. `secretHash` is that of the API key, or undefined for the node's token. */
-export interface Login {
+/** The proof of a login: by the node's token, by an API key, or by single sign-on (sign-on.ts). */
+export type Login =
+  | { readonly kind: 'token'; readonly caller: Caller }
+  | KeyLogin
+  | { readonly kind: 'person'; readonly caller: Caller; readonly isValid: () => boolean };
+
+interface KeyLogin {
+  readonly kind: 'key';
   readonly caller: Caller;
-  readonly secretHash: string | undefined;
+  readonly secretHash: string;
 }
 
 export type Denial = Refusal & Pick<Reply, 'headers'>;
@@ -87,8 +97,7 @@ export class Gate {
       const [, name, secret] = /^([^:]*):(.*)$/s.exec(Buffer.from(given, 'base64').toString()) ?? [];
       if (name !== undefined) return this.byKey(name, secret!, address);
     }
-    if (scheme.toLowerCase() === 'bearer' && isSecret(this.tokenHash, given))
-      return { caller: TOKEN_HOLDER, secretHash: undefined };
+    if (scheme.toLowerCase() === 'bearer' && isSecret(this.tokenHash, given)) return TOKEN_LOGIN;
     return this.fail(address, '', 'the token is wrong; it is in the file admin.token in the data directory');
   }
 
@@ -102,7 +111,7 @@ export class Gate {
     const isBlocked = (this.failures.get(sourceOf(address))?.byKey.get(name) ?? 0) >= FAILURES_MAX;
     if (key === undefined || isBlocked || !isSecret(key.secretHash, secret))
       return this.fail(address, key?.name ?? '', 'the API key or its secret is wrong');
-    return { caller: callerOf(key), secretHash: key.secretHash };
+    return { kind: 'key', caller: callerOf(key), secretHash: key.secretHash };
   }
 
   /** Redeems the code of a login link. */
@@ -132,9 +141,10 @@ export class Gate {
     return unauthorized("the header X-CSRF-Token does not have the session's token: log in again");
   }
 
-  /** Returns false if the login's key has been deleted or changed since. */
+  /** Returns false if the login's key has been deleted or changed since, or if a person's sign-on has ended. */
   isValid(login: Login): boolean {
-    return login.secretHash === undefined || isLoginOf(this.options.keys.get(login.caller.name), login);
+    if (login.kind === 'person') return login.isValid();
+    return login.kind === 'token' || isLoginOf(this.options.keys.get(login.caller.name), login);
   }
 
   /**
@@ -142,9 +152,10 @@ export class Gate {
    * the cluster if the request changes something, or if the node's copy may be old.
    */
   async confirm(login: Login, isChange: boolean): Promise<Denial | undefined> {
+    if (login.kind === 'person') return login.isValid() ? undefined : SIGN_ON_ENDED;
     const { keys } = this.options;
     const { name } = login.caller;
-    if (login.secretHash !== undefined && !keys.ofFile.has(name) && !this.trustsCopy(isChange))
+    if (login.kind === 'key' && !keys.ofFile.has(name) && !this.trustsCopy(isChange))
       try {
         return isLoginOf(await keys.getLatest(name), login) ? undefined : REVOKED;
       } catch (error) {
@@ -184,7 +195,7 @@ export class Gate {
   // -- Links and sessions --------------------------------------------------------------------------------------
 
   /** Returns the path of a link that logs in once. The code is in the fragment, which reaches no log and no Referer. */
-  newLink(login: Login = { caller: TOKEN_HOLDER, secretHash: undefined }): string {
+  newLink(login: Login = TOKEN_LOGIN): string {
     const code = newSecret();
     this.links.set(this.register(login, code), login);
     return `/#login=${code}`;
@@ -197,14 +208,16 @@ export class Gate {
     return { cookie: this.cookie(id, SESSION_SECONDS, headers), csrfToken };
   }
 
-  /** Counts a new link or session against its key's limit, and returns the hash of its secret. */
+  /** Counts a new link or session against the limit of its key or person, and returns the hash of its secret. */
   private register({ caller }: Login, secret: string): string {
-    const hashes = [...(this.hashesByKey.get(caller.name) ?? []), hashOf(secret)];
+    // People may be able to choose their names, and must not end each other's sessions.
+    const owner = caller.person === undefined ? caller.name : JSON.stringify(caller.person);
+    const hashes = [...(this.hashesByKey.get(owner) ?? []), hashOf(secret)];
     for (const oldest of hashes.splice(0, hashes.length - LOGINS_PER_KEY_MAX)) {
       this.links.delete(oldest);
       this.sessions.delete(oldest);
     }
-    this.hashesByKey.set(caller.name, hashes);
+    this.hashesByKey.set(owner, hashes);
     return hashes.at(-1)!;
   }
 
@@ -232,7 +245,7 @@ export class Gate {
   }
 }
 
-function isLoginOf(key: ApiKey | undefined, { caller, secretHash }: Login): boolean {
+function isLoginOf(key: ApiKey | undefined, { caller, secretHash }: KeyLogin): boolean {
   return (
     key !== undefined &&
     key.secretHash === secretHash &&

@@ -30,6 +30,8 @@ export type Respond = (request: IncomingMessage, response: ServerResponse) => Pr
 export interface HttpOptions {
   readonly tls?: SecureContextOptions | undefined;
   readonly connectionsMax?: number;
+  /** Returns the number of connections that have a bound of their own, and so do not count. */
+  readonly exemptCount?: () => number;
   readonly headerBytesMax?: number;
   /** True if a connection may begin with a PROXY header. It applies only without TLS. */
   readonly skipsProxyHeader?: boolean;
@@ -50,6 +52,7 @@ export async function openHttp(
   {
     tls,
     connectionsMax = CONNECTIONS_MAX,
+    exemptCount = () => 0,
     headerBytesMax = HEADER_BYTES_MAX,
     skipsProxyHeader,
   }: HttpOptions = {},
@@ -60,7 +63,7 @@ export async function openHttp(
     headersTimeout: REQUEST_TIMEOUT_MS,
     connectionsCheckingInterval: TIMEOUT_CHECK_MS,
   };
-  const connections = new Connections(connectionsMax);
+  const connections = new Connections(() => connectionsMax + exemptCount());
   const server =
     tls === undefined
       ? createServer(limits)
@@ -99,9 +102,9 @@ class Connections {
    * address, because under TLS a request has another socket object than its connection.
    */
   private readonly byEndpoint = new Map<string, { readonly socket: Socket; response?: ServerResponse }>();
-  private readonly countMax: number;
+  private readonly countMax: () => number;
 
-  constructor(countMax: number) {
+  constructor(countMax: () => number) {
     this.countMax = countMax;
   }
 
@@ -110,7 +113,7 @@ class Connections {
     const endpoint = endpointOf(socket);
     byEndpoint.set(endpoint, { socket });
     socket.once('close', () => byEndpoint.get(endpoint)?.socket === socket && byEndpoint.delete(endpoint));
-    if (byEndpoint.size <= this.countMax) return;
+    if (byEndpoint.size <= this.countMax()) return;
     // If all others await a response, this finds the new connection itself.
     const [idleEndpoint, idle] = [...byEndpoint].find(
       ([, { response }]) => response?.writableEnded !== false,

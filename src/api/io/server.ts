@@ -87,9 +87,13 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
         const denial = login && (await gate.confirm(login, isChange(route) && route.scope !== 'none'));
         if (denial !== undefined) return respond(route, reply, denial);
         const signal = closeSignal(reply);
-        if (route.isStream && login !== undefined) endWhenRevoked(reply, signal, () => gate.isValid(login));
+        if ((route.isStream || route.waits) && login !== undefined)
+          endWhenRevoked(reply, signal, () => gate.isValid(login));
         const raw = { params, query, body, headers, address, caller: login?.caller, signal };
-        return respond(route, reply, await invoke(route, raw));
+        const response = await invoke(route, raw);
+        // The login may have ended since the last check.
+        if (route.waits && !gate.isValid(login!)) reply.raw.destroy();
+        return respond(route, reply, response);
       },
     });
   await app.ready();

@@ -8,7 +8,7 @@ import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
-/** Defines the commands `shoalmq publish`, and `list`, `get` and `delete` of `shoalmq retained` and `shoalmq delayed`. */
+/** Defines the commands `shoalmq publish`, `shoalmq request`, `shoalmq retained` and `shoalmq delayed`. */
 
 const PUBLISH_HELP = `
 The message is published in the broker's name, so no ACL applies. The command ends when a client would have got its acknowledgement.
@@ -18,6 +18,18 @@ The message is published in the broker's name, so no ACL applies. The command en
   $ shoalmq publish '$delayed/600/home/kitchen/light' off # in ten minutes
   $ shoalmq publish firmware/latest - <image.bin          # the payload from standard input, byte for byte
   $ shoalmq publish jobs '{"id":7}' --content-type application/json --property origin=cron --expiry 60`;
+
+const REQUEST_HELP = `
+A device of MQTT 5 publishes its response to the request's Response Topic, below shoalmq/responses/, and copies the
+Correlation Data. For MQTT 3, name the topic on which it responds. The command prints the response's payload.
+
+After a time-out, the device may have obeyed all the same. At QoS 1 and 2, MQTT also repeats a delivery that the
+device has not acknowledged, however late it returns. docs/requests.md has the details.
+
+  $ shoalmq request devices/lamp/get state
+  $ shoalmq request devices/lamp/get state --timeout 30s --json
+  $ shoalmq request cmnd/plug/POWER --response-topic stat/plug/RESULT
+  $ shoalmq request meter/rpc '{"method":"read"}' --response-topic meter/result --correlation-field id`;
 
 const RETAINED_HELP = `
 Quote a filter, because # begins a comment in a shell. No wildcard matches a first level that begins with $.
@@ -50,6 +62,12 @@ interface PublishOptions extends TenantOptions {
   readonly property?: readonly (readonly [string, string])[];
 }
 
+interface RequestOptions extends Omit<PublishOptions, 'retain' | 'expiry' | 'correlationData'> {
+  readonly timeout: number;
+  readonly correlationField?: string;
+  readonly requireCorrelationData?: true;
+}
+
 export function addMessageCommands(program: Command): void {
   const requests = new TenantRequests(PUBLISH_HELP, '"shoalmq publish --help" has examples.');
   requests
@@ -68,6 +86,13 @@ export function addMessageCommands(program: Command): void {
     .action((topic: string, payload: string, options: PublishOptions) =>
       publish(requests, topic, payload, options),
     );
+  addRequest(
+    program,
+    new TenantRequests(
+      REQUEST_HELP,
+      '"shoalmq trace CLIENT_ID" shows what a device gets and sends, and --help has examples.',
+    ),
+  );
   addRetained(
     program,
     new TenantRequests(RETAINED_HELP, '"shoalmq retained list" shows the retained topics.'),
@@ -89,7 +114,7 @@ async function publish(
 ): Promise<void> {
   const { qos, retain, contentType, responseTopic, correlationData } = options;
   await warnOfNewTenant(options);
-  const bytes = payload === '-' ? await readAll(process.stdin, PAYLOAD_BYTES_MAX) : Buffer.from(payload);
+  const bytes = await readPayload(payload);
   const properties = {
     contentType,
     responseTopic,
@@ -104,6 +129,58 @@ async function publish(
     bytes.length === 0 ? 'published, and the retained message is deleted' : 'published and retained';
   const unheard = response.result === 'no-subscribers' ? '; no client receives it now' : '';
   printResult(options, response, () => (retain ? retained : 'published') + unheard);
+}
+
+async function readPayload(argument: string): Promise<Buffer> {
+  return argument === '-' ? readAll(process.stdin, PAYLOAD_BYTES_MAX) : Buffer.from(argument);
+}
+
+function addRequest(program: Command, requests: TenantRequests): void {
+  requests
+    .command(
+      program,
+      'request <topic> [payload]',
+      'ask a device, and print its response; - reads the payload from standard input',
+    )
+    .option(
+      '--timeout <seconds>',
+      'how long to wait, up to 60s; then the request expires',
+      timeoutSeconds,
+      10,
+    )
+    .option('--response-topic <topic>', 'the topic on which the device responds')
+    .option(
+      '--correlation-field <name>',
+      'a JSON field that the device copies; it is added if the payload lacks it',
+    )
+    .option('--require-correlation-data', 'ignore messages on the response topic that lack Correlation Data')
+    .addOption(new Option('-q, --qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
+    .option('--content-type <type>', 'Content Type')
+    .option('--property <name=value>', 'a User Property; can be repeated', addProperty)
+    .action(async (topic: string, payload: string | undefined, options: RequestOptions) => {
+      const { timeout, responseTopic, correlationField, requireCorrelationData, contentType } = options;
+      await warnOfNewTenant(options);
+      const body = {
+        topic,
+        payloadBase64: (await readPayload(payload ?? '')).toString('base64'),
+        qos: Number(options.qos),
+        timeoutSeconds: timeout,
+        responseTopic,
+        correlationField,
+        requireCorrelationData,
+        properties: { contentType, userProperties: options.property },
+      };
+      printPayload(
+        options,
+        await requests.request(options, 'POST /api/v1/request', { body }, timeout * 1_000),
+      );
+    });
+}
+
+function timeoutSeconds(words: string): number {
+  const seconds = secondCount(words);
+  if (seconds < 1 || seconds > 60) throw new InvalidArgumentError('It takes 1 to 60 seconds.');
+  return seconds;
 }
 
 function addRetained(program: Command, requests: TenantRequests): void {

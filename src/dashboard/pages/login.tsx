@@ -1,6 +1,8 @@
 import type { VNode } from 'preact';
 import type { Caller } from '../../control/route.js';
+import { NEVER, useLoad } from '../loading.js';
 import { hadSession, logIn } from '../requests.js';
+import { signOnLink } from '../sign-on.js';
 import { Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Notice } from '../widgets/layout.js';
 
@@ -10,6 +12,7 @@ export function LoginPage(props: {
 }): VNode {
   const submit = async ({ key, secret }: Values) =>
     props.onLogin(await logIn({ key: key!, secret: secret! }));
+  const publicUrl = useLoad('GET /api/v1/sign-on', {}, NEVER).data?.publicUrl;
   return (
     <main class="login">
       <h1 class="brand">
@@ -20,10 +23,19 @@ export function LoginPage(props: {
       ) : hadSession() ? (
         <Notice tone="warn">
           Your session has ended. That happens after 12 hours, when the node restarts, and when the key is
-          deleted.
+          deleted.{publicUrl && ' A session from single sign-on may end sooner.'}
         </Notice>
       ) : (
         <p>You are not logged in. The dashboard shows clients and their messages, so it needs a login.</p>
+      )}
+      {publicUrl && (
+        <Card title="Single sign-on">
+          <div class="row">
+            <a class="button primary" href={signOnLink(publicUrl)}>
+              Sign on with your organisation
+            </a>
+          </div>
+        </Card>
       )}
       <Card title="Log in with a link">
         <p>

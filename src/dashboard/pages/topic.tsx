@@ -219,7 +219,7 @@ function NumberChart({
   );
 }
 
-function payloadIn({ payload = '', format }: Values): { payload: string } | { payloadBase64: string } {
+export function payloadIn({ payload = '', format }: Values): { payload: string } | { payloadBase64: string } {
   if (format === 'json' && jsonLines(payload) === undefined)
     throw new FieldError('payload', 'the payload is not valid JSON');
   if (format !== 'hex') return { payload };

@@ -27,10 +27,12 @@ import { ANN, addAnn, define, loginCode, USERS } from '../../e2e/definitions.js'
 import { HttpServer, type SinkTarget } from '../../e2e/http-target.js';
 import { readWhenThere } from '../../e2e/sink-suite.js';
 import { birthOf, dataOf } from '../../sparkplug/payloads.js';
+import { TestProvider } from '../identity-provider.js';
 import { Kafka, lacksKafka } from '../sinks/kafka.js';
 import { lacksPostgres, Postgres } from '../sinks/postgres.js';
 
 const TRANSPORTS = ['tcp', 'tls', 'ws', 'wss'] as const;
+const PUBLIC_URL = 'https://localhost/';
 const TOKEN_SECRET = 'a secret of more than thirty-two bytes';
 /** The hash of the password `imported`. */
 const BCRYPT_HASH = '$2b$04$qD0uwMG1L4Yee2sehHRHje91zsPgkKKFC.AXySTA9EKwerg61Tp/y';
@@ -65,6 +67,7 @@ function tokenFor(user: string): string {
 /** `projectOf` returns the folder of a project in which the package is installed. */
 export function featureSuite(projectOf: () => string): void {
   const far = useBroker({ set: { 'threads.mqtt': 1 } });
+  const provider = new TestProvider();
   const postgres = lacksPostgres() ? undefined : new Postgres();
   const sinks = Object.entries<SinkTarget>({
     http: new HttpServer(),
@@ -92,12 +95,14 @@ export function featureSuite(projectOf: () => string): void {
   beforeAll(async () => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     await Promise.all(sinks.map(([, target]) => target.start()));
+    await provider.start([PUBLIC_URL]);
     execFileSync(command(), ['passwd', '--stdin', pathOf('passwords'), ANN.username], {
       input: ANN.password,
     });
   });
   afterAll(async () => {
     server.close().closeAllConnections();
+    provider.stop();
     await Promise.all(sinks.map(([, target]) => target.remove()));
   });
 
@@ -129,6 +134,7 @@ export function featureSuite(projectOf: () => string): void {
       'bridges.far.topics': JSON.stringify([{ filter: 'far' }]),
       'queues.crew.filter': 'jobs',
       'events.webhook.url': url,
+      ...provider.settings(PUBLIC_URL, projectOf()),
     };
   }
 
@@ -316,6 +322,23 @@ export function featureSuite(projectOf: () => string): void {
         expect(await api.status(`GET ${path}`), path).toBe(200);
       expect(await (await fetch(api.url)).text()).toContain('<script');
       expect(await run('clients', 'list')).toContain('lamp');
+    });
+
+    it('signs a person on', async () => {
+      const { flow, url } = (await api.send('POST /api/v1/sign-on')).body;
+      const session = await api.send('POST /api/v1/session', {
+        flow,
+        query: await provider.visit(url, 'vera'),
+      });
+      expect(session.body).toMatchObject({ role: 'viewer', tenant: 'acme' });
+    });
+
+    it('asks a device', async () => {
+      const device = await subscribed('asked');
+      const printed = run('request', 'asked', '--timeout', '60');
+      const { responseTopic, correlationData } = (await device.receive()).properties!;
+      device.post(responseTopic!, name, { properties: { correlationData } });
+      expect(await printed).toBe(name);
     });
 
     it('keeps sessions and retained messages through a stop, and in a backup', async () => {

@@ -1,0 +1,77 @@
+import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
+import { call } from '../requests.js';
+import { type PageProps, useOneTenant } from '../session.js';
+import { Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
+import { Card, Empty, Heading, Name } from '../widgets/layout.js';
+import { Message, type StoredMessage } from '../widgets/message.js';
+import { payloadIn } from './topic.js';
+
+const DEVICES = {
+  properties: 'MQTT 5, by Response Topic and Correlation Data',
+  topic: 'Any version, on a topic that I name',
+};
+const TIMEOUTS = { 2: '2 s', 10: '10 s', 30: '30 s', 60: '60 s' };
+
+export function RequestPage({ params }: PageProps): VNode {
+  const tenant = useOneTenant();
+  const [device, setDevice] = useState('properties');
+  const [{ isWaiting, response }, setState] = useState<{ isWaiting?: true; response?: StoredMessage }>({});
+  const send = async (values: Values) => {
+    setState({ isWaiting: true });
+    try {
+      const body = {
+        topic: values.topic!,
+        ...payloadIn(values),
+        timeoutSeconds: Number(values.timeout),
+        responseTopic: values.responseTopic,
+        correlationField: values.correlationField?.trim() || undefined,
+      };
+      setState({ response: await call('POST /api/v1/request', { tenant, body }) });
+    } catch (error) {
+      setState({});
+      throw error;
+    }
+  };
+  const where = (
+    <span class="muted">
+      Tenant <Name text={tenant} />
+    </span>
+  );
+  return (
+    <>
+      <Heading title="Ask a device" about="Send one request to a connected device, and see its response." />
+      <Card title="Request" aside={where}>
+        <Form action="Send" onSubmit={send} isStacked>
+          <Input label="Topic" name="topic" value={params.topic} placeholder="devices/lamp/get" required />
+          <TextArea label="Payload" name="payload" rows={3} />
+          <div class="inline">
+            <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
+            <Select label="Time-out" name="timeout" value="10" options={TIMEOUTS} />
+            <Select label="How the device responds" name="device" options={DEVICES} onChange={setDevice} />
+          </div>
+          {device === 'topic' && (
+            <div class="inline">
+              <Input label="Response topic" name="responseTopic" placeholder="devices/lamp/result" required />
+              <Input
+                label="JSON field that the device copies (optional)"
+                name="correlationField"
+                placeholder="id"
+              />
+            </div>
+          )}
+        </Form>
+      </Card>
+      <Card title="Response" aside={response && <Name text={response.topic} />}>
+        {response ? (
+          <Message message={response} />
+        ) : (
+          <Empty title={isWaiting ? 'Waiting for the device…' : 'There is no response to show'}>
+            A device needs the right to publish to the response topic. Unless you name one, that is below{' '}
+            <code>shoalmq/responses/</code>.
+          </Empty>
+        )}
+      </Card>
+    </>
+  );
+}

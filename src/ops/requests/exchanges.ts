@@ -1,0 +1,139 @@
+import type { PublishResult } from '../../clients/clients.js';
+import { counted, quote } from '../../clients/words.js';
+import type { MainThread } from '../../control/worker.js';
+import { publish } from '../../mqtt/operator/operator-publisher.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { type Exchange, ResponseTopic } from './response-topic.js';
+import {
+  type DeviceRequest,
+  MAY_HAVE_ARRIVED,
+  NOT_SENT,
+  publishedMessageOf,
+  type RequestFailure,
+  type RequestOutcome,
+  SUBSCRIBE_MS_MAX,
+} from './thread-messages.js';
+
+const TAKEN: RequestFailure = {
+  kind: 'conflict',
+  message: `another call waits on this response topic, and could get the same response, so ${NOT_SENT}; use another topic, or a correlation field with a unique value`,
+};
+
+const NOT_SUBSCRIBED: RequestFailure = {
+  kind: 'unavailable',
+  message: `the node could not subscribe to the response topic in time, so ${NOT_SENT}`,
+};
+
+const FAILURES: Partial<Record<PublishResult, RequestFailure>> = {
+  'no-subscribers': {
+    kind: 'no-subscribers',
+    message: 'no connected client that this node can reach subscribes to the topic',
+  },
+  refused: {
+    kind: 'unavailable',
+    message: `a setting or quota forbids the message, a queue is full, or the store has no majority; ${MAY_HAVE_ARRIVED}`,
+  },
+  failed: {
+    kind: 'unavailable',
+    message: `a thread or node was lost, or the disk is full; ${MAY_HAVE_ARRIVED}`,
+  },
+};
+
+/** Runs the calls of a node in one mqtt thread. thread.ts loads this file at the first call. */
+export class Exchanges {
+  private readonly shard: Shard;
+  private readonly main: MainThread;
+  /** The subscriptions, by tenant and topic. */
+  private readonly topics = new Map<string, ResponseTopic>();
+  private readonly byCorrelationData = new Map<string, Exchange>();
+
+  constructor(shard: Shard, main: MainThread) {
+    this.shard = shard;
+    this.main = main;
+  }
+
+  async run(request: DeviceRequest): Promise<RequestOutcome> {
+    const { tenant, responseTopic, correlationDataBase64, match } = request;
+    const key = `${tenant}\0${responseTopic}`;
+    const topic =
+      this.topics.get(key) ?? this.inTurn(() => new ResponseTopic(this.shard, tenant, responseTopic));
+    if (topic.isTaken(match)) return TAKEN;
+    const exchange = new TimedExchange(request);
+    this.topics.set(key, topic);
+    this.byCorrelationData.set(correlationDataBase64, exchange);
+    topic.exchanges.add(exchange);
+    try {
+      // The response may come before all other receivers have acknowledged the request.
+      await Promise.race([exchange.outcome, this.send(exchange, topic)]);
+      return await exchange.outcome;
+    } finally {
+      this.byCorrelationData.delete(correlationDataBase64);
+      topic.exchanges.delete(exchange);
+      if (topic.exchanges.size === 0) {
+        this.topics.delete(key);
+        this.inTurn(() => topic.close());
+      }
+    }
+  }
+
+  cancel(correlationDataBase64: string): void {
+    this.byCorrelationData.get(correlationDataBase64)?.end({ kind: 'cancelled', message: MAY_HAVE_ARRIVED });
+  }
+
+  private async send(exchange: TimedExchange, topic: ResponseTopic): Promise<void> {
+    await topic.subscribed;
+    await this.main.ownTurn();
+    if (exchange.state === 'ended') return;
+    const { request } = exchange;
+    exchange.onSent();
+    const messages = [publishedMessageOf(request)];
+    const published = await this.inTurn(() => publish(this.shard, { tenant: request.tenant, messages }));
+    if (published.kind !== 'ok')
+      return exchange.end({ ...published, kind: published.kind === 'invalid' ? 'invalid' : 'conflict' });
+    const result = published.value[0]!;
+    // No publisher learns whether an absent session has queued a message of QoS 0.
+    if (result === 'no-subscribers' && request.message.qos === 0 && topic.tenant.queuesQos0) return;
+    const failure = FAILURES[result];
+    if (failure !== undefined) exchange.end(failure);
+  }
+
+  private inTurn<T>(work: () => T): T {
+    this.shard.turns.beginTurn();
+    const result = work();
+    this.shard.turns.endTurn();
+    return result;
+  }
+}
+
+class TimedExchange implements Exchange {
+  readonly request: DeviceRequest;
+  readonly outcome: Promise<RequestOutcome>;
+  state: Exchange['state'] = 'subscribing';
+  ignored = 0;
+  private resolve!: (outcome: RequestOutcome) => void;
+  private timer = setTimeout(() => this.end(NOT_SUBSCRIBED), SUBSCRIBE_MS_MAX).unref();
+
+  constructor(request: DeviceRequest) {
+    this.request = request;
+    this.outcome = new Promise(resolve => (this.resolve = resolve));
+  }
+
+  /** The time-out begins only now, so that it ends when the message expires. */
+  onSent(): void {
+    this.state = 'sent';
+    clearTimeout(this.timer);
+    this.timer = setTimeout(() => this.end(timedOut(this)), this.request.timeoutSeconds * 1_000).unref();
+  }
+
+  end(outcome: RequestOutcome): void {
+    this.state = 'ended';
+    clearTimeout(this.timer);
+    this.resolve(outcome);
+  }
+}
+
+function timedOut({ request: { responseTopic, timeoutSeconds }, ignored }: Exchange): RequestFailure {
+  const silence = `no response came on ${quote(responseTopic)} within ${timeoutSeconds} s; ${MAY_HAVE_ARRIVED}`;
+  const others = `. The node ignored ${counted(ignored, 'message')} there, for a retain flag or for a missing or different id`;
+  return { kind: 'timed-out', message: ignored === 0 ? silence : silence + others };
+}

@@ -1,0 +1,116 @@
+import { AssertionError } from '../../base/assert.js';
+import { bufferOf } from '../../base/bytes.js';
+import { decodeProperties, viewOf } from '../../clients/message-view.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { Message } from '../../contract/message.js';
+import type { Publication } from '../../mqtt/message/publication.js';
+import type { Subscriber } from '../../mqtt/message/subscriber.js';
+import { Subscription } from '../../mqtt/message/subscription.js';
+import type { Tenant } from '../../mqtt/message/tenant.js';
+import { wantsOf } from '../../mqtt/routing/local-routes.js';
+import type { Shard } from '../../mqtt/shard.js';
+import { fieldsOf, idOf } from './json-fields.js';
+import type { DeviceRequest, Match, RequestOutcome } from './thread-messages.js';
+
+/** One call in the mqtt thread. */
+export interface Exchange {
+  readonly request: DeviceRequest;
+  state: 'subscribing' | 'sent' | 'ended';
+  /** The messages on its response topic that have answered no call. */
+  ignored: number;
+  /** Only the first outcome counts. It may be given within the dispatch of a message. */
+  end(outcome: RequestOutcome): void;
+}
+
+/** At QoS 0, no device waits for this node before its response is acknowledged. */
+const QOS = 0;
+
+/**
+ * Subscribes to one topic for all calls that await a response there. It is no session, so it needs no store,
+ * takes none of the tenant's connections, causes no event, and is not sent the topic's retained message.
+ */
+export class ResponseTopic implements Subscriber {
+  readonly tenant: Tenant;
+  /** No client can have this id. */
+  readonly clientId = BRIDGE_ID_PREFIX;
+  readonly sourceKey = 0;
+  readonly storedQueue = null;
+  readonly readAcl = null;
+  readonly exchanges = new Set<Exchange>();
+  /** Resolves when a client would get its SUBACK. */
+  readonly subscribed: Promise<unknown>;
+  private readonly shard: Shard;
+  private readonly subscription: Subscription;
+
+  constructor(shard: Shard, tenant: string, topic: string) {
+    const { router } = shard;
+    this.shard = shard;
+    this.tenant = router.tenant(tenant);
+    this.subscription = new Subscription(this, topic, QOS, null, null, null);
+    router.subscribers.add(this.subscription);
+    this.subscribed = new Promise(resolve => {
+      const change = router.routes.change(this.tenant, resolve);
+      change.addSubscription(topic, '', false, wantsOf(false, QOS));
+      change.commit();
+    });
+  }
+
+  close(): void {
+    const { subscribers, routes } = this.shard.router;
+    subscribers.remove(this.subscription);
+    routes.removeSubscription(this.tenant, this.subscription.filter, '', false);
+  }
+
+  /** Returns whether the response of a new call could be confused with that of a waiting one. */
+  isTaken(match: Match): boolean {
+    return [...this.exchanges].some(
+      ({ request, state }) => state !== 'ended' && overlap(request.match, match),
+    );
+  }
+
+  deliver(publication: Publication): boolean {
+    const message = publication.toMessage(new Message());
+    // Bridges and the broker itself repeat retained messages, so even a live one may be old.
+    const answered = message.retain ? undefined : this.exchangeOf(message);
+    if (answered === undefined) {
+      for (const exchange of this.exchanges) exchange.ignored++;
+    } else {
+      const response = viewOf(message, message.payload.length, this.shard.turns.wallMs());
+      answered.end({ kind: 'answered', response });
+    }
+    return true;
+  }
+
+  /** Correlation Data decides whenever a message has some. */
+  private exchangeOf({ properties, payload }: Message): Exchange | undefined {
+    const { correlationDataBase64 } = decodeProperties(bufferOf(properties));
+    let fields: Readonly<Record<string, unknown>> | undefined;
+    const answers = ({ match, correlationDataBase64: own }: DeviceRequest) => {
+      if (correlationDataBase64) return correlationDataBase64 === own;
+      if (match.by !== 'field') return match.by === 'topic';
+      fields ??= fieldsOf(bufferOf(payload).toString()) ?? {};
+      return idOf(fields[match.name]) === match.value;
+    };
+    for (const exchange of this.exchanges)
+      if (exchange.state === 'sent' && answers(exchange.request)) return exchange;
+    return undefined;
+  }
+
+  deliverBurst(): boolean {
+    return false;
+  }
+
+  readonly deliverShared = inNoGroup;
+  readonly hasCapacity = inNoGroup;
+  readonly hasSpareCapacity = inNoGroup;
+  readonly hasShortQueue = inNoGroup;
+}
+
+function overlap(one: Match, other: Match): boolean {
+  if (one.by === 'field' && other.by === 'field') return one.name === other.name && one.value === other.value;
+  return one.by === 'topic' || other.by === 'topic';
+}
+
+function inNoGroup(): never {
+  throw new AssertionError('a response topic is in no shared group');
+}

@@ -1,0 +1,133 @@
+import type { FeatureContext } from '../../control/control.js';
+import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import {
+  CANCEL_REQUEST,
+  DEVICE_REQUEST,
+  type DeviceRequest,
+  MAY_HAVE_ARRIVED,
+  NOT_SENT,
+  type RequestOutcome,
+  SUBSCRIBE_MS_MAX,
+} from './thread-messages.js';
+
+interface Load {
+  calls: number;
+  /** The size of the requests as JSON. */
+  bytes: number;
+}
+
+const MIB = 1024 * 1024;
+export const TENANT_LOAD_MAX: Readonly<Load> = { calls: 500, bytes: 16 * MIB };
+/** The calls leave half of a thread's questions (control/threads.ts) to the other features. */
+export const NODE_LOAD_MAX: Readonly<Load> = { calls: 2_000, bytes: 64 * MIB };
+
+/** The mqtt thread ends each call itself. It is given this much longer before it counts as stalled. */
+const GRACE_MS = 2_000;
+
+/** Bounds the calls that wait on this node, and passes each to an mqtt thread. */
+export class WaitingCalls {
+  /** The number of this node's callers that have got each outcome. */
+  readonly outcomes = new Map<RequestOutcome['kind'], number>();
+  private readonly context: FeatureContext;
+  private readonly total: Load = { calls: 0, bytes: 0 };
+  private readonly byTenant = new Map<string, Load>();
+  /** Each function ends one waiting call. */
+  private readonly endings = new Set<(outcome: RequestOutcome) => void>();
+  /** Reaches a node with the mqtt module, if this one lacks it. */
+  private readonly remote: NodeRequest<DeviceRequest, RequestOutcome>;
+  private isStopping = false;
+
+  constructor(context: FeatureContext) {
+    const { rpc, services } = context.config;
+    const ask = nodeRequest({
+      request: objectOf<DeviceRequest>(),
+      response: objectOf<RequestOutcome>(),
+      handle: request => this.withinBounds(request, undefined),
+      isOnce: true,
+    });
+    const options = { groups: rpc.groups, isResponding: services.mqtt.enabled };
+    this.context = context;
+    this.remote = context.nodes.serve('requests', { ask }, options).ask;
+  }
+
+  get count(): number {
+    return this.total.calls;
+  }
+
+  /** `signal` is aborted when the caller leaves. */
+  async ask(request: DeviceRequest, signal: AbortSignal): Promise<RequestOutcome> {
+    const outcome = await this.withinBounds(request, signal);
+    this.outcomes.set(outcome.kind, (this.outcomes.get(outcome.kind) ?? 0) + 1);
+    return outcome;
+  }
+
+  /** Answers the callers while the port is still open. */
+  stop(): void {
+    this.isStopping = true;
+    for (const end of this.endings) end(unavailable(`the node is stopping; ${MAY_HAVE_ARRIVED}`));
+  }
+
+  private async withinBounds(
+    request: DeviceRequest,
+    signal: AbortSignal | undefined,
+  ): Promise<RequestOutcome> {
+    if (signal?.aborted) return { kind: 'cancelled', message: NOT_SENT };
+    if (this.isStopping) return unavailable(`the node is stopping, so ${NOT_SENT}`);
+    const bytes = Buffer.byteLength(JSON.stringify(request));
+    const own = this.byTenant.get(request.tenant) ?? { calls: 0, bytes: 0 };
+    const excess =
+      excessOf('this tenant', own, TENANT_LOAD_MAX, bytes) ??
+      excessOf('all tenants', this.total, NODE_LOAD_MAX, bytes);
+    if (excess !== undefined) return { kind: 'too-many', message: `${excess}, so ${NOT_SENT}` };
+    const add = (sign: number) => {
+      for (const load of [own, this.total]) {
+        load.calls += sign;
+        load.bytes += sign * bytes;
+      }
+      if (own.calls === 0) this.byTenant.delete(request.tenant);
+      else this.byTenant.set(request.tenant, own);
+    };
+    let end!: (outcome: RequestOutcome) => void;
+    const stopped = new Promise<RequestOutcome>(resolve => this.endings.add((end = resolve)));
+    add(1);
+    try {
+      return await Promise.race([stopped, this.pass(request, signal)]);
+    } finally {
+      add(-1);
+      this.endings.delete(end);
+    }
+  }
+
+  /** A call that was passed to another node cannot be cancelled, and keeps its place until it ends there. */
+  private async pass(request: DeviceRequest, signal: AbortSignal | undefined): Promise<RequestOutcome> {
+    const { threads } = this.context;
+    const deadlineMs = SUBSCRIBE_MS_MAX + request.timeoutSeconds * 1_000 + GRACE_MS;
+    const [thread] = threads.mqtt;
+    if (thread === undefined) {
+      const result = await this.remote.requestAny(request, { tenant: request.tenant, deadlineMs });
+      if (result.kind === 'ok') return result.value;
+      return unavailable(`no node with the mqtt module has answered (${result.detail}); ${MAY_HAVE_ARRIVED}`);
+    }
+    const cancel = () => threads.send(thread, CANCEL_REQUEST, request.correlationDataBase64);
+    signal?.addEventListener('abort', cancel);
+    try {
+      return await threads.request(thread, DEVICE_REQUEST, request, deadlineMs);
+    } catch (error) {
+      // A stalled thread must not publish the request when it resumes.
+      cancel();
+      return unavailable(`${(error as Error).message}; ${MAY_HAVE_ARRIVED}`);
+    } finally {
+      signal?.removeEventListener('abort', cancel);
+    }
+  }
+}
+
+function excessOf(owner: string, load: Load, max: Load, bytes: number): string | undefined {
+  if (load.calls >= max.calls) return `${max.calls} requests of ${owner} are waiting on this node`;
+  if (load.bytes + bytes <= max.bytes) return undefined;
+  return `the waiting requests of ${owner} would exceed ${max.bytes / MIB} MiB on this node`;
+}
+
+function unavailable(message: string): RequestOutcome {
+  return { kind: 'unavailable', message };
+}

@@ -84,11 +84,12 @@ describe.skipIf(lacksProgram('python3'))('three nodes', () => {
     const observer = await connect(first, { version: 5 });
     await observer.subscribe('devices/+');
     const plan = Array.from({ length: 1_000 }, (_, at) => pairs[at % pairs.length]);
-    const results = Promise.all(plan.map((pair, call) => ask(pair, call, 60)));
+    const calls = plan.map((pair, call) => ask(pair, call, 60));
+    const early = Promise.race(calls).then(result => expect.unreachable(`a call has ended early: ${result}`));
     // Each call is offered a message with its own id, once as a retained one and once in another tenant.
     const decoys = [];
     for (const _ of plan) {
-      const { payload, properties } = await observer.receive();
+      const { payload, properties } = await Promise.race([observer.receive(), early]);
       decoys.push({
         topic: properties.responseTopic,
         payload: JSON.stringify({ ...JSON.parse(`${payload}`), call: 'decoy' }),
@@ -107,7 +108,7 @@ describe.skipIf(lacksProgram('python3'))('three nodes', () => {
       if (asked === killed) return 'cut off';
       return device.broker === killed ? 'status 504' : call;
     });
-    expect(await results).toEqual(owed);
+    expect(await Promise.all(calls)).toEqual(owed);
     expect(await first.metric('shoalmq_device_requests_waiting')).toBe(0);
   });
 });

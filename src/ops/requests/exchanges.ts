@@ -46,6 +46,8 @@ export class Exchanges {
   /** The subscriptions, by tenant and topic. */
   private readonly topics = new Map<string, ResponseTopic>();
   private readonly byCorrelationData = new Map<string, Exchange>();
+  /** The calls that are ready share a turn. With one for each, a burst would time out on a busy thread. */
+  private nextTurn: Promise<void> | undefined;
 
   constructor(shard: Shard, main: MainThread) {
     this.shard = shard;
@@ -82,7 +84,7 @@ export class Exchanges {
 
   private async send(exchange: TimedExchange, topic: ResponseTopic): Promise<void> {
     await topic.subscribed;
-    await this.main.ownTurn();
+    await (this.nextTurn ??= this.main.ownTurn().finally(() => (this.nextTurn = undefined)));
     if (exchange.state === 'ended') return;
     const { request } = exchange;
     exchange.onSent();

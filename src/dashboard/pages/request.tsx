@@ -25,7 +25,7 @@ export function RequestPage({ params }: PageProps): VNode {
         ...payloadIn(values),
         timeoutSeconds: Number(values.timeout),
         responseTopic: values.responseTopic,
-        correlationField: values.correlationField?.trim() || undefined,
+        correlationField: values.correlationField || undefined,
       };
       setState({ response: await call('POST /api/v1/request', { tenant, body }) });
     } catch (error) {
@@ -43,7 +43,14 @@ export function RequestPage({ params }: PageProps): VNode {
       <Heading title="Ask a device" about="Send one request to a connected device, and see its response." />
       <Card title="Request" aside={where}>
         <Form action="Send" onSubmit={send} isStacked>
-          <Input label="Topic" name="topic" value={params.topic} placeholder="devices/lamp/get" required />
+          <Input
+            label="Topic"
+            name="topic"
+            blanks="ask"
+            value={params.topic}
+            placeholder="devices/lamp/get"
+            required
+          />
           <TextArea label="Payload" name="payload" rows={3} />
           <div class="inline">
             <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
@@ -52,7 +59,13 @@ export function RequestPage({ params }: PageProps): VNode {
           </div>
           {device === 'topic' && (
             <div class="inline">
-              <Input label="Response topic" name="responseTopic" placeholder="devices/lamp/result" required />
+              <Input
+                label="Response topic"
+                name="responseTopic"
+                blanks="ask"
+                placeholder="devices/lamp/result"
+                required
+              />
               <Input
                 label="JSON field that the device copies (optional)"
                 name="correlationField"

@@ -146,7 +146,10 @@ it('a node that is absent, new or without a majority admits nobody wrongly', asy
   expect(await loginCode(c, ANN)).toBe(0);
 });
 
-it('an emptied node ends the clients that it has admitted alone, and passes nothing of theirs on', async () => {
+it.each([
+  ['no majority', false],
+  ['a majority', true],
+])('an emptied node that meets %s passes nothing on from its earlier clients', async (_, hasMajority) => {
   const hosts = await startThree();
   const [a, b, c] = hosts.map(({ broker }) => broker);
   await addAnn(a);
@@ -157,10 +160,13 @@ it('an emptied node ends the clients that it has admitted alone, and passes noth
   const absent = await connect(a, session);
   await absent.subscribe('door/#', { qos: 1 });
   await absent.disconnect();
-  await Promise.all([b.kill9(), c.kill9()]);
+  await Promise.all([b.kill9(), hasMajority || c.kill9()]);
   rmSync(hosts[1].dataDir, { recursive: true });
-  hosts[0].signal('SIGSTOP');
-  onTestFinished(() => hosts[0].signal('SIGCONT'));
+  const signalOthers = (signal: 'SIGSTOP' | 'SIGCONT') => {
+    for (const at of [0, 2]) hosts[at].signal(signal);
+  };
+  signalOthers('SIGSTOP');
+  onTestFinished(() => signalOthers('SIGCONT'));
   b.changed = { 'auth.staleRecords': 'use' };
   await b.launch();
   const will = { topic: 'door/will', payload: Buffer.from('stranger'), retain: true };
@@ -168,11 +174,13 @@ it('an emptied node ends the clients that it has admitted alone, and passes noth
   const stranger = await connect(b, { version: 4, will });
   for (const qos of [0, 1] as const) stranger.post(`door/${qos}`, 'stranger', { qos, retain: true });
   await stranger.ping();
-  hosts[0].signal('SIGCONT');
+  signalOthers('SIGCONT');
   await stranger.expectClosed();
-  await eventually(async () => expect(await alarmsOf(b)).toContain('cannot read without a majority'));
-  expect([await loginCode(b), await loginCode(b, ANN)]).toEqual([0x88, 0x88]);
-  await expectNeverOpen(b, c.launch());
+  if (!hasMajority) {
+    await eventually(async () => expect(await alarmsOf(b)).toContain('cannot read without a majority'));
+    expect([await loginCode(b), await loginCode(b, ANN)]).toEqual([0x88, 0x88]);
+  }
+  await expectNeverOpen(b, hasMajority ? expectWhole(hosts) : c.launch());
   await expectReplicated(hosts);
   const ann = await connect(b, ANN);
   await ann.subscribe('door/#', { qos: 1 });

@@ -1,7 +1,7 @@
 import type { Env } from '../../base/env.js';
 import type { CounterBlock } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
-import { forStoreLinks, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
+import { forStoreLinks, type HostList, linkIdOf, MODULE, SOLE_THREAD } from '../../contract/hosts.js';
 import type { StoreStatuses } from '../../kv/balance/store-statuses.js';
 import type { StoreSender } from '../../kv/replicated/frames.js';
 import type { LinkPort } from '../../links/io/link-port.js';
@@ -40,10 +40,13 @@ export class StoreNetwork implements Closable {
   private readonly options: StoreNetworkOptions;
   /** The store's number within its node and group. */
   private readonly number: number;
+  private list: HostList;
+  private hasJoined = false;
 
   constructor(input: StoreWorkerInput, options: StoreNetworkOptions) {
     this.options = options;
     this.number = input.extra?.number ?? 0;
+    this.list = input.remote!.hosts;
     this.links = this.openLinks(input);
     this.wire = this.openWire();
     this.proxy = this.openProxy(input);
@@ -110,6 +113,24 @@ export class StoreNetwork implements Closable {
     });
   }
 
+  /**
+   * True while an empty store sees the cluster's ranges only on nodes that are not in its list of hosts yet. It
+   * ignores those ranges meanwhile, because it may hold the messages of clients that a stored chain would have
+   * refused (ops/records/unchecked-clients.ts).
+   */
+  get awaitsHosts(): boolean {
+    const statuses = this.hasJoined ? undefined : this.options.statuses();
+    if (statuses === undefined) return false;
+    const holders = statuses
+      .view()
+      .stores.filter(({ alive, replicas }) => alive && replicas.length > 0)
+      .map(({ store }) => statuses.hostOf(store))
+      .filter(host => host !== this.list.self.id);
+    const hasData = [...this.options.ranges().raft.replicas].some(({ descriptor }) => descriptor);
+    this.hasJoined = hasData || this.list.hosts.some(({ id }) => holders.includes(id));
+    return !this.hasJoined && holders.length > 0;
+  }
+
   /** Called when the store thread of another node was restarted or is gone. */
   private lost(peer: number): void {
     this.wire.lost(peer);
@@ -119,6 +140,7 @@ export class StoreNetwork implements Closable {
   onControl(control: LinksControl): void {
     if (control.kind !== 'hosts') return this.links.onControl(control);
     this.links.onControl(forStoreLinks(control, this.number));
+    this.list = control;
     this.wire.hosts(control);
     this.proxy.hosts(control);
   }

@@ -292,7 +292,7 @@ class StoreWorker {
       isGone: store => this.host.statuses.isGone(store),
       grace: input.config.node,
       previousStop: input.previousStop,
-      clusterView: () => this.statuses?.view(),
+      clusterView: () => (this.network?.awaitsHosts ? undefined : this.statuses?.view()),
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: () => this.diskGuard?.spareBytes() ?? 0,
       sharedUsage: input.sharedUsage,
@@ -379,6 +379,7 @@ class StoreWorker {
   }
 
   private control(bytes: Buffer, start: number, end: number): void {
+    if (bytes[start] === OP.KV_FRAME && this.network?.awaitsHosts) return;
     this.kv.onFrame(this.frameReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Frontends are sent away only once, because a frontend that finds no other backend comes back.

@@ -18,6 +18,8 @@ const LOG_LENGTH_MAX = 4096;
 export class ClusterNode {
   /** For MQTT over TCP. */
   readonly port: number;
+  /** The built checkout that the next start runs. */
+  root: string;
   private readonly metricsPort: number;
   private readonly args: readonly string[];
   private child: ChildProcess | undefined;
@@ -25,7 +27,8 @@ export class ClusterNode {
   private constructor(port: number, metricsPort: number, set: readonly string[], root: string) {
     this.port = port;
     this.metricsPort = metricsPort;
-    this.args = [path.join(root, 'dist', 'cli.js'), 'start', ...set.flatMap(one => ['--set', one])];
+    this.root = root;
+    this.args = ['start', ...set.flatMap(one => ['--set', one])];
   }
 
   /**
@@ -60,14 +63,20 @@ export class ClusterNode {
     });
   }
 
+  get cli(): string {
+    return path.join(this.root, 'dist', 'cli.js');
+  }
+
   get pid(): number {
     return this.child!.pid!;
   }
 
   /** Starts the node, and returns the milliseconds until its listeners were open. */
-  async start(): Promise<number> {
+  async start(waitMs = START_MS): Promise<number> {
     const startMs = performance.now();
-    const child = (this.child = spawn(process.execPath, this.args, { stdio: ['ignore', 'pipe', 'pipe'] }));
+    const child = (this.child = spawn(process.execPath, [this.cli, ...this.args], {
+      stdio: ['ignore', 'pipe', 'pipe'],
+    }));
     const kill = () => child.kill('SIGKILL');
     process.setMaxListeners(0).once('exit', kill);
     child.once('exit', () => process.off('exit', kill));
@@ -77,9 +86,10 @@ export class ClusterNode {
       stream.setEncoding('utf8').on('data', (text: string) => (log = (log + text).slice(-LOG_LENGTH_MAX)));
     child.once('close', (code, signal) => (end = `has ended with ${signal ?? `exit code ${code}`}`));
     while (!(await this.isReady())) {
-      if (performance.now() - startMs > START_MS) end ??= `is not ready after ${START_MS / 1000} s`;
+      if (performance.now() - startMs > waitMs) end ??= `is not ready after ${waitMs / 1000} s`;
       if (end !== undefined) throw new Error(`the node with port ${this.port} ${end}; its log ends:\n${log}`);
-      await sleep(LOOK_MS);
+      // A long start is asked less often, so that the requests do not slow it down.
+      await sleep(Math.max(LOOK_MS, (performance.now() - startMs) / 100));
     }
     return performance.now() - startMs;
   }

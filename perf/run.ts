@@ -22,6 +22,7 @@
  *   fleet-day/      `npm run perf -- fleet-day`: 200,000 persistent devices that connect, report and vanish at once
  *                   `npm run perf -- fleet-loss`: the wills of such a fleet when its node is stopped or killed
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
+ *   large/          `npm run perf -- large`: restarts, copies and other operations beside a large backlog
  *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
  *   retained.ts     `npm run perf -- retained`: CPU time and memory of retained values with many live subscribers
@@ -64,6 +65,7 @@ import { measureFleet } from './fleet/fleet.js';
 import { measureFleetDay } from './fleet-day/fleet-day.js';
 import { measureFleetLoss } from './fleet-day/fleet-loss.js';
 import { measureKv } from './kv.js';
+import { measureLarge } from './large/large.js';
 import { describeMachine } from './machine.js';
 import { type Measurement, measure } from './measurement.js';
 import { measureOffline } from './offline.js';
@@ -249,6 +251,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   firmware: measureFirmware,
   offline: measureOffline,
   retained: measureRetained,
+  large: measureLarge,
   wear: measureWear,
   rpc: measureRpc,
   tls: measureTls,

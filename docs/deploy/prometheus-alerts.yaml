@@ -29,6 +29,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full."
           description: Enlarge the disk or free space on it, end unused sessions, or delete retained messages.
+      - alert: ShoalmqCopyFails
+        expr: max by (job, instance) (shoalmq_alarms{name="copies"}) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no room for the copy of a range, or the copy keeps starting over."
+          description: Stop no other node. "shoalmq status" names the range and the remedy.
       - alert: ShoalmqMemoryHigh
         expr: max by (job, instance) (shoalmq_alarms{name="memory"}) == 1
         for: 5m

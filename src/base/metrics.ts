@@ -453,6 +453,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'limit-drops',
     'files',
     'drops',
+    'copies',
     'definitions',
     'auth-servers',
     'webhook',

@@ -68,3 +68,12 @@ export function amountText(value: number, unit: Unit): string {
 export function amountWord(value: number, unit: Unit): string {
   return value === 0 ? '0' : amountText(value, unit).replace(/ B$|[ ,]/g, '');
 }
+
+const MIB = 2 ** 20;
+
+/** Writes a measured size for people to read. Unlike the amounts of settings, it is rounded. */
+export function bytesText(bytes: number): string {
+  if (bytes < 1024) return `${Math.round(bytes)} B`;
+  if (bytes < MIB) return `${(bytes / 1024).toFixed(1)} KiB`;
+  return bytes < 1024 * MIB ? `${(bytes / MIB).toFixed(1)} MiB` : `${(bytes / 1024 / MIB).toFixed(1)} GiB`;
+}

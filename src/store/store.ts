@@ -216,6 +216,11 @@ export class StoreRanges {
     const inboxOptions = {
       ...options,
       journal: this.journal,
+      // Kept logs give way when the disk gets tight, so they take no capacity from backlogs.
+      freeDiskBytes: () => {
+        const freeBytes = options.freeDiskBytes?.() ?? 0;
+        return freeBytes + Math.min(freeBytes, raft.keptLogBytes);
+      },
       dueWork: this.dueWork,
       isOnlyStore: options.isLone && options.hasSiblings !== true,
       seed,

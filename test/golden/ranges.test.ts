@@ -1,4 +1,5 @@
 /** The formats of the replicated store: Raft, the records of ranges, the map, and the messages of clients and balancers. */
+
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { VarintReader, VarintWriter } from '../../src/base/varint.js';
 import { PHASE } from '../../src/contract/placement.js';
@@ -67,6 +68,7 @@ import {
   writeEntry,
   writeLogState,
 } from '../../src/kv/replicated/log-records.js';
+import { decodeLogNotice, encodeLogNotice } from '../../src/kv/replicated/log-retention.js';
 import { ProposalDedup } from '../../src/kv/replicated/proposal-dedup.js';
 import { RECORD } from '../../src/kv/replicated/records.js';
 import { RunHistory } from '../../src/kv/replicated/run-history.js';
@@ -183,6 +185,11 @@ golden.format('chunk of a snapshot', varints(encodeChunk, decodeChunk), {
   number: 24,
   part: PART.LAST,
   bytes: utf8('records'),
+});
+golden.format('notice of the needed log', varints(encodeLogNotice, decodeLogNotice), {
+  startsAfter: 21,
+  neededAfter: 22,
+  missedBytes: 23,
 });
 golden.format('answer to a chunk', varints(encodeChunkResponse, decodeChunkResponse), {
   from: 21,
@@ -556,11 +563,20 @@ for (let flag = 0; flag < 5; flag++)
     },
   );
 
-for (const [name, isFull, stop] of [
+const LAGS = (['log', 'waiting', 'copy', 'install', 'no-room'] as const).map(step => ({
+  range: 21,
+  step,
+  doneBytes: 22,
+  leftBytes: 23,
+  bytesPerSecond: 24,
+  restarts: 25,
+}));
+for (const [name, isFull, stop, lags] of [
   ['draining store', false],
   ['full store', true],
   ['store that stops and defers wills', false, { defersWills: true }],
   ['store that stops and publishes wills', false, { defersWills: false }],
+  ['store that is behind', false, undefined, LAGS],
 ] as const)
   golden.format(
     `status of a ${name}`,
@@ -572,6 +588,7 @@ for (const [name, isFull, stop] of [
       zone: 'zone',
       name: 'name',
       cores: 6,
+      ...(lags && { lags }),
       draining: !isFull,
       isFull,
       ...(stop && { stop }),

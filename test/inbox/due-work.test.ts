@@ -84,6 +84,26 @@ describe('the second in which much is due', () => {
     expect([undeleted(restarted), restarted.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
   });
 
+  it.each([12, 13])('deletes large messages in steps of 8 MiB from range version 13 on: %i', version => {
+    const store = new StoreHarness({ inbox: { queueBytesMax: 2 ** 24 } });
+    const attachments = attachMany(store, 1, () => ({}));
+    subscribe(store, attachments[0]!, to('a'));
+    for (let at = 0; at < 64 + 12; at++) {
+      store.ask(2, OP.INBOX_INSERT, insertRequest(message('a', 'x'.repeat(at < 64 ? 1 : 2 ** 20))));
+      store.settle();
+    }
+    leave(store, attachments, 0);
+    for (const { state } of store.ranges.raft.replicas) state!.change({ version });
+    const before = undeleted(store);
+    expect(before).toBeGreaterThanOrEqual(12);
+    store.tick(1_000);
+    for (let turns = 0; turns < 5 && undeleted(store) === before; turns++) store.turn();
+    // Four messages are left, but the estimate has also subtracted the session's other key.
+    expect(undeleted(store)).toBe(version === 12 ? 0 : 3);
+    store.settle();
+    expect(undeleted(store)).toBe(0);
+  });
+
   it('forgets all expired stamps of publishers', () => {
     const store = new StoreHarness();
     const stamps = () => {

@@ -74,7 +74,7 @@ const RANGES: Plan = {
       brief: name === 'range-spread' ? {} : { hosts: 3, forMs: BRIEF_RANGES_MS },
       isLong: ['range-recovery', 'range-disks', 'range-spread'].includes(name),
     })),
-  always: ['range-chaos'],
+  always: ['range-chaos', 'range-healing'],
   briefRuns: 0,
   repeated: { scenario: 'range-chaos', hosts: 3, forMs: BRIEF_RANGES_MS, isLong: true },
 };

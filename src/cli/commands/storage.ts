@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import type { Command } from 'commander';
 import { ByteWriter } from '../../base/bytes.js';
+import { progressEvery } from '../../base/progress.js';
 import { type StateRecord, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
 import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
@@ -56,7 +57,12 @@ async function compact(dataDir: string): Promise<void> {
   const lock = new DataDir(dataDir);
   try {
     for (const path of paths) {
-      const { beforeBytes, afterBytes } = await compactDatabase(path);
+      const { beforeBytes, afterBytes } = await compactDatabase(path, step =>
+        progressEvery(
+          () => performance.now(),
+          text => process.stderr.write(`${path}: ${text} ${step}\n`),
+        ),
+      );
       print(`${path} had ${inMib(beforeBytes)}, and has ${inMib(afterBytes)} now`);
     }
   } finally {

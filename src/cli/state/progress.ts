@@ -1,5 +1,5 @@
+import { bytesText } from '../../base/units.js';
 import { complain } from '../report.js';
-import { bytesText } from '../tables/kv.js';
 
 export const PROGRESS_INTERVAL_MS = 5_000;
 const POLL_MS = 1_000;

@@ -1,8 +1,10 @@
 import { duration } from '../../base/duration.js';
+import { bytesText } from '../../base/units.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { MapListed } from '../../ops/map/commands.js';
 import { holeWords } from '../../ops/storage/holes.js';
+import { lagWords } from '../../ops/storage/lag-words.js';
 import type { MemberRow, RangeRow, RangesReport, StoresReport } from '../../ops/storage/ranges.js';
 import type { BalancersReport, RulesReport } from '../../ops/storage/ranges-commands.js';
 import { alignedTable } from './cluster.js';
@@ -10,7 +12,6 @@ import { alignedTable } from './cluster.js';
 /** Formats the reports on the replicated storage as tables. */
 
 const NONE = '-';
-const MIB = 1024 * 1024;
 
 const RANGE_HEADER = [
   'RANGE',
@@ -38,7 +39,10 @@ export function rangesText({ ranges, holes = [] }: RangesReport): string {
   const trouble =
     unhealthy === 0 ? '' : `\n${unhealthy} cannot be read or written: "shoalmq cluster doctor" says why.`;
   const missing = holes.map(hole => `\nNo running store has ${holeWords(hole)}.`).join('');
-  return `${table}\n${counted(ranges.length, 'range')}.${missing}${trouble}`;
+  const behind = ranges
+    .flatMap(({ members }) => members.map(({ lag }) => (lag ? `\n${lagWords(lag)}` : '')))
+    .join('');
+  return `${table}\n${counted(ranges.length, 'range')}.${behind}${missing}${trouble}`;
 }
 
 function rangeCells(row: RangeRow): string[] {
@@ -65,7 +69,8 @@ function rangeCells(row: RangeRow): string[] {
   ];
 }
 
-function memberText({ name, alive }: MemberRow): string {
+function memberText({ name, alive, lag }: MemberRow): string {
+  if (lag !== undefined) return `${name}(behind)`;
   return alive ? name : `${name}(lost)`;
 }
 
@@ -178,12 +183,6 @@ export function listedText({ entries, more }: MapListed & { readonly outcome: 'l
 
 /** The longest possible key. Keys are never truncated, because an operator may have to type them again. */
 const KEY_MAX = 512;
-
-export function bytesText(bytes: number): string {
-  if (bytes < 1024) return `${Math.round(bytes)} B`;
-  if (bytes < MIB) return `${(bytes / 1024).toFixed(1)} KiB`;
-  return bytes < 1024 * MIB ? `${(bytes / MIB).toFixed(1)} MiB` : `${(bytes / 1024 / MIB).toFixed(1)} GiB`;
-}
 
 function rateText(perSecond: number): string {
   return perSecond === 0 ? NONE : `${perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond)}/s`;

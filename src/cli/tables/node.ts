@@ -2,6 +2,7 @@ import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { MOVES_VOTES } from '../../kv/balance/departure.js';
 import type { NodeRow, RebalanceReport } from '../../ops/maintenance/commands.js';
+import { lagWords } from '../../ops/storage/lag-words.js';
 
 /** Formats the progress and the results of `shoalmq node drain` and `shoalmq node rebalance`. */
 
@@ -12,7 +13,7 @@ export function drainingText(row: NodeRow): string {
     return `${name}: /readyz fails from now on; its ${counted(row.clients, 'client')} will go in a moment`;
   if (row.phase === 'clients') return `${name}: ${counted(row.clients, 'client')} to be sent to other nodes`;
   const left = `${counted(row.leads, 'range')} to be led by others, ${counted(row.votes, 'vote')} to move`;
-  return `${name}: no clients; ${left}`;
+  return [`${name}: no clients; ${left}`, ...(row.lags ?? []).map(lagWords)].join('\n');
 }
 
 /** Explains that a drain for permanent removal cannot finish because a balancer is stopped. */
@@ -33,6 +34,7 @@ export function drainedText(row: NodeRow, isForGood: boolean): string {
     row.missedBy.length === 0
       ? ''
       : `WHILE IT IS DOWN, ranges of ${row.missedBy.join(', ')} can be neither read nor written.`,
+    ...(row.lags ?? []).map(lagWords),
   ];
   return lines.filter(line => line !== '').join('\n');
 }

@@ -1,4 +1,5 @@
 import { InvalidArgumentError } from 'commander';
+import { bytesText } from '../../base/units.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { ServiceRow, ServiceServer, ServicesReport } from '../../ops/members/services.js';
@@ -6,7 +7,6 @@ import type { TrafficReport } from '../../ops/members/traffic.js';
 import { groupWords, type PlacesReport, type TenantPlace } from '../../ops/places/places.js';
 import { type Directive, GROUP_WEIGHT_MAX, UNTAGGED } from '../../rpc/traffic.js';
 import { alignedTable, loadText } from './cluster.js';
-import { bytesText } from './kv.js';
 
 /** Formats the reports on services, traffic directives and tenant placements. */
 

@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import type { ResultOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { lagWords } from '../../ops/storage/lag-words.js';
 import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useSession } from '../session.js';
@@ -67,6 +68,7 @@ export function ClusterPage(): VNode {
         <Await loaded={doctor}>{({ findings }) => <Findings findings={findings} />}</Await>
       </Card>
       <Card title="Ranges" aside={LEGEND}>
+        <Lags ranges={ranges.data?.ranges ?? []} />
         <Await loaded={ranges}>{report => <Ranges ranges={report.ranges} />}</Await>
       </Card>
     </>
@@ -179,6 +181,19 @@ const LEGEND = (
     ))}
   </span>
 );
+
+function Lags({ ranges }: { readonly ranges: readonly RangeRow[] }): VNode {
+  const lags = ranges.flatMap(({ members }) => members.flatMap(({ lag }) => lag ?? []));
+  return (
+    <>
+      {lags.map(lag => (
+        <Notice key={`${lag.range} ${lag.store}`} tone={lag.step === 'no-room' ? 'bad' : 'warn'}>
+          {visible(lagWords(lag))}
+        </Notice>
+      ))}
+    </>
+  );
+}
 
 /** Renders a row for each range and a column for each store, with the replicas where they cross. */
 function Ranges({ ranges }: { readonly ranges: readonly RangeRow[] }): VNode {

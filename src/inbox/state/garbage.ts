@@ -3,8 +3,8 @@ import { DROP } from '../../base/metrics.js';
 import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { copyOf, readOrdered53, tenantOf } from '../../kv/keys.js';
-import { CAPACITY_VERSION } from '../../kv/replicated/records.js';
-import { removeSome } from '../../kv/replicated/spans.js';
+import { CAPACITY_VERSION, COLLECT_BYTES_VERSION } from '../../kv/replicated/records.js';
+import { removeStep } from '../../kv/replicated/spans.js';
 import { DATA, KIND } from '../format/keys.js';
 import type { DueEntries } from '../format/session-commands.js';
 import type { EndedMember } from '../format/values.js';
@@ -19,6 +19,9 @@ export const COLLECT_MAX = 64; // @tiny 4 16
 /** From range version 9 on, the sessions of a COLLECT that names few share this many, because a backlog may have millions. */
 export const BACKLOG_COLLECT_MAX = 8192;
 export const FEW_SESSIONS = 8;
+/** From range version 13 on, the sessions of a COLLECT also share this many bytes, because a deletion reads each entry. */
+const COLLECT_BYTES_MAX = 8 * 1024 * 1024;
+const ANY_BYTES = Number.POSITIVE_INFINITY;
 /** Other members wait for the messages of shared groups, so a command takes more entries of a session that has some. */
 export const RETURN_ENTRIES_MAX = 2048; // @tiny 2 8
 const RETURN_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096
@@ -47,27 +50,35 @@ export class Garbage {
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     const value = garbageValue(mayReturn ? session : undefined);
     this.sessions.undeleted.set(key, queueMessages);
-    if (this.step(key, value, COLLECT_MAX, writer)) this.sessions.undeleted.delete(key);
+    if (this.step(key, value, COLLECT_MAX, ANY_BYTES, writer)) this.sessions.undeleted.delete(key);
     else this.sessions.putDue(key, value, writer);
   }
 
   /** Applies COLLECT: takes the next step for each of the listed `g` entries. */
   collect({ entries }: DueEntries, writer: KvWriter): void {
     const entriesMax = this.meta.version >= CAPACITY_VERSION ? collectedMaxOf(entries.length) : COLLECT_MAX;
+    const bytesMax =
+      this.meta.version >= COLLECT_BYTES_VERSION ? COLLECT_BYTES_MAX / entries.length : ANY_BYTES;
     for (const { key } of entries) {
-      if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, writer))
+      if (this.meta.has(key) && this.step(key, writer.get(key) ?? NO_BYTES, entriesMax, bytesMax, writer))
         this.sessions.removeDue(key, writer);
     }
   }
 
   /** Deletes some entries of the session with the given `g` entry. Returns true when none is left. */
-  private step(key: Uint8Array, value: Uint8Array, entriesMax: number, writer: KvWriter): boolean {
+  private step(
+    key: Uint8Array,
+    value: Uint8Array,
+    entriesMax: number,
+    bytesMax: number,
+    writer: KvWriter,
+  ): boolean {
     const member = readGarbageValue(value);
     if (member !== undefined) return this.stepWithGroups(key, member, writer);
     const { keys, journal, undeleted } = this.sessions;
-    const deleted = removeSome(writer, keys.dataBeside(key), entriesMax, journal.bodies);
-    undeleted.subtract(key, deleted);
-    return deleted < entriesMax;
+    const deleted = removeStep(writer, keys.dataBeside(key), entriesMax, journal.bodies, bytesMax);
+    undeleted.subtract(key, deleted.keys);
+    return deleted.isDone;
   }
 
   private stepWithGroups(garbage: Uint8Array, { clientId, sentSeq }: EndedMember, writer: KvWriter): boolean {

@@ -3,6 +3,7 @@ import {
   isChangeUnderWay,
   isEverywhere,
   type Leadership,
+  lagAt,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -59,7 +60,8 @@ export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
     }
     // A range that was never written to has nothing to lose, and a new cluster need not wait for its voters.
     const isNew = leadership.replica.pristine && predecessors.length === 0;
-    if (isBehind(input, own.store, local.get(range), leadership.replica, isNew)) sum.behind++;
+    if (lagAt(own, range) || isBehind(input, own.store, local.get(range), leadership.replica, isNew))
+      sum.behind++;
     else if (!isNew && awaitsVotes(input, own.store, predecessors, leadership)) sum.votes++;
     else if (!isNew && mayReplace(view, own, leadership)) sum.undecided++;
   }

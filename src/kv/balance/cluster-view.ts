@@ -1,6 +1,7 @@
 import { compareKeys, latin1, SERVICE } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
+import type { Lag } from '../replicated/lag.js';
 import { RECOVERY_STEP } from '../replicated/transitions.js';
 
 /** One store's view of all stores, built from the statuses that they publish in the overlay's shared map. */
@@ -31,6 +32,8 @@ export interface StoreStatus {
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
   readonly capacityBytes?: number | undefined;
+  /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
+  readonly lags?: readonly Lag[] | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;
@@ -162,6 +165,23 @@ export function statusOf(view: ClusterView, store: number): StoreStatus | undefi
 
 export function replicaAt(status: StoreStatus | undefined, range: number): ReplicaStatus | undefined {
   return status?.replicas.find(replica => replica.range === range);
+}
+
+/** Returns the lag of a live store's replica, if that replica is behind. */
+export function lagAt(status: StoreStatus | undefined, range: number): Lag | undefined {
+  return status?.alive ? status.lags?.find(lag => lag.range === range) : undefined;
+}
+
+type RangeMembers = Pick<ReplicaStatus, 'range' | 'members'>;
+
+/** Returns whether a member of the range is behind. */
+export function hasLag(view: ClusterView, { range, members }: RangeMembers): boolean {
+  return members.some(({ store }) => lagAt(statusOf(view, store), range) !== undefined);
+}
+
+/** Returns whether a member receives a copy of the range, which a split or a new leader would make it repeat. */
+export function isBeingCopied(view: ClusterView, { range, members }: RangeMembers): boolean {
+  return members.some(({ store }) => lagAt(statusOf(view, store), range)?.step === 'copy');
 }
 
 /** Returns the ranges that `store` leads and that have no change in progress. */

@@ -4,6 +4,7 @@ import {
   electorsOf,
   eligible,
   isChangeUnderWay,
+  lagAt,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -81,7 +82,7 @@ export function departure(
 
 function staysToVote(view: ClusterView, store: number, range: number): boolean {
   const status = statusOf(view, store);
-  return canVote(status, range) && status?.draining === false;
+  return canVote(status, range) && status?.draining === false && !lagAt(status, range);
 }
 
 /** Returns whether a range keeps its majority only if the `leaving` stores take the votes of draining ones. */

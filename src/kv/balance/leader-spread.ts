@@ -2,7 +2,9 @@ import { type Balancer, type BalancerInput, type Decision, NO_ACTION } from './b
 import {
   canVote,
   eligible,
+  isBeingCopied,
   isSlow,
+  lagAt,
   ledBy,
   MEMBER,
   type ReplicaStatus,
@@ -64,7 +66,7 @@ function spreadLeaders(
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!givesUpAll && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;
-  for (const replica of own)
+  for (const replica of own.filter(one => givesUpAll || !isBeingCopied(view, one)))
     for (const to of transferTargets(self, open, replica)) {
       const its = led.get(to)!;
       const isBetter = givesUpAll || (its <= Math.floor(mean) && mine - its >= 2 && leadsFewer(to));
@@ -75,7 +77,7 @@ function spreadLeaders(
   return { kind: 'transfer', range, term, to: best.to };
 }
 
-/** Returns the eligible stores of the other voters that are responding and not restored. */
+/** Returns the eligible stores of the other voters that are responding, and neither restored nor behind. */
 function transferTargets(
   self: number,
   open: readonly StoreStatus[],
@@ -86,7 +88,7 @@ function transferTargets(
       ({ replica, store, role }) =>
         role === MEMBER.VOTER &&
         store !== self &&
-        open.some(status => status.store === store && canVote(status, range)) &&
+        open.some(status => status.store === store && canVote(status, range) && !lagAt(status, range)) &&
         !silent.some(one => one.replica === replica),
     )
     .map(({ store }) => store)

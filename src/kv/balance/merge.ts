@@ -9,6 +9,7 @@ import {
 } from './balancer.js';
 import {
   eligible,
+  hasLag,
   isSlow,
   type Leadership,
   leadersOf,
@@ -38,6 +39,7 @@ type MergeTime = (lower: ReplicaStatus, upper: ReplicaStatus) => number | undefi
 export function mergeStep(input: BalancerInput, timeOf: MergeTime): Decision {
   let decision: Decision = NO_ACTION;
   for (const replica of ledBy(input.view, input.self)) {
+    if (hasLag(input.view, replica)) continue;
     const upper = neighbour(input, replica, 'upper');
     const lower = neighbour(input, replica, 'lower');
     const steps = [
@@ -75,6 +77,7 @@ function neighbour(
   return beside.find(
     ({ replica }) =>
       !replica.changing &&
+      !hasLag(view, replica) &&
       replica.keySpaceId === keySpaceId &&
       replica.boundary.start[0] === boundary.start[0],
   );

@@ -6,6 +6,8 @@ import type { Command } from './balancer.js';
 import {
   type ClusterView,
   electorsOf,
+  hasLag,
+  lagAt,
   leadersOf,
   MEMBER,
   type Member,
@@ -27,6 +29,8 @@ export interface OrderContext {
   /** Executes a command like a balancer's. It returns false if the range has changed in the meantime. */
   execute(command: Command): boolean;
 }
+
+const IS_BEHIND = 'is behind: try again when "kv ranges" shows that it has caught up';
 
 /** The local replica that an order refers to. */
 interface LocalRange {
@@ -93,6 +97,7 @@ function transfer(
     );
   const reason = cannotServe(view, to);
   if (reason !== undefined) return refused(reason);
+  if (lagAt(statusOf(view, to), range)) return refused(`${target} ${IS_BEHIND}`);
   return startedOrStale(context.execute({ kind: 'transfer', range, term: replica.raft.term, to }), range);
 }
 
@@ -146,6 +151,7 @@ function merge({ descriptor, members }: LocalRange, context: OrderContext): Orde
     return refused(
       `${formatStore(view, silent.store)} does not answer, and a merge needs all replicas: try again when it is back`,
     );
+  if (hasLag(view, replica) || hasLag(view, { range, members })) return refused(`a replica ${IS_BEHIND}`);
   if (store.replica(range)?.mergeFingerprint !== store.replica(replica.range)?.mergeFingerprint)
     return refused(
       'an import or the move of a tenant has progressed further in one of the two ranges: let it finish, or repeat it',

@@ -177,7 +177,10 @@ export function membersOf({ members }: Descriptor): Member[] {
     }));
 }
 
-/** Returns the followers that lag and have acknowledged nothing since the previous scan. */
+/**
+ * Returns the followers that lag and have acknowledged no entry since the previous scan. Each chunk of a snapshot
+ * begins the silence anew, so that a long copy is not taken for a dead replica.
+ */
 function silentOf(known: Known, replica: Replica, nowMs: number): readonly Silence[] {
   let silent: Silence[] | undefined;
   let { lagging } = known;
@@ -186,8 +189,10 @@ function silentOf(known: Known, replica: Replica, nowMs: number): readonly Silen
       const isWhole = follower === replica.id || match >= replica.raft.lastIndex;
       const before = lagging?.get(follower);
       if (isWhole) lagging?.delete(follower);
-      else if (before?.match === match) (silent ??= []).push({ replica: follower, sinceMs: before.sinceMs });
-      else (lagging ??= new Map()).set(follower, { match, sinceMs: nowMs });
+      else if (before?.match === match) {
+        const sinceMs = Math.max(before.sinceMs, replica.copyingUntilMs.get(follower) ?? before.sinceMs);
+        (silent ??= []).push({ replica: follower, sinceMs });
+      } else (lagging ??= new Map()).set(follower, { match, sinceMs: nowMs });
     }
   else lagging = undefined;
   known.lagging = lagging?.size === 0 ? undefined : lagging;

@@ -8,6 +8,7 @@ import {
   sooner,
 } from './balancer.js';
 import {
+  isBeingCopied,
   LOAD_WINDOW_MS,
   ledBy,
   type RangeLoad,
@@ -37,6 +38,7 @@ export const split: Balancer = {
     for (const replica of ledBy(view, self)) {
       const excess = excessOf(input, replica);
       if (excess <= worstExcess || !canSplit(rules, statusOf(view, self)!, replica)) continue;
+      if (isBeingCopied(view, replica)) continue;
       // The load is averaged over a window, which must lie entirely after the last split or merge.
       const measuredMs = replica.load.epochSinceMs + LOAD_WINDOW_MS;
       const atMs =

@@ -1,6 +1,6 @@
 import { SERVICE } from '../keys.js';
 import { type Balancer, type BalancerInput, type Command, type Decision, NO_ACTION } from './balancer.js';
-import { isChangeUnderWay, type Leadership, type ReplicaStatus } from './cluster-view.js';
+import { isBeingCopied, isChangeUnderWay, type Leadership, type ReplicaStatus } from './cluster-view.js';
 import { mayMove } from './failure-domains.js';
 import { isDueToMerge } from './merge.js';
 import { moveOf } from './placement.js';
@@ -41,7 +41,8 @@ export const spread: Balancer = {
     const { ranges } = shares;
     if (!shares.canSpread || !shares.isComplete) return NO_ACTION;
     if (!ranges.some(({ status }) => status.store === self)) return NO_ACTION;
-    if (ranges.some(({ replica }) => isChangeUnderWay(view, replica))) return NO_ACTION;
+    if (ranges.some(({ replica }) => isChangeUnderWay(view, replica) || isBeingCopied(view, replica)))
+      return NO_ACTION;
     const atMs = Math.max(...ranges.map(({ replica }) => replica.load.epochSinceMs)) + MEASURING_MS;
     if (nowMs < atMs) return { kind: 'later', atMs };
     const free = ranges.filter(

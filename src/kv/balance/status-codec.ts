@@ -1,9 +1,11 @@
 import { assert } from '../../base/assert.js';
 import { table } from '../../rpc/table.js';
+import { LagRecord } from '../../schema/gen/lag-record.js';
 import { RangeMember } from '../../schema/gen/range-member.js';
 import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
+import { LAG_STEPS, type Lag } from '../replicated/lag.js';
 import {
   type Delays,
   LOAD_FIGURES,
@@ -39,6 +41,8 @@ export interface PublishedStore {
   readonly delays?: Delays | undefined;
   /** The disk space into which the store's backlogs may still grow, if it has measured that. */
   readonly capacityBytes?: number | undefined;
+  /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
+  readonly lags?: readonly Lag[] | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -53,6 +57,7 @@ export const BOUNDARY_BYTES_MAX = 4096;
 export const MEMBERS_MAX = 64;
 const NAME_LENGTH_MAX = 128;
 const SERVICES_MAX = 32;
+export const LAGS_MAX = 128;
 /** The maximum size of an encoded status, which is below the limit of a shared map's entry. */
 export const STATUS_BYTES_MAX = 16_384;
 
@@ -160,6 +165,7 @@ const stores = table<PublishedStore>({
       stop,
       delays,
       capacityBytes,
+      lags,
       services,
       version,
     },
@@ -167,6 +173,7 @@ const stores = table<PublishedStore>({
     const words = builder.createString(name);
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
+    const behind = lags === undefined ? 0 : writeLags(builder, lags);
     return StoreRecord.createStoreRecord(
       builder,
       host,
@@ -184,6 +191,7 @@ const stores = table<PublishedStore>({
       delays?.slow ?? 0,
       capacityBytes ?? -1,
       stop === undefined ? STOP.NONE : stop.defersWills ? STOP.DEFERS_WILLS : STOP.PUBLISHES_WILLS,
+      behind,
     );
   },
   read(buffer) {
@@ -203,12 +211,44 @@ const stores = table<PublishedStore>({
           ? undefined
           : { flushMs: found.flushMs(), stallMs: found.stallMs(), slow: found.slow() },
       capacityBytes: found.room() >= 0 ? Math.floor(found.room()) : undefined,
+      ...(found.lagsLength() > 0 && { lags: readLags(found) }),
       services: [...bytesOf(found.servicesArray())],
       version: found.version(),
     };
     return isStore(store) ? store : undefined;
   },
 });
+
+function writeLags(builder: MessageBuilder, lags: readonly Lag[]): number {
+  const records = lags.map(({ range, step, doneBytes, leftBytes, bytesPerSecond, restarts }) =>
+    LagRecord.createLagRecord(
+      builder,
+      range,
+      LAG_STEPS.indexOf(step),
+      doneBytes,
+      leftBytes,
+      bytesPerSecond,
+      restarts,
+    ),
+  );
+  return StoreRecord.createLagsVector(builder, records);
+}
+
+/** Leaves out the records that are malformed, or whose step only a later release knows. */
+function readLags(store: StoreRecord): Lag[] {
+  const records = Array.from({ length: Math.min(store.lagsLength(), LAGS_MAX) }, (_, at) => store.lags(at)!);
+  return records.flatMap(found => {
+    const step = LAG_STEPS[found.step()];
+    const figures = {
+      range: found.range(),
+      doneBytes: found.doneBytes(),
+      leftBytes: found.leftBytes(),
+      bytesPerSecond: found.bytesPerSecond(),
+      restarts: found.restarts(),
+    };
+    return step !== undefined && Object.values(figures).every(isCount) ? [{ step, ...figures }] : [];
+  });
+}
 
 /** Encodes a replica's status into a new buffer, and asserts that it is within the limits. */
 export function encodeReplica(status: PublishedReplica): Uint8Array {

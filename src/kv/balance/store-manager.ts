@@ -3,13 +3,17 @@ import { type Boundary, overlap } from '../kv.js';
 import { type MemberSpec, OUTCOME, type Outcome, raiseCommand } from '../replicated/commands.js';
 import { firstRange, ROLE } from '../replicated/descriptor.js';
 import { randomU53 } from '../replicated/identity.js';
+import type { Lag } from '../replicated/lag.js';
 import type { RaftStore } from '../replicated/raft-store.js';
 import { isConverted } from '../replicated/replay.js';
+import type { RangeSizes } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
 import {
   eligible,
+  hasLag,
   isSlow,
+  lagAt,
   leadersOf,
   MEMBER,
   replicaAt,
@@ -33,7 +37,7 @@ import { replacementOf } from './redundant.js';
 import { DEFAULT_RULES, type Rules } from './rules.js';
 import { NO_OVERRIDES, type RuleOverrides, rulesOf } from './rules-entry.js';
 import { type DelaySample, Slowness } from './slowness.js';
-import type { PublishedStore } from './status-codec.js';
+import { LAGS_MAX, type PublishedStore } from './status-codec.js';
 import { type Publication, StoreStatuses } from './store-statuses.js';
 import { versionOfNewRange } from './upgrade.js';
 
@@ -48,7 +52,7 @@ export interface StoreManagerOptions {
   publish(changes: readonly Publication[]): void;
 }
 
-/** A command that has had no effect after this long counts as failed. */
+/** A command that has had no effect after this long counts as failed, unless it waits for a copy. */
 const COMMAND_MS_MAX = 30_000;
 /** A retire command times out sooner, because its inquiry is answered either at once or never. */
 const RETIRE_MS_MAX = 3000;
@@ -104,6 +108,24 @@ export class StoreManager {
     const { loadOf } = options;
     this.ownStatus = new OwnStatus({ loadOf });
     this.statuses = new StoreStatuses(env.clock, { id: store.id, status });
+    store.sizesOf = range => this.sizesOf(range);
+  }
+
+  /** Returns the published sizes of a range. A replica that is behind cannot stand in for an unknown leader. */
+  private sizesOf(range: number): RangeSizes {
+    const view = this.statuses.view();
+    const ownBytes = replicaAt(statusOf(view, this.options.store.id), range)?.load.bytes ?? 0;
+    return { bytes: Math.round(leadersOf(view).of(range)?.replica.load.bytes ?? 0), ownBytes };
+  }
+
+  private updateLags(): void {
+    const { status } = this;
+    const lags: Lag[] = [];
+    for (const { lag } of this.options.store.replicas)
+      if (lag.report !== undefined && lags.length < LAGS_MAX) lags.push(lag.report);
+    if (lags.length === (status.lags?.length ?? 0) && lags.every((lag, at) => lag === status.lags![at]))
+      return;
+    this.status = { ...status, lags: lags.length > 0 ? lags : undefined };
   }
 
   /** Updates the host id, name and core count that the store publishes. */
@@ -140,6 +162,7 @@ export class StoreManager {
   tick(): void {
     const { store, env, publish } = this.options;
     const nowMs = env.clock.monotonicMs();
+    this.updateLags();
     this.statuses.setOwn(this.shownStatus(), this.ownStatus.of(store.replicas, nowMs));
     const changes = this.statuses.publications();
     if (changes.length > 0) publish(changes);
@@ -252,7 +275,7 @@ export class StoreManager {
       const staying = eligible(view, descriptor.service).map(({ store }) => store);
       const [target] = membersOf(descriptor)
         .filter(({ role, store }) => role === MEMBER.VOTER && store !== this.options.store.id)
-        .filter(({ store }) => staying.includes(store))
+        .filter(({ store }) => staying.includes(store) && !lagAt(statusOf(view, store), rangeId))
         .filter(one => accepts(statusOf(view, one.store)!, matched(one.replica) >= replica.raft.commitIndex))
         .sort((one, other) => matched(other.replica) - matched(one.replica));
       if (target === undefined) continue;
@@ -370,7 +393,14 @@ export class StoreManager {
     const { command } = this.rangeRequest;
     if (hasTakenEffect(command, this.options.store) || this.overlapsOtherKeySpace(command))
       this.end(true, nowMs);
-    else if (nowMs >= this.rangeRequest.untilMs) this.end(false, nowMs);
+    else if (nowMs >= this.rangeRequest.untilMs) this.end(this.awaitsCopy(command), nowMs);
+  }
+
+  /** Such a change completes by itself however long it takes, and commands for other ranges must not wait for it. */
+  private awaitsCopy(command: Command): boolean {
+    const view = this.statuses.view();
+    const replica = command.kind === 'change' ? leadersOf(view).of(command.range)?.replica : undefined;
+    return replica !== undefined && hasLag(view, replica);
   }
 
   /**

@@ -252,6 +252,7 @@ export class StoreStatuses {
       stop: store?.stop,
       delays: store?.delays,
       capacityBytes: store?.capacityBytes,
+      lags: store?.lags,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
       node: store?.node || id,

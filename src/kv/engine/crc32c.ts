@@ -1,8 +1,28 @@
-/**
- * CRC-32C (Castagnoli), the checksum of stored records: eight bytes a step over eight tables (the slicing-by-8
- * method of Kounavis and Berry, "Novel Table Lookup-Based Algorithms for High-Performance CRC Generation").
- */
+export type NativeCrc32c = (bytes: Uint8Array, seed: number) => number;
+
+/** Below this size, the call of native code costs more than it saves. */
+const NATIVE_BYTES_MIN = 512;
+let native: NativeCrc32c | undefined;
+
+/** CRC-32C (Castagnoli), the checksum of stored records. */
 export function crc32c(bytes: Uint8Array, start: number, end: number, seed = 0): number {
+  if (end - start < NATIVE_BYTES_MIN || native === undefined) return byTables(bytes, start, end, seed);
+  return native(bytes.subarray(start, end), seed >>> 0);
+}
+
+/** Adopts a faster function for long inputs. It returns false, and does not, if that function fails a sample. */
+export function useNativeCrc32c(candidate: NativeCrc32c): boolean {
+  const [sample, seed] = [new Uint8Array(TABLES.buffer, 1), POLYNOMIAL_REVERSED];
+  if (candidate(sample, seed) !== byTables(sample, 0, sample.length, seed)) return false;
+  native = candidate;
+  return true;
+}
+
+/**
+ * Takes eight bytes a step over eight tables (the slicing-by-8 method of Kounavis and Berry, "Novel Table Lookup-Based
+ * Algorithms for High-Performance CRC Generation").
+ */
+function byTables(bytes: Uint8Array, start: number, end: number, seed: number): number {
   let crc = ~seed;
   let at = start;
   for (; at + 8 <= end; at += 8) {

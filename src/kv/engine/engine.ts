@@ -47,6 +47,11 @@ export interface EngineSnapshot extends KvReader, Closable {
   close(): void;
 }
 
+export interface SnapshotOptions {
+  /** Lets scans overwrite each value with the next one, which saves an allocation for each. */
+  readonly reusesValues?: boolean;
+}
+
 export interface FileSizes {
   readonly fileBytes: number;
   /** The part of the file that holds nothing, and can be used again. */
@@ -58,7 +63,7 @@ export interface SnapshotEngine extends Engine {
    * Takes a snapshot of all writes so far. A snapshot must be neither taken nor read inside a transaction. Its Raft log
    * and its journal must be read at once, because their space is reused.
    */
-  snapshot(): EngineSnapshot;
+  snapshot(options?: SnapshotOptions): EngineSnapshot;
   /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
   /** The total time of the waits for the disk that can also happen outside `write`. */

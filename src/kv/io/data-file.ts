@@ -2,12 +2,14 @@ import { mkdirSync, renameSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { open, type RangeOptions, type RootDatabase, type Transaction } from 'lmdb';
 import { assert } from '../../base/assert.js';
-import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { makeDirectoryDurably, syncDirectory, syncFile } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE, PRIVATE_FOLDER } from '../../base/io/private-file.js';
+import type { OnProgress } from '../../base/progress.js';
+import { duplicate } from '../../base/word-copy.js';
 import { crc32c } from '../engine/crc32c.js';
-import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter } from '../engine/engine.js';
+import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter, SnapshotOptions } from '../engine/engine.js';
 import { diskError, freeBytesOf, isOutOfSpace, isSystemError } from './disk.js';
 import { checkLmdbFile } from './lmdb-check.js';
 import { withLockFile } from './lmdb-lock.js';
@@ -45,10 +47,10 @@ export class DataFile implements KvWriter {
   private statistics: Statistics | undefined;
 
   /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
-  constructor(path: string, mustExist: boolean, isReadOnly = false) {
+  constructor(path: string, mustExist: boolean, isReadOnly = false, onChecked?: OnProgress) {
     const file = join(path, DATA_FILE);
     this.path = path;
-    this.lastCommit = checkLmdbFile(file);
+    this.lastCommit = checkLmdbFile(file, undefined, onChecked);
     if (mustExist && this.lastCommit === 0)
       throw this.corrupt(`${DATA_FILE} is missing or empty, and all that was stored is gone`);
     try {
@@ -90,6 +92,7 @@ export class DataFile implements KvWriter {
     visit: EntryVisitor,
     reverse = false,
     options = this.readOptions(),
+    values?: ByteWriter,
   ): void {
     // In reverse lmdb takes the upper bound first and includes it; here the upper bound is never included.
     const range: RangeOptions = reverse
@@ -97,7 +100,8 @@ export class DataFile implements KvWriter {
       : { start, end };
     if (options !== undefined) range.transaction = options.transaction;
     for (const entry of this.db.getRange(range)) {
-      const { checksum, value } = entry.value as ScannedRecord;
+      const { checksum, value: found } = entry.value as ScannedRecord;
+      const value = values === undefined ? duplicate(found) : values.reset().raw(found).view();
       if (!visit(entry.key, this.verified(entry.key, checksum, value))) return;
     }
   }
@@ -121,16 +125,23 @@ export class DataFile implements KvWriter {
   }
 
   /** Opens a read transaction. The pages that it can see are not reused, so the file grows while it is open. */
-  snapshot(): EngineSnapshot {
+  snapshot({ reusesValues }: SnapshotOptions = {}): EngineSnapshot {
     const options = { transaction: this.db.useReadTransaction() };
     let isOpen = true;
+    // The outermost scan owns this buffer, and a value in it lasts for one visit. A nested scan makes copies.
+    let idleValues = reusesValues ? new ByteWriter() : undefined;
     return {
       get: key => {
         // The package would answer from the write transaction.
         assert(!this.isWriting, 'a snapshot is not read within a transaction');
         return this.get(key, options);
       },
-      scan: (start, end, visit, reverse) => this.scan(start, end, visit, reverse, options),
+      scan: (start, end, visit, reverse) => {
+        const values = idleValues;
+        idleValues = undefined;
+        this.scan(start, end, visit, reverse, options, values);
+        idleValues = values;
+      },
       close: () => {
         if (isOpen) options.transaction.done();
         isOpen = false;
@@ -331,15 +342,16 @@ const MAP_BYTES = 256 * 1024 * 1024;
 const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
 
 /**
- * Copies the values of a scan into the pool of small buffers. The package would allocate memory outside the heap for each,
- * which costs more than the rest of the scan.
+ * Yields each value of a scan as a view of the package's buffer, which its next read overwrites, so `scan` copies it at
+ * once. The package would allocate memory outside the heap for each, which costs more than the rest of the scan.
  */
 const VALUE_CODEC = {
   encode: (value: Uint8Array): Uint8Array => value,
   decode: (bytes: Uint8Array, length: number): ScannedRecord => {
-    const value = Buffer.allocUnsafe(Math.max(0, length - CRC_BYTES));
-    if (length > CRC_BYTES)
-      value.set(new Uint8Array(bytes.buffer, bytes.byteOffset + CRC_BYTES, value.length));
+    const value =
+      length > CRC_BYTES
+        ? new Uint8Array(bytes.buffer, bytes.byteOffset + CRC_BYTES, length - CRC_BYTES)
+        : NO_BYTES;
     return { checksum: checksumOf(bytes, length), value };
   },
 };

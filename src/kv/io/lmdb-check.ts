@@ -1,6 +1,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
+import type { OnProgress } from '../../base/progress.js';
 import { crc32c } from '../engine/crc32c.js';
 import { diskError } from './disk.js';
 import {
@@ -13,6 +14,7 @@ import {
   P_OVERFLOW,
   PAGE_HEADER_BYTES,
 } from './lmdb-pages.js';
+import { loadNativeChecksum } from './native-checksum.js';
 
 export interface Damage {
   readonly what: string;
@@ -47,7 +49,8 @@ export interface FileVisitor {
  * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
  * @throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`.
  */
-export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
+export function checkLmdbFile(path: string, visitor?: FileVisitor, onProgress?: OnProgress): number {
+  loadNativeChecksum();
   let fd: number;
   try {
     fd = openSync(path, 'r');
@@ -57,7 +60,7 @@ export function checkLmdbFile(path: string, visitor?: FileVisitor): number {
   }
   try {
     const bytes = fstatSync(fd).size;
-    return bytes === 0 ? 0 : new FileWalk(fd, bytes, visitor).run();
+    return bytes === 0 ? 0 : new FileWalk(fd, bytes, visitor, onProgress).run();
   } catch (error) {
     if (error instanceof Unreadable)
       throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${error.message}`);
@@ -121,8 +124,12 @@ class FileWalk {
   private checksums = false;
   private lastKey: Buffer | null = null;
   private floor: Buffer | null = null;
+  private readonly onProgress: OnProgress | undefined;
+  /** The size of the pages of the tree that is being read. */
+  private treeBytes = 0;
 
-  constructor(fd: number, fileBytes: number, visitor: FileVisitor | undefined) {
+  constructor(fd: number, fileBytes: number, visitor: FileVisitor | undefined, onProgress?: OnProgress) {
+    this.onProgress = onProgress;
     this.visitor = visitor;
     this.fd = fd;
     this.fileBytes = fileBytes;
@@ -273,6 +280,7 @@ class FileWalk {
     this.lastKey = null;
     this.floor = null;
     this.treeDepth = tree.depth;
+    this.treeBytes = tree.counts ? this.bytesOf(tree.counts) : this.fileBytes;
     if (tree.root !== NO_PAGE) this.page(tree.root, 1);
     else if (tree.counts?.entries !== 0n) this.doubt('a tree has entries and no root');
     if (tree.counts === undefined) return;
@@ -280,6 +288,10 @@ class FileWalk {
     if (branch !== tree.counts.branch || leaf !== tree.counts.leaf) this.doubt('pages are missing');
     if (overflow !== tree.counts.overflow || entries !== tree.counts.entries)
       this.doubt('entries are missing');
+  }
+
+  private bytesOf({ branch, leaf, overflow }: Counts): number {
+    return Number(branch + leaf + overflow) * this.pageBytes;
   }
 
   private claim(number: bigint, pages: number): number {
@@ -324,6 +336,7 @@ class FileWalk {
         this.skip(error);
       }
     }
+    if (this.checksums) this.onProgress?.(this.bytesOf(this.counts), this.treeBytes);
   }
 
   private branchNode(page: Buffer, node: number, index: number, depth: number): void {

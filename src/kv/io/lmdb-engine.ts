@@ -4,6 +4,7 @@ import { performance } from 'node:perf_hooks';
 import { assert } from '../../base/assert.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { isStorageFull, ShoalError } from '../../base/errors.js';
+import type { OnProgress } from '../../base/progress.js';
 import {
   type EngineSnapshot,
   type EntryVisitor,
@@ -12,6 +13,7 @@ import {
   KEY_FIRST_BYTE_MIN,
   type KvWriter,
   type SnapshotEngine,
+  type SnapshotOptions,
 } from '../engine/engine.js';
 import { encodedBytesOf, POINTER_BYTES, readLog } from '../engine/redo-record.js';
 import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
@@ -39,6 +41,8 @@ export interface LmdbOptions {
   readonly isReadOnly?: boolean;
   /** True if the database was created earlier, so that an empty one is damaged. */
   readonly mustExist?: boolean;
+  /** Follows the check of the data file, which reads all of it. */
+  readonly onChecked?: OnProgress | undefined;
 }
 
 /** The size of the log, which also bounds the pages that a commit of the buffer dirties. */
@@ -120,9 +124,14 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
    * error of `diskError`. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
   constructor(options: LmdbOptions) {
-    const { path, mustExist, isReadOnly } = options;
+    const { path, mustExist, isReadOnly, onChecked } = options;
     this.options = options;
-    this.file = new DataFile(path, mustExist || isReadOnly || logFilesIn(path).length > 0, isReadOnly);
+    this.file = new DataFile(
+      path,
+      mustExist || isReadOnly || logFilesIn(path).length > 0,
+      isReadOnly,
+      onChecked,
+    );
     this.buffer = new WriteBuffer(this.file, BUFFER_BYTES_MAX);
     try {
       this.pageBytes = this.file.sizes().pageBytes;
@@ -272,9 +281,9 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   }
 
   /** A snapshot has its own copy of the buffer, so it needs no commit and also works on a full disk. */
-  snapshot(): EngineSnapshot {
+  snapshot(options?: SnapshotOptions): EngineSnapshot {
     assert(!this.writing, 'a snapshot is taken between writes');
-    const committed = this.file.snapshot();
+    const committed = this.file.snapshot(options);
     const records = new WriteBuffer(committed, this.buffer.bytes);
     this.buffer.applyTo(records);
     const { segments } = this;

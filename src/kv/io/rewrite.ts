@@ -5,6 +5,7 @@ import { basename, join } from 'node:path';
 import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory } from '../../base/io/durable-file.js';
+import type { OnProgress } from '../../base/progress.js';
 import { decodePointer, LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import { copyOf } from '../keys.js';
@@ -23,17 +24,25 @@ const TRANSACTION_BYTES = 8 * 1024 * 1024;
  * Replaces the data file with one that has no unused pages, and returns both sizes. The old file stays until the new one
  * is complete and checked. Throws the errors of `LmdbEngine`, and SHOAL_STORAGE_FULL if the copy does not fit.
  */
-export async function compactDatabase(path: string): Promise<{ beforeBytes: number; afterBytes: number }> {
+export async function compactDatabase(
+  path: string,
+  progressOf?: (step: 'checked' | 'copied' | 'verified') => OnProgress,
+): Promise<{ beforeBytes: number; afterBytes: number }> {
   const work = join(path, 'compacting');
   const [file, compacted] = [join(path, DATA_FILE), join(work, DATA_FILE)];
   rmSync(work, { recursive: true, force: true });
-  await new LmdbEngine({ path, durability: 'flush', mustExist: true }).close();
+  await new LmdbEngine({
+    path,
+    durability: 'flush',
+    mustExist: true,
+    onChecked: progressOf?.('checked'),
+  }).close();
   if (logFilesIn(path).length > 0)
     throw new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${path}`);
   const { size, mode, uid, gid } = statSync(file);
   try {
-    await create(work, copy => copyRecords(path, copy));
-    checkLmdbFile(compacted);
+    await create(work, copy => checkLmdbFile(file, { record: putInSteps(copy) }, progressOf?.('copied')));
+    checkLmdbFile(compacted, undefined, progressOf?.('verified'));
     chmodSync(compacted, mode);
     if (process.getuid?.() === 0) chownSync(compacted, uid, gid);
     renameSync(compacted, file);

@@ -56,7 +56,9 @@ export class RaftLog {
     );
     this.lastTerm = lastIndex === snapshot.index ? snapshot.term : stored.term(lastIndex)!;
     this.configurations = new ConfigurationHistory(snapshot.index, snapshot.configuration);
-    this.scanConfigurations();
+    if (stored.changes === undefined) this.scanConfigurations();
+    else
+      for (const { index, configuration } of stored.changes) this.configurations.push(index, configuration);
   }
 
   private scanConfigurations(): void {

@@ -47,6 +47,8 @@ export interface StoredLog {
   readonly applied: number;
   /** The index of the last entry, or `snapshot.index` if the log is empty. */
   readonly lastIndex: number;
+  /** The configuration changes after the snapshot. Without this list, Raft reads the whole log at its start. */
+  readonly changes?: readonly { readonly index: number; readonly configuration: Configuration }[];
   /** The term of an entry in [snapshot.index, lastIndex]; undefined outside. */
   term(index: number): number | undefined;
   /** Returns the entries from `from` to `to` inclusive that fit in `bytesMax`, but at least one. */

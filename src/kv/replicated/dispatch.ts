@@ -7,9 +7,11 @@ import { isCommand } from './commands.js';
 import { type Descriptor, memberOf } from './descriptor.js';
 import { type Frames, ITEM, type ItemKind } from './frames.js';
 import { Install } from './install.js';
+import { decodeLogNotice } from './log-retention.js';
 import type { Replica } from './replica.js';
 import type { ReplicaTable } from './replica-table.js';
 import {
+  type Chunk,
   decodeChunk,
   decodeChunkResponse,
   encodeChunkResponse,
@@ -48,6 +50,9 @@ export interface MessageDispatchHost {
   /** Calls `propose` now or after a pause (commit-pacer.ts). */
   defer(bytes: number, propose: () => void): void;
   gateway(from: number, kind: number, body: Uint8Array): void;
+  rangeBytes(range: number): number;
+  /** Returns the disk space that the store lacks for a copy (copy-room.ts). */
+  missingBytesFor(install: Install): number;
 }
 
 /**
@@ -112,7 +117,14 @@ export class MessageDispatch {
     } else if (kind === ITEM.INQUIRY) this.inquiry(from, range, body);
     else if (kind === ITEM.RUNS) this.host.runs(from, body);
     else if (kind === ITEM.GATEWAY) this.host.gateway(from, range, body);
+    else if (kind === ITEM.LOG_NOTICE) this.notice(from, range, body);
     else this.dropped++;
+  }
+
+  private notice(from: number, range: number, body: Uint8Array): void {
+    const notice = decodeLogNotice(body);
+    const replica = this.table.byRange.get(range);
+    if (notice !== undefined && replica?.leaderStore === from) replica.retention.receive(notice);
   }
 
   private message(from: number, range: number, message: Message): void {
@@ -253,19 +265,47 @@ export class MessageDispatch {
       return;
     }
     replica.routes.set(chunk.from, from);
+    const isSameSender = replica.chunksFrom === from;
     replica.chunksFrom = from;
     replica.silentTicks = 0;
-    const { transfer, number, part, bytes } = chunk;
-    const isKnown = replica.install?.transfer === transfer || transfer === replica.lastTransfer;
-    const isFree = replica.install === undefined || !replica.install.isCommitted;
-    if (!isKnown && number === 0 && part !== PART.REQUEST && isFree)
-      replica.install = new Install(range, transfer);
+    const { transfer, number, part } = chunk;
     const { install } = replica;
-    if (install?.transfer !== transfer)
-      this.respond(replica, transfer, 0, isKnown ? PROGRESS.TAKEN : PROGRESS.UNKNOWN);
-    else if (part === PART.REQUEST) install.mustRespond = true;
-    else if (!install.take(number, part === PART.LAST, bytes)) this.dropped++;
+    if (install?.transfer === transfer) this.continueCopy(replica, install, chunk);
+    else if (transfer === replica.lastTransfer) this.respond(replica, transfer, 0, PROGRESS.TAKEN);
+    else if (number > 0 || part === PART.REQUEST || install?.isAdmitted)
+      this.respond(replica, transfer, 0, PROGRESS.UNKNOWN);
+    else this.beginCopy(replica, chunk, isSameSender);
     this.host.touched(replica);
+  }
+
+  private beginCopy(replica: Replica, chunk: Chunk, isSameSender: boolean): void {
+    const install = new Install(replica.rangeId, chunk.transfer, replica.install?.stagedBytes);
+    if (this.refuses(replica, install)) return;
+    replica.lag.copyBegins(
+      isSameSender
+        ? 'the leader has given up the copy, or the log behind it'
+        : 'the range has another leader',
+    );
+    replica.install = install;
+    if (!install.take(0, chunk.part === PART.LAST, chunk.bytes)) this.dropped++;
+  }
+
+  private continueCopy(replica: Replica, install: Install, { number, part, bytes }: Chunk): void {
+    install.silentTicks = 0;
+    if (part === PART.REQUEST || install.total > 0) install.mustRespond = true;
+    else if (!this.refuses(replica, install) && !install.take(number, part === PART.LAST, bytes))
+      this.dropped++;
+  }
+
+  /** Refuses a copy for which the disk has no room, and deletes the staged chunks. Returns true if it has. */
+  private refuses(replica: Replica, install: Install): boolean {
+    install.expectedBytes ||= this.host.rangeBytes(replica.rangeId);
+    const missingBytes = this.host.missingBytesFor(install);
+    if (missingBytes === 0) return false;
+    replica.install &&= Install.abandoned(replica.rangeId);
+    replica.lag.copyRefused(missingBytes);
+    this.respond(replica, install.transfer, 0, PROGRESS.NO_ROOM);
+    return true;
   }
 
   /**
@@ -274,7 +314,7 @@ export class MessageDispatch {
    */
   respondToSnapshot(replica: Replica): boolean {
     const { install } = replica;
-    if (install === undefined) return false;
+    if (install === undefined || install.isAbandoned) return false;
     if (install.isComplete && !install.isAdmitted && !install.isUnwanted && this.table.admits(replica)) {
       install.isAdmitted = replica.raft.snapshotReceived(install.head!.meta);
       install.isUnwanted = !install.isAdmitted;
@@ -285,7 +325,7 @@ export class MessageDispatch {
       install.mustRespond = true;
     }
     const progress = isTaken ? PROGRESS.TAKEN : PROGRESS.UNDER_WAY;
-    if (install.mustRespond) this.respond(replica, install.transfer, install.received, progress);
+    if (install.mustRespond) this.respond(replica, install.transfer, install.staged, progress);
     install.mustRespond = false;
     return install.isAdmitted || install.isUnwanted;
   }

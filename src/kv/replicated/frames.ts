@@ -18,6 +18,8 @@ export const ITEM = {
   RUNS: 6,
   /** A message of a gateway or to one (kv/propose/gateway-wire.ts). Its kind takes the place of the range. */
   GATEWAY: 7,
+  /** The part of the log that other replicas still need (log-retention.ts). Older releases drop it. */
+  LOG_NOTICE: 8,
 } as const;
 export type ItemKind = (typeof ITEM)[keyof typeof ITEM];
 
@@ -25,7 +27,10 @@ const FRAME_VERSION = 1;
 /** A frame that exceeds this size is sent before the next item is added. */
 const FRAME_BYTES_MAX = 1024 * 1024; // @tiny 128 2048
 
-/** Hands a frame to the transport, which may keep the bytes and may drop a frame that it cannot send. */
+/** The headers of a frame and of one item take at most this many bytes. */
+const HEADS_BYTES_MAX = 48;
+
+/** Hands a frame to the transport, which may keep or drop the bytes, but must not change them. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;
 
 /** Batches outgoing items into one frame per destination store. */
@@ -33,7 +38,7 @@ export class Frames {
   private readonly from: number;
   /** A change of this number tells the receivers that this store has restarted. */
   starts: number;
-  private readonly send: StoreSender;
+  readonly send: StoreSender;
   private byStore = new Map<number, VarintWriter>();
   private readonly body = new VarintWriter(1024);
   sent = 0;
@@ -58,11 +63,28 @@ export class Frames {
     this.flushOne(store, frame);
   }
 
+  /** Returns a frame with one large item, which the caller may `send` any number of times and never changes. */
+  single(store: number, kind: ItemKind, range: number, body: Uint8Array): Uint8Array {
+    return this.begin(store, HEADS_BYTES_MAX + body.length)
+      .byte(kind)
+      .number(range)
+      .blob(body)
+      .view();
+  }
+
+  private begin(store: number, capacityBytes: number): VarintWriter {
+    return new VarintWriter(capacityBytes)
+      .byte(FRAME_VERSION)
+      .number(this.from)
+      .number(store)
+      .number(this.starts);
+  }
+
   /** Returns the pending frame for `store`, and starts one if needed. */
   private open(store: number): VarintWriter {
     let frame = this.byStore.get(store);
     if (frame === undefined) {
-      frame = new VarintWriter(512).byte(FRAME_VERSION).number(this.from).number(store).number(this.starts);
+      frame = this.begin(store, 512);
       this.byStore.set(store, frame);
     }
     return frame;

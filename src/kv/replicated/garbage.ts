@@ -4,7 +4,7 @@ import { copyOf, RECORD_RANGE_AT, readOrdered53, recordKey, recordSpan } from '.
 import { overlap, type StoreParts } from '../kv.js';
 import { readVersion } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
-import { removeSome, type Span } from './spans.js';
+import { clearSpans, type Span } from './spans.js';
 
 /** One turn deletes at most this many keys. */
 const GARBAGE_KEYS_MAX = 512; // @tiny 2 16
@@ -50,16 +50,11 @@ export class Garbage {
   }
 
   /** Deletes as many keys as one turn may. */
-  step(writer: KvWriter, { cache, shared }: StoreParts = {}): void {
+  step(writer: KvWriter, parts: StoreParts = {}): void {
     let left = GARBAGE_KEYS_MAX;
     for (const [rangeId, spans] of this.byRange) {
       const count = spans.length;
-      while (spans.length > 0 && left > 0) {
-        const gone =
-          cache?.release(spans[0]!, writer) === false ? left : removeSome(writer, spans[0]!, left, shared);
-        if (gone < left) spans.shift();
-        left -= gone;
-      }
+      left = clearSpans(writer, spans, left, parts);
       if (spans.length === 0) {
         this.byRange.delete(rangeId);
         writer.remove(garbageKey(rangeId));

@@ -3,12 +3,12 @@ import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { KEY_BYTES_MAX, type KvReader, type KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, recordKey } from '../keys.js';
-import { overlap, type SharedValues, type StoreParts } from '../kv.js';
+import { contains, overlap, type SharedValues, type StoreParts } from '../kv.js';
 import type { SnapshotMeta } from '../raft/ready.js';
 import { type Descriptor, descriptorError, readDescriptor, writeDescriptor } from './descriptor.js';
 import { readRangeVersion, readSnapshotMeta, readVersion, writeSnapshotMeta } from './log-records.js';
 import { RECORD, RECORDS_VERSION } from './records.js';
-import { removeSome, type Span, stateSpans } from './spans.js';
+import { clearSpans, removeSome, type Span, stateSpans } from './spans.js';
 import type { Turn } from './turn.js';
 
 /** The header of a snapshot, which precedes the records in its first chunk. */
@@ -49,16 +49,28 @@ function holdsRecords(reader: ByteReader, spans: readonly Span[]): boolean {
 }
 
 function isWithin(key: Uint8Array, spans: readonly Span[]): boolean {
-  return spans.some(({ start, end }) => Buffer.compare(start, key) <= 0 && Buffer.compare(key, end) < 0);
+  // Nearly all keys lie in the last span.
+  for (let at = spans.length - 1; at >= 0; at--) if (contains(spans[at]!, key)) return true;
+  return false;
 }
 
 const PHASE = { RECEIVING: 0, CLEARING: 1, PLACING: 2 } as const;
 type Phase = (typeof PHASE)[keyof typeof PHASE];
 
-/** These limits bound one turn's work on a snapshot to about a quarter of a megabyte. */
+/** These limits bound one turn's work on a snapshot. */
 const CLEAR_KEYS_MAX = 1000; // @tiny 2 16
-const PLACE_CHUNKS_MAX = 1;
+const PLACE_CHUNKS_MIN = 4; // @tiny 1 2
+const PLACE_CHUNKS_MAX = 16;
 const STAGE_CHUNKS_MAX = 16; // @tiny 1 2
+/** A chunk waits in memory for a lost or late one if it is at most this many ahead. A later one is dropped. */
+const EARLY_CHUNKS_MAX = 32;
+/** A sender that has been silent for this many ticks has given up. That is a minute by default. */
+const SILENT_TICKS_MAX = 600;
+/** No sender uses this id. It marks staged chunks that only wait for their deletion. */
+const NO_TRANSFER = 0;
+
+/** In each turn, a copy advances by at least this many times the bytes that the range's traffic has added. */
+export const COPY_SHARE = 2;
 
 /**
  * Receives a snapshot from another replica, chunk by chunk, and installs it.
@@ -68,8 +80,8 @@ const STAGE_CHUNKS_MAX = 16; // @tiny 1 2
  *               staging area is cleared.
  *   CLEARING    All chunks are durable and Raft has accepted the snapshot, which from this transaction on replaces
  *               the replica's state and log. The old state, and any other key in the new boundary, is deleted in steps.
- *   PLACING     The staged records are moved to their real keys, one chunk at a time, and the store's cache reads
- *               them.
+ *   PLACING     The staged records are moved to their real keys, a few chunks at a time, and the store's cache
+ *               reads them.
  *
  * A crash therefore leaves either the old state or everything needed to build the new one, and the steps resume from
  * the persisted progress. During the last two phases the replica votes and appends entries, because its log and hard
@@ -82,6 +94,12 @@ export class Install {
   readonly transfer: number;
   /** The number of chunks that are durable, or will be at the end of this turn. */
   received = 0;
+  /** The size of those chunks. After a restart it is an estimate. */
+  receivedBytes = 0;
+  /** The size of the range when the copy began, or 0 while that is unknown. */
+  expectedBytes = 0;
+  /** The ticks since the sender was last heard. */
+  silentTicks = 0;
   /** The total number of chunks, or 0 until the last one has arrived. */
   total = 0;
   head: SnapshotHead | undefined;
@@ -96,10 +114,22 @@ export class Install {
   private clear: Span[] = [];
   private incoming: Uint8Array[] = [];
   private readonly key = new ByteWriter(32);
+  private readonly early = new Map<number, { readonly isLast: boolean; readonly bytes: Uint8Array }>();
+  /** The size of an earlier transfer's chunks, which those of this one overwrite. */
+  private readonly inheritedBytes: number;
+  /** Holds the chunks that one `step` places. Their records are valid until the next step, in a later transaction. */
+  private readonly placing = new ByteWriter(0);
 
-  constructor(rangeId: number, transfer: number) {
+  constructor(rangeId: number, transfer: number, inheritedBytes = 0) {
     this.rangeId = rangeId;
     this.transfer = transfer;
+    this.inheritedBytes = inheritedBytes;
+    this.isUnwanted = transfer === NO_TRANSFER;
+  }
+
+  /** Returns an installation that only deletes the staged chunks of a range. */
+  static abandoned(rangeId: number): Install {
+    return new Install(rangeId, NO_TRANSFER);
   }
 
   /** Loads the installation that was in progress when the store stopped, if there was one. */
@@ -117,7 +147,30 @@ export class Install {
       install.clear.push({ start: copyOf(record.blob()), end: copyOf(record.blob()) });
     install.head = record.remaining > 0 ? readSnapshotHead(record) : undefined;
     install.isAdmitted = install.isCommitted;
+    install.receivedBytes = install.received * (reader.get(install.chunkKey(install.placed))?.length ?? 0);
     return install;
+  }
+
+  get isAbandoned(): boolean {
+    return this.transfer === NO_TRANSFER;
+  }
+
+  /** True while a sender works on this copy. */
+  get isActive(): boolean {
+    return !this.isUnwanted && !this.isCommitted && this.silentTicks < SILENT_TICKS_MAX;
+  }
+
+  /** The number of chunks that have been written. */
+  get staged(): number {
+    return this.received - this.incoming.length;
+  }
+
+  get stagedBytes(): number {
+    return Math.max(this.inheritedBytes, this.receivedBytes);
+  }
+
+  get placedBytes(): number {
+    return this.placed === 0 ? 0 : Math.floor((this.receivedBytes * this.placed) / this.total);
   }
 
   /** True once the snapshot has replaced the replica's previous state. */
@@ -135,16 +188,27 @@ export class Install {
     return this.incoming.length > 0 || this.isCommitted || this.isUnwanted;
   }
 
-  /** Accepts the chunk if it is the next in order, and ignores it otherwise. It returns false for a malformed chunk. */
+  /** Takes a chunk, whose bytes must not change afterwards. It returns false if a chunk is malformed. */
   take(number: number, isLast: boolean, bytes: Uint8Array): boolean {
+    const { early } = this;
     this.mustRespond = true;
-    if (this.isCommitted || this.total > 0 || number !== this.received) return true;
+    if (this.total > 0 || number < this.received || number > this.received + EARLY_CHUNKS_MAX) return true;
+    early.set(number, { isLast, bytes });
+    for (let next = early.get(this.received); next && this.total === 0; next = early.get(this.received)) {
+      early.delete(this.received);
+      if (!this.accept(next.isLast, next.bytes)) return false;
+    }
+    return true;
+  }
+
+  private accept(isLast: boolean, bytes: Uint8Array): boolean {
     const reader = new ByteReader(bytes);
-    const head = number === 0 ? parseRemoteHead(reader) : this.head;
+    const head = this.received === 0 ? parseRemoteHead(reader) : this.head;
     if (head === undefined || !holdsRecords(reader, stateSpans(head.descriptor))) return false;
     this.head = head;
     this.incoming.push(bytes);
     this.received++;
+    this.receivedBytes += bytes.length;
     if (isLast) this.total = this.received;
     return true;
   }
@@ -152,10 +216,11 @@ export class Install {
   /** Writes the newly received chunks to the staging area. */
   stage(writer: KvWriter): void {
     if (this.incoming.length === 0) return;
-    const first = this.received - this.incoming.length;
+    const first = this.staged;
     for (let at = 0; at < this.incoming.length; at++)
       writer.put(this.chunkKey(first + at), this.incoming[at]!);
     this.incoming = [];
+    this.mustRespond = true;
     this.save(writer);
   }
 
@@ -173,22 +238,23 @@ export class Install {
     this.save(turn.writer);
   }
 
-  /** Performs one step of the installation, and returns true when the snapshot is fully installed. */
-  step(turn: Turn, { cache, shared }: StoreParts = {}): boolean {
+  /**
+   * Performs one step of the installation, and returns true when the snapshot is fully installed. `appendedBytes` is
+   * the size of the entries that this turn adds to the log.
+   */
+  step(turn: Turn, { cache, shared }: StoreParts, appendedBytes: number): boolean {
     const { writer } = turn;
     if (this.phase === PHASE.CLEARING) {
-      let left = CLEAR_KEYS_MAX;
-      while (this.clear.length > 0 && left > 0) {
-        const span = this.clear[0]!;
-        const gone = cache?.release(span, writer) === false ? left : removeSome(writer, span, left, shared);
-        if (gone < left) this.clear.shift();
-        left -= gone;
-      }
+      const left = clearSpans(writer, this.clear, CLEAR_KEYS_MAX, { cache, shared });
       if (this.clear.length === 0) this.phase = PHASE.PLACING;
       this.save(writer);
       if (left === 0) return false;
     }
-    for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) this.place(writer, shared);
+    this.placing.reset();
+    for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) {
+      if (at >= PLACE_CHUNKS_MIN && this.placing.length >= COPY_SHARE * appendedBytes) break;
+      this.place(writer, shared);
+    }
     if (this.placed < this.total || cache?.load(this.head!.descriptor.boundary, writer) === false) {
       this.save(writer);
       return false;
@@ -203,7 +269,8 @@ export class Install {
     const key = this.chunkKey(this.placed);
     const stored = writer.get(key);
     assert(stored !== undefined, 'a received chunk is in the staging area');
-    const reader = new ByteReader(copyOf(stored));
+    const start = this.placing.length;
+    const reader = new ByteReader(this.placing.raw(stored).view(), start);
     if (this.placed === 0) readSnapshotHead(reader);
     const spans = stateSpans(this.head!.descriptor);
     while (reader.remaining > 0) {
@@ -219,10 +286,11 @@ export class Install {
   discard(writer: KvWriter): boolean {
     assert(!this.isCommitted, 'an accepted snapshot is never discarded');
     this.incoming = [];
-    // A crash between these steps is harmless, because the transfer could only start over.
-    if (!this.dropStage(writer)) return false;
-    writer.remove(this.receivedKey());
-    return true;
+    const isDone = this.dropStage(writer);
+    // After a crash, no sender may resume behind chunks that are gone.
+    if (isDone) writer.remove(this.receivedKey());
+    else Install.abandoned(this.rangeId).save(writer);
+    return isDone;
   }
 
   private dropStage(writer: KvWriter): boolean {

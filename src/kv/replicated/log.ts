@@ -4,6 +4,7 @@ import { Fifo } from '../../base/fifo.js';
 import { compacted } from '../../base/word-copy.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { copyOf, ordered53, RECORD_REST_AT, readOrdered53, recordKey } from '../keys.js';
+import { type Boundary, entriesIn } from '../kv.js';
 import type { Configuration, ReplicaId } from '../raft/configuration.js';
 import { decodeConfiguration } from '../raft/configuration-codec.js';
 import { entryBytes } from '../raft/log.js';
@@ -26,19 +27,26 @@ export interface LogLimits {
   /** One record holds at most this many bytes, and at most `batchEntriesMax` entries. */
   readonly batchBytesMax: number;
   readonly batchEntriesMax: number;
+  /** Whenever the log has grown by this many records, small neighbours begin to share a header in memory. */
+  readonly headersMax: number;
 }
 
 export const LOG_LIMITS: LogLimits = {
   tailBytesMax: 256 * 1024, // @tiny 512 4096
   batchBytesMax: 64 * 1024, // @tiny 256 2048
   batchEntriesMax: 512, // @tiny 1 4
+  headersMax: 32_768, // @tiny 4 64
 };
 
+/** The header of one record, or of several adjacent ones that are no larger together than one may be. */
 interface StoredBatch {
   readonly first: number;
   count: number;
   readonly term: number;
   bytes: number;
+  records: number;
+  /** The total size of the earlier batches since the log was opened. */
+  readonly offset: number;
 }
 
 /**
@@ -61,12 +69,16 @@ export class RangeLog implements StoredLog {
   private last: number;
   /** The headers of the stored records, starting at the first one that has not been deleted. */
   private batches: StoredBatch[] = [];
-  /** The first indices of obsolete records that still have to be deleted. */
-  private stale: number[] = [];
+  /** The obsolete records that still have to be deleted. */
+  private stale: StoredBatch[] = [];
+  /** The offset of the next batch. */
+  private endOffset = 0;
+  /** The number of headers that were left by the last `joinHeaders`, as far as they still exist. */
+  private joined = 0;
   private tail = new Fifo<Entry>();
   private tailBytes = 0;
   /** The configuration changes that come after the snapshot. */
-  private changes: { index: number; configuration: Configuration }[] = [];
+  changes: { index: number; configuration: Configuration }[] = [];
   private bytes = 0;
   private readonly key = new ByteWriter(32);
   private readonly value = new ByteWriter(256);
@@ -169,6 +181,17 @@ export class RangeLog implements StoredLog {
     return this.bytes;
   }
 
+  /** The size of the stored entries, including the compacted ones that `trim` has not deleted yet. */
+  get diskBytes(): number {
+    return this.endOffset - (this.batches[0]?.offset ?? this.endOffset);
+  }
+
+  /** Returns the size of the entries after `index`, rounded up to whole batches. */
+  bytesAfter(index: number): number {
+    const next = Math.max(index, this.snapshot.index) + 1;
+    return next > this.last ? 0 : this.endOffset - this.batches[this.batchOf(next)]!.offset;
+  }
+
   /** True if `finish` has something to write. */
   get isDirty(): boolean {
     return this.dirty;
@@ -262,9 +285,9 @@ export class RangeLog implements StoredLog {
     this.changes = [];
     this.bytes = 0;
     // Records above the snapshot's index are deleted now, or the next `open` would read them as valid entries.
-    for (const { first, count } of this.batches)
-      if (first + count - 1 > meta.index) writer.remove(this.batchKey(first));
-      else this.stale.push(first);
+    for (const batch of this.batches)
+      if (batch.first + batch.count - 1 > meta.index) this.removeBatch(writer, batch);
+      else this.stale.push(batch);
     this.batches = [];
     this.state = { ...this.state, snapshot: meta, applied: meta.index };
     this.dirty = true;
@@ -286,18 +309,19 @@ export class RangeLog implements StoredLog {
     this.dirty = true;
   }
 
-  /** Deletes up to `recordsMax` records of compacted entries, and returns true if more remain. */
+  /** Deletes about `recordsMax` records of compacted entries, and returns true if more remain. */
   trim(writer: KvWriter, recordsMax: number): boolean {
     let left = recordsMax;
-    for (; left > 0 && this.stale.length > 0; left--) writer.remove(this.batchKey(this.stale.pop()!));
+    while (left > 0 && this.stale.length > 0) left -= this.removeBatch(writer, this.stale.pop()!);
     let gone = 0;
-    while (left-- > 0 && gone < this.batches.length) {
+    while (left > 0 && gone < this.batches.length) {
       const batch = this.batches[gone]!;
       if (batch.first + batch.count - 1 > this.snapshot.index) break;
-      writer.remove(this.batchKey(batch.first));
+      left -= this.removeBatch(writer, batch);
       gone++;
     }
     if (gone > 0) this.batches.splice(0, gone);
+    this.joined = Math.max(0, this.joined - gone);
     return this.hasTrimmable;
   }
 
@@ -347,9 +371,47 @@ export class RangeLog implements StoredLog {
     for (let at = start; at < end; at++) writeEntry(value, entries[at]!);
     writer.put(this.batchKey(first), value.view());
     value.reset();
-    this.batches.push({ first, count: end - start, term, bytes });
-    this.bytes += bytes;
-    this.last = first + end - start - 1;
+    this.addBatch({ first, count: end - start, term, bytes, records: 1, offset: this.endOffset });
+  }
+
+  private addBatch(batch: StoredBatch): void {
+    this.batches.push(batch);
+    this.bytes += batch.bytes;
+    this.endOffset += batch.bytes;
+    this.last = batch.first + batch.count - 1;
+    if (this.batches.length >= this.joined + this.limits.headersMax) this.joinHeaders();
+  }
+
+  /** Joins the headers of small records, so that the memory of a long log is a thousandth of its size. */
+  private joinHeaders(): void {
+    const { batchBytesMax, batchEntriesMax } = this.limits;
+    const batches: StoredBatch[] = [];
+    for (const batch of this.batches) {
+      const previous = batches.at(-1);
+      if (
+        previous?.term === batch.term &&
+        previous.first > this.snapshot.index &&
+        previous.bytes + batch.bytes <= batchBytesMax &&
+        previous.count + batch.count <= batchEntriesMax
+      ) {
+        previous.count += batch.count;
+        previous.bytes += batch.bytes;
+        previous.records += batch.records;
+      } else batches.push(batch);
+    }
+    this.batches = batches;
+    this.joined = batches.length;
+  }
+
+  private spanOf({ first, count }: StoredBatch): Boundary {
+    return { start: copyOf(this.batchKey(first)), end: copyOf(this.batchKey(first + count)) };
+  }
+
+  /** Deletes the records of a batch, and returns their number. */
+  private removeBatch(writer: KvWriter, batch: StoredBatch): number {
+    if (batch.records === 1) writer.remove(this.batchKey(batch.first));
+    else for (const [key] of entriesIn(writer, this.spanOf(batch))) writer.remove(key);
+    return batch.records;
   }
 
   private truncate(writer: KvWriter, from: number): void {
@@ -360,7 +422,8 @@ export class RangeLog implements StoredLog {
         for (const entry of this.readBatch(batch)) if (entry.index < from) kept.push(entry);
       this.batches.pop();
       this.bytes -= batch.bytes;
-      writer.remove(this.batchKey(batch.first));
+      this.endOffset = batch.offset;
+      this.removeBatch(writer, batch);
     }
     this.last = from - 1;
     if (kept.length > 0) this.putBatch(writer, kept, 0, kept.length);
@@ -369,12 +432,20 @@ export class RangeLog implements StoredLog {
   }
 
   private readBatch(batch: StoredBatch): Entry[] {
-    const stored = this.engine.get(this.batchKey(batch.first));
-    assert(stored !== undefined, 'an appended batch is stored');
-    const reader = new ByteReader(copyOf(stored));
-    const { term, count } = readBatchHead(reader);
     const out: Entry[] = [];
-    for (let at = 0; at < count; at++) out.push(readEntry(reader, term, batch.first + at));
+    const read = (stored: Uint8Array | undefined): boolean => {
+      assert(stored !== undefined, 'an appended batch is stored');
+      const reader = new ByteReader(copyOf(stored));
+      const { term, count } = readBatchHead(reader);
+      for (let at = 0; at < count; at++) out.push(readEntry(reader, term, batch.first + out.length));
+      return true;
+    };
+    if (batch.records === 1) read(this.engine.get(this.batchKey(batch.first)));
+    else {
+      const { start, end } = this.spanOf(batch);
+      this.engine.scan(start, end, (_, stored) => read(stored));
+    }
+    assert(out.length === batch.count, 'the records of a batch hold all its entries');
     return out;
   }
 
@@ -386,15 +457,13 @@ export class RangeLog implements StoredLog {
     this.engine.scan(start, end, (key, value) => {
       const first = readOrdered53(key, RECORD_REST_AT);
       const { term, count, hasConfiguration } = readBatchHead(new ByteReader(value));
-      const batch = { first, count, term, bytes: value.length };
+      const batch = { first, count, term, bytes: value.length, records: 1, offset: this.endOffset };
       const last = first + count - 1;
-      if (last <= this.snapshot.index) this.stale.push(first);
+      if (last <= this.snapshot.index) this.stale.push(batch);
       else {
         assert(first <= this.last + 1, 'a stored log has no gap');
-        this.batches.push(batch);
-        this.bytes += batch.bytes;
-        this.last = last;
-        if (hasConfiguration) changing.push(batch);
+        if (hasConfiguration) changing.push({ ...batch });
+        this.addBatch(batch);
       }
       return true;
     });

@@ -3,7 +3,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
 import { isStorageFull } from '../../base/errors.js';
-import { VarintReader } from '../../base/varint.js';
+import { VarintReader, VarintWriter } from '../../base/varint.js';
 import type { KvWriter, SnapshotEngine } from '../engine/engine.js';
 import type { StoreParts } from '../kv.js';
 import { type Boundary, overlap } from '../kv.js';
@@ -20,14 +20,16 @@ import {
   splitCommand,
 } from './commands.js';
 import { CommitPacer } from './commit-pacer.js';
+import { missingBytesFor } from './copy-room.js';
 import { type Descriptor, randomId } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
 import { Frames, ITEM, readFrameHead } from './frames.js';
 import { openIdentity, randomU53, type StoreIdentity } from './identity.js';
 import { recoverAlone, transferTo } from './leadership.js';
 import { Liveness, PEER_CHANGE, peerStores, reportReachability } from './liveness.js';
+import { encodeLogNotice } from './log-retention.js';
 import { interceptSink, RECONFIGURER_TIMING, Reconfigurer } from './reconfigurer.js';
-import type { RangeSink, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
+import type { RangeSink, RangeSizes, Replica, ReplicaHost, ReplicaLimits } from './replica.js';
 import { type Creation, type Destruction, ReplicaTable } from './replica-table.js';
 import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
@@ -59,6 +61,8 @@ import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
  *   reconfigurer.ts               the leader's steps that complete merges and membership changes
  *   leadership.ts                 leadership transfer and forced recovery
  *   snapshot.ts, install.ts       sending and installing snapshots
+ *   log-retention.ts              the entries that stay for a replica that is behind
+ *   copy-room.ts, lag.ts          the disk space that such a replica needs, and its progress
  *   garbage.ts, spans.ts          deleting the keys of destroyed replicas
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
@@ -90,6 +94,7 @@ export class RaftStore implements ReplicaHost {
   private readonly liveness: Liveness;
   private readonly history: RunHistory;
   private readonly reconfigurer: Reconfigurer;
+  private readonly notice = new VarintWriter(32);
   private readonly current = new Turn();
   /** The replicas that had an event since their last turn. */
   private dirty = new Set<Replica>();
@@ -110,6 +115,10 @@ export class RaftStore implements ReplicaHost {
   /** `commits` counts durable transactions, and `failures` counts those that ran out of space. */
   commits = 0;
   failures = 0;
+  keptLogBytes = 0;
+  isClosing = false;
+  /** The store's manager replaces this function, because it has the statuses of all stores. */
+  sizesOf: (range: number) => RangeSizes = () => ({ bytes: 0, ownBytes: 0 });
   /** Receives the GATEWAY items of other stores, and may keep their bytes. */
   onGatewayItem: ((from: number, kind: number, body: Uint8Array) => void) | undefined;
 
@@ -146,6 +155,8 @@ export class RaftStore implements ReplicaHost {
       },
       defer: (bytes, propose) => this.pacer.defer(bytes, propose),
       gateway: (from, kind, body) => this.onGatewayItem?.(from, kind, body),
+      rangeBytes: range => this.sizesOf(range).bytes,
+      missingBytesFor: install => missingBytesFor(install, this),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
@@ -178,12 +189,13 @@ export class RaftStore implements ReplicaHost {
   get pending(): boolean {
     if (this.isCommitting || this.env.clock.monotonicMs() < this.pausedUntilMs) return false;
     if (this.dirty.size + this.toCreate.length + this.toDestroy.length > 0) return true;
-    return this.isWriteDue;
+    return this.isWriteDue || this.sender.hasWork;
   }
 
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
-    return this.history.isDue || !this.table.garbage.isEmpty || this.parts.journal?.hasWork === true;
+    const hasGarbage = !this.table.garbage.isEmpty && !this.isClosing;
+    return this.history.isDue || hasGarbage || this.parts.journal?.hasWork === true;
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
@@ -382,9 +394,12 @@ export class RaftStore implements ReplicaHost {
     if (stoodStillMs > 0) for (const { raft } of this.awake) raft.stalled(stoodStillMs);
     this.peers ??= peerStores(this.id, this.replicas);
     this.history.retain(this.peers);
-    for (const store of this.liveness.tick(this.peers, nowMs, this.sendRuns))
+    for (const store of this.liveness.tick(this.peers, nowMs, this.sendHeartbeat))
       this.notifyReplicas(store, false);
     this.repeatFirstCampaigns(nowMs);
+    this.keptLogBytes = 0;
+    for (const { log } of this.awake)
+      this.keptLogBytes += Math.max(0, log.diskBytes - this.limits.logBytesMax);
     for (const replica of this.awake) {
       replica.tick(nowMs);
       this.dirty.add(replica);
@@ -400,8 +415,19 @@ export class RaftStore implements ReplicaHost {
     this.frames.flush();
   }
 
-  private readonly sendRuns = (store: number): void =>
+  private readonly sendHeartbeat = (store: number): void => {
+    this.sendRuns(store);
+    for (const { isLeader, descriptor, raft, retention, rangeId } of this.awake) {
+      const member = isLeader ? descriptor?.members.find(one => one.store === store) : undefined;
+      const follower = member && raft.progress.get(member.replica);
+      const notice = follower && retention.noticeFor(follower);
+      if (notice) this.frames.add(store, ITEM.LOG_NOTICE, rangeId, encodeLogNotice(this.notice, notice));
+    }
+  };
+
+  private sendRuns(store: number): void {
     this.frames.add(store, ITEM.RUNS, 0, this.history.reportTo(store));
+  }
 
   /** Marks all replicas as restored, because the store `peer` knows a later state of this one. */
   private restored(peer: number): void {
@@ -471,10 +497,11 @@ export class RaftStore implements ReplicaHost {
       if (replica.isDestroyed) continue;
       if (replica.take()) active.push(replica);
       // A complete snapshot may be waiting for other replicas to free its keys, so check it again.
-      else if (this.messageDispatch.respondToSnapshot(replica)) this.dirty.add(replica);
+      else if (!this.isClosing && this.messageDispatch.respondToSnapshot(replica)) this.dirty.add(replica);
     }
     for (const replica of active) this.post(replica, replica.ready?.messages);
     this.frames.flush();
+    this.sender.turn();
     const batch: TurnBatch = { active, toDestroy: this.toDestroy, toCreate: this.toCreate };
     if (!this.isWriteDue && !mustWrite(batch)) {
       this.settle(active);
@@ -563,7 +590,9 @@ export class RaftStore implements ReplicaHost {
       const { ready } = replica;
       this.post(replica, ready?.afterDurable);
       replica.settle();
-      for (const to of ready?.snapshotsWanted ?? []) this.sender.begin(replica, to, replica.memberStore(to));
+      if (!this.isClosing)
+        for (const to of ready?.snapshotsWanted ?? [])
+          this.sender.begin(replica, to, replica.memberStore(to));
       this.messageDispatch.respondToSnapshot(replica);
       this.dirty.add(replica);
     }
@@ -658,8 +687,9 @@ export class RaftStore implements ReplicaHost {
     this.touch(replica);
   }
 
-  /** Ends all snapshot transfers. The caller closes the engine. */
+  /** Ends all snapshot transfers. Further turns only finish the pending requests. The caller closes the engine. */
   close(): void {
+    this.isClosing = true;
     this.sender.close();
   }
 }

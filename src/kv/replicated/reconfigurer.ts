@@ -274,7 +274,9 @@ export function interceptSink(
 function isCaughtUp({ progress, lastIndex }: Raft, id: ReplicaId): boolean {
   const follower = progress.get(id);
   if (follower === undefined || follower.match === 0 || follower.feed === FEED.SNAPSHOT) return false;
-  return follower.match + CATCH_UP_ENTRIES_MAX >= lastIndex;
+  // Entries in flight count, because a distant follower of a busy range always has many of them.
+  const sent = follower.feed === FEED.REPLICATE ? follower.next - 1 : follower.match;
+  return sent + CATCH_UP_ENTRIES_MAX >= lastIndex;
 }
 
 /** Returns whether all replicas of the group have durably stored the log up to `index`. */

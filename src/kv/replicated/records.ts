@@ -59,7 +59,8 @@ export const RECORDS_VERSION = 2;
  *      a status yields to a later connection with any client id (retain/successors.ts),
  *      a session of MQTT 3 follows a raised limit of its expiry (inbox/state/session-record.ts), and
  *      a queue may hold messages at QoS 0 (contract/qos0.ts)
- *  13  the statuses of different clients apply in the order in which they were due (retain/fence.ts)
+ *  13  the statuses of different clients apply in the order in which they were due (retain/fence.ts), and
+ *      a step in the deletion of a queue is bounded in bytes (inbox/state/garbage.ts)
  */
 export const RANGE_VERSION = 13;
 export const BACKLOG_VERSION = 8;
@@ -72,6 +73,7 @@ export const FOREIGN_HASHES_VERSION = 9;
 export const FENCE_VERSION = 9;
 export const SUCCESSOR_VERSION = 12;
 export const DUE_ORDER_VERSION = 13;
+export const COLLECT_BYTES_VERSION = 13;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;
 export const BURSTS_VERSION = 10;

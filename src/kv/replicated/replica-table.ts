@@ -335,6 +335,7 @@ export class ReplicaTable implements TransitionHost {
     const promised = empty?.id === own.replica ? empty.promised : NO_HARD_STATE;
     putDescriptor(writer, child);
     const replica = this.begin(writer, child, configuration, own.replica, promised, true);
+    if (empty?.install?.isAdmitted === false) replica.install = Install.abandoned(child.id);
     replica.state!.sessions.merge(parent.sessions, writer);
     const parentReplica = this.byRange.get(parent.descriptor.id);
     if (parentReplica?.raft.isRestored || empty?.raft.isRestored) replica.raft.restored();

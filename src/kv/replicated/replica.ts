@@ -1,30 +1,27 @@
 import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
 import type { Env } from '../../base/env.js';
-import type { Engine } from '../engine/engine.js';
+import type { SnapshotEngine } from '../engine/engine.js';
 import type { Boundary, StoreParts } from '../kv.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
-import { FEED } from '../raft/progress.js';
+import { entryBytes } from '../raft/log.js';
 import { Raft } from '../raft/raft.js';
 import type { Entry, HardState, Ready, Refusal, RefusalReason } from '../raft/ready.js';
 import type { RaftLimits, RaftTiming } from '../raft/settings.js';
 import { commandsInOrder, isInOrder, OUTCOME, type Outcome, serviceCommand, targetOf } from './commands.js';
 import { type Descriptor, memberOf, writeDescriptor } from './descriptor.js';
-import type { Install } from './install.js';
+import { Install } from './install.js';
+import { LagMeter } from './lag.js';
 import type { LogLimits, RangeLog } from './log.js';
+import { LogRetention, type RetentionLimits } from './log-retention.js';
 import { Pending } from './pending.js';
 import type { ReplicaTable } from './replica-table.js';
 import type { RangeState } from './state.js';
 import { NO_OUTCOME, type OutcomeSink, type Turn, WAITS } from './turn.js';
 
-export interface ReplicaLimits extends LogLimits {
-  /** When the log reaches this size, it is compacted to a quarter of it. */
-  readonly logBytesMax: number;
-  /**
-   * The log may grow to this size while a follower receives a snapshot or catches up. Beyond that, the follower must
-   * start over with a new snapshot.
-   */
-  readonly logBehindBytesMax: number;
+export interface ReplicaLimits extends LogLimits, RetentionLimits {
+  /** A replica counts as behind while it has more than this many bytes of committed entries to apply. */
+  readonly lagBytesMin: number;
   /** One turn deletes at most this many log records. */
   readonly trimRecordsMax: number;
   /** A proposal that has no outcome after this long is reported as UNKNOWN. */
@@ -45,9 +42,15 @@ export interface RangeSink extends OutcomeSink {
   changed(range: number): void;
 }
 
+/** The estimated size of a range's keys and values, at its leader and on this store. An unknown size is 0. */
+export interface RangeSizes {
+  readonly bytes: number;
+  readonly ownBytes: number;
+}
+
 /** The services that a store provides to its replicas. */
 export interface ReplicaHost {
-  readonly engine: Engine;
+  readonly engine: SnapshotEngine;
   readonly env: Env;
   readonly timing: RaftTiming;
   readonly raftLimits: RaftLimits;
@@ -59,6 +62,11 @@ export interface ReplicaHost {
   readonly applied: { entries: number; commands: number; ms: number };
   /** The ranges whose replicas have not caught up since a restore. */
   readonly restoredRanges: ReadonlySet<number>;
+  /** The size by which the logs of all replicas exceed `limits.logBytesMax`. */
+  readonly keptLogBytes: number;
+  /** True once the store stops. It then leaves long work to its next start. */
+  readonly isClosing: boolean;
+  sizesOf(range: number): RangeSizes;
   storeOf(replica: Replica, id: ReplicaId): number;
   reportsOutputsOf(range: Descriptor): boolean;
 }
@@ -81,6 +89,8 @@ export class Replica {
   readonly id: ReplicaId;
   readonly raft: Raft;
   readonly log: RangeLog;
+  readonly retention: LogRetention;
+  readonly lag: LagMeter;
   state: RangeState | undefined;
   install: Install | undefined;
   isDestroyed = false;
@@ -88,6 +98,8 @@ export class Replica {
   readonly routes = new Map<ReplicaId, number>();
   /** Maps each follower that is being sent a snapshot to the snapshot's index. */
   readonly snapshotsInFlight = new Map<ReplicaId, number>();
+  /** Maps each follower to the time at which it last took a chunk, or until which it has no room for one. */
+  readonly copyingUntilMs = new Map<ReplicaId, number>();
   /** The id of the last snapshot transfer that was accepted or declined. */
   lastTransfer = -1;
   /** The ticks since the replica last received a message or sent an inquiry. */
@@ -106,6 +118,9 @@ export class Replica {
   private readonly reads = new Map<number, number>();
   private readsConfirmed = 0;
   private compactedTo: number;
+  /** The next turn compacts the log up to this index, unless it is 0. */
+  private compactableTo = 0;
+  private yieldsAtMs = 0;
   private appliedTo: number;
   private reportedTerm = -1;
   private reportedLeader = -1;
@@ -122,6 +137,8 @@ export class Replica {
     this.compactedTo = log.snapshot.index;
     this.appliedTo = log.applied;
     this.raft = new Raft({ id, log, timing, limits, env });
+    this.retention = new LogRetention(this, host);
+    this.lag = new LagMeter(this, host);
   }
 
   get descriptor(): Descriptor | undefined {
@@ -149,7 +166,8 @@ export class Replica {
 
   /** True if the replica has work left that no incoming message will trigger. */
   get hasBacklog(): boolean {
-    return this.queue.length > 0 || this.install?.hasWork === true || this.log.hasTrimmable;
+    if (this.queue.length > 0 || this.install?.hasWork === true) return true;
+    return !this.host.isClosing && (this.compactableTo > 0 || this.log.hasTrimmable);
   }
 
   // -- Local requests ------------------------------------------------------------------------------------------
@@ -220,7 +238,9 @@ export class Replica {
   }
 
   private caughtUp(): void {
-    this.isVerifying = this.wasRestoredAlone = false;
+    // The traffic since the read was requested may be a large lag of its own.
+    this.isVerifying = this.lag.isFar;
+    this.wasRestoredAlone = false;
     this.raft.caughtUp();
   }
 
@@ -228,6 +248,7 @@ export class Replica {
 
   /** Collects the Raft machine's pending work, and returns false if the replica has nothing to do. */
   take(): boolean {
+    if (this.host.isClosing && (this.install !== undefined || this.lag.isFar)) return false;
     this.raft.isHeldBack = this.state === undefined || this.queue.length > 0;
     this.ready = this.raft.ready();
     // A learner forgets a silent leader without any work. If that went unreported, so would the leader's return.
@@ -283,10 +304,13 @@ export class Replica {
   private advanceInstall(turn: Turn): void {
     const { install } = this;
     if (install === undefined) return;
+    const appendedBytes = this.ready?.entries.reduce((sum, entry) => sum + entryBytes(entry), 0) ?? 0;
     if (install.isUnwanted) {
       if (install.discard(turn.writer)) this.install = undefined;
     } else if (!install.isCommitted) install.stage(turn.writer);
-    else if (install.step(turn, this.host.parts)) {
+    else if (install.step(turn, this.host.parts, appendedBytes)) {
+      // A small snapshot is installed within one turn, before its sender has heard that it was accepted.
+      this.lastTransfer = install.transfer;
       this.install = undefined;
       this.state = this.host.table.openState(this.rangeId, this.log);
     }
@@ -349,7 +373,8 @@ export class Replica {
   }
 
   private store(turn: Turn, ready: Ready | undefined): void {
-    const { log, raft, appliedTo } = this;
+    const { log, raft, appliedTo, compactableTo } = this;
+    this.compactableTo = 0;
     if (ready?.hardState !== undefined) log.setHardState(ready.hardState);
     const entries = ready?.entries ?? [];
     // The old entries that are being replaced were never applied, although new ones at their indices may have been.
@@ -367,32 +392,7 @@ export class Replica {
     log.append(turn.writer, entries);
     log.setApplied(appliedTo);
     if (isAlone) log.compact(log.applied);
-    else if (log.storedBytes > this.host.limits.logBytesMax && raft.lastIndex >= log.applied) this.compact();
-  }
-
-  private compact(): void {
-    const { log } = this;
-    const { logBytesMax, logBehindBytesMax } = this.host.limits;
-    const index = Math.min(log.applied, log.indexLeaving(logBytesMax / 4));
-    if (log.storedBytes > logBehindBytesMax || this.neededAfter() >= index) log.compact(index);
-  }
-
-  /**
-   * Returns the index after which the log is still needed by a follower that is receiving a snapshot or catching up.
-   */
-  private neededAfter(): number {
-    const { raft, snapshotsInFlight, log, host } = this;
-    let needed = Number.MAX_SAFE_INTEGER;
-    if (!raft.isLeader) return needed;
-    const lateMs = host.env.clock.monotonicMs() - host.timing.electionTimeoutMaxMs;
-    for (const { id, feed, match, next, isGone, heardMs } of raft.progress.values()) {
-      const given = snapshotsInFlight.get(id);
-      if (given !== undefined) needed = Math.min(needed, given);
-      if (id === this.id || isGone || heardMs < lateMs || feed === FEED.SNAPSHOT) continue;
-      const after = feed === FEED.PROBE ? next - 1 : match;
-      if (after >= log.snapshot.index) needed = Math.min(needed, after);
-    }
-    return needed;
+    else if (raft.lastIndex >= log.applied) log.compact(compactableTo);
   }
 
   private isAlone(): boolean {
@@ -477,9 +477,37 @@ export class Replica {
   tick(nowMs: number): void {
     this.raft.tick();
     this.silentTicks++;
+    this.compactableTo = this.retention.tick(nowMs);
+    this.tickInstall();
+    this.lag.tick(nowMs);
+    if (this.lag.isFar) {
+      this.verify();
+      if (this.isLeader) this.yieldLeadership(nowMs);
+    }
     if (this.isCatchingUp && this.raft.leader !== NOBODY && !this.reads.has(CATCH_UP_READ))
       this.read(CATCH_UP_READ, 'index');
     if (this.pending.count > 0) this.giveUpBefore(nowMs - this.host.limits.proposalTimeoutMs);
+  }
+
+  /** Frees the space of a copy that the log has overtaken, or that its sender has left incomplete. */
+  private tickInstall(): void {
+    const { install } = this;
+    if (install === undefined || install.isAdmitted || install.isUnwanted) return;
+    install.silentTicks++;
+    const isOvertaken = install.head !== undefined && install.head.meta.index <= this.appliedTo;
+    if (isOvertaken || (!install.isActive && install.total === 0))
+      this.install = Install.abandoned(this.rangeId);
+  }
+
+  /** A replica with the whole log can win an election, but serves nobody until it has applied that log. */
+  private yieldLeadership(nowMs: number): void {
+    const { raft } = this;
+    const successor = raft.configuration.voters.find(
+      id => id !== this.id && raft.progress.get(id)!.match >= raft.commitIndex,
+    );
+    if (successor === undefined || nowMs < this.yieldsAtMs) return;
+    this.yieldsAtMs = nowMs + YIELD_PAUSE_MS;
+    raft.transfer(successor);
   }
 
   /** Reports UNKNOWN for all local proposals that were made before `beforeMs`. */
@@ -555,6 +583,7 @@ export class Replica {
   get canSleep(): boolean {
     if (this.pending.count + this.reads.size > 0 || this.install !== undefined) return false;
     if (this.state === undefined || this.isCatchingUp) return false;
+    if (this.lag.isBehind || this.log.diskBytes > this.host.limits.logBytesMax) return false;
     return this.raft.isQuiescent && !this.hasBacklog;
   }
 }
@@ -563,6 +592,8 @@ export class Replica {
 const SILENT_TICKS_MAX = 100;
 /** The context of the replica's own read, which shows that it has caught up. No caller uses it. */
 const CATCH_UP_READ = Number.MAX_SAFE_INTEGER;
+/** Two replicas that are both behind pass the leadership back and forth at most this often. */
+const YIELD_PAUSE_MS = 10_000;
 const CATCH_UP_BYTES = 1024 * 1024;
 /**
  * A turn applies as many bytes as took this long in the previous turn, but at least the minimum. A megabyte of small

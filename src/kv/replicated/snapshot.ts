@@ -1,44 +1,54 @@
 import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/env.js';
+import type { Env } from '../../base/env.js';
 import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, SnapshotEngine } from '../engine/engine.js';
 import { copyOf } from '../keys.js';
 import type { StoreParts, ValueEncoder } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
-import { getDescriptor } from './descriptor.js';
 import { type Frames, ITEM } from './frames.js';
 import { randomU53 } from './identity.js';
-import { writeSnapshotHead } from './install.js';
-import { RangeLog } from './log.js';
+import { COPY_SHARE, writeSnapshotHead } from './install.js';
 import type { Replica } from './replica.js';
 import { type Span, stateSpans } from './spans.js';
 
 export interface SnapshotLimits {
   /** A chunk ends once it reaches this size. A record is never cut, so a large record makes a larger chunk. */
   readonly chunkBytesMax: number;
-  /** At most this many chunks are unacknowledged. They stay in memory until they are acknowledged. */
+  /** At most this many chunks are unacknowledged, and stay in memory. The transfers to one store share them. */
   readonly windowChunksMax: number;
   /**
    * A store reads at most this many snapshots at a time, because each pins a snapshot of the engine. Fully read
    * snapshots do not count: the receiver may hold one back until an operator has chosen between two overlapping ranges.
    */
   readonly transfersMax: number;
-  /** Unacknowledged chunks are resent after `resendMs` of silence, and the transfer ends after `silenceMsMax`. */
+  /** Chunks are resent after `resendMs` without progress, and the transfer ends after `silenceMsMax`. */
   readonly resendMs: number;
   readonly silenceMsMax: number;
-  /** A transfer ends after this long, because the engine must retain all data that is overwritten meanwhile. */
-  readonly ageMsMax: number;
+  /** A receiver that has all chunks gets a newer snapshot if it cannot admit this one for so long. */
+  readonly admissionMsMax: number;
+  /** A receiver without room is asked again after this long. */
+  readonly noRoomPauseMs: number;
 }
 
 export const SNAPSHOT_LIMITS: SnapshotLimits = {
   chunkBytesMax: 128 * 1024,
-  windowChunksMax: 8,
+  // Three MiB allow 100 MB/s at a round trip of 30 ms, and fit into a link between stores.
+  windowChunksMax: 24,
   transfersMax: 4,
   resendMs: 1000,
   silenceMsMax: 20_000,
-  ageMsMax: 600_000,
+  admissionMsMax: 600_000,
+  noRoomPauseMs: 30_000,
 };
+
+/** The window shrinks to this size while a chunk takes longer than `SLOW_MS`, because heartbeats wait behind it. */
+const SLOW_WINDOW_CHUNKS = 8;
+const SLOW_MS = 250;
+/** A turn sends this many chunks, unless the traffic asks for more. The store serves requests in between. */
+const TURN_CHUNKS = 2;
+/** The growth of the sender's data file ends no transfer while the disk has this much free space. */
+const FREE_BYTES_AMPLE = 256 * 1024 * 1024;
 
 /** One chunk of a snapshot, as it is sent between stores. */
 export interface Chunk {
@@ -67,9 +77,9 @@ export interface ChunkResponse {
 
 /**
  * `TAKEN` means that the receiver has accepted the snapshot or no longer needs it. `UNKNOWN` means that it has no
- * chunks.
+ * chunks. `NO_ROOM` refuses the snapshot, and older releases take it for a lack of progress.
  */
-export const PROGRESS = { UNDER_WAY: 0, TAKEN: 1, UNKNOWN: 2 } as const;
+export const PROGRESS = { UNDER_WAY: 0, TAKEN: 1, UNKNOWN: 2, NO_ROOM: 3 } as const;
 
 export function encodeChunk(writer: VarintWriter, chunk: Chunk): Uint8Array {
   const { from, to, transfer, number, part, bytes } = chunk;
@@ -80,7 +90,7 @@ export function encodeChunk(writer: VarintWriter, chunk: Chunk): Uint8Array {
     .view();
 }
 
-/** Decodes a chunk and copies its bytes. It returns undefined if the chunk is malformed or fails its checksum. */
+/** Decodes a chunk, whose bytes are a view. It returns undefined if the chunk is malformed or damaged. */
 export function decodeChunk(body: Uint8Array): Chunk | undefined {
   const reader = new VarintReader(body);
   const from = reader.number();
@@ -91,7 +101,7 @@ export function decodeChunk(body: Uint8Array): Chunk | undefined {
   const checksum = reader.number();
   const bytes = reader.blob();
   if (!reader.isDone || crc32c(bytes, 0, bytes.length, number) !== checksum) return undefined;
-  return { from, to, transfer, number, part, bytes: copyOf(bytes) };
+  return { from, to, transfer, number, part, bytes };
 }
 
 export function encodeChunkResponse(writer: VarintWriter, response: ChunkResponse): Uint8Array {
@@ -115,7 +125,10 @@ interface Transfer {
   readonly store: number;
   readonly id: number;
   readonly index: number;
+  readonly epoch: number;
   readonly snapshot: EngineSnapshot;
+  /** The size of the engine's file when the snapshot was taken. */
+  readonly fileBytes: number;
   readonly encode: ValueEncoder | undefined;
   readonly spans: readonly Span[];
   spanAt: number;
@@ -123,12 +136,14 @@ interface Transfer {
   next: Uint8Array;
   head: Uint8Array | undefined;
   /** The unacknowledged chunks, starting at number `acked`. */
-  window: Chunk[];
+  readonly window: { readonly frame: Uint8Array; readonly sentMs: number }[];
   acked: number;
   isRead: boolean;
-  readonly startedMs: number;
+  /** The size of the entries behind the snapshot when chunks were last read. */
+  logBytes: number;
   heardMs: number;
-  sentMs: number;
+  advancedMs: number;
+  resentMs: number;
 }
 
 /**
@@ -137,37 +152,38 @@ interface Transfer {
  * The data is read from a snapshot of the engine, in which the applied index and the range's state are consistent.
  * Writes continue meanwhile and are not seen. Chunks are read between turns, whenever the window has space.
  * Unacknowledged chunks stay in memory, so the sender can resume from the receiver's position after any loss.
+ *
+ * A transfer that advances has no limit of time or size. It ends early only with the leadership, or for lack of disk
+ * space on either side.
  */
 export class SnapshotSender {
   private readonly engine: SnapshotEngine;
-  private readonly clock: Clock;
-  private readonly random: Random;
+  private readonly env: Env;
   private readonly frames: Frames;
   private readonly limits: SnapshotLimits;
   private readonly parts: StoreParts;
   private transfers: Transfer[] = [];
+  /** The sender owns these two buffers. They hold one chunk, until it has been copied into its frame. */
   private readonly body = new VarintWriter(4096);
   private readonly records = new ByteWriter(4096);
-  /** The number of chunks sent, including resends, for the metrics. */
-  chunks = 0;
 
   constructor(
     engine: SnapshotEngine,
-    env: { readonly clock: Clock; readonly random: Random },
+    env: Env,
     frames: Frames,
     limits: SnapshotLimits,
     parts: StoreParts = {},
   ) {
     this.parts = parts;
     this.engine = engine;
-    this.clock = env.clock;
-    this.random = env.random;
+    this.env = env;
     this.frames = frames;
     this.limits = limits;
   }
 
-  get count(): number {
-    return this.transfers.length;
+  /** True if `turn` would send a chunk. */
+  get hasWork(): boolean {
+    return this.transfers.length > 0 && this.transfers.some(transfer => this.maySend(transfer));
   }
 
   /** The number of transfers that are still reading from the engine. */
@@ -178,18 +194,15 @@ export class SnapshotSender {
   /** Starts to send a snapshot. If that is not possible now, it reports a failure to Raft, which asks again later. */
   begin(replica: Replica, to: ReplicaId, store: number): void {
     if (this.transfers.some(transfer => transfer.replica === replica && transfer.to === to)) return;
-    if (store === 0 || this.reading >= this.limits.transfersMax) {
+    const { log, descriptor, copyingUntilMs } = replica;
+    const nowMs = this.env.clock.monotonicMs();
+    const mustWait = this.reading >= this.limits.transfersMax || nowMs < (copyingUntilMs.get(to) ?? nowMs);
+    if (store === 0 || descriptor === undefined || mustWait) {
       replica.raft.snapshotSent(to, 0, false);
       return;
     }
-    const snapshot = this.engine.snapshot();
-    const log = RangeLog.open(replica.rangeId, snapshot);
-    const descriptor = getDescriptor(snapshot, replica.rangeId);
-    if (
-      log === undefined ||
-      descriptor === undefined ||
-      this.parts.journal?.isComplete(descriptor.boundary, snapshot) === false
-    ) {
+    const snapshot = this.engine.snapshot({ reusesValues: true });
+    if (this.parts.journal?.isComplete(descriptor.boundary, snapshot) === false) {
       snapshot.close();
       replica.raft.snapshotSent(to, 0, false);
       return;
@@ -199,29 +212,30 @@ export class SnapshotSender {
     const head = new ByteWriter(512);
     writeSnapshotHead(head, { meta, descriptor });
     const spans = stateSpans(descriptor);
-    const nowMs = this.clock.monotonicMs();
     const transfer: Transfer = {
       replica,
       to,
       store,
       index,
+      epoch: descriptor.epoch,
       snapshot,
+      fileBytes: this.engine.fileSizes?.().fileBytes ?? 0,
       encode: this.parts.shared?.encoder(snapshot),
       spans,
       spanAt: 0,
       next: spans[0]!.start,
       window: [],
-      id: randomU53(this.random),
+      id: randomU53(this.env.random) || 1,
       head: head.copy(),
       acked: 0,
       isRead: false,
-      startedMs: nowMs,
+      logBytes: 0,
       heardMs: nowMs,
-      sentMs: nowMs,
+      advancedMs: nowMs,
+      resentMs: nowMs,
     };
     this.transfers.push(transfer);
     replica.snapshotsInFlight.set(to, index);
-    this.fill(transfer);
   }
 
   /** Handles the receiver's progress report. */
@@ -229,35 +243,73 @@ export class SnapshotSender {
     const transfer = this.transfers.find(({ id, store: to }) => id === response.transfer && to === store);
     if (transfer === undefined || transfer.replica !== replica || transfer.to !== response.from) return;
     if (response.received > transfer.acked + transfer.window.length) return;
-    transfer.heardMs = this.clock.monotonicMs();
-    const { progress } = response;
-    if (progress === PROGRESS.TAKEN || (progress === PROGRESS.UNKNOWN && transfer.acked > 0)) {
-      this.end(transfer, progress === PROGRESS.TAKEN);
-      return;
+    const nowMs = this.env.clock.monotonicMs();
+    transfer.heardMs = nowMs;
+    const { progress, received } = response;
+    if (progress === PROGRESS.TAKEN) this.end(transfer, true);
+    else if (progress === PROGRESS.NO_ROOM) {
+      replica.copyingUntilMs.set(transfer.to, nowMs + this.limits.noRoomPauseMs);
+      this.giveUp(transfer, "the receiver's disk has no room");
+    } else if (progress === PROGRESS.UNKNOWN && transfer.acked > 0)
+      this.giveUp(transfer, 'the receiver no longer has the earlier chunks');
+    else if (received > transfer.acked) {
+      transfer.window.splice(0, received - transfer.acked);
+      transfer.acked = received;
+      transfer.advancedMs = nowMs;
+      replica.copyingUntilMs.set(transfer.to, nowMs);
     }
-    if (response.received <= transfer.acked) return;
-    transfer.window.splice(0, response.received - transfer.acked);
-    transfer.acked = response.received;
-    this.fill(transfer);
   }
 
-  /** Resends unacknowledged chunks, and ends transfers that are obsolete or have timed out. */
+  /** Reads and sends the next chunks. Call it once in each turn, outside of its transaction. */
+  turn(): void {
+    for (const transfer of this.transfers) {
+      if (!this.maySend(transfer)) continue;
+      const logBytes = transfer.replica.log.bytesAfter(transfer.index);
+      const share = (COPY_SHARE * (logBytes - transfer.logBytes)) / this.limits.chunkBytesMax;
+      transfer.logBytes = logBytes;
+      for (let left = Math.max(TURN_CHUNKS, share); left > 0 && this.maySend(transfer); left--)
+        this.sendNext(transfer);
+    }
+  }
+
+  /** Resends unacknowledged chunks, and ends transfers that are obsolete or have stalled. */
   tick(): void {
     if (this.transfers.length === 0) return;
-    const nowMs = this.clock.monotonicMs();
-    const { resendMs, silenceMsMax, ageMsMax } = this.limits;
-    for (const transfer of [...this.transfers]) {
-      const { replica, heardMs, sentMs, window } = transfer;
-      const isObsolete =
-        replica.isDestroyed || !replica.isLeader || replica.log.snapshot.index > transfer.index;
-      if (isObsolete || nowMs - heardMs >= silenceMsMax || nowMs - transfer.startedMs >= ageMsMax)
-        this.end(transfer, false);
-      else if (nowMs - Math.max(heardMs, sentMs) >= resendMs) {
-        transfer.sentMs = nowMs;
-        for (const chunk of window.length > 0 ? window : [progressRequest(transfer)])
-          this.send(transfer, chunk);
-      } else this.fill(transfer);
+    const nowMs = this.env.clock.monotonicMs();
+    for (const transfer of this.transfers) {
+      const { store, window, advancedMs, resentMs, isRead } = transfer;
+      const reason = this.reasonToEnd(transfer, nowMs);
+      if (reason !== undefined) this.giveUp(transfer, reason);
+      else if (nowMs - Math.max(advancedMs, resentMs) >= this.limits.resendMs) {
+        transfer.resentMs = nowMs;
+        for (const { frame } of window.slice(0, SLOW_WINDOW_CHUNKS)) this.frames.send(store, frame);
+        if (isRead && window.length === 0)
+          this.frames.send(store, this.frameOf(transfer, PART.REQUEST, NO_BYTES));
+      }
     }
+  }
+
+  private reasonToEnd(transfer: Transfer, nowMs: number): string | undefined {
+    const { replica, to, index, epoch, heardMs, advancedMs, isRead, window } = transfer;
+    const { silenceMsMax, admissionMsMax } = this.limits;
+    if (replica.isDestroyed || !replica.isLeader) return 'this store no longer leads the range';
+    if (!replica.raft.progress.has(to)) return 'the receiver is no longer a member';
+    if (replica.log.snapshot.index > index) return 'this store has no room for the log behind the copy';
+    if (nowMs - heardMs >= silenceMsMax) return 'the receiver does not answer';
+    if (!isRead && this.fillsDisk(transfer)) return 'this store has no room for the writes during the copy';
+    if (!isRead || window.length > 0)
+      return nowMs - advancedMs >= silenceMsMax ? 'the receiver makes no progress' : undefined;
+    // After a split, the snapshot may overlap the other half for good.
+    const waitMsMax = replica.descriptor?.epoch === epoch ? admissionMsMax : silenceMsMax;
+    return nowMs - advancedMs >= waitMsMax ? 'another range holds the keys at the receiver' : undefined;
+  }
+
+  /** The engine reuses no page that is freed while a snapshot is open, so its file grows with every write. */
+  private fillsDisk({ fileBytes }: Transfer): boolean {
+    const sizes = this.engine.fileSizes?.();
+    if (sizes === undefined || sizes.fileBytes === fileBytes) return false;
+    const diskBytes = (this.engine.freeBytes?.() ?? Number.POSITIVE_INFINITY) - sizes.unusedBytes;
+    return diskBytes < Math.min(sizes.fileBytes - fileBytes, FREE_BYTES_AMPLE);
   }
 
   close(): void {
@@ -271,27 +323,46 @@ export class SnapshotSender {
     if (!transfer.replica.isDestroyed) transfer.replica.raft.snapshotSent(transfer.to, transfer.index, ok);
   }
 
-  /** Reads and sends one chunk if the window has space. One at a time lets the store serve requests in between. */
-  private fill(transfer: Transfer): void {
-    if (transfer.isRead || transfer.window.length >= this.limits.windowChunksMax) return;
+  private giveUp(transfer: Transfer, reason: string): void {
+    const { replica, store, acked } = transfer;
+    const fields = { range: replica.rangeId.toString(36), to: store.toString(36), chunks: acked, reason };
+    // No work is lost with a tiny snapshot, or with one for a follower that is down.
+    if (acked > 1) this.env.log.warn(fields, 'the copy of a range to another store is given up');
+    this.end(transfer, false);
+  }
+
+  private maySend({ isRead, window, acked, store }: Transfer): boolean {
+    if (isRead || window.length === 0) return !isRead;
+    // The first chunk travels alone, so that the receiver can refuse the copy.
+    if (acked === 0) return false;
+    const isSlow = this.env.clock.monotonicMs() - window[0]!.sentMs > SLOW_MS;
+    if (isSlow && window.length >= SLOW_WINDOW_CHUNKS) return false;
+    const sharing = this.transfers.filter(other => other.store === store && !other.isRead).length;
+    return window.length < this.limits.windowChunksMax / sharing;
+  }
+
+  private sendNext(transfer: Transfer): void {
     const bytes = this.read(transfer);
-    const number = transfer.acked + transfer.window.length;
-    const { to, id } = transfer;
-    const part = transfer.isRead ? PART.LAST : PART.MORE;
     if (transfer.isRead) transfer.snapshot.close();
-    const chunk = { from: transfer.replica.id, to, transfer: id, number, part, bytes };
-    transfer.window.push(chunk);
-    transfer.sentMs = this.clock.monotonicMs();
-    this.send(transfer, chunk);
+    const frame = this.frameOf(transfer, transfer.isRead ? PART.LAST : PART.MORE, bytes);
+    this.records.reset();
+    transfer.window.push({ frame, sentMs: this.env.clock.monotonicMs() });
+    this.frames.send(transfer.store, frame);
   }
 
-  private send({ replica, store }: Transfer, chunk: Chunk): void {
-    this.chunks++;
-    this.frames.add(store, ITEM.CHUNK, replica.rangeId, encodeChunk(this.body, chunk));
+  /** Returns the frame of the chunk that follows the window. */
+  private frameOf(
+    { replica, to, id, store, acked, window }: Transfer,
+    part: number,
+    bytes: Uint8Array,
+  ): Uint8Array {
+    const chunk = { from: replica.id, to, transfer: id, number: acked + window.length, part, bytes };
+    const frame = this.frames.single(store, ITEM.CHUNK, replica.rangeId, encodeChunk(this.body, chunk));
     this.body.reset();
+    return frame;
   }
 
-  /** Reads the records of the next chunk. */
+  /** Reads the records of the next chunk. They are valid until the next call. */
   private read(transfer: Transfer): Uint8Array {
     const records = this.records.reset();
     if (transfer.head !== undefined) records.raw(transfer.head);
@@ -309,24 +380,19 @@ export class SnapshotSender {
         records.blob(key).blob(transfer.encode?.(key, value) ?? value);
         return true;
       });
-      if (isCut) return records.take();
+      if (isCut) return records.view();
       transfer.spanAt++;
       if (transfer.spanAt === transfer.spans.length) {
         transfer.isRead = true;
-        return records.take();
+        return records.view();
       }
       transfer.next = transfer.spans[transfer.spanAt]!.start;
     }
-    return records.take();
+    return records.view();
   }
 }
 
 function release({ replica, to, snapshot, isRead }: Transfer): void {
   if (!isRead) snapshot.close();
   replica.snapshotsInFlight.delete(to);
-}
-
-/** Returns a progress request for a receiver that has all chunks but has not accepted the snapshot yet. */
-function progressRequest({ replica, to, id, acked }: Transfer): Chunk {
-  return { from: replica.id, to, transfer: id, number: acked, part: PART.REQUEST, bytes: NO_BYTES };
 }

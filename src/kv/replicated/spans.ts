@@ -1,7 +1,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { KvWriter } from '../engine/engine.js';
 import { copyOf, localPrefix, recordKey } from '../keys.js';
-import type { SharedValues } from '../kv.js';
+import type { SharedValues, StoreParts } from '../kv.js';
 import type { Descriptor } from './descriptor.js';
 import { sessionSpan } from './proposal-dedup.js';
 import { RECORD } from './records.js';
@@ -42,18 +42,50 @@ export function ownSpans(rangeId: number): readonly Span[] {
 /**
  * Deletes up to `keysMax` keys of the span and returns their number. A lower number means that the span is now empty.
  */
-export function removeSome(
+export function removeSome(writer: KvWriter, span: Span, keysMax: number, shared?: SharedValues): number {
+  return removeStep(writer, span, keysMax, shared, Number.POSITIVE_INFINITY).keys;
+}
+
+/** A deletion reads each value, so one step of a store's own clean-up ends after this many bytes. */
+const STEP_BYTES_MAX = 4 * 1024 * 1024; // @tiny 256 4096
+
+/** Deletes keys of the span until it is empty, or until their number or the size of their values reaches its limit. */
+export function removeStep(
   writer: KvWriter,
   { start, end }: Span,
   keysMax: number,
-  shared?: SharedValues,
-): number {
+  shared: SharedValues | undefined,
+  bytesMax = STEP_BYTES_MAX,
+): { readonly keys: number; readonly isDone: boolean } {
   const keys: Uint8Array[] = [];
+  let bytes = 0;
+  let isDone = true;
   writer.scan(start, end, (key, value) => {
     shared?.removed(key, value);
-    keys.push(copyOf(key));
-    return keys.length < keysMax;
+    bytes += value.length;
+    isDone = keys.push(copyOf(key)) < keysMax && bytes < bytesMax;
+    return isDone;
   });
   for (const key of keys) writer.remove(key);
-  return keys.length;
+  return { keys: keys.length, isDone };
+}
+
+/**
+ * Takes one step in deleting `spans`, and removes the emptied ones from that list. It returns how many of `keysMax`
+ * keys the turn may still delete.
+ */
+export function clearSpans(
+  writer: KvWriter,
+  spans: Span[],
+  keysMax: number,
+  { cache, shared }: StoreParts,
+): number {
+  let left = keysMax;
+  for (; spans.length > 0; spans.shift()) {
+    if (cache?.release(spans[0]!, writer) === false) return 0;
+    const { keys, isDone } = removeStep(writer, spans[0]!, left, shared);
+    if (!isDone) return 0;
+    left -= keys;
+  }
+  return left;
 }

@@ -33,6 +33,8 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   ...LOG_LIMITS,
   logBytesMax: 8 * 1024 * 1024, // @tiny 8192 65536
   logBehindBytesMax: 256 * 1024 * 1024,
+  absentMsMax: 3_600_000,
+  lagBytesMin: 16 * 1024 * 1024,
   trimRecordsMax: 64, // @tiny 2 8
   proposalTimeoutMs: TIMINGS.refuseAfterMs,
 };

@@ -30,10 +30,11 @@ export class QuorumWatch implements Closable {
    */
   untilStored(store: Thread): Promise<void> {
     const { onReport } = store;
+    // A store that has not reported yet is still opening its files, which says nothing about the others.
+    let awaitsMajority = false;
     return new Promise(resolve => {
       this.startTimer = setTimeout(() => {
-        // A lone node waits for nobody, and is only slow to open its files.
-        if (this.isClustered) this.setQuorum(false);
+        this.setQuorum(!awaitsMajority);
         this.startTimer = undefined;
         resolve();
       }, STORED_MS_MAX);
@@ -41,7 +42,12 @@ export class QuorumWatch implements Closable {
         onReport(report);
         if (report.kind === 'migrating') {
           this.isMigrating = true;
+          awaitsMajority = this.isClustered;
           this.startTimer?.refresh();
+        }
+        if (report.kind === 'starting') {
+          awaitsMajority = this.isClustered && !report.isCatchingUp;
+          if (this.startTimer === undefined) this.setQuorum(!awaitsMajority);
         }
         if (report.kind === 'quorum') this.setQuorum(report.hasQuorum);
         if (report.kind !== 'stored') return;

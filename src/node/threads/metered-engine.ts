@@ -9,19 +9,30 @@ import {
   STORE_FILE_BYTES,
   STORE_UNUSED_BYTES,
 } from '../../base/metrics.js';
-import type { EngineSnapshot, EntryVisitor, KvWriter, SnapshotEngine } from '../../kv/engine/engine.js';
+import type {
+  EngineSnapshot,
+  EntryVisitor,
+  FileSizes,
+  KvWriter,
+  SnapshotEngine,
+  SnapshotOptions,
+} from '../../kv/engine/engine.js';
 
 /** Counts and times the commits of an engine. */
 export class MeteredEngine implements SnapshotEngine {
   /** The number of flushes so far, and the time that they have taken. */
   flushes = 0;
   flushMs = 0;
+  readonly freeBytes?: () => number;
+  readonly fileSizes?: () => FileSizes;
   private readonly engine: SnapshotEngine;
   private readonly counters: CounterBlock;
 
   constructor(engine: SnapshotEngine, counters: CounterBlock) {
     this.engine = engine;
     this.counters = counters;
+    if (engine.freeBytes) this.freeBytes = engine.freeBytes.bind(engine);
+    if (engine.fileSizes) this.fileSizes = engine.fileSizes.bind(engine);
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -89,8 +100,8 @@ export class MeteredEngine implements SnapshotEngine {
     this.counters.observe(FLUSH_SECONDS, ms / 1000);
   }
 
-  snapshot(): EngineSnapshot {
-    return this.engine.snapshot();
+  snapshot(options?: SnapshotOptions): EngineSnapshot {
+    return this.engine.snapshot(options);
   }
 
   close(): void | Promise<void> {

@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurablySync } from '../../base/io/durable-file.js';
+import type { OnProgress } from '../../base/progress.js';
 import type { Config } from '../../config/config.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
@@ -14,10 +15,10 @@ export const RANGES = 'ranges';
 export const CREATED_MARKER = 'ranges-made';
 
 /** Opens the engine of a store thread. LMDB is loaded only for disk storage. Throws the errors of LmdbEngine. */
-export async function openEngine({
-  storage: { kind, durability },
-  node: { dataDir },
-}: Config): Promise<SnapshotEngine> {
+export async function openEngine(
+  { storage: { kind, durability }, node: { dataDir } }: Config,
+  onChecked?: OnProgress,
+): Promise<SnapshotEngine> {
   if (kind === 'memory') return new MemoryEngine();
   const { LmdbEngine } = await import('../../kv/io/lmdb-engine.js');
   const { prepareRanges } = await import('../migrate/v2-store.js');
@@ -27,7 +28,7 @@ export async function openEngine({
   if (wasCreated && !isPresent(join(path, 'data.mdb')))
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
-  const engine = new LmdbEngine({ path, durability, mustExist: wasCreated });
+  const engine = new LmdbEngine({ path, durability, mustExist: wasCreated, onChecked });
   if (!wasCreated) writeDurablySync(marker, '');
   return engine;
 }

@@ -72,19 +72,29 @@ export class StoreAvailability implements Closable {
   /** Called once a second. */
   second(): void {
     if (this.isStored) this.reportQuorum();
+    else if (this.isMigrated) post(this.port, { kind: 'starting', isCatchingUp: this.isCatchingUp });
     else this.reportProgress();
+  }
+
+  /** True if all local replicas hear their leaders, and some are behind them. */
+  private get isCatchingUp(): boolean {
+    const replicas = [...this.ranges.raft.replicas];
+    return (
+      replicas.some(one => one.lag.isBehind || one.isCatchingUp) &&
+      replicas.every(one => one.leaderStore !== 0)
+    );
   }
 
   private reportQuorum(): void {
     const hadQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
-    const isLed = this.ranges.isLed && this.proxy?.isLed !== false;
+    const isLed = (this.ranges.isLed || this.isCatchingUp) && this.proxy?.isLed !== false;
     this.leaderlessSeconds = isLed ? 0 : this.leaderlessSeconds + 1;
     const hasQuorum = this.leaderlessSeconds < LEADERLESS_SECONDS;
     if (hasQuorum !== hadQuorum) post(this.port, { kind: 'quorum', hasQuorum });
   }
 
   private reportProgress(): void {
-    if (this.isMigrated || this.migration === undefined) return;
+    if (this.migration === undefined) return;
     const { done } = this.migration;
     if (done > this.migratedSteps) post(this.port, { kind: 'migrating' });
     this.migratedSteps = done;

@@ -85,6 +85,8 @@ export type StoreReport =
   | { readonly kind: 'ready' }
   /** A store thread sends this once, when the replicated state is available and any migration is complete. */
   | { readonly kind: 'stored' }
+  /** Until then, it reports each second whether it waits only for its own replicas, and not for a majority. */
+  | { readonly kind: 'starting'; readonly isCatchingUp: boolean }
   /** A store thread has lost or regained the quorum for sessions and retained messages. */
   | { readonly kind: 'quorum'; readonly hasQuorum: boolean }
   /** A store thread sends this when a migration begins, and about once a second while it makes progress. */

@@ -5,6 +5,7 @@ import { ShoalError } from '../../base/errors.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { SteadyClock } from '../../base/io/steady-clock.js';
 import { COMMIT_OPERATIONS, CounterBlock, KV_FRAMES_DROPPED, RETAIN_SCANS } from '../../base/metrics.js';
+import { progressEvery } from '../../base/progress.js';
 import { Scope } from '../../base/scope.js';
 import type { StoreKind, ThreadRequest } from '../../clients/requests.js';
 import { isClustered } from '../../config/cluster.js';
@@ -78,7 +79,12 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
     const linkPort = input.remote && scope.own(await listenForLinks(input.config, group));
     // From here on the watchdog notices if opening the database hangs.
     scope.own(startVitals(new CounterBlock(input.metrics)));
-    const engine = scope.own(await openEngine(input.config));
+    const { clock, log } = envOf(input.port, new SteadyClock(input.origin));
+    const onChecked = progressEvery(
+      () => clock.monotonicMs(),
+      checked => log.info({ checked }, 'the store checks its data file'),
+    );
+    const engine = scope.own(await openEngine(input.config, onChecked));
     const worker = new StoreWorker(input, scope, engine, linkPort);
     if (input.config.storage.kind === 'disk') await worker.startMigration();
     await worker.stopped;

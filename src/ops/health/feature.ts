@@ -82,7 +82,7 @@ export class Health {
     const before = this.firstSeen;
     this.firstSeen = new Map();
     return findings.map(finding => {
-      const key = finding.what.replace(/\b\d+ \w+/g, '');
+      const key = finding.what.replace(/\b\d[\d.]* \w+/g, '');
       const sinceMs = finding.sinceMs ?? before.get(key) ?? env.clock.wallMs();
       this.firstSeen.set(key, sinceMs);
       return { ...finding, node: finding.node ?? nodes.self.name, sinceMs };

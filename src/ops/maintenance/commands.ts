@@ -1,9 +1,11 @@
 import { z } from 'zod';
 import { type Data, model, texts } from '../../base/data.js';
-import { clean } from '../../control/finding.js';
+import { clean, NAMES_MAX } from '../../control/finding.js';
 import type { NodeName } from '../../control/nodes.js';
 import { type Refusal, type Response, refusal } from '../../control/response.js';
 import type { RpcFailure, RpcResult } from '../../rpc/failure.js';
+import { lagWords } from '../storage/lag-words.js';
+import { type LagRow, lagSchema } from '../storage/lags.js';
 import { serviceWords } from '../storage/ranges.js';
 import type { DrainCluster, DrainDecider } from './drain-decision.js';
 import { type Drain, excesses, type MaintenanceOrder, PHASES } from './plan.js';
@@ -12,6 +14,8 @@ import type { MaintenanceReport } from './service.js';
 /** The interface through which the maintenance commands reach the cluster. ops/maintenance/feature.ts implements it. */
 export interface MaintenanceSource extends DrainCluster {
   readonly decider: DrainDecider;
+  /** Returns the replicas that are behind in the ranges of the given stores, or in all ranges. */
+  lags(stores?: readonly number[]): LagRow[];
 }
 
 export const nodeSchema = model('NodeMaintenance', {
@@ -26,6 +30,10 @@ export const nodeSchema = model('NodeMaintenance', {
   votesKept: z.int().describe('The voters that cannot move.'),
   votesHeld: z.int().describe('The voters that stay because an operator has stopped their balancer.'),
   missedBy: texts.describe('The services that have no majority without the node.'),
+  lags: z
+    .array(lagSchema)
+    .optional()
+    .describe("The replicas that are behind in the node's ranges, if any are."),
   isSelf: z.boolean(),
 });
 export type NodeRow = Data<typeof nodeSchema>;
@@ -55,7 +63,15 @@ function rowOf(source: MaintenanceSource, node: NodeName, response: RpcResult<Ma
   const { phase, takesClients, clients, isShedding, stores, isForGood } = response.value;
   const { leads, votes, kept, held, stranded } = source.departure(stores, isForGood);
   const missedBy = [...stranded].map(serviceWords);
-  const ranges = { leads, votes, votesKept: kept, votesHeld: held, missedBy };
+  const lags = source.lags(stores);
+  const ranges = {
+    leads,
+    votes,
+    votesKept: kept,
+    votesHeld: held,
+    missedBy,
+    ...(lags.length > 0 && { lags }),
+  };
   return { ...node, phase, takesClients, clients, shedding: isShedding, ...ranges, isSelf };
 }
 
@@ -79,7 +95,10 @@ export async function drain(source: MaintenanceSource, request: DrainRequest): P
   if (forced) return sendOrder(source, node, order);
   const response = await source.decider.request(node.id, order);
   if (response.kind !== 'ok') return pending(node, response);
-  if ('refusal' in response.value) return refusal(409, clean(response.value.refusal));
+  if ('refusal' in response.value) {
+    const behind = source.lags().slice(0, NAMES_MAX).map(lagWords).join(' ');
+    return refusal(409, clean(response.value.refusal) + (behind && `. ${behind}`));
+  }
   return { status: 200, body: rowOf(source, node, { kind: 'ok', value: response.value.report }) };
 }
 

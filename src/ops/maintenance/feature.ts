@@ -1,10 +1,12 @@
 import { MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { type NodeName, nodeRequest } from '../../control/nodes.js';
+import { replicaAt, statusOf } from '../../kv/balance/cluster-view.js';
 import { type Departure, departure, sumDepartures, withDraining } from '../../kv/balance/departure.js';
 import { type DrainMode, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
 import type { RpcResult } from '../../rpc/failure.js';
 import type { HostId } from '../../underlay/message.js';
+import { type LagRow, lagsIn } from '../storage/lags.js';
 import { TIMERS } from '../storage/timers.js';
 import type { MaintenanceSource } from './commands.js';
 import { DrainDecider } from './drain-decision.js';
@@ -94,6 +96,15 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
       return departure(view, statuses.overrides.stopped, stores, isForGood);
     });
     return sumDepartures(all);
+  }
+
+  lags(stores?: readonly number[]): LagRow[] {
+    return this.context.groups.all.flatMap(({ statuses }) => {
+      const view = statuses.view();
+      const isHeld = (range: number) =>
+        stores?.some(store => replicaAt(statusOf(view, store), range)) ?? true;
+      return lagsIn(view).filter(({ range }) => isHeld(Number.parseInt(range, 36)));
+    });
   }
 
   request(host: HostId, order: MaintenanceOrder): Promise<RpcResult<MaintenanceReport>> {

@@ -36,6 +36,8 @@ export interface Readings {
   /** These describe the failing servers of logins, rights and keys, and a failing webhook. */
   readonly authServers?: Problem | undefined;
   readonly webhook?: Problem | undefined;
+  /** Describes the copies of ranges that this node has no room for, or that keep starting over. */
+  readonly copies?: Problem | undefined;
   /** The clients that were refused at a limit of connections since the start. */
   readonly refusals: number;
   /** The connections that the limit of open files allows, if it is the lower limit. */
@@ -78,6 +80,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   'limit-drops': 0,
   files: 0,
   drops: 0,
+  copies: 0,
   definitions: 0,
   'auth-servers': 0,
   webhook: 0,
@@ -165,6 +168,7 @@ export class Alarms {
     queueDrops,
     nearlyFullLimits,
     drops,
+    copies,
     certificates,
     fileFaults,
     definitions,
@@ -177,6 +181,7 @@ export class Alarms {
     this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
+    this.set('copies', copies);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
     this.set('files', filesProblem(fileFaults));

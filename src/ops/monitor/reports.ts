@@ -80,6 +80,7 @@ export interface Alarm {
     | 'limit-drops'
     | 'files'
     | 'drops'
+    | 'copies'
     | 'definitions'
     | 'auth-servers'
     | 'webhook'

@@ -42,6 +42,7 @@ import { definitionsFeature } from '../definitions/feature.js';
 import { withStoredChains } from '../definitions/stored.js';
 import { recordsFeature } from '../records/feature.js';
 import { serversFeature } from '../servers/feature.js';
+import { copiesProblem, ownLags } from '../storage/lags.js';
 import { ALARM_NAMES, Alarms, type DiskReading, type MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
 import { LOSS_REASONS } from './drop-alarms.js';
@@ -121,6 +122,7 @@ export class Sampler {
       sharedMemory: node.sharedMemory(),
       fleet: limitBytes > 0 ? { connections: reading.connections, usedBytes, limitBytes } : undefined,
       hasQuorum: node.hasQuorum(),
+      copies: copiesProblem(ownLags(this.context.groups.all)),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       nearlyFullLimits: this.nearlyFullLimits,
       drops: Object.fromEntries(LOSS_REASONS.map(reason => [reason, total(blocks, counterOf(reason))])),

@@ -2,6 +2,7 @@ import type { CollectedMetric, Sample } from '../../control/metrics.js';
 import { collected } from '../../control/metrics.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
 import { type BalancerReport, decodeResponse, encodeOrder } from '../../kv/balance/order-codec.js';
+import { type LagRow, ownLags } from './lags.js';
 import { RANGE_STATES, type RangeRow, rangesReport, STORE_STATES, storesReport } from './ranges.js';
 import type { KvSource } from './ranges-commands.js';
 import { TIMERS } from './timers.js';
@@ -66,6 +67,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
       ['direction'],
       () => [dropped('out'), dropped('in')],
     ),
+    ...lagMetrics(groups),
     balancerMetric(
       groups,
       'commands',
@@ -77,6 +79,40 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
       'command_failures',
       'Balancer commands that were refused or failed.',
       ({ failures }) => failures,
+    ),
+  ];
+}
+
+/** These gauges have a sample for each replica of this node that is behind. */
+function lagMetrics(groups: readonly KvMetricsSource[]): CollectedMetric[] {
+  const gauge = (name: string, help: string, figureOf: (lag: LagRow) => number | null) =>
+    collected('gauge', name, help, ['store', 'range', 'step'], () =>
+      ownLags(groups).flatMap(lag => {
+        const { store, range, step } = lag;
+        const figure = figureOf(lag);
+        return figure === null ? [] : [[{ store, range, step }, figure] as const];
+      }),
+    );
+  return [
+    gauge(
+      'shoalmq_kv_lag_done_bytes',
+      'Bytes that a replica which is behind has done in its present step.',
+      lag => lag.doneBytes,
+    ),
+    gauge(
+      'shoalmq_kv_lag_left_bytes',
+      'Bytes that a replica which is behind has left in its present step.',
+      lag => lag.leftBytes,
+    ),
+    gauge(
+      'shoalmq_kv_lag_left_seconds',
+      'Estimated time until a replica which is behind ends its present step.',
+      ({ leftMs }) => leftMs && leftMs / 1000,
+    ),
+    gauge(
+      'shoalmq_kv_lag_restarts',
+      'How often the copy for a replica which is behind has started over.',
+      lag => lag.restarts,
     ),
   ];
 }

@@ -4,7 +4,14 @@ import type { Clock } from '../../base/env.js';
 import { clean } from '../../control/finding.js';
 import { type Refusal, type Response, refusal } from '../../control/response.js';
 import { BALANCERS } from '../../kv/balance/balancer-loop.js';
-import { type ClusterView, leadersOf, type StoreStatus, serviceOf } from '../../kv/balance/cluster-view.js';
+import {
+  type ClusterView,
+  lagAt,
+  leadersOf,
+  type StoreStatus,
+  serviceOf,
+  statusOf,
+} from '../../kv/balance/cluster-view.js';
 import {
   decodeResponse,
   encodeOrder,
@@ -213,7 +220,12 @@ function watch(before: ClusterView, wanted: RangeOrder, store: number): (now: Cl
       case 'merge':
         return replica.epoch > epoch && !replica.changing;
       case 'move':
-        return holds(wanted.to) && !holds(wanted.from) && !replica.changing;
+        return (
+          holds(wanted.to) &&
+          !holds(wanted.from) &&
+          !replica.changing &&
+          !lagAt(statusOf(now, wanted.to), wanted.range)
+        );
       case 'recover':
         return account.store === store && replica.members.length === 1 && !replica.changing;
     }

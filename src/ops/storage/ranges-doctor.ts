@@ -19,6 +19,7 @@ import { knownReplicas, survivorOf } from '../../kv/balance/holes.js';
 import type { Rules } from '../../kv/balance/rules.js';
 import { overlap } from '../../kv/kv.js';
 import { affectedWords, holeFindings } from './holes.js';
+import { lagFindings } from './lags.js';
 import { type RangeRow, rangesReport, serviceWords, storeArgument, storeName } from './ranges.js';
 import { heldVersion, zoneFindings } from './spread-doctor.js';
 import { drainedMajority, laggingStores, slowStores } from './stores-doctor.js';
@@ -56,6 +57,7 @@ export function kvFindings(input: KvDoctorInput): Finding[] {
     ...duplicateKeySpaces(input),
     ...lostStores(input, ranges),
     ...laggingStores(input.view),
+    ...lagFindings(input.view),
     ...slowStores(input.view),
     ...forgotten(input, ranges),
     ...fewVoters(input),

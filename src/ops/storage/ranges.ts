@@ -3,6 +3,7 @@ import { type Data, model, texts } from '../../base/data.js';
 import {
   type ClusterView,
   canVote,
+  lagAt,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -15,6 +16,7 @@ import { formatRange } from '../../kv/balance/orders.js';
 import { KeySpans } from '../../kv/key-spans.js';
 import { KIND_CLIENT, KIND_TOPIC, SERVICE } from '../../kv/keys.js';
 import { type Boundary, overlap } from '../../kv/kv.js';
+import { lagRow, lagSchema } from './lags.js';
 
 /** Builds the reports on ranges and stores from the statuses that all stores publish. */
 
@@ -46,11 +48,12 @@ const replica = model('Replica', {
   ...storeNameSchema.shape,
   role: z.enum(['voter', 'learner']),
   alive: z.boolean(),
+  lag: lagSchema.optional().describe('The progress of the replica, while it is behind.'),
 });
 export type MemberRow = Data<typeof replica>;
 
 /**
- * A range is `degraded` if a voter's store is lost or restored but a majority is alive. It has `no-leader` if a
+ * A range is `degraded` if a voter is lost, restored or behind, but a majority is alive. It has `no-leader` if a
  * majority is alive but has not elected a leader yet. It has `no-quorum` if no majority is alive, and can then be
  * neither read nor written.
  */
@@ -166,8 +169,14 @@ function rowOf(view: ClusterView, replicas: readonly StoredReplica[]): RangeRow 
   const replica = leadership?.replica ?? newest;
   const members = replica.members
     .map(({ store, role }): MemberRow => {
-      const alive = statusOf(view, store)?.alive === true;
-      return { ...storeName(view, store), role: role === MEMBER.VOTER ? 'voter' : 'learner', alive };
+      const status = statusOf(view, store);
+      const lag = lagAt(status, replica.range);
+      return {
+        ...storeName(view, store),
+        role: role === MEMBER.VOTER ? 'voter' : 'learner',
+        alive: status?.alive === true,
+        ...(lag && { lag: lagRow(status!, lag) }),
+      };
     })
     .sort((one, other) => (sortKeyOf(one) < sortKeyOf(other) ? -1 : 1));
   const state = stateOf(view, replica, leadership !== undefined);
@@ -181,7 +190,7 @@ function stateOf(view: ClusterView, { range, changing, members }: ReplicaStatus,
   if (aliveVoters * 2 <= voters.length) return 'no-quorum';
   if (!isLed) return 'no-leader';
   if (changing) return 'changing';
-  return voters.every(status => canVote(status, range)) ? 'well' : 'degraded';
+  return voters.every(status => canVote(status, range) && !lagAt(status, range)) ? 'well' : 'degraded';
 }
 
 function partsOf(replica: ReplicaStatus): Omit<RangeRow, 'state' | 'leader' | 'members'> {

@@ -2,6 +2,7 @@ import { type Finding, list, NAMES_MAX, note, wrong } from '../../control/findin
 import {
   type ClusterView,
   isSlow,
+  lagAt,
   leadersOf,
   MEMBER,
   type ReplicaStatus,
@@ -33,8 +34,10 @@ function lagging(view: ClusterView, status: StoreStatus): Finding[] {
         restoreRemedy(view, restored),
       ),
     ];
-  // A range without a leader has a finding of its own.
-  const behind = status.replicas.filter(({ catchingUp, range }) => catchingUp && leadersOf(view).of(range));
+  // A range without a leader has a finding of its own, and so has a measured lag.
+  const behind = status.replicas.filter(
+    ({ catchingUp, range }) => catchingUp && leadersOf(view).of(range) && !lagAt(status, range),
+  );
   // So has a full disk.
   if (behind.length === 0 || status.isFull) return [];
   return [

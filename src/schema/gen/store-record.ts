@@ -2,6 +2,7 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+import { LagRecord } from './lag-record.js';
 
 
 export class StoreRecord {
@@ -111,8 +112,18 @@ stop():number {
   return offset ? this.bb!.readUint8(this.bb_pos + offset) : 0;
 }
 
+lags(index: number, obj?:LagRecord):LagRecord|null {
+  const offset = this.bb!.__offset(this.bb_pos, 34);
+  return offset ? (obj || new LagRecord()).__init(this.bb!.__indirect(this.bb!.__vector(this.bb_pos + offset) + index * 4), this.bb!) : null;
+}
+
+lagsLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 34);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(15);
+  builder.startObject(16);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -187,6 +198,22 @@ static addStop(builder:flatbuffers.Builder, stop:number) {
   builder.addFieldInt8(14, stop, 0);
 }
 
+static addLags(builder:flatbuffers.Builder, lagsOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(15, lagsOffset, 0);
+}
+
+static createLagsVector(builder:flatbuffers.Builder, data:flatbuffers.Offset[]):flatbuffers.Offset {
+  builder.startVector(4, data.length, 4);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addOffset(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startLagsVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(4, numElems, 4);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -200,7 +227,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number, lagsOffset:flatbuffers.Offset):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -217,6 +244,7 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addSlow(builder, slow);
   StoreRecord.addRoom(builder, room);
   StoreRecord.addStop(builder, stop);
+  StoreRecord.addLags(builder, lagsOffset);
   return StoreRecord.endStoreRecord(builder);
 }
 }

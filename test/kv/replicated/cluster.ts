@@ -213,7 +213,9 @@ export class Cluster {
     for (let index = 0; index < stores; index++) this.hosts.push(new Host(this, index, engines(index)));
   }
 
-  sent(from: number, toStore: number, frame: Uint8Array): void {
+  sent(from: number, toStore: number, bytes: Uint8Array): void {
+    // A filter may damage the frame, and the sender may still need its own.
+    const frame = bytes.slice();
     const to = this.hosts.findIndex(({ store }) => store.id === toStore);
     if (to >= 0 && !this.cuts.has(`${from}>${to}`) && this.filter(from, to, frame))
       this.queue.push({

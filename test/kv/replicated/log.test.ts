@@ -206,7 +206,7 @@ describe('a log', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), steps => {
         const engine = new MemoryEngine();
-        const limits = { tailBytesMax: 150, batchBytesMax: 150, batchEntriesMax: 4 };
+        const limits = { tailBytesMax: 150, batchBytesMax: 150, batchEntriesMax: 4, headersMax: 2 };
         let log = create(engine, limits);
         turn(engine, log, () => undefined);
         let model = [entry(1, 1)];
@@ -267,4 +267,24 @@ describe('the cached entries', () => {
     log.trim(2, 0);
     expect(heldBytes(log)).toBeLessThan(600_000);
   });
+});
+
+it('a long log of small records keeps few headers, and is still read, cut and deleted exactly', () => {
+  const limits = { ...LOG_LIMITS, tailBytesMax: 0, batchEntriesMax: 50, headersMax: 10 };
+  const engine = new CountingEngine();
+  const log = create(engine, limits);
+  const all = [...entries(2, 400, 1), ...entries(402, 100, 2)];
+  for (const one of all) turn(engine, log, (_, writer) => log.append(writer, [one]));
+  all.splice(430, 70, entry(432, 3));
+  turn(engine, log, (_, writer) => log.append(writer, all.slice(-1)));
+  const texts = (some: readonly Entry[]) => some.map(({ index, data }) => `${index} ${Buffer.from(data)}`);
+  for (const one of [log, open(engine, limits)]) {
+    expect(Reflect.get(one, 'batches').length).toBeLessThan(20);
+    expect(texts(one.entries(9, one.lastIndex, 1e6))).toEqual(texts(all.slice(7)));
+    expect([one.bytesAfter(1), one.bytesAfter(432)]).toEqual([one.storedBytes, 0]);
+  }
+  log.setApplied(432);
+  log.compact(432);
+  while (log.hasTrimmable) turn(engine, log, (_, writer) => log.trim(writer, 64));
+  expect([engine.count, log.diskBytes]).toEqual([1, 0]);
 });

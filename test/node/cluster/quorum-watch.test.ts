@@ -3,14 +3,19 @@ import { QuorumWatch } from '../../../src/node/cluster/quorum-watch.js';
 import { QUIET_LOG } from '../../kv/replicated/cluster.js';
 
 it.each([true, false])(
-  'a slow start counts as a missing majority only in a cluster: %s',
+  'a slow start counts as a missing majority only in a cluster without leaders: %s',
   async isClustered => {
     vi.useFakeTimers();
     onTestFinished(() => void vi.useRealTimers());
     const watch = new QuorumWatch(QUIET_LOG, isClustered);
-    const waiting = watch.untilStored({ onReport() {} } as never);
+    const store = { onReport(_: object) {} };
+    const waiting = watch.untilStored(store as never);
     vi.runAllTimers();
     await waiting;
+    expect(watch.reason, 'while the store opens its files').toBeUndefined();
+    store.onReport({ kind: 'starting', isCatchingUp: false });
     expect(watch.reason !== undefined).toBe(isClustered);
+    store.onReport({ kind: 'starting', isCatchingUp: true });
+    expect(watch.reason, 'while its replicas catch up').toBeUndefined();
   },
 );

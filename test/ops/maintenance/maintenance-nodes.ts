@@ -64,6 +64,10 @@ class Node implements MaintenanceSource {
     return this.cluster.all.map((_, at) => ({ id: at + 1, name: 'abcde'[at]! }));
   }
 
+  lags() {
+    return [];
+  }
+
   departure(stores: readonly number[], isForGood: boolean, absent: readonly number[] = []): Departure {
     const { all, lost, stopped, leader } = this.cluster;
     const view = pictureOf(all.length, [{ id: 1, stores: [1, 2, 3], leader }], { [lost]: { alive: false } });

@@ -106,6 +106,11 @@ class DiskEngine implements SnapshotEngine {
     return this.#current.snapshot();
   }
 
+  /** A full disk comes as a surprise here, as with a quota. */
+  freeBytes(): number {
+    return 2 ** 40;
+  }
+
   write(work: (writer: KvWriter) => void, durable: () => void): void {
     const changes: Change[] = [];
     this.#current.write(this.#bounded(work, changes), () => undefined);

@@ -332,7 +332,9 @@ function settingsOf({ seed, stores }: RangePlay): RangeSettings {
       clockDriftMax: random.chance(0.7) ? drift : undefined!,
       quiesceAfterMs: random.pick([0, 1000, 3000]),
     },
-    limits: isSmall ? { logBytesMax: 2000, tailBytesMax: 500, batchBytesMax: 300 } : {},
+    limits: isSmall
+      ? { logBytesMax: 2000, tailBytesMax: 500, batchBytesMax: 300, headersMax: 8, lagBytesMin: 1500 }
+      : {},
     snapshots: { chunkBytesMax: random.pick([1000, 100_000]) },
     rules:
       stores === undefined && count >= 5 && random.chance(0.3) ? { ...BUSY_RULES, voters: 5 } : BUSY_RULES,

@@ -167,7 +167,8 @@ export class RangeWorld {
 
   /** Describes the first deviation from the expected final state, or returns undefined if there is none. */
   difference(): string | undefined {
-    const wanted = Math.min(this.settings.rules.voters, this.settings.stores);
+    const { rules, stores } = this.settings;
+    const wanted = rules.learners === -1 ? stores : Math.min(rules.voters, stores);
     const whole = wholeService(this.service);
     let covered = whole.start;
     const leading = this.stores.flatMap(({ replicas }) => replicas.filter(({ isLeader }) => isLeader));

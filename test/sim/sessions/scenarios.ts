@@ -171,7 +171,7 @@ function settingsOf(
   { seed, stores }: SessionPlay,
 ): SessionSettings {
   const random = new SeededRandom(seed).fork('settings');
-  const limits = random.chance(0.5) ? { logBytesMax: 20_000, tailBytesMax: 5000 } : {};
+  const limits = random.chance(0.5) ? { logBytesMax: 20_000, tailBytesMax: 5000, lagBytesMin: 10_000 } : {};
   return {
     stores: stores ?? (isSpread ? 5 : random.pick([3, 3, 4, 5])),
     clients: 4 + random.below(5),

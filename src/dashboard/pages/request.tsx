@@ -57,22 +57,7 @@ export function RequestPage({ params }: PageProps): VNode {
             <Select label="Time-out" name="timeout" value="10" options={TIMEOUTS} />
             <Select label="How the device responds" name="device" options={DEVICES} onChange={setDevice} />
           </div>
-          {device === 'topic' && (
-            <div class="inline">
-              <Input
-                label="Response topic"
-                name="responseTopic"
-                blanks="ask"
-                placeholder="devices/lamp/result"
-                required
-              />
-              <Input
-                label="JSON field that the device copies (optional)"
-                name="correlationField"
-                placeholder="id"
-              />
-            </div>
-          )}
+          {device === 'topic' && <ResponseFields />}
         </Form>
       </Card>
       <Card title="Response" aside={response && <Name text={response.topic} />}>
@@ -86,5 +71,20 @@ export function RequestPage({ params }: PageProps): VNode {
         )}
       </Card>
     </>
+  );
+}
+
+function ResponseFields(): VNode {
+  return (
+    <div class="inline">
+      <Input
+        label="Response topic"
+        name="responseTopic"
+        blanks="ask"
+        placeholder="devices/lamp/result"
+        required
+      />
+      <Input label="JSON field that the device copies (optional)" name="correlationField" placeholder="id" />
+    </div>
   );
 }

@@ -84,7 +84,7 @@ class SessionEnd implements UnfinishedEnd {
 
   get isWorthTime(): boolean {
     const { sessions, queue } = this.session;
-    return sessions.cluster === null || queue.isStored || this.fate === 'publish';
+    return sessions.cluster === null || queue.isStored;
   }
 
   isCoveredBy({ stores, cleanWills }: StopPlan): boolean {

@@ -10,7 +10,10 @@ export const ENDS_AT_STOP_MAX = 256;
 
 /** The work that the broker owes for a closed connection. */
 export interface UnfinishedEnd extends WorkWaiter {
-  /** False if the end would only move a will from one node's memory to another's, or release a client id. */
+  /**
+   * False for a clean session in a cluster. Another node has its will without a deduplication id, and would
+   * repeat it if the stop ran out of time during this end.
+   */
   readonly isWorthTime: boolean;
   /** Returns whether the readers of the stop's record would do the same. */
   isCoveredBy(plan: StopPlan): boolean;

@@ -86,6 +86,14 @@ it('the other nodes finish the sessions that a stop has left', () => {
   expect(willsWithin(NOTICED_MS)).toEqual(['plain', 'stored']);
 });
 
+it('a stop with time ends the persistent sessions, and begins no will that another node could repeat', () => {
+  const { willsWithin, report } = stopWith(['stored', 'retained'], true, ({ lost }) => {
+    lost.shard.sessions.closing.hasTime = () => true;
+  });
+  expect(report).toMatchObject({ left: 1, abandoned: 0 });
+  expect(willsWithin(1000)).toEqual([]);
+});
+
 it('the other nodes publish all wills at once if the stop was to do so', () => {
   const names = ['assigned plain', 'plain', 'retained', 'stored'];
   const { world, lost, willsWithin, report } = stopWith(names, false);

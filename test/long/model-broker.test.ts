@@ -2,23 +2,30 @@
 import { describe, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
 import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
-import { brokerOf, expectCases, expectPrograms, MOSQUITTO } from '../model/model.js';
+import { brokerOf, expectCases, expectPrograms, MOSQUITTO, SHOALMQ } from '../model/model.js';
 import { useMosquitto } from '../model/mosquitto.js';
 import { lacksProgram } from '../requirements.js';
-import { cases } from '../seed.js';
+import { cases, SEED } from '../seed.js';
 
-describe.for(CHOSEN_SHAPE ? [CHOSEN_SHAPE] : [2, 4, 8, 16].map(shapeOf))(
-  'a node with the threads of $cores cores',
-  shape => {
-    const broker = useBroker({ shape });
+const SETUPS = (CHOSEN_SHAPE ? [CHOSEN_SHAPE] : [2, 4, 8, 16].map(shapeOf)).map((shape, at) => ({
+  shape,
+  queuesQos0: (SEED + at) % 2 === 1,
+}));
 
-    it('passes the programs that have found faults', () => expectCases(brokerOf(broker), cases(1)));
-    it('behaves like the model', () => expectPrograms(brokerOf(broker), `${shape.mqtt} threads`, cases(15)));
-  },
-);
+describe.for(SETUPS)('with $shape.cores cores and queueQos0 $queuesQos0', ({ shape, queuesQos0 }) => {
+  const name = `${shape.mqtt} threads`;
 
-describe.skipIf(lacksProgram('mosquitto'))('mosquitto', () => {
-  const mosquitto = useMosquitto();
+  describe('a node', () => {
+    const broker = useBroker({ shape, set: { 'features.queueQos0': queuesQos0 } });
+    const node = brokerOf(broker, { ...SHOALMQ, queuesQos0 });
 
-  it('behaves like the model', () => expectPrograms(brokerOf(mosquitto, MOSQUITTO), 'mosquitto', cases(20)));
+    it('passes the programs that have found faults', () => expectCases(node, cases(1)));
+    it('behaves like the model', () => expectPrograms(node, name, cases(15)));
+  });
+
+  describe.skipIf(lacksProgram('mosquitto'))('mosquitto', () => {
+    const mosquitto = brokerOf(useMosquitto({ queuesQos0 }), { ...MOSQUITTO, queuesQos0 });
+
+    it('behaves like the model', () => expectPrograms(mosquitto, name, cases(15)));
+  });
 });

@@ -145,4 +145,16 @@ export const CASES: Readonly<Record<string, Program>> = {
       ),
     ),
   ],
+  "a will replaces the command of another client's later connection, which is not repeated": [
+    [
+      { client: 'a', do: 'connect', will: { topic: 'a/x', qos: 2, retain: true } },
+      { client: 'c', do: 'connect', session: 'persistent' },
+      { client: 'c', do: 'subscribe', filter: 'a/x', qos: 2 },
+    ],
+    [
+      { client: 'b', do: 'connect', will: { topic: 'a/x', qos: 2, retain: true } },
+      { client: 'b', do: 'publish', topic: 'a/x', qos: 2, retain: true },
+    ],
+    [{ client: 'a', do: 'leave', how: 'hang up' }],
+  ],
 };

@@ -3,14 +3,20 @@ import { describe, expect, it } from 'vitest';
 import { randomFor } from '../seed.js';
 import { check } from './checker.js';
 import { generateProgram } from './generator.js';
-import { History } from './history.js';
+import { History, type Sent } from './history.js';
 import type { ClientName, Program } from './program.js';
-import type { Copy, Message, Request, Subscription } from './server.js';
+import type { Copy, Request, Subscription } from './server.js';
 import { shrink } from './shrink.js';
 
 /** Writes a history in which every request is answered at once. `a` publishes, and `b` and `c` subscribe. */
 class Script {
   readonly history = new History();
+  readonly profile = {
+    mergesOverlaps: true,
+    returnsToGroups: true,
+    repeatsStatuses: true,
+    queuesQos0: false,
+  };
 
   constructor() {
     for (const client of ['a', 'b', 'c'] as const) this.open(client);
@@ -38,12 +44,12 @@ class Script {
     });
   }
 
-  publish(payload: string, options: Partial<Message> = {}): this {
+  publish(payload: string, options: Partial<Sent> = {}): this {
     const sent = this.history.addSent(
       { client: 'a', topic: 't', qos: 1, retain: false, ...options },
       payload,
     );
-    Object.assign(sent, { acknowledgedAt: this.history.tick(), isCertain: true });
+    Object.assign(sent, { acknowledgedAt: this.history.tick(), isCertain: true }, options);
     return this;
   }
 
@@ -53,17 +59,24 @@ class Script {
     return this;
   }
 
+  read(payload: string): this {
+    this.history.readings.push({ round: this.history.round, payloads: new Map([['t', payload]]) });
+    return this;
+  }
+
   nextRound(): this {
     this.history.round++;
     return this;
   }
 
   get broken(): string[] {
-    return check(this.history, { mergesOverlaps: true, returnsToGroups: true }).map(({ rule }) => rule);
+    return check(this.history, this.profile).map(({ rule }) => rule);
   }
 }
 
 const RETAIN = { retain: true };
+const STATUS = { retain: true, isStatus: true };
+const WILL = { ...STATUS, isWill: true, acknowledgedAt: Infinity };
 const QOS_0 = { qos: 0 } as const;
 const subscribed = (options?: Partial<Subscription>) => new Script().subscribe(options);
 
@@ -105,6 +118,40 @@ describe('the checker', () => {
     expect(replaced('new').receive('old', RETAIN).broken).toEqual(['surplus', 'missing', 'retained']);
     expect(replaced('').broken).toEqual([]);
     expect(replaced('').receive('old', RETAIN).broken).toEqual(['surplus']);
+  });
+
+  it("rejects a command that undoes another client's will", () => {
+    const stopped = () =>
+      subscribed()
+        .publish('run', STATUS)
+        .receive('run')
+        .publish('stop', { ...WILL, client: 'c' })
+        .receive('stop');
+    expect(stopped().read('stop').broken).toEqual([]);
+    expect(stopped().read('run').broken).toEqual(['kept']);
+    expect(stopped().read('').broken).toEqual(['kept']);
+    expect(stopped().receive('run').broken).toEqual(['surplus']);
+  });
+
+  it('allows one repeat of a status behind a late will, but none behind a later message', () => {
+    const returned = () =>
+      subscribed()
+        .publish('off', { ...WILL, qos: 2 })
+        .publish('on', STATUS);
+    const overtaken = () => returned().receive('on').receive('off');
+    expect(overtaken().receive('on').read('on').broken).toEqual([]);
+    expect(overtaken().read('off').broken).toEqual(['kept']);
+    expect(overtaken().receive('on').receive('on').broken).toEqual(['surplus']);
+    expect(overtaken().publish('busy').receive('busy').receive('on').broken).toEqual(['surplus']);
+    expect(returned().receive('off').receive('on').receive('on').broken).toEqual(['surplus']);
+  });
+
+  it('demands QoS 0 for an absent session only if the server queues it', () => {
+    const missed = subscribed().close('b').nextRound().publish('m', QOS_0).nextRound().open('b');
+    expect(missed.broken).toEqual([]);
+    missed.profile.queuesQos0 = true;
+    expect(missed.broken).toEqual(['missing']);
+    expect(missed.receive('m', QOS_0).broken).toEqual([]);
   });
 
   it('demands the queue of a resumed session, and none after a clean start', () => {

@@ -10,6 +10,7 @@ import {
   describeCopy,
   describeSent,
   type History,
+  type Reading,
   type Received,
   type Sent,
 } from './history.js';
@@ -39,6 +40,7 @@ export interface Violation {
     | 'shared'
     | 'returned'
     | 'retained'
+    | 'kept'
     | 'order'
     | 'protocol';
   readonly text: string;
@@ -104,6 +106,7 @@ class Checker {
       yield* this.checkLastRetained(timeline);
       yield* this.checkOrder(timeline, judged);
     }
+    for (const reading of this.history.readings) yield* this.checkKept(reading);
   }
 
   private *checkAnswers({ client, changes, states }: Timeline): Iterable<Violation> {
@@ -160,12 +163,29 @@ class Checker {
     });
   }
 
-  /** A status that is still retained is sent again behind another retained message of its topic. */
+  /** Returns the copies of a status that correct the server's own disorder. */
   private statusRepeats(timeline: Timeline, message: Sent): Due[] {
-    if (message.statusOfRound === undefined || this.writes(message.topic, Infinity).length < 2) return [];
+    if (!message.isStatus || !this.profile.repeatsStatuses) return [];
     return this.copiesOf(timeline, message)
-      .filter(({ isLate }) => isLate)
+      .filter(copy => this.corrects(copy, message))
       .map(({ qos, retain, ids = [] }) => ({ qos, retain, ids, isOptional: true }));
+  }
+
+  /** Returns whether a copy of a status follows an older retained message that came late, and no later message. */
+  private corrects(copy: Received, status: Sent): boolean {
+    const { received, sent } = this.history;
+    const stream = received.filter(other => isSameStream(other, copy));
+    const at = stream.indexOf(copy);
+    const [previous, next] = [stream[at - 1], stream[at + 1]];
+    if (previous === undefined || previous.at < status.sentAt) return false;
+    if (previous.payload === copy.payload || (next?.payload === copy.payload && !next.retain)) return false;
+    // All deletions have the same payload, so a copy can have several sources.
+    const olderSources = ({ topic, payload }: Received) =>
+      sent.filter(one => one.topic === topic && one.payload === payload && !this.isBefore(status, one));
+    return (
+      olderSources(previous).some(({ retain }) => retain) &&
+      stream.slice(0, at).every(other => olderSources(other).length > 0)
+    );
   }
 
   /** Returns all ways to give each filter of a client one of `states` as the point at which it meets the message. */
@@ -178,7 +198,7 @@ class Checker {
       const own = lookups.filter(({ subscription }) => keyOf(subscription) === key);
       const all = states.map(state => ({
         subscription: plainOf(timeline, state, message).find(each => keyOf(each) === key),
-        mayLose: [0, 1].map(qos => timeline.mayLose(state, message.round, qos)),
+        mayLose: [0, 1].map(qos => timeline.mayLose(state, message.round, qos, this.profile.queuesQos0)),
         found: own.filter(
           each => each.state > state || (each.state > states[0]! && mayRepeat(timeline, each, message)),
         ),
@@ -337,12 +357,32 @@ class Checker {
 
   /** Returns whether `write` had certainly been replaced when `later` was sent. */
   private isReplaced(write: Sent, later: Moment): boolean {
-    const isSlow = this.history.slowRounds.has(write.round);
-    const isBefore = (next: Sent) =>
-      write.acknowledgedAt < next.sentAt || (!isSlow && (write.round < next.round || precedes(write, next)));
     return this.writes(write.topic, later.round).some(
-      next => isBefore(next) && this.isDone(next, later) && !mayYield(next, write),
+      next => this.isBefore(write, next) && this.isDone(next, later),
     );
+  }
+
+  /** Returns whether `one` certainly took effect before `other`. */
+  private isBefore(one: Sent, other: Sent): boolean {
+    if (one.acknowledgedAt < other.sentAt) return true;
+    if (this.history.slowRounds.has(one.round)) return false;
+    // A will follows the messages of its connection and precedes those of the next, whatever their QoS.
+    const isOrdered = one.isWill || other.isWill ? isSentBefore(one, other) : precedes(one, other);
+    return isOrdered || one.round < other.round;
+  }
+
+  /** Checks that each topic retains a message that can have been its last one. */
+  private *checkKept({ round, payloads }: Reading): Iterable<Violation> {
+    if (this.history.slowRounds.has(round)) return;
+    const end = { round: round + 1, sentAt: 0 };
+    for (const topic of new Set([...this.history.sent.map(one => one.topic), ...payloads.keys()])) {
+      const [writes, kept] = [this.writes(topic, round), payloads.get(topic) ?? ''];
+      const last = writes.filter(write => !this.isReplaced(write, end));
+      if (last.some(({ payload }) => payload === kept)) continue;
+      if (kept === '' && !writes.some(write => this.isDone(write, end))) continue;
+      const wanted = last.map(describeSent).join(' or ') || 'nothing';
+      yield { rule: 'kept', text: `${topic} retains "${kept}" after round ${round}, instead of ${wanted}` };
+    }
   }
 
   private mayFind({ change, subscription }: Lookup, message: Sent): boolean {
@@ -435,16 +475,19 @@ class Checker {
   }
 }
 
-/** Returns whether a will may leave the retained status of a later connection in place. */
-function mayYield(will: Sent, status: Sent): boolean {
-  const isOfLater = (status.statusOfRound ?? -1) >= (will.statusOfRound ?? Infinity);
-  return will.isWill && !status.isWill && will.client !== status.client && isOfLater;
+/** Returns whether two copies can have come on one topic through one subscription. */
+function isSameStream(one: Received, other: Received): boolean {
+  const hasSameIds = !one.ids || !other.ids || one.ids.join() === other.ids.join();
+  return one.client === other.client && one.topic === other.topic && hasSameIds;
 }
 
 /** Returns whether the server must handle `one` before `other`, which holds across the connections of a client. */
 function precedes(one: Sent, other: Sent): boolean {
-  const isSameStream = one.client === other.client && one.qos === other.qos;
-  return isSameStream && one.sentAt < other.sentAt && !one.isResumed && !other.isResumed;
+  return one.qos === other.qos && isSentBefore(one, other);
+}
+
+function isSentBefore(one: Sent, other: Sent): boolean {
+  return one.client === other.client && one.sentAt < other.sentAt && !one.isResumed && !other.isResumed;
 }
 
 /**

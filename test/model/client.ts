@@ -22,8 +22,6 @@ import { keyOf, type Profile } from './server.js';
 
 const SESSION_EXPIRY_SECONDS = 3600;
 const DISCONNECT_WITH_WILL = 4;
-/** The server repeats a status after half a second, and the client may have read the message before it late. */
-const REPEAT_MS_MIN = 200;
 /** The time for which a connection loses packets before it is dropped. */
 const LOSS_MS = 10;
 
@@ -47,7 +45,6 @@ interface Outgoing {
 }
 
 interface NamedWill extends Will {
-  readonly round: number;
   readonly payload: string;
 }
 
@@ -93,7 +90,6 @@ export class ProgramClient {
   /** The QoS 1 messages whose PUBACK the server may not have read, with the connection that they came on. */
   private readonly acknowledged = new Map<string, Connection>();
   private readonly answers: Packet[] = [];
-  private readonly arrivals: { topic: string; payload: string; atMs: number }[] = [];
   private delayedWill: NamedWill | undefined;
   private lastId = 0;
   private published = 0;
@@ -123,12 +119,7 @@ export class ProgramClient {
     const isPersistent = session !== undefined && !(version === 5 && session === 'final');
     const socket = await open(run.nodes[node % run.nodes.length]!, { version });
     const isDelayed = step.will?.isDelayed === true && version === 5 && isPersistent;
-    const will = step.will && {
-      ...step.will,
-      isDelayed,
-      round: this.run.history.round,
-      payload: `${name}${++this.published}`,
-    };
+    const will = step.will && { ...step.will, isDelayed, payload: `${name}${++this.published}` };
     const connection = this.watch(new Connection(socket, isPersistent, will));
     const old = this.connection;
     const closing = old && this.recordEnd(old, true, true);
@@ -225,12 +216,8 @@ export class ProgramClient {
     return change;
   }
 
-  private recordWill(
-    { topic, qos = 0, retain = false, payload, round }: NamedWill,
-    isTakeover: boolean,
-  ): void {
+  private recordWill({ topic, qos = 0, retain = false, payload }: NamedWill, isTakeover: boolean): void {
     const sent = this.run.history.addSent({ client: this.name, topic, qos, retain }, payload, true);
-    if (retain) sent.statusOfRound = round;
     sent.isCertain = !(isTakeover && this.run.profile.dropsWillOnTakeover);
   }
 
@@ -268,7 +255,7 @@ export class ProgramClient {
         payload,
       );
       const { will } = this.connection!;
-      if (sent.retain && will?.retain && will.topic === topic) sent.statusOfRound = will.round;
+      sent.isStatus = sent.retain && will?.retain === true && will.topic === topic;
       if (qos === 0) this.connection!.unconfirmed.push(sent);
       this.post(this.onWire(topic), payload, qos, sent.retain, sent);
       if (pace === undefined) await this.untilAcknowledged();
@@ -405,13 +392,7 @@ export class ProgramClient {
     if (topic.startsWith('marker/')) return void this.markers.add(payload);
     const { history, name } = this.run;
     const ids = [properties?.subscriptionIdentifier ?? []].flat().sort((a, b) => a - b);
-    const atMs = performance.now();
-    const isLate = this.arrivals.some(
-      one => one.topic === topic && one.payload !== payload && atMs - one.atMs > REPEAT_MS_MIN,
-    );
-    this.arrivals.push({ topic, payload, atMs });
     history.received.push({
-      isLate,
       client: this.name,
       topic: topic.replace(`/${name}/`, '/'),
       payload,

@@ -2,6 +2,8 @@
  * Generates programs. Any combination of options can occur, but a uniform choice would rarely make two steps meet. Each
  * program therefore draws its own small set of topics and its own odds for each option (swarm testing), and later steps
  * prefer the filters that a client has used before.
+ *
+ * In a third of the programs all clients share one topic for their wills, their commands and their unretained messages.
  */
 import type { QoS } from 'mqtt-packet';
 import type { SeededRandom } from '../sim/random.js';
@@ -39,6 +41,7 @@ function compact<T extends object>(fields: T): T {
 
 class Generator {
   private readonly random: SeededRandom;
+  private readonly sharesTopic: boolean;
   private readonly clients: readonly ClientName[];
   private readonly topics: readonly string[];
   private readonly filters: readonly string[];
@@ -49,8 +52,10 @@ class Generator {
 
   constructor(random: SeededRandom) {
     this.random = random;
-    this.clients = random.sample(CLIENTS, 2 + random.below(CLIENTS.length - 1));
-    this.topics = random.sample(TOPICS, random.pick([1, 1, 2, 3]));
+    this.sharesTopic = random.chance(1 / 3);
+    this.clients = random.sample(CLIENTS, random.pick(this.sharesTopic ? [3, 4] : [2, 3, 4]));
+    this.topics = random.sample(TOPICS, this.sharesTopic ? 1 : random.pick([1, 1, 2, 3]));
+    if (this.sharesTopic) this.odds.set('will', 0.9).set('retain', 0.8);
     this.filters = FILTERS.filter(filter => this.topics.some(topic => matches(filter, topic)));
   }
 
@@ -65,7 +70,21 @@ class Generator {
       if (draw < 0.7) return this.resubscription();
       return draw < 0.87 ? this.move() : this.solo();
     });
-    return [first, ...rest];
+    return [first, ...rest, ...this.times(this.sharesTopic ? 2 : 0, () => this.commandAndWill()).flat()];
+  }
+
+  /** Returns the rounds in which one client publishes, another one leaves, and the first may publish again. */
+  private commandAndWill(): Round[] {
+    const { random } = this;
+    const [sender, leaver] = random.sample(this.clients, 2);
+    const command = () => compact({ ...this.publish(sender!), count: undefined });
+    const rounds = [
+      this.ensureOnline(leaver!),
+      [...(random.chance(0.5) ? [this.connect(sender!)] : this.ensureOnline(sender!)), command()],
+      [this.leave(leaver!)],
+      random.chance(0.3) ? [command()] : [],
+    ];
+    return random.chance(0.25) ? [rounds.flat()] : rounds.filter(round => round.length > 0);
   }
 
   /** Returns a round in which one client acts alone, so that few outcomes are allowed. */

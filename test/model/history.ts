@@ -27,8 +27,8 @@ export interface Sent extends Message {
   /** True if a QoS 2 exchange was finished on a later connection. */
   isResumed: boolean;
   readonly isWill: boolean;
-  /** For a status (docs/guarantees.md), the round in which its connection began. */
-  statusOfRound?: number;
+  /** True for a retained will, and for what a connection retains on the topic of its retained will. */
+  isStatus: boolean;
 }
 
 /** A message that reached a client's application. A retransmission that the protocol allows is not listed again. */
@@ -39,14 +39,19 @@ export interface Received extends Omit<Copy, 'ids'> {
   /** Undefined before MQTT 5. */
   readonly ids: readonly number[] | undefined;
   readonly at: number;
-  /** True if another message of the topic came so much earlier that the server may have repeated a status behind it. */
-  readonly isLate?: boolean;
+}
+
+/** The retained payloads by topic, as a new subscriber found them after a round. */
+export interface Reading {
+  readonly round: number;
+  readonly payloads: ReadonlyMap<string, string>;
 }
 
 export class History {
   readonly changes: Change[] = [];
   readonly sent: Sent[] = [];
   readonly received: Received[] = [];
+  readonly readings: Reading[] = [];
   /** The rounds that took so long that a node may have stopped waiting for another (docs/guarantees.md). */
   readonly slowRounds = new Set<number>();
   /** True if the run took so long that a member may have been away for longer than its group waits. */
@@ -66,7 +71,8 @@ export class History {
 
   addSent(message: Message, payload: string, isWill = false): Sent {
     const times = { round: this.round, sentAt: this.tick(), acknowledgedAt: Infinity };
-    const sent = { ...message, payload, ...times, isCertain: false, isResumed: false, isWill };
+    const flags = { isCertain: false, isResumed: false, isWill, isStatus: isWill && message.retain };
+    const sent = { ...message, payload, ...times, ...flags };
     this.sent.push(sent);
     return sent;
   }

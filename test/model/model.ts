@@ -20,7 +20,8 @@
  *
  * A failure prints the shrunk program and all events of its run. Add the program to cases.ts. The seed fixes the programs but
  * not their timing, so a race may need several runs to fail again. A round is not judged if it takes longer than 750 ms,
- * because some guarantees end there. Expiries, limits and the death of nodes are not part of the model.
+ * because some guarantees end there, and the programs then go on until as many other rounds have been judged.
+ * Expiries, limits and the death of nodes are not part of the model.
  *
  * Further models are in folders of their own:
  *
@@ -37,6 +38,7 @@ import { timingsAt } from '../../src/base/timings.js';
 import { REPLY_TIMEOUT_MS } from '../../src/mqtt/dispatch/egress.js';
 import type { Target } from '../e2e/client/wire.js';
 import type { ClusterHost } from '../e2e/cluster-host.js';
+import { DEADLINE_MS } from '../e2e/deadline.js';
 import { randomFor } from '../seed.js';
 import { CASES } from './cases.js';
 import { generateProgram } from './generator.js';
@@ -45,7 +47,7 @@ import { type Deployment, type Result, runProgram } from './runner.js';
 import type { Profile } from './server.js';
 import { shrink } from './shrink.js';
 
-const SHOALMQ: Profile = { mergesOverlaps: true, returnsToGroups: true };
+export const SHOALMQ: Profile = { mergesOverlaps: true, returnsToGroups: true, repeatsStatuses: true };
 /** The departures from the standard are those of mosquitto 2.0.11. */
 export const MOSQUITTO: Profile = {
   mergesOverlaps: false,
@@ -54,6 +56,8 @@ export const MOSQUITTO: Profile = {
   dropsWillOnTakeover: true,
   overtakesQueue: true,
 };
+
+type Failure = Result & { readonly program: Program };
 
 const PROGRAMS_AT_ONCE = 3;
 /** A candidate for a smaller program is given up when it has passed this often. */
@@ -65,7 +69,10 @@ export function brokerOf(broker: Target, profile = SHOALMQ): Deployment {
 }
 
 /** Returns the deployment whose clients connect to `hosts`. With `mayPause`, programs stop these nodes for moments. */
-export function clusterOf(hosts: readonly ClusterHost[], { mayPause = false } = {}): Deployment {
+export function clusterOf(
+  hosts: readonly ClusterHost[],
+  { mayPause = false, queuesQos0 = false } = {},
+): Deployment {
   const scale = hosts[0]!.broker.options.env?.SHOALMQ_TIME_SCALE ?? process.env.SHOALMQ_TIME_SCALE ?? 1;
   const timeoutMs = Math.min(REPLY_TIMEOUT_MS, timingsAt(Number(scale)).claimWaitMs);
   let isPaused = false;
@@ -81,7 +88,7 @@ export function clusterOf(hosts: readonly ClusterHost[], { mayPause = false } = 
   };
   return {
     nodes: hosts.map(({ broker }) => broker),
-    profile: SHOALMQ,
+    profile: { ...SHOALMQ, queuesQos0 },
     timeoutMs,
     ...(mayPause && { pause }),
   };
@@ -99,7 +106,7 @@ export function expectCases(deployment: Deployment, times: number): Promise<void
 }
 
 async function expectAllowed(deployment: Deployment, programs: readonly Program[]): Promise<void> {
-  const first = await findFailure(deployment, programs, () => true);
+  const first = await judgeEnough(deployment, programs);
   if (first === undefined) return;
   const { rule, text } = first.violations[0]!;
   const isSame = ({ violations }: Result) => violations.some(violation => violation.rule === rule);
@@ -123,19 +130,43 @@ async function expectAllowed(deployment: Deployment, programs: readonly Program[
   );
 }
 
-/** Runs programs, several at once, until one has a violation that `counts`. */
+/** Plays the programs in turn, until one fails or as many rounds have been judged as they have. */
+async function judgeEnough(
+  deployment: Deployment,
+  programs: readonly Program[],
+): Promise<Failure | undefined> {
+  const wanted = programs.flat().length;
+  let [judged, slow, judgedAtMs] = [0, 0, performance.now()];
+  const count = ({ history, violations }: Result) => {
+    judged += history.round - history.slowRounds.size;
+    slow += history.slowRounds.size;
+    if (history.round > history.slowRounds.size) judgedAtMs = performance.now();
+    return violations.length > 0;
+  };
+  let failure = await findFailure(deployment, programs, count);
+  // A program that runs alone has the best chance of quick rounds.
+  for (let at = 0; failure === undefined && judged < wanted; at++) {
+    if (performance.now() - judgedAtMs > DEADLINE_MS)
+      throw new Error(`Only ${judged} of ${wanted} rounds were judged, because ${slow} were too slow.`);
+    failure = await findFailure(deployment, [programs[at % programs.length]!], count);
+  }
+  console.log(`${judged} rounds were judged, and ${slow} were too slow.`);
+  return failure;
+}
+
+/** Runs programs, several at once, until `fails` holds for a result. */
 async function findFailure(
   deployment: Deployment,
   programs: readonly Program[],
-  counts: (result: Result) => boolean,
-): Promise<(Result & { readonly program: Program }) | undefined> {
+  fails: (result: Result) => boolean,
+): Promise<Failure | undefined> {
   const waiting = [...programs];
-  let failure: (Result & { readonly program: Program }) | undefined;
+  let failure: Failure | undefined;
   const work = async () => {
     while (failure === undefined && waiting.length > 0) {
       const program = waiting.shift()!;
       const result = await runProgram(program, deployment);
-      if (result.violations.length > 0 && counts(result)) failure ??= { ...result, program };
+      if (fails(result)) failure ??= { ...result, program };
     }
   };
   await Promise.all(Array.from({ length: PROGRAMS_AT_ONCE }, work));

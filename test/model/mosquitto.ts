@@ -11,7 +11,7 @@ import type { Target } from '../e2e/client/wire.js';
 import { eventually } from '../e2e/deadline.js';
 import { findProgram } from '../requirements.js';
 
-export function useMosquitto(): Target {
+export function useMosquitto({ queuesQos0 = false } = {}): Target {
   const target = { host: '127.0.0.1', ports: { tcp: 0 } };
   let folder: string;
   let server: ChildProcess;
@@ -26,6 +26,7 @@ export function useMosquitto(): Target {
       // Otherwise a client of MQTT 3 gets the QoS of any one of its overlapping filters, not the highest.
       'allow_duplicate_messages true',
       'max_inflight_messages 0',
+      `queue_qos0_messages ${queuesQos0}`,
     ];
     writeFileSync(file, `${lines.join('\n')}\n`);
     server = spawn(findProgram('mosquitto')!, ['-c', file], { stdio: 'ignore' });

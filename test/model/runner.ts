@@ -1,6 +1,6 @@
 /** Runs a program against a deployment, and has the model judge what the clients saw. */
 import { TIMINGS } from '../../src/base/timings.js';
-import { sleep, unique } from '../e2e/client/client.js';
+import { connect, sleep, unique } from '../e2e/client/client.js';
 import type { Target } from '../e2e/client/wire.js';
 import { until } from '../e2e/deadline.js';
 import { check, type Violation } from './checker.js';
@@ -28,6 +28,8 @@ export interface Result {
 const PAUSE_MS = 200;
 /** A pause ends sooner, this long after the last step, when the last messages have reached the paused node. */
 const LINGER_MS = 20;
+/** A server repeats a status within this time. No marker follows a repeat, and a later one only goes unjudged. */
+const REPEAT_MS = 1000;
 
 export async function runProgram(program: Program, deployment: Deployment): Promise<Result> {
   const runner = new Runner(deployment);
@@ -68,6 +70,8 @@ class Runner {
     );
     if (offline.length > 0) await this.playRound(offline.map(resumption));
     await this.awaitReturned();
+    if (this.deployment.profile.repeatsStatuses && this.history.sent.some(({ isStatus }) => isStatus))
+      await sleep(REPEAT_MS);
     await this.cleanUp();
     this.history.isLong = performance.now() - startMs >= TIMINGS.memberAwayMs;
   }
@@ -100,7 +104,24 @@ class Runner {
       await Promise.race([steps.then(() => sleep(LINGER_MS)), sleep(PAUSE_MS)]).finally(resume);
     await steps;
     await this.settle(startMs);
+    if (history.sent.some(({ retain, round }) => retain && round === history.round))
+      await this.readRetained();
     history.round++;
+  }
+
+  /** Records the retained messages of the run. The retained marker follows them. */
+  private async readRetained(): Promise<void> {
+    const { name, nodes, history } = this.run;
+    const reader = await connect(nodes[history.round % nodes.length]!);
+    const [marker, startMs] = [this.markerTopic('retained'), performance.now()];
+    await reader.subscribe(`+/${name}/#`);
+    await reader.subscribe(marker);
+    const payloads = new Map<string, string>();
+    for (let next = await reader.receive(); next.topic !== marker; next = await reader.receive())
+      payloads.set(next.topic.replace(`/${name}/`, '/'), next.payload.toString());
+    this.noteDuration(startMs);
+    history.readings.push({ round: history.round, payloads });
+    await reader.disconnect();
   }
 
   /**

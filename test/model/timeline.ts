@@ -30,8 +30,8 @@ export class Timeline {
    * Returns whether a copy of QoS `qos` that the session was given in `state` may be lost. A copy of QoS 0 is lost with the
    * connection, and any copy with the session. The danger ends with the first round, from `round` on, that the client ends online.
    */
-  mayLose(state: number, round: number, qos: number): boolean {
-    if (qos === 0 && !this.states[state]!.isOnline) return true;
+  mayLose(state: number, round: number, qos: number, queuesQos0 = false): boolean {
+    if (qos === 0 && !queuesQos0 && !this.states[state]!.isOnline) return true;
     for (let at = state; at < this.changes.length; at++) {
       const { request, round: next } = this.changes[at]!;
       const hasRoundEnded = next > Math.max(round, this.changes[at - 1]?.round ?? 0);

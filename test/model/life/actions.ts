@@ -102,7 +102,12 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
     // The other nodes either declare the node dead, or learn of its end from its next start.
     if (site.isCluster) await sleep(random.pick([0, 8000]));
     await site.launch(host);
-    return { hasGaps: true, endsNode: true, losesCleanWills: !site.isCluster };
+    return {
+      hasGaps: true,
+      endsNode: true,
+      killedNode: site.hosts.indexOf(host),
+      losesCleanWills: !site.isCluster,
+    };
   },
 
   /** The node is late for every answer, but is not declared dead. */
@@ -152,7 +157,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
 async function restart({ site, host }: ActionContext): Promise<Effects> {
   const isOrderly = await site.stop(host);
   await site.launch(host);
-  return isOrderly ? STOPPED : CRASHED;
+  return isOrderly ? STOPPED : { ...CRASHED, killedNode: site.hosts.indexOf(host) };
 }
 
 async function installOnAll(context: ActionContext, release: 'previous' | 'today'): Promise<void> {

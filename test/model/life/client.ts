@@ -180,6 +180,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
     const { onClose } = socket.wire;
     socket.wire.onClose = reason => {
       onClose(reason);
+      connection.closedAt = now();
       if (this.link?.socket !== socket) return;
       const wasAccepted = this.connections.at(-1) === connection;
       this.release(

@@ -52,6 +52,7 @@ export class Connectors {
       // A connector moves between the nodes unseen, so no live message is owed to it.
       connections: [{ node: 0, readyAt: now(), end: 'broker' }],
       roots: ['data'],
+      isConnector: true,
       copiesRetained: id === 'bridge',
       arrivals,
     });

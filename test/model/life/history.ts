@@ -10,6 +10,8 @@ export interface Connection {
   endedAt?: number;
   /** The client has sent DISCONNECT, the client has given the connection up, or the broker has closed it. */
   end?: 'disconnect' | 'cut' | 'broker';
+  /** The time at which the socket was closed on both sides. */
+  closedAt?: number;
   will?: Message;
   /** A device's latest "online" on this connection. */
   online?: Message;
@@ -25,7 +27,11 @@ export interface Message {
   readonly qos: QoS;
   readonly retain: boolean;
   readonly sentAt: number;
+  /** The Will Delay Interval of a will. */
+  readonly delaySeconds?: number;
   acceptedAt?: number;
+  /** The time at which the first subscriber received it. */
+  seenAt?: number;
   isRefused?: boolean;
   isResent?: boolean;
 }
@@ -36,6 +42,7 @@ export interface Arrival {
   readonly at: number;
   /** The broker has sent a retained message because of a SUBSCRIBE. */
   readonly isRetained?: boolean;
+  readonly isDup?: boolean;
   /** MQTT 5 only: whether the properties of the message, and the identifier of the subscription, are intact. */
   readonly hasProperties?: boolean;
   readonly hasIdentifier?: boolean;
@@ -49,12 +56,16 @@ export interface Party {
 
 /** A subscriber, or the target of a sink or a bridge. */
 export interface Receiver extends Party {
+  /** True for a sink or a bridge, which may repeat any message. */
+  readonly isConnector?: boolean;
   /** True for a bridge, which also sends the retained values after each connect. Its target cannot tell them from live ones. */
   readonly copiesRetained?: boolean;
   /** The first levels of the topics that it receives. */
   readonly roots: readonly string[];
   /** The messages that have arrived in the present round. */
   readonly arrivals: Arrival[];
+  /** Those of the round before, because a repeat may come late. */
+  earlierArrivals?: readonly Arrival[];
 }
 
 /** The ways in which an action limits the guarantees. */
@@ -65,6 +76,8 @@ export interface Effects {
   hasGaps?: boolean;
   /** A node has ended, and with it its counts of drops and its pending repeats of statuses. */
   endsNode?: boolean;
+  /** This node has ended without passing on the messages that it had taken. */
+  killedNode?: number;
   losesCleanWills?: boolean;
   /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */
   defersWills?: boolean;
@@ -75,16 +88,21 @@ export interface Effects {
 /** One step of a plan, from its beginning until the traffic has settled. */
 export interface Round extends Effects {
   readonly beganAt: number;
+  /** The time at which the operator's action began. */
+  actedAt?: number;
+  /** A node has counted a wait that has timed out. */
+  hasTimeouts?: boolean;
   readonly awaitsWills?: boolean;
   readonly hasOldRelease?: boolean;
 }
 
 export interface History {
-  readonly isCluster: boolean;
+  readonly queuesQos0: boolean;
   readonly rounds: Round[];
   readonly messages: Message[];
   readonly publishers: Party[];
   readonly devices: Party[];
+  readonly panels: Party[];
   readonly receivers: Receiver[];
 }
 
@@ -96,8 +114,8 @@ export interface Observation {
   readonly drops: Readonly<Record<string, number>>;
 }
 
-export function emptyHistory(isCluster: boolean): History {
-  return { isCluster, rounds: [], messages: [], publishers: [], devices: [], receivers: [] };
+export function emptyHistory(queuesQos0: boolean): History {
+  return { queuesQos0, rounds: [], messages: [], publishers: [], devices: [], panels: [], receivers: [] };
 }
 
 /** Adds a message. Its index has a fixed width, so that only the word decides how much of a quota it takes. */

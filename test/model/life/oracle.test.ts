@@ -9,7 +9,7 @@ const CLEAN = { isPersistent: false };
 
 /** One round with one sender and one receiver, which have both connected before it. */
 class Scene {
-  readonly history = emptyHistory(true);
+  readonly history = emptyHistory(false);
   readonly round: Round = { beganAt: 10 };
   readonly retained = new Map<string, string>();
   readonly drops: Record<string, number> = {};
@@ -25,7 +25,7 @@ class Scene {
     this.history.receivers.push({
       profile: { ...PROFILE, ...receiver },
       connections: this.receiving,
-      roots: ['data', 'status', 'will'],
+      roots: ['data', 'status', 'will', 'shared'],
       arrivals: this.arrivals,
     });
   }
@@ -78,7 +78,7 @@ describe('messages', () => {
     scene.send({ acceptedAt: undefined });
     scene.drops.slow_consumer = 5;
     expect(scene.broken({ hasGaps: true, endsNode: true })).toEqual(['loss']);
-    expect(scene.receive(message, message).broken()).toEqual([]);
+    expect(scene.receive(message).broken()).toEqual([]);
   });
 
   it('demands of a restore what was acknowledged before the backup or sent after the restore', () => {
@@ -117,17 +117,49 @@ describe('messages', () => {
     ['stored', 'two connections', ['order']],
     ['live', 'one connection', ['order']],
     ['live', 'two connections', []],
-  ])('judges the order of %s messages of %s', (path, connections, rules) => {
+  ])('judges the order of %s messages of %s after a time-out', (path, connections, rules) => {
     const scene = new Scene({}, { isPersistent: path === 'stored' });
     const first = scene.send();
     if (connections === 'two connections') scene.reconnect();
-    expect(scene.receive(scene.send(), first).broken()).toEqual(rules);
+    expect(scene.receive(scene.send(), first).broken()).toEqual(['order']);
+    expect(scene.broken({ hasTimeouts: true })).toEqual(rules);
   });
 
   it('finds a second copy at QoS 2', () => {
     const scene = new Scene({ qos: 2 }, { qos: 2 });
     const message = scene.send();
     expect(scene.receive(message, message).broken({ hasGaps: true })).toEqual(['twice']);
+  });
+
+  it('allows a second copy at QoS 1 only if a connection has ended', () => {
+    const scene = new Scene();
+    const message = scene.send();
+    expect(scene.receive(message, { ...message, isDup: true }).broken()).toEqual(['twice']);
+    message.isResent = true;
+    expect(scene.broken()).toEqual([]);
+  });
+
+  it('misses QoS 0 for an absent session only if the broker queues it', () => {
+    const scene = new Scene({ qos: 0 });
+    Object.assign(scene.receiving[0]!, { end: 'cut', endedAt: 2, closedAt: 3 });
+    scene.send();
+    scene.receiving.push({ node: 0, readyAt: 20, isSessionPresent: true });
+    expect(scene.broken()).toEqual([]);
+    Object.assign(scene.history, { queuesQos0: true });
+    expect(scene.broken()).toEqual(['loss']);
+  });
+
+  it('allows a late retained message of an earlier connection only after a time-out', () => {
+    const scene = new Scene();
+    const older = scene.send({ retain: true, acceptedAt: undefined });
+    scene.reconnect();
+    expect(
+      scene
+        .receive(scene.send({ retain: true }))
+        .retain(older)
+        .broken(),
+    ).toEqual(['retained']);
+    expect(scene.broken({ hasTimeouts: true })).toEqual([]);
   });
 
   it("finds another tenant's message, live and retained", () => {
@@ -175,6 +207,13 @@ describe('statuses', () => {
     expect(scene.receive(online, will).retain(will).broken()).toEqual(['status', 'last-status']);
     expect(scene.retain(online).broken()).toEqual(['last-status']);
     expect(scene.receive(online).broken()).toEqual([]);
+    expect(scene.receive(online).broken()).toEqual(['twice']);
+  });
+
+  it('demands a new status for a live subscriber after an outage', () => {
+    const scene = new Scene({}, CLEAN);
+    const { online } = scene.announce();
+    expect(scene.retain(online).broken({ hasGaps: true })).toEqual(['last-status']);
   });
 
   it('demands the repeat of a status for a resumed session, unless a node has ended', () => {
@@ -204,5 +243,46 @@ describe('statuses', () => {
     expect(scene.broken({ defersWills: true, awaitsWills: true })).toEqual(['status', 'last-status']);
     expect(scene.receive(will).retain(will).broken({ defersWills: true })).toEqual(['early-will']);
     expect(scene.broken({ defersWills: true, beganAt: -60_000 })).toEqual([]);
+  });
+});
+
+describe('a shared topic', () => {
+  /** The sender of the scene is a panel that dies, and another panel retains a command at `commandAt`. */
+  function pump(commandAt: number, delaySeconds = 0) {
+    const scene = new Scene();
+    const fields = { topic: 'shared/pump', retain: true };
+    const stop = scene.send({ ...fields, delaySeconds, acceptedAt: undefined }, 'stop');
+    Object.assign(stop.connection, { will: stop, end: 'cut', endedAt: 1000, closedAt: 1001 });
+    scene.history.panels.push({ profile: stop.from, connections: scene.sending });
+    const connection: Connection = { node: 0, readyAt: 2 };
+    const other = { ...fields, from: { ...PROFILE, id: 'd' }, connection };
+    connection.will = scene.send(other, 'stop');
+    return {
+      scene,
+      stop,
+      run: scene.send({ ...other, sentAt: commandAt, acceptedAt: commandAt + 1 }, 'run'),
+    };
+  }
+
+  it.each([
+    ['before the death', 500, 0],
+    ['during the delay', 1500, 1],
+  ])('finds a will that is lost, or undone by a command from %s', (_, commandAt, delaySeconds) => {
+    const { scene, run, stop } = pump(commandAt, delaySeconds);
+    expect(scene.receive(run).retain(stop).broken()).toEqual(['loss']);
+    expect(scene.receive(stop).broken()).toEqual([]);
+    expect(scene.receive(run).retain(run).broken()).toEqual(['twice', 'shared']);
+  });
+
+  it('keeps a command that was published after a will was due', () => {
+    const { scene, run, stop } = pump(1500);
+    expect(scene.receive(run, stop).retain(stop).broken()).toEqual(['shared']);
+    expect(scene.receive(run).retain(run).broken()).toEqual([]);
+  });
+
+  it('finds a repeat behind a later message without RETAIN', () => {
+    const { scene, run, stop } = pump(1500);
+    const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');
+    expect(scene.receive(run, note, stop, run).retain(run).broken()).toEqual(['twice']);
   });
 });

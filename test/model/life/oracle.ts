@@ -2,8 +2,27 @@
  * Judges the last round of a history by docs/guarantees.md and docs/races.md. It is pure, and each exception that it makes
  * is one that those pages state.
  */
+
+import { describe, nameOf, placeOf, timeOf } from './evidence.js';
 import {
-  type Connection,
+  isBefore,
+  isConnectedSince,
+  isOwed,
+  isReadWhole,
+  isRewound,
+  isStatus,
+  isStoredFor,
+  isTaken,
+  isWill,
+  keyOf,
+  mayLackWill,
+  publishedAt,
+  rootOf,
+  roundAt,
+  wordOf,
+} from './facts.js';
+import {
+  type Arrival,
   type History,
   type Message,
   messageOf,
@@ -12,13 +31,20 @@ import {
   type Receiver,
   type Round,
 } from './history.js';
-import { describeFields, type Profile, SMALL_TENANT } from './plan.js';
+import { SMALL_TENANT } from './plan.js';
 
 /** A later event cannot repair these violations. The others may only mean that the traffic has not settled yet. */
 const FINAL_RULES = ['tenant', 'damage', 'order', 'twice', 'session', 'false-will', 'early-will'] as const;
 
 export interface Violation {
-  readonly rule: (typeof FINAL_RULES)[number] | 'loss' | 'count' | 'retained' | 'status' | 'last-status';
+  readonly rule:
+    | (typeof FINAL_RULES)[number]
+    | 'loss'
+    | 'count'
+    | 'retained'
+    | 'shared'
+    | 'status'
+    | 'last-status';
   readonly evidence: string;
 }
 
@@ -32,17 +58,21 @@ export function isFinal({ rule }: Violation): boolean {
 
 export function judge(history: History, observation: Observation): Violation[] {
   return [
-    ...history.receivers.flatMap(one => [...judgeArrivals(history, one), ...judgeOrder(history, one)]),
+    ...history.receivers.flatMap(one => [
+      ...judgeArrivals(history, one),
+      ...judgeCopies(history, one),
+      ...judgeOrder(history, one),
+    ]),
     ...judgeSessions(history),
     ...judgeLosses(history, observation),
     ...judgeRetained(history, observation),
+    ...judgeSharedTopics(history, observation),
     ...judgeStatuses(history, observation),
   ];
 }
 
 function* judgeArrivals(history: History, { profile, roots, arrivals }: Receiver): Iterable<Violation> {
   const round = history.rounds.at(-1)!;
-  const seen = new Set<Message>();
   for (const { topic, payload, at, isRetained, hasProperties, hasIdentifier } of arrivals) {
     const message = messageOf(history, payload);
     const broken = (rule: Violation['rule'], remark = ''): Violation => {
@@ -57,16 +87,64 @@ function* judgeArrivals(history: History, { profile, roots, arrivals }: Receiver
     if (from.tenant !== profile.tenant) yield broken('tenant');
     if (hasProperties === false && from.version === 5) yield broken('damage', ' without its properties');
     if (hasIdentifier === false) yield broken('damage', ' without the subscription identifier');
-    if (isRetained) continue;
-    if (connection.will === message) {
-      if (isReadWhole(history, connection) && !round.hasGaps) yield broken('false-will');
-      if (isInGrace(history, message) && at < round.beganAt + STOP_GRACE_MS) yield broken('early-will');
-    } else if (rootOf(message) === 'data' && message.qos === 2 && profile.qos === 2) {
-      const isOnce = from.isPersistent && profile.isPersistent && round.rewind === undefined;
-      if (isOnce && seen.has(message)) yield broken('twice');
-      seen.add(message);
-    }
+    if (isRetained || !isWill(message)) continue;
+    if (isReadWhole(history, connection) && !round.hasGaps) yield broken('false-will');
+    if (isInGrace(history, message) && at < round.beganAt + STOP_GRACE_MS) yield broken('early-will');
   }
+}
+
+/** A message arrives once, unless it had to be sent again, or is a status that corrects the broker's own disorder. */
+function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation> {
+  const { profile, arrivals, earlierArrivals = [], isConnector } = receiver;
+  if (isConnector) return;
+  const byTopic = new Map<string, Message[]>();
+  const seenAt = new Map<Message, number>();
+  for (const [index, arrival] of [...earlierArrivals, ...arrivals].entries()) {
+    const message = messageOf(history, arrival.payload);
+    if (message === undefined) continue;
+    if (!byTopic.has(message.topic)) byTopic.set(message.topic, []);
+    const [before, firstAt] = [byTopic.get(message.topic)!, seenAt.get(message)];
+    const isSecond = firstAt !== undefined && !arrival.isRetained && index >= earlierArrivals.length;
+    if (
+      isSecond &&
+      !mayComeAgain(history, receiver, message, firstAt, arrival) &&
+      !corrects(history, message, before)
+    ) {
+      const last = before.slice(-4).map(({ payload }) => payload);
+      const when = `at ${timeOf(firstAt)} and, behind ${last.join(', ')}, at ${timeOf(arrival.at)}`;
+      const place = placeOf(receiver.connections.findLast(({ readyAt = 0 }) => readyAt < arrival.at)!);
+      yield { rule: 'twice', evidence: `${nameOf(profile)} ${place} got ${describe(message)} ${when}` };
+    }
+    before.push(message);
+    if (!arrival.isRetained) seenAt.set(message, arrival.at);
+  }
+}
+
+/** Returns whether MQTT, or a failure since the copy at `firstAt`, explains another copy of a message. */
+function mayComeAgain(
+  history: History,
+  { profile, connections }: Receiver,
+  message: Message,
+  firstAt: number,
+  { at, isDup }: Arrival,
+): boolean {
+  const rounds = [roundAt(history, firstAt), roundAt(history, at)];
+  const had = (effect: keyof Round) => rounds.some(round => round[effect]);
+  // Release 0.8.0 repeats statuses without a cause.
+  if (had('rewind') || (had('hasOldRelease') && isStatus(message))) return true;
+  const [qos, isStored] = [Math.min(message.qos, profile.qos), isStoredFor(profile, message)];
+  const hasReconnected = connections.some(({ endedAt = 0 }) => firstAt < endedAt && endedAt < at);
+  if (hasReconnected && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts'))) return true;
+  if (isWill(message)) return !message.from.isPersistent && had('hasGaps');
+  return message.isResent === true && !(message.qos === 2 && isStored);
+}
+
+/** Returns whether a status follows an older retained message, and no later message, of those that came `before` it. */
+function corrects(history: History, status: Message, before: readonly Message[]): boolean {
+  const last = before.at(-1)!;
+  return (
+    isStatus(status) && last !== status && last.retain && !before.some(one => isBefore(history, status, one))
+  );
 }
 
 /** The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. */
@@ -74,14 +152,14 @@ function* judgeOrder(
   history: History,
   { profile, arrivals, connections, copiesRetained }: Receiver,
 ): Iterable<Violation> {
-  const { beganAt, hasOldRelease } = history.rounds.at(-1)!;
+  const round = history.rounds.at(-1)!;
   const seen = new Set<Message>();
   const newest = new Map<string, Message>();
   for (const { payload, isRetained, at } of arrivals) {
     const message = messageOf(history, payload);
     if (message === undefined || isRetained || rootOf(message) !== 'data' || seen.has(message)) continue;
     seen.add(message);
-    if (message.sentAt < beganAt || isRewound(history, message)) continue;
+    if (message.sentAt < round.beganAt || isRewound(history, message)) continue;
     if (message.qos > 0 && message.acceptedAt === undefined) continue;
     if (copiesRetained && message.retain) continue;
     const isKept = isStoredFor(profile, message) && profile.tenant !== SMALL_TENANT;
@@ -89,8 +167,7 @@ function* judgeOrder(
     if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;
     const newer = newest.get(message.topic);
     if (newer === undefined || newer.sentAt < message.sentAt) newest.set(message.topic, message);
-    // Live messages of two connections keep their order only while the nodes answer within 750 ms.
-    else if (isKept || newer.connection === message.connection || !(history.isCluster || hasOldRelease))
+    else if (isKept || newer.connection === message.connection || !mayReorderConnections(round))
       yield {
         rule: 'order',
         evidence: `${nameOf(profile)} got ${describe(message)} at ${timeOf(at)}, after ${describe(newer)}`,
@@ -98,8 +175,13 @@ function* judgeOrder(
   }
 }
 
-function* judgeSessions({ publishers, devices, receivers }: History): Iterable<Violation> {
-  for (const { profile, connections } of [...publishers, ...devices, ...receivers]) {
+/** The unconfirmed messages of a connection can follow those of the next after a time-out. Release 0.8.0 counts none. */
+function mayReorderConnections({ hasTimeouts, hasOldRelease }: Round): boolean {
+  return Boolean(hasTimeouts || hasOldRelease);
+}
+
+function* judgeSessions({ publishers, devices, panels, receivers }: History): Iterable<Violation> {
+  for (const { profile, connections } of [...publishers, ...devices, ...panels, ...receivers]) {
     // MQTT 3.1 has no Session Present.
     if (profile.version === 3) continue;
     const wrong = connections.slice(1).find(one => one.isSessionPresent !== profile.isPersistent);
@@ -113,15 +195,17 @@ function* judgeSessions({ publishers, devices, receivers }: History): Iterable<V
 function* judgeLosses(history: History, { drops }: Observation): Iterable<Violation> {
   const round = history.rounds.at(-1)!;
   const sent = history.messages.filter(one => one.sentAt >= round.beganAt && rootOf(one) === 'data');
+  const shared = sharedMessagesOf(history);
   const live: Violation[] = [];
   let [overflowMin, overflowMax] = [0, 0];
   for (const receiver of history.receivers) {
-    const { profile, arrivals } = receiver;
+    const { profile, arrivals, roots } = receiver;
     const arrived = new Set(arrivals.map(({ payload }) => payload));
-    for (const message of sent) {
+    for (const message of roots.includes('shared') ? [...sent, ...shared] : sent) {
       if (message.from.tenant !== profile.tenant) continue;
       const isMissing = !arrived.has(message.payload);
-      const isLost = isMissing && isTaken(history, message) && isOwed(round, receiver, message);
+      const isLost =
+        isMissing && (isWill(message) || isTaken(history, message)) && isOwed(history, receiver, message);
       if (profile.tenant === SMALL_TENANT) {
         overflowMin += Number(isLost);
         overflowMax += Number(isMissing) + Number(message.isResent === true);
@@ -151,18 +235,52 @@ function* judgeRetained(history: History, { retained }: Observation): Iterable<V
   }
   const latest = new Map<string, Message>();
   for (const message of history.messages) {
-    if (!message.retain || rootOf(message) === 'status' || !isTaken(history, message)) continue;
+    if (!message.retain || ['status', 'shared'].includes(rootOf(message)) || !isTaken(history, message))
+      continue;
     if (message.qos > 0 || !roundAt(history, message.sentAt).hasGaps) latest.set(keyOf(message), message);
   }
   for (const [key, message] of latest) {
     const kept = messageOf(history, retained.get(key) ?? '');
     if (kept !== undefined && kept.sentAt >= message.sentAt) continue;
-    // An unacknowledged message of an earlier connection can be late if its node needs more than 750 ms.
     const isUnconfirmed = kept?.acceptedAt === undefined || kept.isResent;
-    if (history.isCluster && kept && isUnconfirmed && kept.connection !== message.connection) continue;
+    const mayBeLate = mayReorderConnections(roundAt(history, message.sentAt));
+    if (mayBeLate && kept && isUnconfirmed && kept.connection !== message.connection) continue;
     const evidence = `${kept ? describe(kept) : 'nothing'} is retained instead of ${describe(message)}`;
     yield { rule: 'retained', evidence };
   }
+}
+
+/** A topic that several clients share retains what a broker with one thread could have retained last. */
+function* judgeSharedTopics(history: History, { retained }: Observation): Iterable<Violation> {
+  // Release 0.8.0 can undo a will.
+  if (history.rounds.at(-1)!.hasOldRelease) return;
+  for (const message of sharedMessagesOf(history).filter(({ retain }) => retain)) {
+    const kept = messageOf(history, retained.get(keyOf(message)) ?? '');
+    if (kept !== undefined && !isBefore(history, kept, message)) continue;
+    const evidence = `${kept ? describe(kept) : 'nothing'} is retained instead of ${describe(message)}`;
+    yield { rule: 'shared', evidence };
+  }
+}
+
+/** Returns the messages and wills of the panels that must have taken effect in the last round. */
+function sharedMessagesOf(history: History): Message[] {
+  const round = history.rounds.at(-1)!;
+  const sent = history.messages
+    .filter(one => one.sentAt >= round.beganAt && rootOf(one) === 'shared' && !isWill(one))
+    .filter(one => isTaken(history, one) && (one.qos > 0 || !round.hasGaps));
+  const wills = history.panels.flatMap(({ profile, connections }) =>
+    connections.flatMap(({ will, end, endedAt = 0 }, at) => {
+      if (will === undefined || end === 'disconnect' || endedAt < (round.rewind?.to ?? round.beganAt))
+        return [];
+      // A will may yield to a newer connection of its client.
+      const next = connections[at + 1];
+      if (next !== undefined) return (will.seenAt ?? Infinity) < next.will!.sentAt ? will : [];
+      // A stop defers or drops the unretained will of a clean session.
+      const mayLack = mayLackWill(round, profile) || (round.defersWills && !will.retain);
+      return mayLack && will.seenAt === undefined ? [] : will;
+    }),
+  );
+  return [...sent, ...wills];
 }
 
 /** The retained status of each device is true, and so is the last one that each subscriber has received. */
@@ -189,7 +307,7 @@ function* judgeStatuses(history: History, { retained, drops }: Observation): Ite
       const seen = last.get(truth.topic);
       if (truth.from.tenant !== profile.tenant || wordOf(seen?.payload) === wordOf(truth.payload)) continue;
       const isNew = publishedAt(truth) >= round.beganAt;
-      const isDue = (isNew && isOwed(round, receiver, truth)) || (hasReadRetained && !round.hasGaps);
+      const isDue = (isNew && isStatusOwed(history, receiver, truth)) || hasReadRetained;
       // An older status must not follow the true one, even if the true one was not owed.
       const isOverwritten = (isNew ? arrived.has(truth.payload) : seen !== undefined) && !round.rewind;
       if (!isDue && !isOverwritten) continue;
@@ -210,8 +328,15 @@ function* judgeStatuses(history: History, { retained, drops }: Observation): Ite
 function trueStatusOf(round: Round, { profile, connections }: Party): Message | undefined {
   const { end, online, will } = connections.at(-1)!;
   if (end === undefined) return online;
-  const isExcused = profile.isPersistent ? round.defersWills && !round.awaitsWills : round.losesCleanWills;
-  return isExcused ? undefined : will;
+  return mayLackWill(round, profile) ? undefined : will;
+}
+
+/** A subscriber that stays connected gets a status even across a gap, unless the node that had it was killed. */
+function isStatusOwed(history: History, receiver: Receiver, status: Message): boolean {
+  if (isOwed(history, receiver, status)) return true;
+  const { node, end } = status.connection;
+  const isLostWithNode = node === history.rounds.at(-1)!.killedNode && end === 'cut';
+  return !isLostWithNode && isConnectedSince(receiver, publishedAt(status));
 }
 
 /** Returns whether a will belongs to a persistent device that an orderly stop has sent away, and that has not returned. */
@@ -221,67 +346,6 @@ function isInGrace({ rounds, devices }: History, { from, connection }: Message):
   return connection.endedAt! > beganAt && devices.some(one => one.connections.at(-1) === connection);
 }
 
-/** Returns whether the broker must have read all that was sent on a connection, up to its DISCONNECT. */
-function isReadWhole(history: History, { end, endedAt }: Connection): boolean {
-  if (end === undefined) return true;
-  const { closesConnections, hasGaps } = roundAt(history, endedAt!);
-  return end === 'disconnect' && !closesConnections && !hasGaps;
-}
-
-/** Returns whether the broker is responsible for a message. */
-function isTaken(history: History, message: Message): boolean {
-  if (isRewound(history, message)) return false;
-  return message.qos > 0 ? message.acceptedAt !== undefined : isReadWhole(history, message.connection);
-}
-
-function isRewound(history: History, { sentAt, acceptedAt = Infinity }: Message): boolean {
-  const { rewind } = roundAt(history, sentAt);
-  return rewind !== undefined && sentAt < rewind.to && acceptedAt > rewind.from;
-}
-
-function isOwed(round: Round, { profile, connections }: Receiver, message: Message): boolean {
-  if (isStoredFor(profile, message)) return connections[0]!.readyAt! < publishedAt(message);
-  const { readyAt = Infinity, end } = connections.at(-1)!;
-  return !round.hasGaps && end === undefined && readyAt < publishedAt(message);
-}
-
-function isStoredFor(receiver: Profile, message: Message): boolean {
-  return receiver.isPersistent && receiver.qos > 0 && message.qos > 0;
-}
-
-function publishedAt(message: Message): number {
-  return message.connection.will === message ? message.connection.endedAt! : message.sentAt;
-}
-
-function roundAt({ rounds }: History, at: number): Round {
-  return rounds.findLast(({ beganAt }) => beganAt <= at)!;
-}
-
 function liveDropsOf(drops: Observation['drops']): number {
   return LIVE_DROPS.reduce((sum, reason) => sum + (drops[reason] ?? 0), 0);
-}
-
-const rootOf = ({ topic }: Message): string => topic.slice(0, topic.indexOf('/'));
-const keyOf = ({ from, topic }: Message): string => `${from.tenant}/${topic}`;
-const wordOf = (payload: string | undefined): string | undefined => payload?.split(' ')[0];
-
-// -- Evidence ----------------------------------------------------------------------------------------------------
-
-export function timeOf(at: number | undefined): string | undefined {
-  return at === undefined ? undefined : new Date(at).toISOString().slice(14, 23);
-}
-
-function nameOf({ tenant, id, ...rest }: Profile): string {
-  return `${tenant}/${id} [${describeFields(rest)}]`;
-}
-
-function placeOf({ node, readyAt, endedAt, end }: Connection): string {
-  const until = end === undefined ? '' : ` to ${timeOf(endedAt)}, ended by ${end}`;
-  return `on node ${node} from ${timeOf(readyAt) ?? 'a CONNECT without success'}${until}`;
-}
-
-function describe(message: Message): string {
-  const { payload, topic, from, connection, sentAt, acceptedAt, isResent, isRefused } = message;
-  const fate = describeFields({ sent: timeOf(sentAt), accepted: timeOf(acceptedAt), isResent, isRefused });
-  return `"${payload}" (${topic}, ${fate}, by ${nameOf(from)} ${placeOf(connection)})`;
 }

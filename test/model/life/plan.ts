@@ -58,6 +58,12 @@ export interface DeviceProfile extends Profile {
   readonly willDelaySeconds: number;
 }
 
+/** Several panels have their wills, their commands and their unretained messages on one topic. */
+export interface PanelProfile extends DeviceProfile {
+  readonly topic: string;
+  readonly will: 'retained' | 'unretained' | 'none';
+}
+
 export interface Step {
   readonly action: Action;
   /** The node that the action concerns, or through which the operator works. */
@@ -84,9 +90,13 @@ export interface Plan {
   readonly topology: Topology;
   readonly nodes: readonly { readonly mqtt: number; readonly stores: number }[];
   readonly stopTimeoutMs: number;
+  readonly queuesQos0: boolean;
+  /** `features.deviceStatusTopics` names the topics of the devices. It never names those of the panels. */
+  readonly namesStatusTopics: boolean;
   readonly publishers: readonly PublisherProfile[];
   readonly subscribers: readonly SubscriberProfile[];
   readonly devices: readonly DeviceProfile[];
+  readonly panels: readonly PanelProfile[];
   readonly steps: readonly Step[];
 }
 
@@ -100,6 +110,7 @@ export interface Scope {
 
 const QOS: readonly QoS[] = [0, 1, 2];
 const VERSIONS: readonly Version[] = [3, 4, 5, 5];
+const DEVICES_PER_SHARED_TOPIC = 30;
 const NEED_CLUSTER: readonly Action[] = ['drain', 'outage'];
 /** After these actions the data is no longer that of the previous release. */
 const PREVENT_GOING_BACK: readonly Action[] = ['restore', 'import', 'salvage', 'define'];
@@ -117,6 +128,9 @@ export function drawPlan(random: SeededRandom, scope: Scope): Plan {
     stopTimeoutMs: random.pick([4000, 10_000]),
     ...drawClients(random.fork('clients'), nodes.length, scope.devices),
     steps: drawOrder(random, scope).map(action => drawStep(random, action, nodes.length, scope.waitChance)),
+    panels: drawPanels(random.fork('panels'), nodes.length, scope.devices),
+    queuesQos0: random.chance(0.5),
+    namesStatusTopics: random.chance(0.25),
   };
 }
 
@@ -188,6 +202,30 @@ function drawClients(random: SeededRandom, nodes: number, deviceCount: number) {
   return { publishers, subscribers, devices };
 }
 
+function drawPanels(random: SeededRandom, nodes: number, deviceCount: number): PanelProfile[] {
+  const panels: PanelProfile[] = [];
+  for (let at = 0; at < deviceCount / DEVICES_PER_SHARED_TOPIC; at++) {
+    const number = Math.floor(at / 2);
+    const wills = ['retained', 'retained', random.pick(['retained', 'unretained', 'none'] as const)] as const;
+    for (const [member, will] of wills.entries()) {
+      const version = random.pick(VERSIONS);
+      panels.push({
+        tenant: TENANTS[at % 2]!,
+        id: `${'aex'[member]}-panel-${number}`,
+        version,
+        isPersistent: random.chance(0.5),
+        qos: random.pick(QOS),
+        node: random.below(nodes),
+        topic: `shared/${number}`,
+        will,
+        willQos: random.pick(QOS),
+        willDelaySeconds: version === 5 && random.chance(0.4) ? 1 : 0,
+      });
+    }
+  }
+  return panels;
+}
+
 // Each guarantee needs a client to which it applies, so these properties are fixed. All others are drawn.
 const PUBLISHERS: readonly Partial<PublisherProfile>[] = [
   { version: 3, qos: 1 },
@@ -222,10 +260,18 @@ export function describeFields(fields: object): string {
   return set.map(([key, value]) => (value === true ? key : `${key}=${value}`)).join(' ');
 }
 
-export function describePlan({ topology, nodes, stopTimeoutMs, devices, steps }: Plan): string {
+export function describePlan(plan: Plan): string {
+  const { topology, nodes, stopTimeoutMs, queuesQos0, namesStatusTopics, devices, steps } = plan;
   const threads = nodes.map(({ mqtt, stores }) => `${mqtt}+${stores}`);
   return [
-    describeFields({ topology, threads, stopTimeoutMs, devices: devices.length }),
+    describeFields({
+      topology,
+      threads,
+      stopTimeoutMs,
+      queuesQos0,
+      namesStatusTopics,
+      devices: devices.length,
+    }),
     ...steps.map((step, at) => `${at + 1}. ${describeFields(step)}`),
   ].join('\n');
 }

@@ -3,8 +3,9 @@
  * other here.
  *
  * A seed draws the plan (plan.ts). In each of its steps the operator does one action (actions.ts), while publishers
- * publish, subscribers come and go, the disk may be slow, and a fleet of devices may reconnect at once (traffic.ts). Then
- * the traffic settles, and the oracle (oracle.ts) judges what the clients have recorded (history.ts).
+ * publish, subscribers come and go, the disk may be slow, and a fleet of devices may reconnect at once (traffic.ts).
+ * Panels share topics for their wills and commands. Then the traffic settles, and the oracle (oracle.ts)
+ * judges what the clients have recorded (history.ts).
  *
  * The seed fixes the plan but not its timing, so a race may need several runs to fail again. No verdict depends on the
  * machine's speed: a missing message is a fault only at the deadline of all tests.
@@ -24,6 +25,7 @@ import { Traffic } from './traffic.js';
 
 /** The publishers run this long after the action. */
 const MARGIN_MS = 500;
+const PANEL_ACTS_MAX = { during: 6, after: 1 };
 /** A slow disk stays slow for at least the first time, and for at most the second. */
 const SLOW_MS_MIN = 2500;
 const SLOW_MS_MAX = 6000;
@@ -64,12 +66,13 @@ class Run {
   private readonly records: Records;
   private readonly connectors: Connectors;
   private dropsBefore = new Map<string, number>();
+  private timeoutsBefore = 0;
 
   constructor(plan: Plan, random: SeededRandom) {
     this.plan = plan;
     this.random = random.fork('actions');
     this.site = new Site(plan);
-    this.history = emptyHistory(this.site.isCluster);
+    this.history = emptyHistory(plan.queuesQos0);
     this.records = new Records(this.site);
     this.connectors = new Connectors(this.history, this.records);
     this.traffic = new Traffic(plan, {
@@ -115,13 +118,17 @@ class Run {
     site.disk.setDelay(flushMs);
     const timer = setTimeout(() => site.disk.setDelay(0), SLOW_MS_MAX);
     const [effects] = await Promise.all([
-      sleep(Math.max(0, offsetMs)).then(() => PERFORM[action](context)),
+      sleep(Math.max(0, offsetMs)).then(() => {
+        round.actedAt = now();
+        return PERFORM[action](context);
+      }),
+      traffic.operatePanels(PANEL_ACTS_MAX.during),
       sleep(Math.max(0, -offsetMs)).then(() => traffic.storm(step)),
       sleep(flushMs > 0 ? SLOW_MS_MIN : 0),
     ]).finally(() => clearTimeout(timer));
     Object.assign(round, effects);
     site.disk.setDelay(0);
-    await sleep(MARGIN_MS);
+    await Promise.all([sleep(MARGIN_MS), traffic.operatePanels(PANEL_ACTS_MAX.after)]);
     await traffic.end();
     await this.settle(round, node);
   }
@@ -138,6 +145,7 @@ class Run {
       await traffic.answered();
       await this.quiet();
       const observation = await this.observe(node);
+      round.hasTimeouts = (await site.timeouts()) > this.timeoutsBefore;
       const violations = judge(history, observation);
       const summary = `${this.arrivalCount} arrivals; drops: ${describeFields(observation.drops) || 'none'}`;
       if (violations.length === 0) {
@@ -150,9 +158,10 @@ class Run {
         );
       await sleep(pauseMs);
     }
-    for (const { arrivals } of history.receivers) arrivals.length = 0;
+    for (const receiver of history.receivers) receiver.earlierArrivals = receiver.arrivals.splice(0);
     for (const { broker } of site.hosts) broker.clearLog();
     this.dropsBefore = await site.drops();
+    this.timeoutsBefore = await site.timeouts();
   }
 
   private get arrivalCount(): number {

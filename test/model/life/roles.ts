@@ -1,15 +1,33 @@
-/** The three kinds of client. */
+/** The four kinds of client. */
 import type { IPublishPacket } from 'mqtt-packet';
 import { matches } from '../../e2e/client/match.js';
 import { Client, now, PROPERTIES, type Will } from './client.js';
-import type { Arrival, Connection, Receiver } from './history.js';
-import { type DeviceProfile, type PublisherProfile, SMALL_TENANT, type SubscriberProfile } from './plan.js';
+import { type Arrival, type Connection, messageOf, type Receiver } from './history.js';
+import {
+  type DeviceProfile,
+  type PanelProfile,
+  type PublisherProfile,
+  SMALL_TENANT,
+  type SubscriberProfile,
+} from './plan.js';
 
 /** A publisher stays below the broker's Receive Maximum. */
 const INFLIGHT_MAX = 1000;
 /** A publisher that retains goes on to a new topic after this many messages, so that later ones hide no wrong value. */
 const MESSAGES_PER_TOPIC = 8;
 const SUBSCRIPTION_ID = 77;
+const PANEL_ACTS = [
+  'command',
+  'command',
+  'command',
+  'command',
+  'note',
+  'die',
+  'die',
+  'leave',
+  'reconnect',
+  'take over',
+] as const;
 
 /** Publishes a stream of messages below `data`. */
 export class Publisher extends Client<PublisherProfile> {
@@ -66,9 +84,33 @@ export class Device extends Client<DeviceProfile> {
   }
 }
 
+/** Shares its topic with other panels, as if the loss of any of them had to stop a pump. */
+export class Panel extends Client<PanelProfile> {
+  protected get will(): Will | undefined {
+    const { topic, will, willQos, willDelaySeconds } = this.profile;
+    if (will === 'none') return undefined;
+    return { topic, qos: willQos, retain: will === 'retained', delaySeconds: willDelaySeconds };
+  }
+
+  act(): void {
+    if (!this.isReady) return;
+    const { topic, qos } = this.profile;
+    const act = this.context.random.pick(PANEL_ACTS);
+    if (act === 'command' || act === 'note') return void this.publish(topic, act, qos, act === 'command');
+    this.roam();
+    if (act === 'take over') {
+      this.join();
+      return this.takeOver();
+    }
+    if (act !== 'reconnect') this.stayAway();
+    if (act === 'leave') this.disconnect(0);
+    else this.hangUp();
+  }
+}
+
 /** Subscribes once for each session, so a persistent subscriber depends on its stored subscriptions. */
 export class Subscriber extends Client<SubscriberProfile> implements Receiver {
-  readonly roots = this.profile.tenant === SMALL_TENANT ? ['data'] : ['data', 'status', 'will'];
+  readonly roots = this.profile.tenant === SMALL_TENANT ? ['data'] : ['data', 'status', 'will', 'shared'];
   readonly arrivals: Arrival[] = [];
 
   protected get will(): undefined {
@@ -91,13 +133,16 @@ export class Subscriber extends Client<SubscriberProfile> implements Receiver {
     });
   }
 
-  protected override onMessage({ topic, payload, retain, properties = {} }: IPublishPacket): void {
+  protected override onMessage({ topic, payload, retain, dup, properties = {} }: IPublishPacket): void {
     const isModern = this.profile.version === 5;
+    const message = messageOf(this.context.history, payload.toString());
+    if (message !== undefined) message.seenAt ??= now();
     this.arrivals.push({
       topic,
       payload: payload.toString(),
       at: now(),
       isRetained: retain,
+      isDup: dup,
       hasProperties: isModern
         ? matches(properties, PROPERTIES) && 'messageExpiryInterval' in properties
         : undefined,

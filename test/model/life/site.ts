@@ -16,7 +16,7 @@ import { spreadTestSessions } from '../../e2e/shapes.js';
 import { SlowDisk } from '../../e2e/slow-disk.js';
 import { commandOf, EIGHTH_RELEASE } from '../../long/old-releases.js';
 import { now } from './client.js';
-import { timeOf } from './oracle.js';
+import { timeOf } from './evidence.js';
 import { type Plan, TENANTS, type Tenant } from './plan.js';
 
 export const GROUP = 'gold';
@@ -32,6 +32,8 @@ export class Site {
   readonly isCluster: boolean;
   private readonly plan: Plan;
   private readonly configFile = join(this.folder, 'shoalmq.yaml');
+  /** The last count of time-outs that was read from each process. */
+  private readonly timeoutsByPid = new Map<number, number>();
   private todaysCommand = '';
   private copies = 0;
 
@@ -45,7 +47,7 @@ export class Site {
   }
 
   async start(): Promise<void> {
-    const { nodes, steps, stopTimeoutMs } = this.plan;
+    const { nodes, steps, stopTimeoutMs, queuesQos0 } = this.plan;
     this.writeLimits({});
     for (const [at, { mqtt, stores }] of nodes.entries()) {
       const set: Record<string, Settings[string]> = {
@@ -53,6 +55,7 @@ export class Site {
         'threads.mqtt': mqtt,
         'threads.apply': stores,
         'shutdown.timeoutMs': stopTimeoutMs,
+        'features.queueQos0': queuesQos0,
       };
       if (this.hasGroup) {
         set['storage.groups'] = GROUP;
@@ -69,7 +72,7 @@ export class Site {
       const host = await ClusterHost.make(`n${at}`, this.hosts[0], set, env, []);
       this.hosts.push(host);
       this.todaysCommand = host.broker.cli;
-      if (steps[0]!.hasOldRelease) this.install(host, 'previous');
+      this.install(host, steps[0]!.hasOldRelease ? 'previous' : 'today');
     }
     await this.onAll(({ broker }) => broker.start());
     await this.whole();
@@ -119,11 +122,15 @@ export class Site {
   /** Chooses the release of a node's next start. */
   install({ broker }: ClusterHost, release: 'previous' | 'today'): void {
     broker.cli = release === 'today' ? this.todaysCommand : commandOf(EIGHTH_RELEASE);
+    // SHOALMQ_CLI may name a release that lacks the setting.
+    const hasSetting = release === 'today' && process.env.SHOALMQ_CLI === undefined;
+    broker.changed =
+      hasSetting && this.plan.namesStatusTopics ? { 'features.deviceStatusTopics': 'status/+' } : {};
   }
 
   /** Returns false if the node has killed itself at `shutdown.timeoutMs`, as it may on a slow disk or a busy machine. */
   async stop(host: ClusterHost): Promise<boolean> {
-    this.takeOut(host, 'SIGTERM');
+    await this.takeOut(host, 'SIGTERM');
     const { code, signal } = await host.broker.stop();
     this.note(`${host.name} has ended with ${code ?? signal}`);
     expect([0, 137, 'SIGKILL'], `the end of ${host.name}`).toContain(code ?? signal);
@@ -131,12 +138,13 @@ export class Site {
   }
 
   async kill(host: ClusterHost): Promise<void> {
-    this.takeOut(host, 'SIGKILL');
+    await this.takeOut(host, 'SIGKILL');
     await host.broker.kill9();
   }
 
-  private takeOut(host: ClusterHost, signal: string): void {
+  private async takeOut(host: ClusterHost, signal: string): Promise<void> {
     if (host.broker.process === undefined) throw new Error(`${host.name} has ended by itself`);
+    await this.readTimeouts(host);
     this.note(`${host.name} gets ${signal}`);
     this.serving.delete(host);
   }
@@ -183,6 +191,21 @@ export class Site {
       }
     }
     return counts;
+  }
+
+  /** Returns the number of waits that have timed out, including those of processes that have ended. */
+  async timeouts(): Promise<number> {
+    await this.onAll(host => this.readTimeouts(host));
+    return [...this.timeoutsByPid.values()].reduce((sum, count) => sum + count, 0);
+  }
+
+  private async readTimeouts({ broker }: ClusterHost): Promise<void> {
+    const { body } = await get(broker.metricsPort, '/metrics');
+    const lines = [...body.matchAll(/^shoalmq_wait_timeouts_total\S* (\S+)$/gm)];
+    this.timeoutsByPid.set(
+      broker.process!.pid!,
+      lines.reduce((sum, [, count]) => sum + Number(count), 0),
+    );
   }
 
   logs(): string {

@@ -4,7 +4,7 @@ import { eventually } from '../../e2e/deadline.js';
 import { type Client, type ClientContext, now } from './client.js';
 import type { Round } from './history.js';
 import type { Plan, Step } from './plan.js';
-import { Device, Publisher, Subscriber } from './roles.js';
+import { Device, Panel, Publisher, Subscriber } from './roles.js';
 
 const FIRST_MESSAGES = 4;
 /** This share of the messages is published on the node that the action concerns. */
@@ -17,6 +17,8 @@ const TICK_MS = 2;
 const TICK_MS_MAX = 50;
 /** A roaming subscriber keeps a connection for about this long. */
 const ROAM_MS = 2500;
+/** The panels of a topic pause for one of these times before each act, so that only some acts race. */
+const PANEL_PAUSES_MS = [0, 30, 300, 400];
 
 export class Traffic {
   readonly clients: readonly Client[];
@@ -24,6 +26,7 @@ export class Traffic {
   private readonly publishers: readonly Publisher[];
   private readonly subscribers: readonly Subscriber[];
   private readonly devices: readonly Device[];
+  private readonly panels: readonly Panel[];
   private absent = new Set<Device>();
   private timer: NodeJS.Timeout | undefined;
 
@@ -32,9 +35,13 @@ export class Traffic {
     this.publishers = plan.publishers.map(profile => new Publisher(profile, context));
     this.subscribers = plan.subscribers.map(profile => new Subscriber(profile, context));
     this.devices = plan.devices.map(profile => new Device(profile, context));
-    this.clients = [...this.subscribers, ...this.publishers, ...this.devices];
+    this.panels = plan.panels.map(profile => new Panel(profile, context));
+    // The panels connect among the devices, so a stop ends some of them itself and leaves the others.
+    const fleet = [...this.devices, ...this.panels];
+    this.clients = [...this.subscribers, ...this.publishers, ...context.random.sample(fleet, fleet.length)];
     context.history.publishers.push(...this.publishers);
     context.history.receivers.push(...this.subscribers);
+    context.history.panels.push(...this.panels);
     context.history.devices.push(...this.devices);
   }
 
@@ -48,7 +55,9 @@ export class Traffic {
   /** Starts the publishers, lets the absent devices return, and chooses those that will stay away in this step. */
   async begin({ node, absentShare, messagesPerSecond }: Step): Promise<void> {
     const { random } = this.context;
+    for (const panel of this.panels) panel.join();
     await this.rebalance();
+    for (const panel of this.panels) if (random.chance(absentShare)) panel.stayAway();
     for (const device of this.absent) device.join();
     this.absent = new Set(this.devices.filter(device => device.isReady && random.chance(absentShare)));
     for (const device of this.absent) device.stayAway();
@@ -94,6 +103,20 @@ export class Traffic {
     await Promise.all(this.devices.map(play));
   }
 
+  /** Lets the panels of each topic act up to `actsMax` times. */
+  async operatePanels(actsMax: number): Promise<void> {
+    const { random } = this.context;
+    const keyOf = ({ profile }: Panel) => `${profile.tenant}/${profile.topic}`;
+    const play = async (key: string) => {
+      const panels = this.panels.filter(panel => keyOf(panel) === key);
+      for (let left = random.below(actsMax + 1); left > 0; left--) {
+        await sleep(random.pick(PANEL_PAUSES_MS));
+        random.pick(panels).act();
+      }
+    };
+    await Promise.all([...new Set(this.panels.map(keyOf))].map(play));
+  }
+
   /** Stops the publishers, wakes the sleeping subscribers, and waits for all answers. */
   async end(): Promise<void> {
     clearInterval(this.timer);
@@ -102,12 +125,10 @@ export class Traffic {
   }
 
   /** Repeats each "online" that the broker has refused or was allowed to lose. */
-  async repeatStatuses({ beganAt, hasGaps, hasOldRelease }: Round): Promise<void> {
+  async repeatStatuses({ beganAt, hasGaps }: Round): Promise<void> {
     for (const device of this.devices) {
       const { sentAt, qos, isRefused } = device.connections.at(-1)!.online!;
-      // The previous release lets a will overwrite the "online" of another client id.
-      const isUnsure = (hasGaps && qos === 0) || (hasOldRelease && device.changesId);
-      if (isRefused || (isUnsure && sentAt > beganAt)) device.announce();
+      if (isRefused || (hasGaps && qos === 0 && sentAt > beganAt)) device.announce();
     }
     await this.answered();
   }

@@ -5,6 +5,8 @@
  * A new default can pass all other tests and still serve an existing setup worse. A scene fails if today's build
  *
  * - gives a receiver fewer messages than any release,
+ * - repeats more messages than any release, or publishes a will that none publishes,
+ * - retains a value that no release retains, or delivers other messages on a topic that several wills share,
  * - refuses a client that all releases admit, or
  * - publishes the will of a device that is alive.
  *
@@ -28,11 +30,18 @@ import { stringify } from 'yaml';
 import { usePortSlices } from '../../e2e/broker.js';
 import { lacksProgram } from '../../requirements.js';
 import { CASES, SEED, sized } from '../../seed.js';
-import { commandOf, FIFTH_RELEASE, lacksCommit, SEVENTH_RELEASE, SIXTH_RELEASE } from '../old-releases.js';
+import {
+  commandOf,
+  EIGHTH_RELEASE,
+  FIFTH_RELEASE,
+  lacksCommit,
+  SEVENTH_RELEASE,
+  SIXTH_RELEASE,
+} from '../old-releases.js';
 import { type Build, Comparison } from './scenes/comparison.js';
 import { drawScene, SUBJECTS } from './scenes/scene.js';
 
-const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE];
+const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE];
 const PRESENT: Build = { name: 'the present build', cli: resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js') };
 const SCENES = sized(1, 2) * SUBJECTS.length;
 
@@ -58,7 +67,7 @@ describe.skipIf(RELEASES.some(lacksCommit) || lacksProgram('ss'))(
       const title = `scene-${index}`;
       it.concurrent(title, async () => {
         const scene = drawScene(index);
-        // Three clusters need a core for themselves, so only the search plays them side by side.
+        // Several clusters need a core for themselves, so only the search plays them side by side.
         const isCompared = scene.nodes === 1 || CASES > 1;
         const comparison = new Comparison(scene, isCompared ? releases : [], PRESENT);
         const print = async () => [

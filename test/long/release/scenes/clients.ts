@@ -20,6 +20,7 @@ export class Clients {
   /** The names of the refused connections, each with the node's answer. */
   readonly refused = new Map<string, string>();
   private readonly streams = new Map<string, Set<string>>();
+  private readonly copies = new Map<string, string[]>();
   private readonly all: SceneClient[] = [];
 
   /** Returns undefined if the node refuses the connection. Each connection of a scene needs its own `name`. */
@@ -44,12 +45,26 @@ export class Clients {
     return this.streams.get(stream)?.size ?? 0;
   }
 
+  /** Returns the beginnings of a stream's payloads in order, without what was resent or found by a SUBSCRIBE. */
+  copiesOf(stream: string): readonly string[] {
+    return this.copies.get(stream) ?? [];
+  }
+
+  repeatsOf(stream: string): number {
+    const copies = this.copiesOf(stream);
+    return copies.length - new Set(copies).size;
+  }
+
   dropAll(): void {
     for (const client of this.all) client.drop();
   }
 
-  private record(stream: string, { payload }: IPublishPacket): void {
+  private record(stream: string, { payload, dup, retain }: IPublishPacket): void {
     const ids = this.streams.get(stream) ?? new Set();
-    this.streams.set(stream, ids.add(payload.toString('latin1', 0, ID_BYTES)));
+    const id = payload.toString('latin1', 0, ID_BYTES);
+    this.streams.set(stream, ids.add(id));
+    if (dup || retain) return;
+    if (!this.copies.has(stream)) this.copies.set(stream, []);
+    this.copies.get(stream)!.push(id);
   }
 }

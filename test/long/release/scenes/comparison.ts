@@ -1,10 +1,11 @@
 /**
  * Plays a scene on the releases and on the present build, step by step together, and compares what their clients get.
  *
- * 1. The nodes start, and the clients connect and subscribe. Absent receivers leave.
+ * 1. The nodes start, and the panels act. The other clients connect and subscribe. Absent receivers leave.
  * 2. The publishers send their load, and the connected receivers catch up.
  * 3. A node is stopped, restarted or killed. Some devices die, and the others reconnect.
  * 4. The absent and stalled sessions return. The devices are silent, and then get a command.
+ * 5. The retained values are read.
  *
  * A slow machine makes the comparison more lenient. The releases are counted once they have been quiet for a while, and the
  * present build then has the whole deadline to reach their counts. A cluster whose nodes have timed each other out is not judged.
@@ -13,8 +14,9 @@ import { sleep } from '../../../e2e/client/client.js';
 import { DEADLINE_MS } from '../../../e2e/deadline.js';
 import { Clients } from './clients.js';
 import { Deployment } from './deployment.js';
-import { FALSE_WILLS, FEWER_MESSAGES, STARVED } from './exceptions.js';
+import { FALSE_WILLS, FEWER_MESSAGES, STARVED, WRONG_RESULTS } from './exceptions.js';
 import { Fleet } from './fleet.js';
+import { playPanels } from './panels.js';
 import { type Scene, sum } from './scene.js';
 import { BURST_MS_MAX, type Stream, streamsOf, willStreamName } from './streams.js';
 import { Traffic } from './traffic.js';
@@ -71,7 +73,8 @@ export class Comparison {
     const streams = streamsOf(this.scene);
     await inTurn(async () => {
       for (const { deployment } of [...this.releases, this.present]) await deployment.start();
-      await this.onAll(async ({ deployment, fleet, tenants }) => {
+      await this.onAll(async ({ deployment, clients, fleet, tenants }) => {
+        await Promise.all(this.scene.sharedTopics.map(topic => playPanels(topic, deployment, clients)));
         await deployment.constrain();
         await Promise.all([fleet.connect(), ...tenants.map(tenant => tenant.connect())]);
         await Promise.all(tenants.map(tenant => tenant.publish()));
@@ -87,6 +90,8 @@ export class Comparison {
     this.checkWills();
     if (this.releases.length === 0) return this.faults;
     this.compareRefusals();
+    this.compareExtras(streams);
+    await this.compareRetained();
     if (!this.releases.some(({ clients }) => streams.some(({ name }) => clients.countOf(name) > 0)))
       throw new Error('no release has delivered a message, so the scene compares nothing');
     return this.faults;
@@ -137,6 +142,41 @@ export class Comparison {
     if (comparedMaxIfLate === undefined || loadMs <= BURST_MS_MAX) return comparedMax;
     this.notes.push(`${name}: only ${comparedMaxIfLate} are compared, because the burst took ${loadMs} ms`);
     return comparedMaxIfLate;
+  }
+
+  private compareExtras(streams: readonly Stream[]): void {
+    const { clients } = this.present;
+    for (const { name, willOf } of streams) {
+      const repeats = clients.repeatsOf(name);
+      const better = this.releases.find(run => run.clients.repeatsOf(name) < repeats);
+      if (better)
+        this.report(`${name}: ${repeats} repeats, but ${better.clients.repeatsOf(name)} on ${better.name}`);
+      if (willOf && this.releases.every(run => run.clients.countOf(name) < clients.countOf(name)))
+        this.report(`${name}: published, but by no release`);
+    }
+    for (const { name } of this.scene.sharedTopics)
+      this.compareTopic(name, 'delivers', run => run.clients.copiesOf(name).join(', '));
+  }
+
+  private async compareRetained(): Promise<void> {
+    const values = new Map<Run, Map<string, string>>();
+    await this.onAll(async run => void values.set(run, await run.deployment.readRetained()));
+    const topics = new Set([...values.values()].flatMap(payloads => [...payloads.keys()]));
+    // The timing decides whether a session is back in time after a kill (FALSE_WILLS).
+    for (const [at, { dies, isPersistent }] of this.scene.devices.entries())
+      if (!dies && isPersistent && this.scene.stop === 'kill') topics.delete(`wills/${at}`);
+    for (const topic of topics) this.compareTopic(topic, 'retains', run => values.get(run)!.get(topic) ?? '');
+  }
+
+  /** The result for a topic must be that of a release which is not known to be wrong. */
+  private compareTopic(topic: string, verb: string, resultOf: (run: Run) => string): void {
+    const result = resultOf(this.present);
+    const faultOf = ({ name }: Run) =>
+      WRONG_RESULTS.find(({ applies }) => applies({ release: name, topic }, this.scene));
+    const isConfirmed = this.releases.some(run => !faultOf(run) && resultOf(run) === result);
+    for (const run of this.releases)
+      if (resultOf(run) !== result && (!isConfirmed || faultOf(run)))
+        this.report(`${topic} ${verb} "${result}", but "${resultOf(run)}" on ${run.name}`, faultOf(run));
   }
 
   private compareRefusals(): void {

@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import { findAdmin, requestAdmin } from '../../../../src/api/io/client.js';
 import { loadConfig } from '../../../../src/config/config.js';
 import { Broker, freePort, get, type Settings } from '../../../e2e/broker.js';
-import { sleep } from '../../../e2e/client/client.js';
+import { connect, sleep } from '../../../e2e/client/client.js';
 import type { Target } from '../../../e2e/client/wire.js';
 import {
   ClusterHost,
@@ -86,6 +86,20 @@ export class Deployment {
     await broker.launch();
     this.container?.setNeighbour(true);
     if (nodes === 1) await reconnect();
+  }
+
+  /** Ends the neighbour, and returns the retained payloads of the default tenant by topic. */
+  async readRetained(): Promise<Map<string, string>> {
+    this.container?.setNeighbour(false);
+    const reader = await eventually(() => connect(this.brokers[0]));
+    await reader.publish('end', '.', { qos: 1, retain: true });
+    await reader.subscribe('+/+');
+    await reader.subscribe('end');
+    const payloads = new Map<string, string>();
+    for (let next = await reader.receive(); next.topic !== 'end'; next = await reader.receive())
+      if (next.retain) payloads.set(next.topic, next.payload.toString());
+    await reader.disconnect();
+    return payloads;
   }
 
   /** Returns the counts of dropped messages and the warnings of all nodes. */

@@ -1,4 +1,5 @@
 /** Lists the cases in which today's build may serve a client worse than a release, each with its reason. */
+import { EIGHTH_RELEASE } from '../../old-releases.js';
 import type { Device, Scene } from './scene.js';
 import type { Stream } from './streams.js';
 
@@ -45,6 +46,15 @@ export const FALSE_WILLS: readonly Exception<Device>[] = [
     reason:
       'Since 0.6.0 a cluster reports the clean sessions that do not return from a stop, and it cannot recognise a client under a new id. With shutdown.publishWills: false it reports none, as 0.5.0 did.',
     applies: ({ id }, scene) => id === 'random' && defersWills(scene),
+  },
+];
+
+/** These releases are no reference for these topics. */
+export const WRONG_RESULTS: readonly Exception<{ readonly release: string; readonly topic: string }>[] = [
+  {
+    reason:
+      "Release 0.8.0 undoes a will if a later connection of another client has retained a message on the will's topic.",
+    applies: ({ release, topic }) => release === EIGHTH_RELEASE && topic.startsWith('shared/'),
   },
 ];
 

@@ -46,9 +46,9 @@ export class SceneClient {
     return this.answered();
   }
 
-  publish(topic: string, payload: string | Buffer, qos: QoS): void {
+  publish(topic: string, payload: string | Buffer, qos: QoS, retain = false): void {
     if (qos > 0) this.unanswered++;
-    this.client.post(topic, payload, { qos });
+    this.client.post(topic, payload, { qos, retain });
   }
 
   /** Waits until all requests have their answers, or the connection has ended. */

@@ -49,6 +49,16 @@ export interface Device {
   readonly dies: boolean;
 }
 
+/** Several panels have their retained wills on this topic. They act one after another, so only one outcome is right. */
+export interface SharedTopic {
+  readonly name: string;
+  readonly version: 4 | 5;
+  readonly qos: 1 | 2;
+  readonly isPersistent: boolean;
+  /** A panel connects for its act if necessary. A command is retained, and a note is not. */
+  readonly acts: readonly (readonly [panel: number, act: (typeof ACTS)[number]])[];
+}
+
 export interface Container {
   readonly limitMib: number;
   /** Once the node has started, a neighbour takes all memory but this. */
@@ -65,6 +75,7 @@ export interface Scene {
   readonly hasMiddlebox: boolean;
   readonly tenants: readonly Tenant[];
   readonly devices: readonly Device[];
+  readonly sharedTopics: readonly SharedTopic[];
 }
 
 export const BUDGET = 'limits.connectedQueuesBytesMax';
@@ -74,6 +85,7 @@ export const OVERHEAD_BYTES = 100;
 export const SUBJECTS = ['cluster', 'tenants', 'container', 'budget'] as const;
 type Subject = (typeof SUBJECTS)[number];
 
+const ACTS = ['command', 'command', 'note', 'die', 'leave'] as const;
 const VERSIONS = [4, 5] as const;
 /** The main constraints of a scene's tenants. Rates come in many kinds, and cost little to play. */
 const CONSTRAINTS = ['rate', 'length', 'queue', 'queue', 'quota', 'rate', 'rate', 'rate', 'rate'] as const;
@@ -106,6 +118,7 @@ export function drawScene(index: number): Scene {
         ? [drawBurst(random, Number(settings[BUDGET]))]
         : constraints.map((constraint, at) => drawTenant(random, `${constraint}${at}`, constraint)),
     devices: times(16, () => drawDevice(random)),
+    sharedTopics: times(6, at => drawSharedTopic(random, `shared/${at}`)),
   };
 }
 
@@ -248,6 +261,18 @@ function drawDevice(random: SeededRandom): Device {
     isPersistent: id === 'fixed' && random.chance(0.5),
     retainsWill: random.chance(0.2),
     dies: random.chance(0.25),
+  };
+}
+
+function drawSharedTopic(random: SeededRandom, name: string): SharedTopic {
+  const draw = (countMax: number) =>
+    times(random.below(countMax + 1), () => [random.below(3), random.pick(ACTS)] as const);
+  return {
+    name,
+    version: random.pick(VERSIONS),
+    qos: random.pick([1, 2]),
+    isPersistent: random.chance(0.5),
+    acts: [[0, 'command'], [1, 'command'], ...draw(3), [random.pick([0, 0, 1]), 'die'], ...draw(1)],
   };
 }
 

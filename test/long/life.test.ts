@@ -2,6 +2,8 @@
 import { describe, it } from 'vitest';
 import { ACTIONS, type Action, drawPlan, TOPOLOGIES, type Topology } from '../model/life/plan.js';
 import { play } from '../model/life/play.js';
+import { playOnReference } from '../model/life/reference.js';
+import { useMosquitto } from '../model/mosquitto.js';
 import { lacksProgram } from '../requirements.js';
 import { CASES, randomFor, SEED, sized } from '../seed.js';
 import type { SeededRandom } from '../sim/random.js';
@@ -38,4 +40,19 @@ describe.skipIf(lacksProgram('cc') || lacksCommit(EIGHTH_RELEASE))('a busy syste
 
   it('keeps its guarantees in a rolling upgrade of three nodes', () =>
     live('rolling', 'cluster', () => ['upgrade']));
+});
+
+describe.skipIf(lacksProgram('mosquitto')).for([false, true])('mosquitto with queueQos0 %s', queuesQos0 => {
+  const mosquitto = useMosquitto({ queuesQos0 });
+
+  it('satisfies the oracle', () => {
+    const random = randomFor(`life on mosquitto ${queuesQos0}`);
+    const scope = {
+      topology: 'one-store',
+      actions: BRIEF_ACTIONS['one-store'],
+      devices: 600,
+      waitChance: 0,
+    } as const;
+    return playOnReference({ ...drawPlan(random, scope), queuesQos0 }, random, mosquitto);
+  });
 });

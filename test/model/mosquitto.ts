@@ -26,6 +26,7 @@ export function useMosquitto({ queuesQos0 = false } = {}): Target {
       // Otherwise a client of MQTT 3 gets the QoS of any one of its overlapping filters, not the highest.
       'allow_duplicate_messages true',
       'max_inflight_messages 0',
+      'max_queued_messages 0',
       `queue_qos0_messages ${queuesQos0}`,
     ];
     writeFileSync(file, `${lines.join('\n')}\n`);

@@ -9,6 +9,7 @@ import type { Profile, Tenant } from './plan.js';
 export interface ClientContext {
   readonly history: History;
   readonly random: SeededRandom;
+  readonly receiveMaximum: number;
   /** Returns the preferred node or the next one that serves, as a load balancer does. */
   route(tenant: Tenant, preferred: number): { node: number; target: Target } | undefined;
 }
@@ -195,7 +196,11 @@ export abstract class Client<P extends Profile = Profile> implements Party {
       clientId: this.clientId,
       clean: !profile.isPersistent || this.clientId === '',
       expiry: profile.isPersistent ? EXPIRY_SECONDS : 0,
-      properties: { receiveMaximum: 200, maximumPacketSize: 65_536, userProperties: { model: 'test' } },
+      properties: {
+        receiveMaximum: context.receiveMaximum,
+        maximumPacketSize: 65_536,
+        userProperties: { model: 'test' },
+      },
       will: will && {
         ...will,
         payload: connection.will!.payload,

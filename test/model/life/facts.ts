@@ -3,7 +3,7 @@ import type { Connection, History, Message, Receiver, Round } from './history.js
 import type { Profile } from './plan.js';
 
 /** Events on different connections that are closer than this count in the order of their effects (docs/races.md). */
-const SAME_MOMENT_MS = 250;
+const SAME_MOMENT_MS = 10;
 
 /** Returns whether the broker must have read all that was sent on a connection, up to its DISCONNECT. */
 export function isReadWhole(history: History, { end, endedAt }: Connection): boolean {

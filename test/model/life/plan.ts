@@ -91,7 +91,7 @@ export interface Plan {
   readonly nodes: readonly { readonly mqtt: number; readonly stores: number }[];
   readonly stopTimeoutMs: number;
   readonly queuesQos0: boolean;
-  /** `features.deviceStatusTopics` names the topics of the devices. It never names those of the panels. */
+  /** `wills.deviceTopics` names the topics of the devices. It never names those of the panels. */
   readonly namesStatusTopics: boolean;
   readonly publishers: readonly PublisherProfile[];
   readonly subscribers: readonly SubscriberProfile[];

@@ -11,6 +11,7 @@
  * machine's speed: a missing message is a fault only at the deadline of all tests.
  */
 import { connect, sleep } from '../../e2e/client/client.js';
+import type { Target } from '../../e2e/client/wire.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { PERFORM } from './actions.js';
@@ -25,7 +26,7 @@ import { Traffic } from './traffic.js';
 
 /** The publishers run this long after the action. */
 const MARGIN_MS = 500;
-const PANEL_ACTS_MAX = { during: 6, after: 1 };
+export const PANEL_ACTS_MAX = { during: 6, after: 1 };
 /** A slow disk stays slow for at least the first time, and for at most the second. */
 const SLOW_MS_MIN = 2500;
 const SLOW_MS_MAX = 6000;
@@ -33,7 +34,7 @@ const SLOW_MS_MAX = 6000;
 const QUIET_MS = 300;
 const EXAMPLES_PER_RULE = 5;
 /** This retained topic is read last. A session's lookups run in order, so it shows that the others are complete. */
-const END_TOPIC = 'end';
+export const END_TOPIC = 'end';
 /** An overloaded machine can make a node miss another in any step. */
 const NODE_LOST = /a host is lost|a link to another node makes no progress/;
 
@@ -78,6 +79,7 @@ class Run {
     this.traffic = new Traffic(plan, {
       history: this.history,
       random: random.fork('traffic'),
+      receiveMaximum: 200,
       route: (tenant, preferred) => this.site.route(tenant, preferred),
     });
   }
@@ -178,7 +180,9 @@ class Run {
 
   private async observe(node: number): Promise<Observation> {
     const retained = new Map(
-      (await Promise.all(TENANTS.map(tenant => this.readRetained(tenant, node)))).flat(),
+      (
+        await Promise.all(TENANTS.map(tenant => readRetained(this.site.route(tenant, node)!.target, tenant)))
+      ).flat(),
     );
     const drops: Record<string, number> = {};
     for (const [key, count] of await this.site.drops()) {
@@ -188,17 +192,6 @@ class Run {
     return { retained, drops };
   }
 
-  private async readRetained(tenant: Tenant, node: number): Promise<[string, string][]> {
-    const reader = await connect(this.site.route(tenant, node)!.target, loginOf(tenant));
-    await reader.subscribe('+/+/#');
-    await reader.subscribe(END_TOPIC);
-    const entries: [string, string][] = [];
-    for (let next = await reader.receive(); next.topic !== END_TOPIC; next = await reader.receive())
-      if (next.retain) entries.push([`${tenant}/${next.topic}`, next.payload.toString()]);
-    await reader.disconnect();
-    return entries;
-  }
-
   async close(): Promise<void> {
     this.traffic.close();
     await this.site.remove();
@@ -206,7 +199,18 @@ class Run {
   }
 }
 
-function describeViolations(violations: readonly Violation[]): string {
+export async function readRetained(target: Target, tenant: Tenant): Promise<[string, string][]> {
+  const reader = await connect(target, loginOf(tenant));
+  await reader.subscribe('+/+/#');
+  await reader.subscribe(END_TOPIC);
+  const entries: [string, string][] = [];
+  for (let next = await reader.receive(); next.topic !== END_TOPIC; next = await reader.receive())
+    if (next.retain) entries.push([`${tenant}/${next.topic}`, next.payload.toString()]);
+  await reader.disconnect();
+  return entries;
+}
+
+export function describeViolations(violations: readonly Violation[]): string {
   const lines = [...new Set(violations.map(({ rule }) => rule))].flatMap(rule => {
     const all = violations.filter(one => one.rule === rule);
     const examples = all.slice(0, EXAMPLES_PER_RULE).map(({ evidence }) => `  ${evidence}`);

@@ -124,8 +124,7 @@ export class Site {
     broker.cli = release === 'today' ? this.todaysCommand : commandOf(EIGHTH_RELEASE);
     // SHOALMQ_CLI may name a release that lacks the setting.
     const hasSetting = release === 'today' && process.env.SHOALMQ_CLI === undefined;
-    broker.changed =
-      hasSetting && this.plan.namesStatusTopics ? { 'features.deviceStatusTopics': 'status/+' } : {};
+    broker.changed = hasSetting && this.plan.namesStatusTopics ? { 'wills.deviceTopics': 'status/+' } : {};
   }
 
   /** Returns false if the node has killed itself at `shutdown.timeoutMs`, as it may on a slow disk or a busy machine. */

@@ -10,6 +10,7 @@ import { Broker, useBrokers } from '../e2e/broker.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
+import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
 
 const SET = await settings();
 
@@ -28,6 +29,14 @@ for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0'])
     await broker.launch();
     await expectStored(broker, name, 2);
   });
+
+it('a single node finishes a stop of 0.8.0, and has its logins and its queue at QoS 0', async () => {
+  const broker = new Broker({ set: STOPPED_SET });
+  broker.prepare = dataDir => unpack('0.8.0-stopped', dataDir);
+  brokers.push(broker);
+  await broker.start();
+  await expectAfterStop(broker);
+});
 
 it('all nodes of a cluster serve the old data that one of them brings', { tags: 'long' }, async () => {
   const hosts: ClusterHost[] = [];

@@ -2,6 +2,7 @@
  * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
  *
  * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz, and a backup as NAME.backup.gz.
+ * NAME-stopped.tar.gz gets the contents of cluster/stored/stopped-node.ts.
  * Use the build of the release whose format is to be kept:
  *
  *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
@@ -12,6 +13,7 @@
  * name to the lists in cluster/old-data.test.ts and long/backup.test.ts.
  */
 import { cpSync } from 'node:fs';
+import { join } from 'node:path';
 import { it } from 'vitest';
 import {
   expectEntries,
@@ -22,7 +24,8 @@ import {
 } from '../cluster/stored/contents.js';
 import { pack, packBackup, settings } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
-import { runCli, useBrokers } from '../e2e/broker.js';
+import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../cluster/stored/stopped-node.js';
+import { Broker, runCli, useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
 import { ClusterHost } from '../e2e/cluster-host.js';
 
@@ -54,3 +57,15 @@ it('writes a data directory', async () => {
     cpSync(host.dataDir, NAME, { recursive: true });
   }
 });
+
+if (MANY === 0)
+  it('writes the directory of a lone node that was stopped with its clients', async () => {
+    const broker = new Broker({ set: STOPPED_SET });
+    brokers.push(broker);
+    await broker.start();
+    await storeBeforeStop(broker);
+    await broker.stop();
+    if (NAME !== undefined) pack(join(broker.dataDir, 'data'), `${NAME}-stopped`);
+    await broker.launch();
+    await expectAfterStop(broker);
+  });

@@ -135,7 +135,7 @@ function mayComeAgain(
   const [qos, isStored] = [Math.min(message.qos, profile.qos), isStoredFor(profile, message)];
   const hasReconnected = connections.some(({ endedAt = 0 }) => firstAt < endedAt && endedAt < at);
   if (hasReconnected && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts'))) return true;
-  if (isWill(message)) return !message.from.isPersistent && had('hasGaps');
+  if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
   return message.isResent === true && !(message.qos === 2 && isStored);
 }
 

@@ -37,6 +37,7 @@ const EXAMPLES_PER_RULE = 5;
 export const END_TOPIC = 'end';
 /** An overloaded machine can make a node miss another in any step. */
 const NODE_LOST = /a host is lost|a link to another node makes no progress/;
+const SESSIONS_LEFT = /the stop leaves some sessions/;
 
 /** Returns the events of the run. Throws an error with the plan, the evidence and `replay` if a guarantee is broken. */
 export async function play(plan: Plan, random: SeededRandom, replay: string): Promise<string> {
@@ -141,6 +142,7 @@ class Run {
     await this.records.check();
     await this.quiet();
     if (NODE_LOST.test(site.logs())) round.hasGaps = true;
+    round.leavesSessions = SESSIONS_LEFT.test(site.logs());
     await traffic.repeatStatuses(round);
     const deadline = now() + DEADLINE_MS;
     for (let pauseMs = QUIET_MS; ; pauseMs = Math.min(2 * pauseMs, 5000)) {

@@ -171,7 +171,10 @@ class Checker {
       .map(({ qos, retain, ids = [] }) => ({ qos, retain, ids, isOptional: true }));
   }
 
-  /** Returns whether a copy of a status follows an older retained message that came late, and no later message. */
+  /**
+   * Returns whether a copy of a status follows an older retained message that came late, and no later
+   * message.
+   */
   private corrects(copy: Received, status: Sent): boolean {
     const { received, sent } = this.history;
     const stream = received.filter(other => isSameStream(other, copy));

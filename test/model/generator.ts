@@ -3,7 +3,8 @@
  * program therefore draws its own small set of topics and its own odds for each option (swarm testing), and later steps
  * prefer the filters that a client has used before.
  *
- * In a third of the programs all clients share one topic for their wills, their commands and their unretained messages.
+ * In a third of the programs all clients share one topic for their wills, their commands and their unretained
+ * messages.
  */
 import type { QoS } from 'mqtt-packet';
 import type { SeededRandom } from '../sim/random.js';
@@ -73,15 +74,17 @@ class Generator {
     return [first, ...rest, ...this.times(this.sharesTopic ? 2 : 0, () => this.commandAndWill()).flat()];
   }
 
-  /** Returns the rounds in which one client publishes, another one leaves, and the first may publish again. */
+  /**
+   * Returns the rounds in which one client publishes, another one leaves, and the first may publish again.
+   */
   private commandAndWill(): Round[] {
     const { random } = this;
-    const [sender, leaver] = random.sample(this.clients, 2);
+    const [sender, other] = random.sample(this.clients, 2);
     const command = () => compact({ ...this.publish(sender!), count: undefined });
     const rounds = [
-      this.ensureOnline(leaver!),
+      this.ensureOnline(other!),
       [...(random.chance(0.5) ? [this.connect(sender!)] : this.ensureOnline(sender!)), command()],
-      [this.leave(leaver!)],
+      [this.leave(other!)],
       random.chance(0.3) ? [command()] : [],
     ];
     return random.chance(0.25) ? [rounds.flat()] : rounds.filter(round => round.length > 0);

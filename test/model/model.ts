@@ -31,7 +31,7 @@
  * | explain/ | situations with rules, quotas, full queues, groups, bridges and tenants | A message arrives as Explain has said. | `explain` |
  * | loads/ | payloads of up to 4 MB, 400 publishers, and 1,000 receivers of any speed | Each node stays within 384 MiB, nobody is disconnected, and every loss is counted. | `long/loads` |
  * | mixed/ | tenants with bursts, retained floods, wills, groups and stalled readers | Nothing is foreign, damaged or unanswered, and every loss is counted. | `sim/overload`, `long/model-tiny` |
- * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered or foreign, and each status ends true. | `long/life` |
+ * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered, repeated or foreign, and each status ends true. | `long/life` |
  * | conversations/ | 200 conversations of a device | The packets are those of mosquitto, but for the documented differences. | `long/conversations` |
  */
 import { timingsAt } from '../../src/base/timings.js';

@@ -28,7 +28,9 @@ export interface Result {
 const PAUSE_MS = 200;
 /** A pause ends sooner, this long after the last step, when the last messages have reached the paused node. */
 const LINGER_MS = 20;
-/** A server repeats a status within this time. No marker follows a repeat, and a later one only goes unjudged. */
+/**
+ * A server repeats a status within this time. No marker follows a repeat, and a later one only goes unjudged.
+ */
 const REPEAT_MS = 1000;
 
 export async function runProgram(program: Program, deployment: Deployment): Promise<Result> {

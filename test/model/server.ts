@@ -18,7 +18,9 @@ export interface Profile {
   readonly overtakesQueue?: boolean;
   /** A shared group's QoS 1 messages go to another member if the chosen one leaves, as section 4.8.2 recommends. */
   readonly returnsToGroups?: boolean;
-  /** A persistent session also queues copies at QoS 0 while its client is away, except those of shared groups. */
+  /**
+   * A persistent session also queues copies at QoS 0 while its client is away, except those of shared groups.
+   */
   readonly queuesQos0?: boolean;
   /** A status is sent again if the server has delivered an older one too late (docs/guarantees.md). */
   readonly repeatsStatuses?: boolean;

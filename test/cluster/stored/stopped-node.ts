@@ -1,5 +1,6 @@
 /**
- * Lists what a lone node stores from release 0.8.0 on, beyond contents.ts: a chain of logins, a queue at QoS 0,
+ * Lists what a lone node stores from release 0.8.0 on, beyond contents.ts: a chain of logins, a queue at QoS
+ * 0,
  * and the statuses and wills of more devices than its stop ends itself.
  */
 import { expect } from 'vitest';

@@ -1,8 +1,14 @@
-/** What the records of the clients prove about a message: whether the broker had it, when, and to whom it was owed. */
+/**
+ * What the records of the clients prove about a message: whether the broker had it, when, and to whom it was
+ * owed.
+ */
 import type { Connection, History, Message, Receiver, Round } from './history.js';
 import type { Profile } from './plan.js';
 
-/** Events on different connections that are closer than this count in the order of their effects (docs/races.md). */
+/**
+ * Events on different connections that are closer than this count in the order of their effects
+ * (docs/races.md).
+ */
 const SAME_MOMENT_MS = 10;
 
 /** Returns whether the broker must have read all that was sent on a connection, up to its DISCONNECT. */
@@ -61,7 +67,10 @@ export function isStatus({ retain, topic, connection: { will } }: Message): bool
   return retain && will?.retain === true && will.topic === topic;
 }
 
-/** Returns whether the broker may still hold back, or may have lost, the will of a connection that ended in this round. */
+/**
+ * Returns whether the broker may still hold back, or may have lost, the will of a connection that ended in
+ * this round.
+ */
 export function mayLackWill(round: Round, { isPersistent }: Profile): boolean {
   return Boolean(isPersistent ? round.defersWills && !round.awaitsWills : round.losesCleanWills);
 }

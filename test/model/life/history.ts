@@ -78,7 +78,7 @@ export interface Effects {
   endsNode?: boolean;
   /** This node has ended without passing on the messages that it had taken. */
   killedNode?: number;
-  /** A stop has run out of time, so others have finished sessions whose end it had begun. */
+  /** A stop has run out of time, so other nodes have finished sessions whose end it had begun. */
   leavesSessions?: boolean;
   losesCleanWills?: boolean;
   /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */

@@ -93,7 +93,10 @@ function* judgeArrivals(history: History, { profile, roots, arrivals }: Receiver
   }
 }
 
-/** A message arrives once, unless it had to be sent again, or is a status that corrects the broker's own disorder. */
+/**
+ * A message arrives once, unless it had to be sent again, or is a status that corrects the broker's own
+ * disorder.
+ */
 function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation> {
   const { profile, arrivals, earlierArrivals = [], isConnector } = receiver;
   if (isConnector) return;
@@ -135,11 +138,15 @@ function mayComeAgain(
   const [qos, isStored] = [Math.min(message.qos, profile.qos), isStoredFor(profile, message)];
   const hasReconnected = connections.some(({ endedAt = 0 }) => firstAt < endedAt && endedAt < at);
   if (hasReconnected && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts'))) return true;
+  if (isWill(message) && hasReconnected && !isStored && had('endsNode')) return true;
   if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
   return message.isResent === true && !(message.qos === 2 && isStored);
 }
 
-/** Returns whether a status follows an older retained message, and no later message, of those that came `before` it. */
+/**
+ * Returns whether a status follows an older retained message, and no later message, of those that came
+ * `before` it.
+ */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
   const last = before.at(-1)!;
   return (
@@ -175,7 +182,10 @@ function* judgeOrder(
   }
 }
 
-/** The unconfirmed messages of a connection can follow those of the next after a time-out. Release 0.8.0 counts none. */
+/**
+ * The unconfirmed messages of a connection can follow those of the next after a time-out. Release 0.8.0
+ * counts none.
+ */
 function mayReorderConnections({ hasTimeouts, hasOldRelease }: Round): boolean {
   return Boolean(hasTimeouts || hasOldRelease);
 }
@@ -331,7 +341,9 @@ function trueStatusOf(round: Round, { profile, connections }: Party): Message | 
   return mayLackWill(round, profile) ? undefined : will;
 }
 
-/** A subscriber that stays connected gets a status even across a gap, unless the node that had it was killed. */
+/**
+ * A subscriber that stays connected gets a status even across a gap, unless the node that had it was killed.
+ */
 function isStatusOwed(history: History, receiver: Receiver, status: Message): boolean {
   if (isOwed(history, receiver, status)) return true;
   const { node, end } = status.connection;

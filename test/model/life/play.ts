@@ -3,7 +3,8 @@
  * other here.
  *
  * A seed draws the plan (plan.ts). In each of its steps the operator does one action (actions.ts), while publishers
- * publish, subscribers come and go, the disk may be slow, and a fleet of devices may reconnect at once (traffic.ts).
+ * publish, subscribers come and go, the disk may be slow, and a fleet of devices may reconnect at once
+ * (traffic.ts).
  * Panels share topics for their wills and commands. Then the traffic settles, and the oracle (oracle.ts)
  * judges what the clients have recorded (history.ts).
  *
@@ -142,7 +143,7 @@ class Run {
     await this.records.check();
     await this.quiet();
     if (NODE_LOST.test(site.logs())) round.hasGaps = true;
-    round.leavesSessions = SESSIONS_LEFT.test(site.logs());
+    round.leavesSessions = site.isCluster && SESSIONS_LEFT.test(site.logs());
     await traffic.repeatStatuses(round);
     const deadline = now() + DEADLINE_MS;
     for (let pauseMs = QUIET_MS; ; pauseMs = Math.min(2 * pauseMs, 5000)) {

@@ -1,4 +1,7 @@
-/** Plays the clients of a plan on mosquitto, without the operator. A violation then shows a fault of the oracle. */
+/**
+ * Plays the clients of a plan on mosquitto, without the operator. A violation then shows a fault of the
+ * oracle.
+ */
 import { connect } from '../../e2e/client/client.js';
 import type { Target } from '../../e2e/client/wire.js';
 import { eventually } from '../../e2e/deadline.js';
@@ -15,7 +18,10 @@ const TENANT = 'default';
 /** mosquitto 2.0.11 reorders or holds back the messages that wait because of a lower value. */
 const RECEIVE_MAXIMUM = 0xffff;
 
-/** mosquitto publishes a QoS 2 message only at its PUBREL, which MQTT allows. The oracle counts from the PUBREC. */
+/**
+ * mosquitto publishes a QoS 2 message only at its PUBREL, which MQTT allows. The oracle counts from the
+ * PUBREC.
+ */
 function withoutQos2<P extends Profile>(profile: P): P {
   return profile.qos === 2 ? { ...profile, qos: 1 } : profile;
 }

@@ -45,7 +45,9 @@ export class Clients {
     return this.streams.get(stream)?.size ?? 0;
   }
 
-  /** Returns the beginnings of a stream's payloads in order, without what was resent or found by a SUBSCRIBE. */
+  /**
+   * Returns the beginnings of a stream's payloads in order, without what was resent or found by a SUBSCRIBE.
+   */
   copiesOf(stream: string): readonly string[] {
     return this.copies.get(stream) ?? [];
   }

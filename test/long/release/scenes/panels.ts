@@ -1,4 +1,7 @@
-/** Plays the panels of a shared topic on one build, and the subscriber that watches them. They belong to the default tenant. */
+/**
+ * Plays the panels of a shared topic on one build, and the subscriber that watches them. They belong to the
+ * default tenant.
+ */
 import { until } from '../../../e2e/deadline.js';
 import type { Clients, Role } from './clients.js';
 import type { Deployment } from './deployment.js';

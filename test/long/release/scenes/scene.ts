@@ -49,7 +49,10 @@ export interface Device {
   readonly dies: boolean;
 }
 
-/** Several panels have their retained wills on this topic. They act one after another, so only one outcome is right. */
+/**
+ * Several panels have their retained wills on this topic. They act one after another, so only one outcome is
+ * right.
+ */
 export interface SharedTopic {
   readonly name: string;
   readonly version: 4 | 5;

@@ -455,14 +455,9 @@ export class SessionLifecycle {
   }
 }
 
-/** Returns undefined for a will that is due now. So it does after an import, whose statuses may be younger than its sessions. */
-function dueMsOfWill({
-  isAttached,
-  lastAttachment,
-  willDueMs,
-  detachedAtMs,
-}: SessionRecord): number | undefined {
-  return isAttached || lastAttachment === 0 ? undefined : willDueMs || detachedAtMs;
+/** Returns undefined for a will that is due now. */
+function dueMsOfWill({ isAttached, willDueMs, detachedAtMs }: SessionRecord): number | undefined {
+  return isAttached ? undefined : willDueMs || detachedAtMs;
 }
 
 function isSuperseded(session: SessionRecord, seen: number, connectedMs: number): boolean {

@@ -196,7 +196,8 @@ export class StateImport {
 }
 
 function willFrom(will: WillExport, expirySeconds: number, nowMs: number): WillExport {
-  if (will.dueMs > 0) return will;
+  // An overdue will replaces the imported statuses, which may be younger than its session, and yields to later ones.
+  if (will.dueMs > 0) return { ...will, dueMs: Math.max(will.dueMs, nowMs) };
   const delayMs = Math.min(will.delaySeconds, expirySeconds) * 1000;
   return { ...will, dueMs: nowMs + Math.max(delayMs, STOP_GRACE_MS) };
 }

@@ -291,14 +291,16 @@ describe('export and import', () => {
     expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });
   });
 
-  it('fires the will of a clean session, and leaves no session', () => {
+  it('fires the will of a clean session as due at its import, and leaves no session', () => {
     const [world, will] = [new World(), new ByteWriter()];
     writeStoredWill(will, { message: message('gone', 'x') });
     world.give(SERVICE.SESSIONS, [
       cleanWillRecord({ key: 'acme\0c', message: will.view().toString('latin1') }),
     ]);
+    const importedMs = world.store.nowMs;
     world.store.pass(2000);
-    expect(world.store.ranges.inbox.memory.firedWills.size).toBe(1);
+    const fired = [...world.store.ranges.inbox.memory.firedWills.values()].flatMap(all => [...all.values()]);
+    expect(fired).toMatchObject([{ dueMs: importedMs }]);
     expect(world.records(SERVICE.SESSIONS)).toEqual([]);
   });
 

@@ -6,6 +6,7 @@ const TASKS: Readonly<Record<string, readonly string[]>> = {
   'Find out what happens:': ['status', 'clients', 'explain', 'refusals', 'trace', 'dashboard'],
   'Send and pass on messages:': [
     'publish',
+    'request',
     'retained',
     'delayed',
     'bridges',

@@ -142,12 +142,7 @@ function addRequest(program: Command, requests: TenantRequests): void {
       'request <topic> [payload]',
       'ask a device, and print its response; - reads the payload from standard input',
     )
-    .option(
-      '--timeout <seconds>',
-      'how long to wait, up to 60s; then the request expires',
-      timeoutSeconds,
-      10,
-    )
+    .option('--timeout <seconds>', 'how long to wait, up to 60s; then the request expires', secondCount, 10)
     .option('--response-topic <topic>', 'the topic on which the device responds')
     .option(
       '--correlation-field <name>',
@@ -175,12 +170,6 @@ function addRequest(program: Command, requests: TenantRequests): void {
         await requests.request(options, 'POST /api/v1/request', { body }, timeout * 1_000),
       );
     });
-}
-
-function timeoutSeconds(words: string): number {
-  const seconds = secondCount(words);
-  if (seconds < 1 || seconds > 60) throw new InvalidArgumentError('It takes 1 to 60 seconds.');
-  return seconds;
 }
 
 function addRetained(program: Command, requests: TenantRequests): void {

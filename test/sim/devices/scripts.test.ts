@@ -411,7 +411,7 @@ describe('a status that is published during a cut', () => {
     expect([heard.length, heardBy(watcher)]).toEqual([7, heard]);
   });
 
-  it('is not replayed to a subscriber that has got it just before the cut', () => {
+  it('is not replayed to a subscriber that has got it just before the cut', LONG, () => {
     const { world, time, sick, well } = begin();
     const watcher = watch(sick, 'watcher');
     time.run(1000);

@@ -33,7 +33,8 @@ interface Held {
  * neither path or both. So the paths overlap for a while, and `CopyBalance` drops the second copy:
  *
  * 1. The routes are added, so that every publisher serves both paths. Topics that leave the live path are still
- *    delivered live, and the copies of both paths are noted.
+ *    delivered live, and the copies of both paths are noted. A returning session first gets its QoS 0 back onto
+ *    the live path (qos0-paths.ts), unless its client is slow.
  * 2. A flush of the cluster (mqtt/publish/flusher.ts) brings in the live copies of what the inbox had delivered before.
  * 3. Live copies for topics that enter the live path are held from now on. A second flush puts the messages that were
  *    not held, and those that were delivered live before step 1, into the inbox's log.
@@ -55,8 +56,8 @@ export class Handover {
   private readonly formerParts: Subscription[] = [];
   /** Stores the change in the inbox. */
   private readonly store: Effect;
-  /** The states of steps 1 and 2, of step 3, and of step 4. The end of the connection ends any of them. */
-  private state: 'noting' | 'holding' | 'storing' | 'ended' = 'noting';
+  /** The states of the steps 1 to 4. The end of the connection ends any of them. */
+  private state: 'routing' | 'noting' | 'holding' | 'storing' | 'ended' = 'routing';
   private readonly held: Held[] = [];
   private heldBytes = 0;
   private readonly waiting: (() => void)[] = [];
@@ -80,6 +81,12 @@ export class Handover {
     const untilMs = session.turns.monotonicMs() + TIMINGS.refuseAfterMs;
     const flush: Effect = next => session.flusher.cluster(next, session.ended ? 0 : untilMs);
     const gap: Effect = next => session.turns.timestampGap.after(next);
+    const awaitReturn: Effect = next =>
+      queue.qos0Paths === null ? next() : queue.qos0Paths.whenReturned(next);
+    const note: Effect = next => {
+      if (this.state === 'routing') this.state = 'noting';
+      next();
+    };
     const hold: Effect = next => {
       if (this.state === 'noting') this.state = 'holding';
       next();
@@ -92,7 +99,7 @@ export class Handover {
     };
     queue.handover = this;
     this.balance.open();
-    inSequence([addRoutes, flush, hold, gap, flush, store, gap, flush], () => {
+    inSequence([addRoutes, awaitReturn, note, flush, hold, gap, flush, store, gap, flush], () => {
       if (!session.ended) this.finish();
       this.leave(done);
     });
@@ -134,6 +141,8 @@ export class Handover {
     const topic = publication.topic!.name;
     const old = this.formerOf(subscription, topic);
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
+    if (this.state === 'routing' && (old.qos > 0 || this.queue.qos0Paths?.take(publication, old)))
+      return true;
     const stored = old.qos === 0 ? subscription : old;
     const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
     if (old.qos === 0) this.send({ publication, subscription: old, counterpart });

@@ -95,6 +95,8 @@ export class Qos0Paths {
   /** The mode that the inbox has, or is about to get. */
   private mode: Qos0Mode;
   private held: Held[] = [];
+  /** Continues the handover that waits for the end of the return. */
+  private onReturned: (() => void) | null = null;
   private heldBytes = 0;
 
   constructor(queue: InboxQueue, mode: Qos0Mode, firstOwnSeq: number) {
@@ -172,6 +174,25 @@ export class Qos0Paths {
     this.hold();
   }
 
+  /** Calls `proceed` when the return has ended, or has to wait for a long queue, a slow client or a slow node. */
+  whenReturned(proceed: () => void): void {
+    const { state, queue } = this;
+    assert(this.onReturned === null, 'one handover waits for a return');
+    if (!isReturning(state) || this.isBlocked) return proceed();
+    if ((state.awaited?.lastSeq ?? 0) - queue.nextSeqToSend > CAUGHT_UP_MESSAGES) return proceed();
+    this.onReturned = proceed;
+  }
+
+  private releaseHandover(): void {
+    const { onReturned } = this;
+    this.onReturned = null;
+    onReturned?.();
+  }
+
+  private get isBlocked(): boolean {
+    return this.queue.nextToSend !== undefined && !this.queue.isReading;
+  }
+
   private catchUp(lastSeq: number): void {
     const { queue, returning } = this;
     assert(this.mode === QOS0_MODE.QUEUED, 'live copies are discarded only while the inbox has them too');
@@ -187,6 +208,7 @@ export class Qos0Paths {
         else this.noteAndHold();
       }),
     );
+    this.releaseHandover();
   }
 
   private noteAndHold(): void {
@@ -231,6 +253,7 @@ export class Qos0Paths {
         deliverQos0(session, publication, subscription);
     }
     this.followSetting();
+    this.releaseHandover();
     session.turns.endTurn();
   }
 
@@ -251,7 +274,8 @@ export class Qos0Paths {
   onPumped(): void {
     const { state, queue, session } = this;
     if (!isReturning(state) || session.ended) return;
-    state.lag.setBlocked(queue.nextToSend !== undefined && !queue.isReading, session.turns.monotonicMs());
+    state.lag.setBlocked(this.isBlocked, session.turns.monotonicMs());
+    if (this.isBlocked) this.releaseHandover();
     const { awaited } = state;
     if (awaited === null || queue.nextSeqToSend <= awaited.lastSeq) return;
     state.awaited = null;
@@ -280,6 +304,8 @@ export class Qos0Paths {
   leave(mayWait: boolean): void {
     const { session, queue, state, held } = this;
     assert(session.ended && (state === LIVE || isReturning(state)), 'a session leaves once, after its end');
+    // The session is still being taken apart, so the handover ends in a later turn.
+    if (this.onReturned !== null) session.turns.atNextTick(() => this.releaseHandover());
     const comparedSeq = this.isMoving ? queue.nextSeqToSend : undefined;
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
     const keeps = this.mode === QOS0_MODE.LIVE && mayWait && subscriptions.length > 0;

@@ -408,3 +408,24 @@ describe('a returning client that reads about four messages a second', () => {
     expect(values.length + broker.drops(DROP.SLOW_CONSUMER)).toBe(sent);
   });
 });
+
+it('a returning session that raises its QoS gets a message once that its queue has already sent', () => {
+  start({ shards: 3, isInCluster: true });
+  leave('t/#', { qos: 0 });
+  const publisher = broker.connect({ shard: 1, version: 4 });
+  // The third thread keeps the flushes of the return from ending.
+  broker.hold(3);
+  const backend = resume({ shard: 0 });
+  const { dispatcher } = broker.shards[0];
+  const late = [];
+  dispatcher.toThisThread = publication => late.push(publication.copyForLater());
+  publisher.publish('t/a', 'once', { qos: 1 });
+  delete dispatcher.toThisThread;
+  expect([backend.receive(), late.length]).toEqual([['once'], 1]);
+  backend.send({ cmd: 'subscribe', messageId: 9, subscriptions: [{ topic: 't/#', qos: 1 }] });
+  dispatcher.toThisThread(late[0], late[0].topic, null);
+  broker.release(3);
+  broker.advance(500);
+  backend.take('suback');
+  backend.expectNothing();
+});

@@ -57,7 +57,8 @@ describe.skipIf(lacksRoot() || lacksProgram('chromium'))('a node without room fo
       a.run('status'),
       a.node('drain', 'b'),
     ]);
-    for (const text of [ranges.stdout, status.stdout, drain.stderr]) expect(text).toMatch(NO_ROOM);
+    for (const text of [ranges.stdout, status.stdout, drain.stderr])
+      expect(text.replaceAll(/\s+/g, ' ')).toMatch(NO_ROOM);
     expect(status.stdout).not.toContain('no majority');
     expect((await get(c.broker.metricsPort, '/metrics')).body).toMatch(
       /^shoalmq_kv_lag_left_bytes\{.*step="no-room"/m,

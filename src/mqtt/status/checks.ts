@@ -7,7 +7,14 @@ import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
 import { TICKS } from './bounds.js';
 import { addTo, type DeviceStatus, type LookupResult, type StatusLookups } from './lookup.js';
-import { type Copies, checkCaughtUp, isOutdated, type RepeatResult, repeatStatus } from './repeat.js';
+import {
+  type Copies,
+  checkCaughtUp,
+  isOutdated,
+  lowestOf,
+  type RepeatResult,
+  repeatStatus,
+} from './repeat.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
 import type { Sent, StatusIo, Watch, WatchedSession, Watches } from './watches.js';
 
@@ -260,5 +267,6 @@ function isStillToCome(status: Publication, { newestMs, openedMs, watch }: Check
 
 /** A subscription with an identifier gets its own copies, which may take another path. */
 function keyOf({ name }: NotedTopic, ids: readonly number[] | null): string {
-  return ids === null || ids.length === 0 ? name : `${name}\0${Math.min(...ids)}`;
+  const id = lowestOf(ids);
+  return id === 0 ? name : `${name}\0${id}`;
 }

@@ -39,6 +39,11 @@ export interface Copies {
   readonly ids: readonly number[] | null;
 }
 
+/** Returns the identifier that tells such copies apart, or 0 if they have none. */
+export function lowestOf(ids: Copies['ids']): number {
+  return ids === null || ids.length === 0 ? 0 : Math.min(...ids);
+}
+
 export type RepeatResult = 'sent' | 'unwanted' | 'failed';
 
 /** Returns true if a message without RETAIN may have been published after a status, which must then not be repeated. */
@@ -114,7 +119,11 @@ function subscriptionFor(
   const parts = (single === undefined ? matching.filter(one => !one.hasOwnCopy) : [single]).filter(
     one => !(one.noLocal && isOwn) && session.readAcl?.allows(one, topic) !== false,
   );
-  return parts.length > 1 ? merge(parts) : parts[0];
+  const subscription = parts.length > 1 ? merge(parts) : parts[0];
+  // After a change of identifiers, the later messages have come as other copies, which have their own check.
+  return subscription !== undefined && lowestOf(subscription.ids) === lowestOf(ids)
+    ? subscription
+    : undefined;
 }
 
 /** The store matches the message itself, because the client id may belong to another session by now. */

@@ -124,6 +124,14 @@ describe.each([
     expect(settled(subscriber)).toEqual(['online', 'printing', 'offline']);
   });
 
+  it.each([{}, { id: 9 }])('gets no repeat for an identifier that its subscription has lost (%o)', next => {
+    const subscriber = open(options, { qos: 1, id: 8 });
+    const device = announce();
+    subscriber.subscribe('state', { qos: 1, rh: 2, ...next });
+    device.publish('state', 'busy', { qos: 1, retain: true });
+    expect(settled(subscriber)).toEqual(['online', 'busy']);
+  });
+
   it('gets no repeat after it has unsubscribed', () => {
     const subscriber = open(options);
     returnBeforeWill();

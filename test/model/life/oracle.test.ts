@@ -139,6 +139,23 @@ describe('messages', () => {
     expect(scene.broken()).toEqual([]);
   });
 
+  it.each([
+    [1, 'live', 1, []],
+    [1, 'live', 0, ['twice']],
+    [1, 'stored', 1, ['twice']],
+    [0, 'live', 1, ['twice']],
+    [2, 'live', 1, ['twice']],
+  ] as const)(
+    'judges a second copy of QoS %i, %s on node %i, after a lost link',
+    (qos, path, node, rules) => {
+      const scene = new Scene({ qos }, { qos: path === 'live' ? 0 : 1 });
+      Object.assign(scene.receiving[0]!, { node });
+      const message = scene.send();
+      expect(scene.receive(message, message).broken()).toEqual(['twice']);
+      expect(scene.broken({ hasGaps: true })).toEqual(rules);
+    },
+  );
+
   it('misses QoS 0 for an absent session only if the broker queues it', () => {
     const scene = new Scene({ qos: 0 });
     Object.assign(scene.receiving[0]!, { end: 'cut', endedAt: 2, closedAt: 3 });

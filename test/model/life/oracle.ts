@@ -140,6 +140,9 @@ function mayComeAgain(
   if (hasReconnected && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts'))) return true;
   if (isWill(message) && hasReconnected && !isStored && had('endsNode')) return true;
   if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
+  // A node resends QoS 1 after the loss of a link. MQTT 3.8.4 allows that also for a subscription at QoS 0.
+  const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
+  if (message.qos === 1 && !isStored && node !== message.connection.node && had('hasGaps')) return true;
   return message.isResent === true && !(message.qos === 2 && isStored);
 }
 

@@ -204,7 +204,7 @@ export const VIOLATIONS = counter(
 export const WILLS = counter('wills_published_total', 'Will messages published.');
 export const STOP_ABANDONED = counter(
   'stop_abandoned_sessions_total',
-  'Sessions that the previous stop of this node could neither end nor leave to others. Their wills may be lost or early.',
+  'Sessions that the previous stop of this node could neither end nor leave to others. Their wills may be lost or early, and they may miss QoS 0 messages.',
 );
 export const STATUS_REPEATS = counter(
   'status_repeats_total',
@@ -252,6 +252,10 @@ export const QUEUE_BUDGET_BYTES = gauge(
 export const MOVING_MESSAGES = gauge(
   'moving_messages',
   'Messages on their way from clean sessions to other members of their shared groups.',
+);
+export const LEAVING_SESSIONS = gauge(
+  'leaving_sessions',
+  'Sessions whose connection has ended, and whose QoS 0 messages are not yet queued (features.queueQos0).',
 );
 
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------

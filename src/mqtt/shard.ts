@@ -356,6 +356,7 @@ export class Shard {
       this.server.connections.size === 0 &&
       this.caller.waitingCount === this.sessions.flusher.abandonedCalls &&
       !this.io.workLimits.endings.hasWaiters &&
+      !this.sessions.hasLeaving &&
       this.broker.pendingCount === 0 &&
       this.sessions.memoryQueues.moves.count === 0 &&
       this.sessions.willRights.pendingCount === 0

@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { ByteWriter } from '../../base/bytes.js';
+import { LEAVING_SESSIONS } from '../../base/metrics.js';
 import { TIMINGS } from '../../base/timings.js';
 import type { WaitOutcome } from '../../base/wait-group.js';
 import { Message, writeMessage } from '../../contract/message.js';
@@ -54,6 +55,8 @@ interface Leaving {
   /** The copies that the inbox has sent, if the client was still returning. */
   readonly balance: CopyBalance | undefined;
   readonly untilMs: number;
+  /** True from step 3 on. */
+  isStoring: boolean;
   /** The calls that wait until the session has left. */
   readonly deferred: (() => void)[];
 }
@@ -84,6 +87,8 @@ const LEFT: State = { name: 'left' };
  * 3. A flush puts the held messages into the log. The inbox gets them, and inserts those that it lacks before the others.
  * 4. The session is detached. The client's next connection waits for this, for up to `TIMINGS.refuseAfterMs`.
  *
+ * A drain and a stop wait for these steps too, because only this thread has the held copies.
+ *
  * A session has this object only once the feature has been on for it.
  */
 export class Qos0Paths {
@@ -109,6 +114,11 @@ export class Qos0Paths {
   /** True while the session's live QoS 0 copies are discarded or held. */
   get isMoving(): boolean {
     return this.state !== LIVE && this.state !== LEFT;
+  }
+
+  /** True while the session has left its connection, and has copies that the inbox may lack. */
+  get hasLateCopies(): boolean {
+    return this.state.name === 'leaving' && (this.held.length > 0 || this.state.isStoring);
   }
 
   private get returning(): Returning {
@@ -300,15 +310,15 @@ export class Qos0Paths {
 
   // -- Leaving -------------------------------------------------------------------------------------------------
 
-  /** Call it when the session has ended, and before its subscriptions are removed. `mayWait` is false during a stop. */
-  leave(mayWait: boolean): void {
+  /** Call it when the session has ended, and before its subscriptions are removed. */
+  leave(persists: boolean): void {
     const { session, queue, state, held } = this;
     assert(session.ended && (state === LIVE || isReturning(state)), 'a session leaves once, after its end');
     // The session is still being taken apart, so the handover ends in a later turn.
     if (this.onReturned !== null) session.turns.atNextTick(() => this.releaseHandover());
     const comparedSeq = this.isMoving ? queue.nextSeqToSend : undefined;
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
-    const keeps = this.mode === QOS0_MODE.LIVE && mayWait && subscriptions.length > 0;
+    const keeps = this.mode === QOS0_MODE.LIVE && persists && subscriptions.length > 0;
     const balance = isReturning(state) ? state.balance : undefined;
     const isQueued = ({ subscription }: Held) =>
       subscription.group === null && (keeps || this.mode === QOS0_MODE.QUEUED);
@@ -318,7 +328,8 @@ export class Qos0Paths {
     if (!keeps) return;
     this.held = held.filter(isQueued);
     const untilMs = session.turns.monotonicMs() + LEAVING_MS_MAX;
-    this.state = { name: 'leaving', balance, untilMs, deferred: [] };
+    this.state = { name: 'leaving', balance, untilMs, isStoring: false, deferred: [] };
+    session.io.counters.values[LEAVING_SESSIONS]! += 1;
     const flush = (proceed: () => void) => session.flusher.cluster(proceed, untilMs);
     const removeFromIndex = keepInIndex(session, subscriptions);
     const closeLivePath = (firstSeq: number | undefined) =>
@@ -326,10 +337,14 @@ export class Qos0Paths {
         removeFromIndex();
         this.storeLate(comparedSeq, firstSeq);
       });
-    flush(() =>
+    const openQueue = () =>
       this.change(QOS0_MODE.QUEUED, firstSeq =>
         session.turns.timestampGap.after(() => closeLivePath(firstSeq)),
-      ),
+      );
+    // A whole fleet may leave at once.
+    const { storeRequests } = session.io.workLimits;
+    flush(() =>
+      storeRequests.isReached ? storeRequests.wait(session.tenant, { onTurn: openQueue }) : openQueue(),
     );
   }
 
@@ -340,9 +355,11 @@ export class Qos0Paths {
     const done = (nextSeq?: number) => {
       if (nextSeq === undefined) session.drops.count('store_unavailable', entries.length, session.identity);
       this.state = LEFT;
+      session.io.counters.values[LEAVING_SESSIONS]! -= 1;
       for (const call of state.deferred) call();
     };
     if (entries.length === 0 || firstSeq === undefined) return done();
+    state.isStoring = true;
     const late = { comparedSeq: comparedSeq ?? firstSeq, firstSeq, entries };
     session.flusher.cluster(() => this.change(QOS0_MODE.QUEUED, done, late), state.untilMs);
   }

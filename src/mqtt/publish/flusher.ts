@@ -16,6 +16,11 @@ type Done = () => void;
 type OnOutcome = (outcome: WaitOutcome) => void;
 
 const NEVER = Number.POSITIVE_INFINITY;
+/**
+ * During a stop, a flush of the cluster may take this share of the remaining time. A leaving session needs
+ * three such flushes and three writes (delivery/qos0-paths.ts), and loses messages without the writes.
+ */
+const STOP_SHARE = 1 / 4;
 
 /**
  * Waits until messages that were dispatched earlier have arrived. Each ring and link keeps its own order, but a message
@@ -41,6 +46,7 @@ export class Flusher {
   private flushedHops = 0;
   private flushedStoreCalls = 0;
   private pending = 0;
+  private stopsAtMs = NEVER;
 
   constructor(
     { router, inserts, qos0Inserts, retains }: Dispatcher,
@@ -71,7 +77,19 @@ export class Flusher {
    * `untilMs` extends the wait up to that time of the monotonic clock.
    */
   cluster(done: OnOutcome, untilMs = 0): void {
-    this.clusterRounds.after(done, Math.max(untilMs, this.nowMs() + REPLY_TIMEOUT_MS));
+    const dueMs = Math.max(untilMs, this.nowMs() + REPLY_TIMEOUT_MS);
+    this.clusterRounds.after(done, Math.min(dueMs, this.latestDueMs));
+  }
+
+  /** Shortens the present and future waits for the cluster, because the thread has only `timeoutMs` left. */
+  stopWithin(timeoutMs: number): void {
+    this.stopsAtMs = this.nowMs() + timeoutMs;
+    this.clusterRounds.limitDeadlines(this.latestDueMs);
+  }
+
+  private get latestDueMs(): number {
+    const nowMs = this.nowMs();
+    return nowMs + (this.stopsAtMs - nowMs) * STOP_SHARE;
   }
 
   /** Handles SHARD_FLUSH. `scope` is one of FLUSH. */
@@ -175,7 +193,7 @@ export class Flusher {
 
 interface Waiter {
   readonly done: OnOutcome;
-  readonly dueMs: number;
+  dueMs: number;
 }
 
 /** Runs one flush at a time. Each round serves all callers that arrived during the previous one. */
@@ -199,6 +217,10 @@ class Rounds {
   after(done: OnOutcome, dueMs = NEVER): void {
     this.gathered.push({ done, dueMs });
     if (this.state === 'idle') this.begin();
+  }
+
+  limitDeadlines(dueMs: number): void {
+    for (const waiter of [...this.served, ...this.gathered]) waiter.dueMs = Math.min(waiter.dueMs, dueMs);
   }
 
   private begin(): void {

@@ -87,6 +87,10 @@ class SessionEnd implements UnfinishedEnd {
     return sessions.cluster === null || queue.isStored;
   }
 
+  get holdsMessages(): boolean {
+    return this.session.storedQueue?.qos0Paths?.hasLateCopies === true;
+  }
+
   isCoveredBy({ stores, cleanWills }: StopPlan): boolean {
     const { queue, will, connection, expirySeconds } = this.session;
     const discardsWill = will !== null && this.fate === WILL.DISCARD;
@@ -150,7 +154,7 @@ function removeSession(session: Session): void {
   session.published?.clear();
   sessions.queueMembers?.onEnded(session);
   sessions.statuses.onEnded(session);
-  session.storedQueue?.qos0Paths?.leave(session.expirySeconds > 0 && sessions.closing.stopPlan === null);
+  session.storedQueue?.qos0Paths?.leave(session.expirySeconds > 0 && !sessions.closing.isOutOfTime);
   for (const filter of session.subscriptions.filters()) detach(session, filter);
   queue.close();
   dispatcher.gates.onEnded(session);

@@ -47,9 +47,10 @@ export class ThreadStop {
 
   /** True if the thread has no time left, and is only busy with connections whose sessions others can finish. */
   get mayEndEarly(): boolean {
-    const { closing } = this.server.sessions;
+    const { closing, hasLeaving } = this.server.sessions;
     // Others would repeat the will of an end that is cut short.
     if (closing.hasTime() || closing.begunAtStop.size > 0) return false;
+    if (hasLeaving) return false;
     return this.dismissedCount > this.uncoveredCount + STOP_SLICE && this.dismissedCount < this.order.length;
   }
 
@@ -69,6 +70,7 @@ export class ThreadStop {
   end(): StopReport {
     const { server, plan, willPolicy } = this;
     const { sessions, connections } = server;
+    sessions.closing.isOutOfTime = true;
     const isObserved = sessions.hooks.observer?.disconnected !== undefined;
     for (const client of this.order.splice(0).slice(0, isObserved ? undefined : this.dismissedCount))
       client.disconnect(this.reasonCode, REASON_TEXT, willPolicy);

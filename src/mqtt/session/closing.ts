@@ -15,6 +15,8 @@ export interface UnfinishedEnd extends WorkWaiter {
    * repeat it if the stop ran out of time during this end.
    */
   readonly isWorthTime: boolean;
+  /** True while this thread has messages for the stored session, which would be lost with the thread. */
+  readonly holdsMessages: boolean;
   /** Returns whether the readers of the stop's record would do the same. */
   isCoveredBy(plan: StopPlan): boolean;
   /** Appends a LeftWill if only this thread has the will. */
@@ -37,6 +39,8 @@ export class ClosingSessions {
   stopPlan: StopPlan | null = null;
   /** Returns whether the stop has time to begin further ends that it could leave. */
   hasTime = (): boolean => false;
+  /** True once the node no longer waits for this thread's sessions. */
+  isOutOfTime = false;
   /** The connections whose ends the stop could have left, but has begun and not yet finished. */
   readonly begunAtStop = new Set<number>();
   /**
@@ -80,8 +84,12 @@ export class ClosingSessions {
     const counts = { left: 0, abandoned: 0 };
     this.endsAtStop = ENDS_AT_STOP_MAX;
     this.hasTime = () => false;
-    for (const { end } of this.byConnection.values())
-      if (end !== null) counts[end.isCoveredBy(plan) ? 'left' : 'abandoned']++;
+    for (const { end } of this.byConnection.values()) {
+      if (end === null) continue;
+      const isCovered = end.isCoveredBy(plan);
+      if (isCovered) counts.left++;
+      if (!isCovered || end.holdsMessages) counts.abandoned++;
+    }
     return counts;
   }
 

@@ -1,5 +1,5 @@
 import { ByteWriter } from '../../base/bytes.js';
-import { OWN_SESSIONS, SESSION_KIND, SESSIONS } from '../../base/metrics.js';
+import { LEAVING_SESSIONS, OWN_SESSIONS, SESSION_KIND, SESSIONS } from '../../base/metrics.js';
 import type { Ownership } from '../../contract/session-dict.js';
 import type { StoredClients } from '../../contract/stored-clients.js';
 import { type HashKeys, hashBytes } from '../../topic/hash.js';
@@ -95,6 +95,11 @@ export class ShardSessions extends SessionIndex<Session> {
 
   get router(): Router {
     return this.dispatcher.router;
+  }
+
+  /** True while an ended session moves its QoS 0 messages to the inbox (delivery/qos0-paths.ts). */
+  get hasLeaving(): boolean {
+    return this.io.counters.values[LEAVING_SESSIONS]! > 0;
   }
 
   /** Counts a session that has opened or ended in the metrics. */

@@ -168,7 +168,7 @@ async function recordRest(
   if (abandoned + silentThreads > 0)
     log.warn(
       { sessions: abandoned, silentThreads },
-      `the stop abandons some sessions, whose wills may be lost or early; ${REMEDY}`,
+      `the stop abandons some sessions, whose wills may be lost or early, and which may miss QoS 0 messages; ${REMEDY}`,
     );
 }
 

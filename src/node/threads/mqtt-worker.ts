@@ -494,6 +494,7 @@ class MqttWorker implements ThreadContext {
     // Sessions begin to end in the first half of the time, so that they can finish in the second.
     const halfTimeMs = performance.now() + timeoutMs / 2;
     this.shard.sessions.closing.hasTime = () => performance.now() < halfTimeMs;
+    this.shard.sessions.flusher.stopWithin(timeoutMs);
     await this.listeners.stopAccepting();
     const stop = this.shard.server.drain(this.willPolicy, plan);
     const polling = setInterval(() => {

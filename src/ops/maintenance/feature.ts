@@ -1,4 +1,4 @@
-import { MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
+import { LEAVING_SESSIONS, MOVING_MESSAGES, SESSIONS, total } from '../../base/metrics.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { type NodeName, nodeRequest } from '../../control/nodes.js';
 import { replicaAt, statusOf } from '../../kv/balance/cluster-view.js';
@@ -138,7 +138,8 @@ export class NodeMaintenance implements MaintenanceSource, Hooks {
     const nowMs = env.clock.monotonicMs();
     const { phase: before, isForGood } = machine;
     const isEmpty = this.confirmed !== 'no' && this.isEmpty;
-    const isMoving = threads.mqtt.some(({ block }) => total([block], MOVING_MESSAGES) > 0);
+    const blocks = threads.mqtt.map(({ block }) => block);
+    const isMoving = total(blocks, MOVING_MESSAGES) + total(blocks, LEAVING_SESSIONS) > 0;
     const steps = machine.tick({ nowMs, clients: sum(clients), isEmpty, isMoving });
     if (machine.phase === 'drained' && before !== 'drained') env.log.info({}, 'this node is drained');
     threads.publish(REDIRECT, { isClosed: steps.refusesNewcomers, isForGood });

@@ -46,7 +46,7 @@ export interface NodeState {
   readonly clients: number;
   /** True if the node's stores have no leader or voter left that another node can take over. */
   readonly isEmpty: boolean;
-  /** True while the backlog of a client is on its way to other members of its shared group. */
+  /** True while messages of a former client are on their way to its stored queue or its shared group. */
   readonly isMoving?: boolean;
 }
 

@@ -1,6 +1,7 @@
 /** `features.queueQos0` on a broker without sockets and clocks. */
 import { afterEach, describe, expect, it } from 'vitest';
 import { DROP } from '../../../src/base/metrics.js';
+import { ENDS_AT_STOP_MAX } from '../../../src/mqtt/session/closing.js';
 import { RESUME_HOLD_MS } from '../../../src/mqtt/thread/turns.js';
 import { acceptAll } from '../../../src/plugin/plugin.js';
 import { cases, SEED } from '../../seed.js';
@@ -106,6 +107,83 @@ describe('an absent session', () => {
       expect(broker.drops(DROP.READ_DENIED)).toBe(1);
     },
   );
+});
+
+describe('a stop', () => {
+  /** The thread that keeps the flushes from ending while it is held. */
+  const SLOW = 3;
+  const stop = () =>
+    broker.shards[0].server.drain('defer-will', { stores: [broker.storePeer], cleanWills: 'none' });
+
+  /** Lets the backend's connection end while a thread is slow, and then publishes two messages. */
+  function leaveSlowly(): void {
+    start({ shards: 3, isInCluster: true });
+    const [backend, publisher] = [resume(), broker.connect({ shard: 1 })];
+    backend.subscribe('t/#');
+    broker.hold(SLOW);
+    backend.cut();
+    publishAll(publisher, numbers(2));
+  }
+
+  it('queues the messages that precede the end of a session in the store', () => {
+    start();
+    const [backend, publisher] = [resume(), broker.connect({ shard: 1 })];
+    backend.subscribe('t/#');
+    // The backend's end waits for its own message, so the others reach the store first.
+    broker.hold(broker.storePeer);
+    broker.connect({ will: { topic: 't/will', payload: 'offline', retain: true } });
+    backend.sendPublish('other', 'last', { qos: 1, retain: true });
+    broker.hold(broker.shards[0].links.routesPeer);
+    stop();
+    broker.pump();
+    expect(backend.closed).toBe(true);
+    publishAll(publisher, ['late']);
+    for (const peer of broker.peers) broker.release(peer);
+    broker.advance(2_000);
+    expect(broker.shards[0].idle).toBe(true);
+    broker = broker.crashed();
+    expect(resume().receive().sort()).toEqual(['late', 'offline']);
+  });
+
+  it('waits for a session that was already leaving', () => {
+    leaveSlowly();
+    stop();
+    broker.advance(1_000);
+    expect(broker.shards[0].idle).toBe(false);
+    broker.release(SLOW);
+    broker.pump();
+    expect(broker.shards[0].idle).toBe(true);
+    expect(resume({ shard: 1 }).receive()).toEqual(numbers(2));
+  });
+
+  it('stores the held messages within its time, although a thread does not answer', () => {
+    leaveSlowly();
+    broker.shards[0].sessions.flusher.stopWithin(2_000);
+    const stopping = stop();
+    broker.advance(2_000);
+    expect(stopping.end()).toMatchObject({ left: 0, abandoned: 0 });
+    broker = broker.crashed();
+    expect(resume().receive()).toEqual(numbers(2));
+  });
+
+  it('reports a session whose held messages it cannot store', () => {
+    leaveSlowly();
+    expect(stop().end()).toMatchObject({ left: 1, abandoned: 1 });
+    broker.release(SLOW);
+  });
+
+  it('queues for more sessions than it ends itself', { tags: 'slow' }, () => {
+    start();
+    const ids = numbers(ENDS_AT_STOP_MAX + 10);
+    for (const clientId of ids) resume({ clientId }).subscribe(`t/${clientId}`);
+    const stopping = stop();
+    broker.advance(500);
+    expect(stopping.end()).toMatchObject({ left: 10, abandoned: 0 });
+    broker.connect({ shard: 1 }).publish(`t/${ids.at(-1)}`, 'late');
+    broker.advance(2_000);
+    broker = broker.crashed();
+    expect(resume({ clientId: ids.at(-1) }).receive()).toEqual(['late']);
+  });
 });
 
 describe('the setting', () => {

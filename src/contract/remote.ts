@@ -15,9 +15,10 @@ import { originEnd } from './origin.js';
  * group. They are that PUBLISH and any that its publisher sent to the same topic directly after it.
  *
  * - `source` identifies the publisher, whose messages are kept in order.
- * - `ageMs` is the time since the message reached its broker. It replaces a timestamp because the clocks of nodes
- *   differ. A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
+ * - `ageMs` is the time since the message reached its broker. It lacks the time on the link.
+ * - A message that is also queued or retained has STAMP_MARK, u53 publishedAtMs before its `ageMs`, so that its
  *   two copies can be recognized as one message (mqtt/delivery/copy-balance.ts, mqtt/retained/retained-feed.ts).
+ *   So has a message that expires, because a cut or a frozen node can keep it on the link for many seconds.
  * - A frame has a callId if QoS 1 or 2 is wanted. One reply (u8 STATUS) covers all its packets, and is sent once the
  *   live sessions on the receiving node have queued them.
  *
@@ -211,7 +212,7 @@ export class HostPublish {
   retain = false;
   source = 0;
   ageMs = 0;
-  /** The time at which the message reached its broker, by that broker's clock, or 0 if the frame does not say. */
+  /** The cluster time at which the message reached its broker, or 0 if the frame does not say. */
   stampMs = 0;
   expirySeconds = -1;
   deduplicationId = 0;

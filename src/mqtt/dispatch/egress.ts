@@ -364,8 +364,15 @@ function keyOf({ passIsV5 }: Publication, { sourceKey }: Source): number {
   return sourceKey * 2 + (passIsV5 ? 1 : 0);
 }
 
-/** Returns the time of a message's arrival if a session may get another copy of it, stored or retained, and otherwise 0. */
-function stampOf({ qos, retain, topic, publishedAtMs }: Publication, offer: Offer | null): number {
+/**
+ * Returns the time of a message's arrival if the message expires, or if a session may get another copy of it,
+ * stored or retained. Otherwise it returns 0.
+ */
+function stampOf(
+  { qos, retain, topic, publishedAtMs, expirySeconds }: Publication,
+  offer: Offer | null,
+): number {
+  if (expirySeconds > 0) return publishedAtMs;
   const isQueued = topic!.receivers.spans !== null && (qos > 0 || topic!.tenant.queuesQos0);
   return offer === null && (retain || isQueued) ? publishedAtMs : 0;
 }

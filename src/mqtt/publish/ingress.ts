@@ -238,9 +238,8 @@ export class Ingress {
     if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
     publication.qos = view.qos;
     publication.retain = view.retain;
-    publication.publishedAtMs = this.wallMs() - view.ageMs;
+    publication.publishedAtMs = view.stampMs !== 0 ? view.stampMs : this.wallMs() - view.ageMs;
     publication.expirySeconds = view.expirySeconds;
-    if (view.stampMs !== 0) adoptStamp(publication, view.stampMs);
     if (publication.buffer !== copied) publication.buffer = publication.properties = copied;
     return publication;
   }
@@ -299,12 +298,4 @@ export class Ingress {
     this.held.delete(link);
     link.isHeld = false;
   }
-}
-
-/** Dates a message by its own broker's clock. The difference between the clocks does not change its remaining lifetime. */
-function adoptStamp(publication: Publication, stampMs: number): void {
-  const behindSeconds = Math.round((publication.publishedAtMs - stampMs) / 1000);
-  publication.publishedAtMs = stampMs;
-  if (publication.expirySeconds > 0)
-    publication.expirySeconds = Math.max(0, Math.min(0xffff_ffff, publication.expirySeconds + behindSeconds));
 }

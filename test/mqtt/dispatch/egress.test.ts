@@ -110,6 +110,21 @@ describe('a message for another node', () => {
     expect(subscriber.receive().slice(1)).toEqual(['once']);
   });
 
+  it.each([{ qos: 0 }, { qos: 1 }, { qos: 0, retain: true }] as const)(
+    'ages on the link with %o',
+    options => {
+      const { a, b, publisher, carry } = open(QUEUED);
+      const subscriber = b.connect();
+      subscriber.subscribe('t', { qos: 1 });
+      for (const messageExpiryInterval of [2, 10])
+        publishOnly(publisher, 't', 'x', { ...options, properties: { messageExpiryInterval } });
+      b.wallMs = a.wallMs + 3_000;
+      carry();
+      expect(subscriber.messages()).toMatchObject([{ properties: { messageExpiryInterval: 7 } }]);
+      expect(b.drops(DROP.EXPIRED)).toBe(1);
+    },
+  );
+
   it('goes out there as it came here, whatever version, QoS and flags its receivers want', () => {
     const { b, publisher, carry, a } = open(QUEUED);
     const old = a.connect({ version: 4 });

@@ -24,6 +24,14 @@ it('every page that the product or a deployment file names exists, and the READM
   expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
 });
 
+it('every test file that the table of guarantees names exists', () => {
+  const [table] = /^\| guarantee \|.*\n(\|.*\n)+/m.exec(readFileSync('docs/testing.md', 'utf8'))!;
+  const cells = table.match(/[^|]+\|$/gm)!.join('');
+  const files = [...cells.matchAll(/`([^`]+)`/g)].map(([, name]) => `test/${name}.test.ts`);
+  expect(files).not.toEqual([]);
+  expect(files.filter(file => !existsSync(file))).toEqual([]);
+});
+
 it('the chart and the changelog name the release that they belong to', () => {
   const { version, appVersion } = parse(readFileSync('docs/deploy/helm/Chart.yaml', 'utf8'));
   const [, changed] = /^## (\d\S+)/m.exec(readFileSync('CHANGELOG.md', 'utf8'))!;

@@ -104,11 +104,25 @@ const BUILT_PRODUCT: Plugin = {
   },
 };
 
-/** Starts the files that take many minutes first, because at the end they would leave the other cores idle. */
+/** The files that take longest in their projects, in the order in which they start. */
+const LONGEST = [
+  'long/life',
+  'long/upgrade',
+  'long/backup',
+  'long/release/',
+  'cluster/roaming',
+  'cluster/kill',
+  'cluster/old-data',
+  'cluster/no-majority',
+];
+
+/** Starts the longest files first, because at the end they would leave the other cores idle. */
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const rank = ({ moduleId }: TestSpecification) =>
-      /\/test\/long\/(backup|life|release|upgrade)/.test(moduleId) ? 0 : 1;
+    const rank = ({ moduleId }: TestSpecification) => {
+      const at = LONGEST.findIndex(name => moduleId.includes(`/test/${name}`));
+      return at < 0 ? LONGEST.length : at;
+    };
     return (await super.sort(files)).sort((one, other) => rank(one) - rank(other));
   }
 }

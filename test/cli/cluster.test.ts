@@ -8,6 +8,7 @@ import type { HttpListener } from '../../src/api/io/http.js';
 import { announceUrl } from '../../src/api/io/token.js';
 import { type Handler, serveHandlers } from '../api/calls.js';
 import { freePort } from '../e2e/broker.js';
+import { LONG } from '../e2e/tiers.js';
 import { member, report } from '../ops/members/member-rows.js';
 import { lacksProgram } from '../requirements.js';
 import { COMMAND, type Outcome, RunningCommand } from './command.js';
@@ -125,7 +126,7 @@ describe('a start as a host of a cluster', () => {
     expect(await refusal('cluster.key=hunter2')).not.toContain('hunter2');
   });
 
-  it('is refused where another program has the port, by TCP or UDP', async () => {
+  it('is refused where another program has the port, by TCP or UDP', LONG, async () => {
     const server = createServer();
     const port = await freePort();
     await new Promise<void>(resolve => server.listen(port, '127.0.0.1', resolve));

@@ -30,27 +30,31 @@ afterEach(async () => {
 const namesSeenBy = async (host: ClusterHost) => (await host.members()).members.map(({ name }) => name);
 
 describe('a node that is killed', () => {
-  it('leaves the view of the others, and the watch command, the doctor and the log report it', async () => {
-    const [a, b, c] = hosts;
-    const count = (await namesSeenBy(a)).length;
-    const watching = a.watch();
-    try {
-      await watching.waitFor(new RegExp(`^${count} hosts in default`, 'm'));
-      await c.broker.kill9();
-      for (const host of [a, b])
-        await eventually(async () => expect(await namesSeenBy(host)).not.toContain('c'));
-      await watching.waitFor(new RegExp(`^${count - 1} hosts in default`, 'm'));
-      watching.child.kill('SIGINT');
-      expect(await watching.outcome()).toMatchObject({ signal: 'SIGINT', stderr: '' });
-    } finally {
-      await watching.kill();
-    }
-    expect((await a.members()).lost).toMatchObject([{ name: 'c', address: c.address }]);
-    const { code, stdout } = await a.command('doctor');
-    expect(code).toBe(1);
-    expect(stdout.replaceAll(/\s+/g, ' ')).toContain('is lost for');
-    expect(a.broker.log()).toContain('a host is lost');
-  });
+  it(
+    'leaves the view of the others, and the watch command, the doctor and the log report it',
+    LONG,
+    async () => {
+      const [a, b, c] = hosts;
+      const count = (await namesSeenBy(a)).length;
+      const watching = a.watch();
+      try {
+        await watching.waitFor(new RegExp(`^${count} hosts in default`, 'm'));
+        await c.broker.kill9();
+        for (const host of [a, b])
+          await eventually(async () => expect(await namesSeenBy(host)).not.toContain('c'));
+        await watching.waitFor(new RegExp(`^${count - 1} hosts in default`, 'm'));
+        watching.child.kill('SIGINT');
+        expect(await watching.outcome()).toMatchObject({ signal: 'SIGINT', stderr: '' });
+      } finally {
+        await watching.kill();
+      }
+      expect((await a.members()).lost).toMatchObject([{ name: 'c', address: c.address }]);
+      const { code, stdout } = await a.command('doctor');
+      expect(code).toBe(1);
+      expect(stdout.replaceAll(/\s+/g, ' ')).toContain('is lost for');
+      expect(a.broker.log()).toContain('a host is lost');
+    },
+  );
 
   it('is replaced by a new identity at its address when it starts again at once', LONG, async () => {
     const [a, , c] = hosts;

@@ -138,7 +138,7 @@ it('keeps dead letters, and sends the same records again to their sink alone', a
   await site.sees('dead-letters', { items: [] });
 });
 
-it('reports the backlog of a renamed sink, refuses nobody for it, and hands it over', async () => {
+it('reports the backlog of a renamed sink, refuses nobody for it, and hands it over', LONG, async () => {
   const site = await new Site().start({ old: { queueMessagesMax: 3 } });
   site.status = 503;
   await site.publish(numbered(3));

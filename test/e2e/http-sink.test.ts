@@ -30,19 +30,23 @@ describe('a bridge to HTTP', () => {
 
   sinkSuite(server, start, {});
 
-  it('publishes a record that is invalid or too large as a dead letter, which never comes back', async () => {
-    server.statusOf = records => (records.some(({ payload }) => `${payload}` === 'bad') ? 422 : 200);
-    const topics = [{ filter: 'invalid/#' }, { filter: '$dead-letters/invalid' }];
-    const broker = await start({
-      invalid: { ...server.settings('invalid'), topics },
-      large: { ...server.settings('large'), durable: false },
-    });
-    await expectDeadLetter(broker, server, 'invalid', Buffer.from('bad'), /422/);
-    await expectDeadLetter(broker, server, 'large', Buffer.alloc(1_000_000, 0xff), /413/);
-    expect((await bridgesCommand(broker)).stdout).toMatch(
-      /^large +default +\S+ +\(all\) +connected +0 +60 +0 +1$/m,
-    );
-  });
+  it(
+    'publishes a record that is invalid or too large as a dead letter, which never comes back',
+    LONG,
+    async () => {
+      server.statusOf = records => (records.some(({ payload }) => `${payload}` === 'bad') ? 422 : 200);
+      const topics = [{ filter: 'invalid/#' }, { filter: '$dead-letters/invalid' }];
+      const broker = await start({
+        invalid: { ...server.settings('invalid'), topics },
+        large: { ...server.settings('large'), durable: false },
+      });
+      await expectDeadLetter(broker, server, 'invalid', Buffer.from('bad'), /422/);
+      await expectDeadLetter(broker, server, 'large', Buffer.alloc(1_000_000, 0xff), /413/);
+      expect((await bridgesCommand(broker)).stdout).toMatch(
+        /^large +default +\S+ +\(all\) +connected +0 +60 +0 +1$/m,
+      );
+    },
+  );
 
   it('gives up on a server that hangs, and follows reloads', LONG, async () => {
     const port = await freePort();

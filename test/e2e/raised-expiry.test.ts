@@ -8,8 +8,9 @@ import { freePort, runCli } from './broker.js';
 import { connect } from './client/client.js';
 import { at, FileBroker } from './config-file.js';
 import { eventually } from './deadline.js';
+import { LONG } from './tiers.js';
 
-it('an absent MQTT 3 client gets a raised limit, also in a backup and after a restart', async () => {
+it('an absent MQTT 3 client gets a raised limit, also in a backup and after a restart', LONG, async () => {
   const [broker, port] = [new FileBroker({ 'admin.port': 0 }), await freePort()];
   const config = (sessionExpirySecondsMax: number) => ({
     listeners: { tcp: { host: '127.0.0.1', port } },

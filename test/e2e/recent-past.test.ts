@@ -7,6 +7,7 @@ import { ApiClient } from './api-client.js';
 import { useBroker } from './broker.js';
 import { attempt, connect } from './client/client.js';
 import { eventually } from './deadline.js';
+import { LONG } from './tiers.js';
 
 const broker = useBroker({
   transports: ['tcp', 'tls', 'ws'],
@@ -78,7 +79,7 @@ it('says why a client is absent by who asks, whether or not a tenant is named', 
   }
 });
 
-it('keeps the charts through a restart, and starts with a damaged file', async () => {
+it('keeps the charts through a restart, and starts with a damaged file', LONG, async () => {
   const peak = async () =>
     Math.max(...(await api.send('GET /api/v1/history?seconds=604800')).body.series.connections);
   await logIn('charted');

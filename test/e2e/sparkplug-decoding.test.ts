@@ -81,44 +81,48 @@ describe('decoded Sparkplug', () => {
     expect((await namesIn('json', 5)).slice(3)).toEqual(['oil\n', 'oil\n']);
   });
 
-  it('has its names in a sink that is added later and after a gap, or else the status asks for a rebirth', async () => {
-    const broker = await start({}, { 'features.sparkplugAware': true });
-    const api = new ApiClient(broker);
-    const route = '/api/v1/definitions/bridges/late';
-    const save = (more = {}) =>
-      api.send(`PUT ${route}`, { settings: { ...server.settings('late'), ...SETTINGS, ...more } });
-    const problems = async () => JSON.stringify(bridgeFindings({ items: await bridgesOf(broker) }, 0));
-    const edge = await connect(broker);
-    await edge.subscribe('$sparkplug/#');
-    edge.post(NBIRTH, birthOf(0, ['oil']));
-    await edge.receive();
-    await save();
-    for (const seq of [7, 9]) edge.post(NDATA, dataOf(seq, 1, 0));
-    expect(await namesIn('late', 2)).toEqual(['oil', 'oil']);
+  it(
+    'has its names in a sink that is added later and after a gap, or else the status asks for a rebirth',
+    LONG,
+    async () => {
+      const broker = await start({}, { 'features.sparkplugAware': true });
+      const api = new ApiClient(broker);
+      const route = '/api/v1/definitions/bridges/late';
+      const save = (more = {}) =>
+        api.send(`PUT ${route}`, { settings: { ...server.settings('late'), ...SETTINGS, ...more } });
+      const problems = async () => JSON.stringify(bridgeFindings({ items: await bridgesOf(broker) }, 0));
+      const edge = await connect(broker);
+      await edge.subscribe('$sparkplug/#');
+      edge.post(NBIRTH, birthOf(0, ['oil']));
+      await edge.receive();
+      await save();
+      for (const seq of [7, 9]) edge.post(NDATA, dataOf(seq, 1, 0));
+      expect(await namesIn('late', 2)).toEqual(['oil', 'oil']);
 
-    await api.send(`DELETE ${route}`);
-    edge.post(NBIRTH, birthOf(0, ['water']));
-    await edge.receive();
-    await save();
-    edge.post(NDATA, dataOf(1, 1, 0));
-    expect((await namesIn('late', 3))[2]).toBe('water');
+      await api.send(`DELETE ${route}`);
+      edge.post(NBIRTH, birthOf(0, ['water']));
+      await edge.receive();
+      await save();
+      edge.post(NDATA, dataOf(1, 1, 0));
+      expect((await namesIn('late', 3))[2]).toBe('water');
 
-    const site = await connect(broker, {
-      version: 5,
-      properties: { userProperties: { 'shoalmq-bridge': '1' } },
-    });
-    await site.subscribe('spBv1.0/plant/NCMD/+');
-    for (const seq of [2, 4]) site.post(NDATA, dataOf(seq, 1, 0));
-    expect((await namesIn('late', 5)).slice(3)).toEqual(['water', undefined]);
-    await eventually(async () => expect(await problems()).toContain('no valid birth of plant/press'));
-    await api.run('rebirth', 'plant/oven');
-    expect((await site.receive()).topic).toBe('spBv1.0/plant/NCMD/oven');
-    await save({ sparkplugRebirth: true });
-    site.post(NDATA, dataOf(5, 1, 0));
-    expect((await site.receive()).topic).toBe('spBv1.0/plant/NCMD/press');
-    site.post(NBIRTH, birthOf(0, ['steam']));
-    await eventually(async () => expect(await problems()).toBe('[]'));
-  });
+      const site = await connect(broker, {
+        version: 5,
+        properties: { userProperties: { 'shoalmq-bridge': '1' } },
+      });
+      await site.subscribe('spBv1.0/plant/NCMD/+');
+      for (const seq of [2, 4]) site.post(NDATA, dataOf(seq, 1, 0));
+      expect((await namesIn('late', 5)).slice(3)).toEqual(['water', undefined]);
+      await eventually(async () => expect(await problems()).toContain('no valid birth of plant/press'));
+      await api.run('rebirth', 'plant/oven');
+      expect((await site.receive()).topic).toBe('spBv1.0/plant/NCMD/oven');
+      await save({ sparkplugRebirth: true });
+      site.post(NDATA, dataOf(5, 1, 0));
+      expect((await site.receive()).topic).toBe('spBv1.0/plant/NCMD/press');
+      site.post(NBIRTH, birthOf(0, ['steam']));
+      await eventually(async () => expect(await problems()).toBe('[]'));
+    },
+  );
 
   it(
     'has no name in a sink whose full queue has lost a birth, and keeps its name if only data was lost',

@@ -12,7 +12,6 @@ import { makeCertificates, removeCertificates } from '../e2e/certificates.js';
 import { connect, cutAllClients } from '../e2e/client/client.js';
 import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
 import { ANN, loginCode } from '../e2e/definitions.js';
-import { SMOKE } from '../e2e/tiers.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { Mosquitto } from './bridge-rig.js';
 import { QUIET } from './browser.js';
@@ -24,7 +23,6 @@ const DATABASE_LOGIN = { 'User name': 'writer', Password: 'sesame' };
 
 describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPostgres())(
   'a new user',
-  SMOKE,
   () => {
     const broker = new Broker({ set: { 'admin.port': 0 } });
     const api = new ApiClient(broker);

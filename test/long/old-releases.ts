@@ -3,17 +3,7 @@
  * history on first use and cached in a temporary folder, because a build takes a minute and half a gigabyte.
  */
 import { execFileSync } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { onTestFinished } from 'vitest';
@@ -36,8 +26,6 @@ export const SEVENTH_RELEASE = '43aa1a0';
 /** Release 0.8.0. */
 export const EIGHTH_RELEASE = '78d8096';
 
-const FOLDER = resolve(process.env.SHOALMQ_RELEASES ?? join(tmpdir(), 'shoalmq-releases'));
-
 /** Returns whether to skip a suite because this clone lacks `commit`. */
 export function lacksCommit(commit: string): boolean {
   try {
@@ -50,23 +38,8 @@ export function lacksCommit(commit: string): boolean {
 
 /** Returns the path of the `shoalmq` script of `commit`, and builds it first if necessary. */
 export function commandOf(commit: string): string {
-  const folder = join(FOLDER, commit);
-  const command = join(folder, 'dist/cli.js');
-  if (existsSync(command)) return command;
-  mkdirSync(FOLDER, { recursive: true });
-  // Another run may build the same commit now. Each uses its own folder, and the first to finish wins.
-  const scratch = mkdtempSync(join(FOLDER, `${commit}-`));
-  const run = (line: string) => execFileSync('sh', ['-c', line, scratch, commit], { stdio: 'pipe' });
-  try {
-    run('git archive "$1" | tar x -C "$0"');
-    run('cd "$0" && npm ci --no-audit --no-fund --no-progress && { [ -f dist/cli.js ] || npm run build; }');
-    renameSync(scratch, folder);
-  } catch (error) {
-    if (!existsSync(command)) throw error;
-  } finally {
-    rmSync(scratch, { recursive: true, force: true });
-  }
-  return command;
+  const folder = execFileSync('test/long/build-release.sh', [commit], { encoding: 'utf8', stdio: 'pipe' });
+  return resolve(folder.trim(), 'dist/cli.js');
 }
 
 /** The constants that a release raises when it changes commands, records or frames. */

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest';
 import type { Env } from '../../../src/base/env.js';
 import type { HostEvent, Ready, Underlay, UnderlayTiming } from '../../../src/underlay/underlay.js';
 import type { View } from '../../../src/underlay/view/view.js';
+import { LONG } from '../../e2e/tiers.js';
 import type { SimMachine, Upper } from './host.js';
 import { play, SCENARIOS } from './scenarios.js';
 
@@ -279,12 +280,9 @@ const SABOTAGES: readonly Sabotage[] = [
   })),
 ];
 
-/** These scenarios simulate half an hour or more. */
-const SLOW_SCENARIOS = ['loss', 'wan', 'churn', 'late-seed'];
-
-describe('the checkers of the underlay report a defect', () => {
+describe('the checkers of the underlay report a defect', LONG, () => {
   for (const { scenario, defect, words, spoiler, who, timing, hosts, seed = 1 } of SABOTAGES)
-    it(`${scenario}: ${defect}`, { tags: SLOW_SCENARIOS.includes(scenario) ? ['long'] : [] }, () => {
+    it(`${scenario}: ${defect}`, () => {
       const story = SCENARIOS.find(({ name }) => name === scenario)!;
       const { failure } = play(story, {
         hosts: hosts ?? Math.max(5, story.hostsMin),

@@ -34,7 +34,7 @@ export class KvDirect {
     this.failed = failed;
     const links = new StoreLinks(rpc.client(kvService), () => undefined);
     const attempts = new Attempts(env.clock, 'lease');
-    const send = (store: number, frame: Uint8Array) => links.send(store, frame);
+    const send = (store: number, frame: Uint8Array) => links.send(store, frame.slice());
     this.store = new RaftStore({ engine, env, sink: attempts, send, coprocessors });
     const turnSoon = () => this.turnSoon();
     this.host = new StoreDriver({

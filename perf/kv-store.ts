@@ -88,7 +88,7 @@ export class Bench {
     this.store = new RaftStore({
       engine: this.engine,
       env: realEnv(),
-      send: options.send ?? (() => undefined),
+      send: (store, frame) => options.send?.(store, frame.slice()),
       coprocessors: () => new Puts(),
       sink: {
         outcome: (_range, session, _sequence, outcome) => {

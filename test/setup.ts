@@ -1,9 +1,14 @@
-/** Runs before every test file: seeds the property tests, and makes a failed test print how to repeat it. */
+/**
+ * Runs before every test file: seeds the property tests, has released buffers overwritten, and makes a failed
+ * test print how to repeat it.
+ */
 import fc from 'fast-check';
 import { beforeEach } from 'vitest';
+import { BUFFERS } from '../src/base/buffer-pool.js';
 import { CASES, cases, SEED } from './seed.js';
 
 fc.configureGlobal({ seed: SEED, numRuns: cases(100) });
+BUFFERS.overwrites = true;
 
 beforeEach(({ onTestFailed }) => {
   onTestFailed(() =>

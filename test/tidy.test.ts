@@ -109,7 +109,7 @@ const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
   protobufjs: 'src/sparkplug/schema.ts',
   zod: 'src/',
   'node:crypto': 'src/base/digest.ts',
-  'node:zlib': ['src/kv/engine/redo-record.ts', 'src/sparkplug/compression.ts'],
+  'node:zlib': ['src/kv/engine/crc32.ts', 'src/sparkplug/compression.ts'],
 };
 
 /** Pure code gets these globals as an argument instead (`Env`). */

@@ -22,7 +22,10 @@ export class VarintWriter {
   private reserve(count: number): void {
     const need = this.length + count;
     if (need <= this.bytes.length) return;
-    const grown = new Uint8Array(Math.max(need, this.bytes.length * 2));
+    const doubled = this.bytes.length * 2;
+    const grown = new Uint8Array(
+      Math.max(need, need > KEPT_BYTES_MAX ? doubled : Math.min(doubled, KEPT_BYTES_MAX)),
+    );
     grown.set(this.bytes.subarray(0, this.length));
     this.bytes = grown;
   }

@@ -3,8 +3,9 @@ const WORDS_MIN = 24;
 const WORDS_MAX = 512;
 /** The size of a word. The cached source needs no new view, so its extents are copied by words from this length on. */
 const WORD_BYTES = 8;
-/** From this length on, `copyAll` calls `fill`. */
+/** From this length on, `copyAll` calls `fill`. The second applies to memory that is known to be shared. */
 const FILL_MIN = 2048;
+const FILL_SHARED_MIN = 512;
 /** A longer source is not cached, because the cache would keep it alive. A ring is shorter. */
 const CACHED_MAX = 2 * 1024 * 1024;
 
@@ -17,6 +18,7 @@ const CACHED_MAX = 2 * 1024 * 1024;
 export class WordCopy {
   private source: Uint8Array = NOTHING;
   private words = NO_WORDS;
+  private isShared = false;
 
   copy(source: Uint8Array, start: number, end: number, target: Buffer, words: DataView, at: number): void {
     const length = end - start;
@@ -25,14 +27,16 @@ export class WordCopy {
       return;
     }
     const isWhole = length === source.length;
-    if (isWhole || length > WORDS_MAX || source.length > CACHED_MAX) {
+    if (isWhole || length >= FILL_MIN || source.length > CACHED_MAX) {
       copyAll(isWhole ? source : source.subarray(start, end), target, at);
       return;
     }
     if (this.source !== source) {
       this.source = source;
       this.words = viewOf(source);
+      this.isShared = !(this.words.buffer instanceof ArrayBuffer);
     }
+    if (length > WORDS_MAX) return copyAll(source.subarray(start, end), target, at, this.isShared);
     const from = this.words;
     // The last word may overlap the one before it.
     const last = length - WORD_BYTES;
@@ -53,8 +57,8 @@ function copyWord(source: DataView, start: number, target: DataView, at: number)
  * Copies `source` to offset `at` of `target`, which it must not overlap. If either lies in shared memory, `set` copies
  * with atomic loads, and byte by byte unless both are aligned alike. `fill` uses memcpy, but its call costs more.
  */
-export function copyAll(source: Uint8Array, target: Buffer, at: number): void {
-  if (source.length >= FILL_MIN) target.fill(source, at, at + source.length);
+export function copyAll(source: Uint8Array, target: Buffer, at: number, isShared = false): void {
+  if (source.length >= (isShared ? FILL_SHARED_MIN : FILL_MIN)) target.fill(source, at, at + source.length);
   else target.set(source, at);
 }
 

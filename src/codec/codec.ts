@@ -9,9 +9,9 @@
  * | control.ts, properties.ts, field-reader.ts | parse the packets that are rare, such as CONNECT and SUBSCRIBE |
  * | publish-encoder.ts | writes a PUBLISH into the caller's buffer |
  * | encoder.ts | writes all other packets that a server sends |
- * | spare-buffers.ts | reuses the buffers of packets that arrive in parts |
  *
  * - PUBLISH and its four acknowledgements never become objects, so the path of a message allocates nothing.
+ * - A packet that arrives in parts waits in a buffer of the thread's pool (base/buffer-pool.ts).
  * - Invalid input is reported as a `Violation` with a reason code and a clause of the specification. Nothing is decoded
  *   after it.
  *

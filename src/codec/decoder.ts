@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { BUFFERS } from '../base/buffer-pool.js';
 import { compacted } from '../base/word-copy.js';
 import {
   type ControlPacket,
@@ -17,7 +18,6 @@ import {
 import { checkAckProperties, parseControl, versionOfLevel } from './control.js';
 import { connectViolation, HEADER_ACCEPTED, headerViolation } from './fixed-header.js';
 import { PublishView } from './publish-view.js';
-import { SPARE_BYTES_MAX, SpareBuffers } from './spare-buffers.js';
 
 /**
  * Decodes the bytes of one connection into calls on its sink.
@@ -42,7 +42,7 @@ export interface PacketSink {
   /** The memory in which a packet that arrived in parts is put together. */
   readonly memory: {
     readonly bytes: Buffer;
-    /** Allocates at most `SPARE_BYTES_MAX` bytes in `bytes`, which it may replace, and returns their offset. */
+    /** Allocates at most `RESERVED_BYTES_MAX` bytes in `bytes`, which it may replace, and returns their offset. */
     reserve(length: number): number;
   };
   /** Is asked before each packet that has arrived in one piece. It returns true if it has stopped, to get the packet later. */
@@ -73,9 +73,9 @@ export interface DecoderLimits {
 const PARTIAL_BYTES_FIRST = 16 * 1024; // @tiny 16 256
 /** A fixed header has at most one type byte and four length bytes (MQTT 5, 2.1.4). */
 export const HEADER_BYTES_MAX = 5;
-/** All decoders of a thread share the buffers for partial packets. */
-const SPARE = new SpareBuffers();
-/** They also share one view, which a decoder keeps only while its sink is stopped. */
+/** A packet that arrives in parts is put together in the sink's memory if it has at most this size. */
+const RESERVED_BYTES_MAX = 256 * 1024;
+/** All decoders of a thread share one view, which a decoder keeps only while its sink is stopped. */
 let spareView: PublishView | null = null;
 
 function takeView(): PublishView {
@@ -207,7 +207,7 @@ export class Decoder {
   private beginPartial(chunk: Buffer, start: number, end: number): void {
     const have = end - start;
     const expected = this.partialTotal === 0 ? HEADER_BYTES_MAX : this.partialTotal;
-    this.partial = SPARE.take(Math.max(have, Math.min(expected, PARTIAL_BYTES_FIRST)));
+    this.partial = BUFFERS.take(Math.max(have, Math.min(expected, PARTIAL_BYTES_FIRST)));
     chunk.copy(this.partial, 0, start, end);
     this.partialBytes = have;
   }
@@ -233,12 +233,12 @@ export class Decoder {
     const total = this.partialTotal;
     const count = Math.min(total - this.partialBytes, end - at);
     const have = this.partialBytes + count;
-    if (have === total && total <= SPARE_BYTES_MAX) {
+    if (have === total && total <= RESERVED_BYTES_MAX) {
       const { memory } = sink;
       const packetAt = memory.reserve(total);
       partial.copy(memory.bytes, packetAt, 0, this.partialBytes);
       chunk.copy(memory.bytes, packetAt + this.partialBytes, at, at + count);
-      SPARE.give(partial);
+      BUFFERS.give(partial);
       this.decodeCompleted(memory.bytes, packetAt, sink);
       return at + count;
     }
@@ -261,9 +261,12 @@ export class Decoder {
    * received.
    */
   private growPartial(partial: Buffer, have: number, total: number): Buffer {
-    const grown = SPARE.take(Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2)));
+    const length = Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2));
+    // A very large packet keeps its last buffer, which therefore must be no longer than the packet.
+    const isKept = length === total && total > RESERVED_BYTES_MAX;
+    const grown = isKept ? Buffer.allocUnsafeSlow(total) : BUFFERS.take(length);
     partial.copy(grown, 0, 0, this.partialBytes);
-    SPARE.give(partial);
+    BUFFERS.give(partial);
     return (this.partial = grown);
   }
 

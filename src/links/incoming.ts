@@ -1,14 +1,13 @@
+import { BUFFERS } from '../base/buffer-pool.js';
 import { NO_BYTES } from '../base/bytes.js';
 import { FRAME_BYTES_MAX, HEADER_BYTES, lengthAt, numberAt } from './frames.js';
 
-/** Receives one frame including its header. It returns false to stop reading because the link is gone. */
+/** Receives one frame including its header, which is valid during the call. It returns false to stop reading because the link is gone. */
 export interface FrameSink {
   onFrame(bytes: Buffer, start: number, end: number): boolean;
 }
 
 const PARTIAL_BYTES = 4096; // @tiny 64 256
-/** A buffer up to this size is kept for the next partial frame, because under load most reads end inside a frame. */
-const PARTIAL_KEPT_MAX = 64 * 1024; // @tiny 64 512
 
 /**
  * The receiving side of one stream. It reassembles frames from arbitrary pieces and delivers each once. A frame that an
@@ -67,16 +66,19 @@ export class Incoming {
     if (this.partialBytes < size) return from;
     const whole = this.partial;
     this.partialBytes = 0;
-    if (whole.length > PARTIAL_KEPT_MAX) this.partial = NO_BYTES;
-    return this.take(whole, 0, size, sink) ? from : -1;
+    this.partial = NO_BYTES;
+    const isValid = this.take(whole, 0, size, sink);
+    BUFFERS.give(whole);
+    return isValid ? from : -1;
   }
 
   /** Buffers part of a frame. Memory grows with the received bytes, not with the length that a header claims. */
   private hold(bytes: Buffer, start: number, end: number): void {
     const length = this.partialBytes + end - start;
     if (length > this.partial.length) {
-      const grown = Buffer.allocUnsafeSlow(Math.max(PARTIAL_BYTES, length, this.partial.length * 2));
+      const grown = BUFFERS.take(Math.max(PARTIAL_BYTES, length, this.partial.length * 2));
       this.partial.copy(grown, 0, 0, this.partialBytes);
+      if (this.partial !== NO_BYTES) BUFFERS.give(this.partial);
       this.partial = grown;
     }
     bytes.copy(this.partial, this.partialBytes, start, end);

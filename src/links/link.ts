@@ -1,6 +1,6 @@
 import { ACK_BYTES, HEADER_BYTES, KIND, kindAt } from './frames.js';
 import { type FrameSink, Incoming } from './incoming.js';
-import { Outgoing, type SlabPool } from './outgoing.js';
+import { Outgoing } from './outgoing.js';
 
 /** After this many unacknowledged bytes have arrived, an ACK is sent without waiting for outgoing data. */
 const UNACKNOWLEDGED_BYTES_MAX = 128 * 1024; // @tiny 256 1024
@@ -31,7 +31,6 @@ export interface LinkStream {
 
 /** The events that a link reports to its owner. */
 export interface LinkOwner {
-  readonly pool: SlabPool;
   onFrame(link: Link, bytes: Buffer, start: number, end: number): void;
   /** The link is below its limit again. */
   onDrained(link: Link): void;
@@ -61,7 +60,7 @@ export class Link implements FrameSink {
   isDirty = false;
   /** The backlog exceeded BACKLOG_BYTES_MAX, so the owner must give up the link. */
   isOverfull = false;
-  readonly outgoing: Outgoing;
+  readonly outgoing = new Outgoing();
   readonly incoming = new Incoming();
   connection: LinkStream | null = null;
   /** The ticks since the present connection last received bytes. */
@@ -90,7 +89,6 @@ export class Link implements FrameSink {
     this.incarnation = incarnation;
     this.frameVersion = frameVersion;
     this.bytesMax = bytesMax;
-    this.outgoing = new Outgoing(owner.pool);
   }
 
   // -- the user's frames -------------------------------------------------------------------------------------

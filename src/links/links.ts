@@ -79,7 +79,6 @@ import { Callers, type CallersOwner } from './callers.js';
 import type { Welcome } from './frames.js';
 import { type ConnectionHandler, Opener, type OpenerOwner, type Prover } from './greeting.js';
 import { Link, type LinkOwner, type LinkStream } from './link.js';
-import { SlabPool } from './outgoing.js';
 
 /** A link is congested above this many unacknowledged bytes. The limit is lower when there are many hosts. */
 const LINK_BYTES_MAX = 4 * 1024 * 1024; // @tiny 4096 16384
@@ -170,7 +169,6 @@ class Host {
  * Sends and receives one worker thread's frames to and from other nodes. The head of this file lists the guarantees.
  */
 export class LinkSet implements LinkOwner, OpenerOwner, CallersOwner {
-  readonly pool = new SlabPool();
   readonly prover: Prover;
   readonly shard: number;
   private readonly options: LinkSetOptions;

@@ -1,10 +1,10 @@
 import { assert } from '../base/assert.js';
+import { BUFFERS } from '../base/buffer-pool.js';
 import { viewOf, WordCopy } from '../base/word-copy.js';
 import { HEADER_BYTES, KIND, kindAt, lengthAt, writeHeader, writeLength } from './frames.js';
 
 const SLAB_BYTES = 64 * 1024; // @tiny 256 2048
-/** Slabs that a thread keeps for its next frames: 4 MiB. */
-const SPARE_MAX = 64; // @tiny 0 1
+const COPIER = new WordCopy();
 
 interface Slab {
   readonly bytes: Buffer;
@@ -12,21 +12,6 @@ interface Slab {
   /** Place of its first byte in the stream. */
   begin: number;
   used: number;
-}
-
-/** Memory for the frames of all links of one thread. */
-export class SlabPool {
-  readonly copier = new WordCopy();
-  private readonly spare: Buffer[] = [];
-
-  take(bytes: number): Buffer {
-    if (bytes > SLAB_BYTES) return Buffer.allocUnsafeSlow(bytes);
-    return this.spare.pop() ?? Buffer.allocUnsafeSlow(SLAB_BYTES);
-  }
-
-  give(bytes: Buffer): void {
-    if (bytes.length === SLAB_BYTES && this.spare.length < SPARE_MAX) this.spare.push(bytes);
-  }
 }
 
 /**
@@ -44,17 +29,12 @@ export class Outgoing {
   end = 0;
   /** Everything before this position was written to some connection. */
   private reached = 0;
-  private readonly pool: SlabPool;
   private readonly slabs: Slab[] = [];
   /** The slab that `written` is in. */
   private writing = 0;
   private frames = 0;
   /** Where the last frame begins. */
   private lastStart = 0;
-
-  constructor(pool: SlabPool) {
-    this.pool = pool;
-  }
 
   /** The number of unacknowledged bytes. */
   get pendingBytes(): number {
@@ -70,7 +50,7 @@ export class Outgoing {
     let at = slab.used;
     writeHeader(target, at, length, kind, frameVersion, this.frames++ & 0xffff);
     at += HEADER_BYTES;
-    this.pool.copier.copy(bytes, start, end, target, slab.words, at);
+    COPIER.copy(bytes, start, end, target, slab.words, at);
     slab.used += size;
     this.lastStart = this.end;
     this.end += size;
@@ -86,7 +66,7 @@ export class Outgoing {
     const length = end - start;
     if (slab === undefined || lastStart < this.reached || slab.bytes.length - slab.used < length)
       return false;
-    this.pool.copier.copy(bytes, start, end, slab.bytes, slab.words, slab.used);
+    COPIER.copy(bytes, start, end, slab.bytes, slab.words, slab.used);
     slab.used += length;
     this.end += length;
     writeLength(slab.bytes, lastStart - slab.begin, this.end - lastStart - HEADER_BYTES);
@@ -94,7 +74,7 @@ export class Outgoing {
   }
 
   private grow(size: number): Slab {
-    const bytes = this.pool.take(size);
+    const bytes = BUFFERS.take(Math.max(size, SLAB_BYTES));
     const slab = { bytes, words: viewOf(bytes), begin: this.end, used: 0 };
     this.slabs.push(slab);
     return slab;
@@ -129,7 +109,7 @@ export class Outgoing {
     let done = 0;
     while (done < slabs.length - 1 && slabs[done]!.begin + slabs[done]!.used <= position) done++;
     if (done > 0) {
-      for (let i = 0; i < done; i++) this.pool.give(slabs[i]!.bytes);
+      for (let i = 0; i < done; i++) BUFFERS.give(slabs[i]!.bytes);
       slabs.splice(0, done);
       this.writing = Math.max(0, this.writing - done);
     }
@@ -161,7 +141,7 @@ export class Outgoing {
   releaseIfIdle(): void {
     const [only] = this.slabs;
     if (only === undefined || this.acknowledged !== this.end) return;
-    this.pool.give(only.bytes);
+    BUFFERS.give(only.bytes);
     this.slabs.length = this.writing = 0;
   }
 
@@ -178,7 +158,7 @@ export class Outgoing {
 
   /** Discards all pending frames. */
   close(): void {
-    for (const { bytes } of this.slabs) this.pool.give(bytes);
+    for (const { bytes } of this.slabs) BUFFERS.give(bytes);
     this.slabs.length = this.writing = 0;
     this.acknowledged = this.written = this.reached = this.end;
   }

@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { BUFFERS } from '../base/buffer-pool.js';
 import { Fifo } from '../base/fifo.js';
 
 const CHUNK_BYTES = 64 * 1024; // @tiny 128 1024
@@ -13,12 +14,11 @@ interface Chunk {
 
 /**
  * A FIFO queue of copied frames that wait for space in a ring. They are stored in chunks of 64 KiB, so small frames need no
- * object each. A larger frame has its own chunk. One chunk is kept for reuse, so occasional congestion allocates nothing.
+ * object each. A larger frame has its own chunk. A chunk returns to the pool with its last frame.
  */
 export class Backlog {
   private readonly chunks = new Fifo<Chunk>();
   private at = 0;
-  private spare: Chunk | undefined;
   /** Number of frames that wait. */
   frames = 0;
   /** Their bytes, with 4 of bookkeeping for each frame. */
@@ -28,7 +28,7 @@ export class Backlog {
     const need = end - start + LENGTH_BYTES;
     let chunk = this.chunks.at(this.chunks.length - 1);
     if (chunk === undefined || chunk.bytes.length - chunk.end < need) {
-      chunk = this.chunk(need);
+      chunk = { bytes: BUFFERS.take(Math.max(need, CHUNK_BYTES)), end: 0 };
       this.chunks.push(chunk);
     }
     chunk.bytes.writeInt32LE(end - start, chunk.end);
@@ -62,15 +62,6 @@ export class Backlog {
     if (end < chunk.end) return;
     this.at = 0;
     this.chunks.shift();
-    if (chunk.bytes.length === CHUNK_BYTES) this.spare = chunk;
-  }
-
-  private chunk(need: number): Chunk {
-    const spare = this.spare;
-    if (need > CHUNK_BYTES) return { bytes: Buffer.allocUnsafeSlow(need), end: 0 };
-    this.spare = undefined;
-    if (spare === undefined) return { bytes: Buffer.allocUnsafeSlow(CHUNK_BYTES), end: 0 };
-    spare.end = 0;
-    return spare;
+    BUFFERS.give(chunk.bytes);
   }
 }

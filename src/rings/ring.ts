@@ -1,4 +1,5 @@
 import { assert } from '../base/assert.js';
+import { BUFFERS } from '../base/buffer-pool.js';
 import { copyAll } from '../base/word-copy.js';
 import { FRAME_BYTES_MAX, type FrameHandler, RING_BYTES, type RingMemory } from './rings.js';
 
@@ -217,7 +218,7 @@ export class RingWriter {
   private copy(bytes: Uint8Array, start: number, end: number, to: number): void {
     const { view } = this;
     if (end - start > LOOP_BYTES_MAX) {
-      copyAll(end - start === bytes.length ? bytes : bytes.subarray(start, end), view, to);
+      copyAll(end - start === bytes.length ? bytes : bytes.subarray(start, end), view, to, true);
       return;
     }
     const { words } = this;
@@ -245,7 +246,9 @@ export class RingReader {
   private head: number;
   private tail: number;
   private published: number;
+  /** Holds a frame of several fragments until its handler returns. */
   private assembly: Buffer | undefined;
+  private assemblyBytes = 0;
   private assembled = 0;
   private draining = false;
   private closed = false;
@@ -365,20 +368,22 @@ export class RingReader {
       assert(this.assembly === undefined, 'a frame began inside another');
       const total = this.words[from >> 2]!;
       assert(total >= 0 && total <= this.frameMax, 'frame is larger than frameBytesMax');
-      this.assembly = Buffer.allocUnsafeSlow(total);
+      this.assembly = BUFFERS.take(total);
+      this.assemblyBytes = total;
       this.assembled = 0;
       from += 4;
     }
     const assembly = this.assembly;
     assert(assembly !== undefined, 'a fragment without its beginning');
-    assert(this.assembled + end - from <= assembly.length, 'fragments exceed their frame');
+    assert(this.assembled + end - from <= this.assemblyBytes, 'fragments exceed their frame');
     copyAll(this.view.subarray(from, end), assembly, this.assembled);
     this.assembled += end - from;
     this.tail = (this.tail + (((word & LENGTH_MASK) + RECORD_HEADER_BYTES + 7) & ~7)) | 0;
     if ((word & MORE) !== 0) return 0;
-    assert(this.assembled === assembly.length, 'fragments fall short of their frame');
+    assert(this.assembled === this.assemblyBytes, 'fragments fall short of their frame');
     this.assembly = undefined;
-    handler(assembly, 0, assembly.length);
+    handler(assembly, 0, this.assemblyBytes);
+    BUFFERS.give(assembly);
     return 1;
   }
 }

@@ -422,6 +422,7 @@ export class StoreRanges {
       this.inbox.memory.tallies.step(this.options.engine);
       this.inbox.turned();
       this.retain.turned();
+      this.journal.turned();
     }
     this.wire.flush();
   }

@@ -1,13 +1,11 @@
 import { assert } from '../base/assert.js';
+import { BUFFERS } from '../base/buffer-pool.js';
 import { viewOf, WordCopy } from '../base/word-copy.js';
 
 /** Bytes of one slab. */
-const SLAB_BYTES = 256 * 1024; // @tiny 65536 70000
-/** The most spare slabs. Together with the slab in use they take 2 MiB per thread. */
-const SPARE_MAX = 7; // @tiny 0 1
-
+export const SLAB_BYTES = 256 * 1024; // @tiny 65536 70000
 /** The most full slabs that wait for their loans to end. Further ones are left to the garbage collector. */
-const LENT_MAX = 16; // @tiny 0 1
+const LENT_MAX = 64; // @tiny 0 1
 /** A loan count that never falls to 0. It marks a slab that must not be reused. */
 const FOR_EVER = 2 ** 29;
 
@@ -30,7 +28,7 @@ export interface Loans {
  */
 export class ReceiveMemory {
   /** The slab into which the last `take` copied its bytes. */
-  bytes: Buffer = Buffer.allocUnsafeSlow(SLAB_BYTES);
+  bytes: Buffer = BUFFERS.take(SLAB_BYTES);
   /** A view of `bytes` for reading words at any offset. */
   words = viewOf(this.bytes);
   /**
@@ -44,7 +42,6 @@ export class ReceiveMemory {
   private first: Buffer = this.bytes;
   private firstUsed = 0;
   private filled: Buffer[] = [];
-  private spare: Buffer[] = [];
   private isKept = false;
   private isLent = false;
   /** The loans of each slab. The count is FOR_EVER if some of the slab's bytes are kept. */
@@ -120,7 +117,8 @@ export class ReceiveMemory {
 
   /** Frees this turn's input for reuse, unless it is kept or lent. All output must have been written. */
   endTurn(): void {
-    const { filled, spare } = this;
+    const { filled, lent } = this;
+    while (lent.length > 0 && this.loansOf(lent[0]!).open === 0) BUFFERS.give(lent.shift()!);
     this.page++;
     this.turnBytes = 0;
     if (this.isKept || this.isLent) {
@@ -138,15 +136,12 @@ export class ReceiveMemory {
     filled.push(this.bytes);
     this.bytes = this.first;
     this.words = viewOf(this.bytes);
-    while (filled.length > 0 && spare.length < SPARE_MAX) spare.push(filled.pop()!);
-    filled.length = 0;
+    while (filled.length > 0) BUFFERS.give(filled.pop()!);
   }
 
   private nextSlab(): void {
     if (this.bytes !== this.first) this.filled.push(this.bytes);
-    const repaid = this.lent.findIndex(slab => this.loansOf(slab).open === 0);
-    this.bytes =
-      (repaid < 0 ? this.spare.pop() : this.lent.splice(repaid, 1)[0]) ?? Buffer.allocUnsafeSlow(SLAB_BYTES);
+    this.bytes = BUFFERS.take(SLAB_BYTES);
     this.words = viewOf(this.bytes);
     this.page++;
     this.used = 0;

@@ -72,7 +72,8 @@ export class StoreCluster {
   private networkOf(from: number): NonNullable<HarnessOptions['network']> {
     const send = (to: number, arrive: () => void) => void this.frames.push({ from, to, arrive });
     return {
-      sendFrame: (id, frame) => {
+      sendFrame: (id, lent) => {
+        const frame = lent.slice();
         const to = this.stores.findIndex(({ ranges }) => ranges.raft.id === id);
         const own = this.stores[from]?.ranges.raft.id;
         if (to >= 0 && own !== undefined && this.passes(from, to, frame))

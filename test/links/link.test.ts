@@ -1,10 +1,9 @@
 import { expect, it } from 'vitest';
 import { Link } from '../../src/links/link.js';
-import { SlabPool } from '../../src/links/outgoing.js';
 import { heldBytes } from '../base/held-bytes.js';
 
 function linkWith(frameBytes: number): Link {
-  const link = new Link({ pool: new SlabPool(), onFrame() {}, onDrained() {}, onDirty() {} }, 1, 1, 1, 1024);
+  const link = new Link({ onFrame() {}, onDrained() {}, onDirty() {} }, 1, 1, 1, 1024);
   link.send(Buffer.alloc(frameBytes), 0, frameBytes);
   return link;
 }

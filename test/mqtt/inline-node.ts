@@ -124,9 +124,8 @@ class FillableEngine extends MemoryEngine {
 
 /** Overwrites the input that was not kept, so that a stale reference to it fails a test. */
 function spoil(received: ReceiveMemory): void {
-  const { bytes, used, spare } = received as unknown as { bytes: Buffer; used: number; spare: Buffer[] };
+  const { bytes, used } = received as unknown as { bytes: Buffer; used: number };
   bytes.fill(0xdb, used);
-  for (const slab of spare) slab.fill(0xdb);
 }
 
 export class InlineNode {

@@ -53,5 +53,5 @@ it('frees each large frame when it is shifted', () => {
   const backlog = new Backlog();
   for (let i = 0; i < 5; i++) backlog.append(Buffer.alloc(100_000), 0, 100_000);
   for (let i = 0; i < 4; i++) backlog.shift();
-  expect(heldBytes(backlog)).toBe(backlog.depthBytes);
+  expect(heldBytes(backlog)).toBe(128 * 1024);
 });

@@ -10,6 +10,8 @@
  * The build also records each "full" branch that it takes. Such a branch is a comparison with a tagged bound, a `Math.min`
  * of one, or the place of a comment `// @full`, which marks a check that does not name its bound.
  *
+ * It overwrites each buffer that returns to the pool, so that a later read of it shows.
+ *
  * Tag each new bound. Its sizes must fit all sizes of the other bounds, because each is drawn alone.
  *
  * | command | effect |
@@ -87,6 +89,7 @@ export function tinySource(path: string, text: string): string {
     (_, head, constant, field, usual, end, sizes) =>
       `${head}tiny.sizeOf('${path} ${constant ?? field}', [${sizes.split(' ')}], ${usual})${end}`,
   );
+  if (path === 'src/base/buffer-pool.ts') result += 'BUFFERS.overwrites = true;\n';
   const sizes = posix.relative(posix.dirname(path), 'test/tiny/sizes.js');
   return result === text ? text : `import * as tiny from '${sizes}'; ${result}`;
 }

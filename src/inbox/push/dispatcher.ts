@@ -56,7 +56,7 @@ export class Owner implements PushTarget {
 const PUMP_MESSAGES_MAX = 256; // @tiny 1 4
 /** Shared entries add few bytes to a turn, so their number has a bound too. */
 const PUMP_TURN_MESSAGES_MAX = 16_384; // @tiny 1 8
-const PUMP_BYTES_MAX = 256 * 1024; // @tiny 256 4096
+const PUMP_BYTES_MAX = 192 * 1024; // @tiny 256 4096
 /** Once a turn has produced this much, connections get their messages from storage in later turns. */
 const TURN_BYTES_MAX = 1024 * 1024; // @tiny 256 8192
 
@@ -71,7 +71,7 @@ export interface PushDispatcherOptions {
 /**
  * Pushes queued messages from the local replicas, to this node's connections and to other gateways. If a connection is caught up and has
  * credit, a message goes out straight from the log entry that brings it, at the end of the turn. Otherwise the message
- * waits for a PULL and is read back from storage. Each turn reads at most `PUMP_MESSAGES_MAX` messages per connection
+ * waits for a PULL and is read back from storage. Each round reads at most `PUMP_MESSAGES_MAX` messages per connection
  * and `PUMP_BYTES_MAX` in total, and none for a thread whose ring is full. Of a body (state/bodies.ts) only the
  * Reference is pushed, and a thread that lacks the body asks for it (message-reads.ts).
  *
@@ -179,10 +179,17 @@ export class PushDispatcher {
       for (const owner of this.touched) owner.isTouched = false;
       this.touched = [];
     }
+    let sentBytes = this.bytes;
     this.send();
-    if (this.pumping.length === 0) return;
-    this.pump(sessions, reader);
-    this.send();
+    // A turn calls this twice, so readers get as much as publishers can add. The frame of a round mostly
+    // crosses a ring in one piece.
+    while (this.pumping.length > 0) {
+      this.pump(sessions, reader);
+      const { bytes } = this;
+      this.send();
+      sentBytes += bytes;
+      if (bytes <= PUMP_BYTES_MAX || sentBytes > TURN_BYTES_MAX / 2) return;
+    }
   }
 
   /** Tells a connection that it has lost its session, because it would otherwise wait for messages for ever. */

@@ -1,7 +1,7 @@
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { viewOf, WordCopy } from '../../base/word-copy.js';
 import { messageOffset } from '../../contract/queue-entry.js';
+import { JournalMemory } from './journal-memory.js';
 import { Tail } from './tail.js';
 
 /** A record of the journal (journal.ts) is a sequence of lines. Each starts with its kind, and `tail` is a u32 id. */
@@ -27,9 +27,6 @@ const LINE = {
 
 /** A record counts as at least this large, which bounds the number of records. */
 const RECORD_BYTES_MIN = 512;
-/** A larger value bypasses the journal, because it fills pages of its own anyway. */
-export const VALUE_BYTES_MAX = 64 * 1024; // @tiny 1024 4096
-const SLAB_BYTES = VALUE_BYTES_MAX;
 
 /** Receives the lines of a record that is replayed. */
 export interface LineVisitor {
@@ -47,26 +44,17 @@ export class JournalRecord {
   readonly lines = new ByteWriter(64 * 1024);
   /** The last queued value of the current message, which all tails with the same target share. */
   private value: Uint8Array | undefined;
-  /** The values lie in slabs of their own, because a slice of Node's shared pool would retain unrelated buffers. */
-  private slab = NO_BYTES;
-  private slabWords = viewOf(NO_BYTES);
-  /** The memory of `slab`. A view is made faster from that than by `subarray`. */
-  private slabMemory = NO_BYTES.buffer;
-  private slabUsed = 0;
-  /** The value that ends at `slabUsed`. */
-  private newest: Uint8Array | undefined;
-  private readonly copier = new WordCopy();
-  private copiedBytes = 0;
+  readonly memory = new JournalMemory();
 
   /** The disk space of the record, or the memory of its values if that is larger. */
   get bytes(): number {
-    return Math.max(this.lines.length, this.copiedBytes, RECORD_BYTES_MIN);
+    return Math.max(this.lines.length, this.memory.takenBytes, RECORD_BYTES_MIN);
   }
 
   reset(): void {
     this.lines.reset();
     this.value = undefined;
-    this.copiedBytes = 0;
+    this.memory.takenBytes = 0;
   }
 
   open({ id, tenant, clientId, instance, isByClient, nextSeq, queueMessages, queueBytes }: Tail): void {
@@ -81,7 +69,7 @@ export class JournalRecord {
     this.value = undefined;
   }
 
-  /** Notes an appended value, which `newValue` has returned. */
+  /** Notes an appended value, which `JournalMemory.newEntry` has returned. */
   append(id: number, value: Uint8Array): void {
     if (value !== this.value) this.setValue(value);
     this.lines.u8(LINE.APPEND).u32(id);
@@ -89,8 +77,9 @@ export class JournalRecord {
 
   private setValue(value: Uint8Array): void {
     // A writer needs a view of each new source, so the slab is the cheaper one.
-    const bytes = value === this.newest ? this.slab : value;
-    const start = value === this.newest ? this.slabUsed - value.length : 0;
+    const { memory } = this;
+    const bytes = value === memory.newest ? memory.bytes : value;
+    const start = value === memory.newest ? memory.start : 0;
     const messageAt = start + messageOffset(value);
     if (this.value === undefined) this.lines.u8(LINE.MESSAGE).blob(bytes, messageAt, start + value.length);
     this.lines.u8(LINE.TARGET).blob(bytes, start, messageAt);
@@ -117,24 +106,6 @@ export class JournalRecord {
     this.lines.u8(LINE.CLOSE).u32(id);
   }
 
-  /** Joins `target` and the Message at [start, end) of `bytes`, in memory that is never reused. */
-  newValue(target: Uint8Array, bytes: Uint8Array, start = 0, end = bytes.length): Uint8Array {
-    const length = target.length + end - start;
-    if (length > VALUE_BYTES_MAX) return Buffer.concat([target, bytes.subarray(start, end)]);
-    if (this.slabUsed + length > this.slab.length) {
-      this.slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
-      this.slabWords = viewOf(this.slab);
-      this.slabMemory = this.slab.buffer;
-      this.slabUsed = 0;
-    }
-    const { slab, slabWords, slabUsed: at, copier } = this;
-    copier.copy(target, 0, target.length, slab, slabWords, at);
-    copier.copy(bytes, start, end, slab, slabWords, at + target.length);
-    this.slabUsed += length;
-    this.copiedBytes += length;
-    return (this.newest = new Uint8Array(this.slabMemory, at, length));
-  }
-
   /** Passes the lines of a stored record to `visitor`, and returns its size as `bytes` counts it. */
   replay(record: Uint8Array, visitor: LineVisitor): number {
     const reader = new ByteReader(record);
@@ -146,7 +117,7 @@ export class JournalRecord {
       else if (kind === LINE.REMOVE) visitor.remove(reader.u32(), reader.u53(), reader.u32());
       else if (kind === LINE.REMOVE_FIRST) visitor.removeFirst(reader.u32(), reader.u32());
       else if (kind === LINE.MESSAGE) message = reader.blob();
-      else if (kind === LINE.TARGET) value = this.newValue(reader.blob(), message);
+      else if (kind === LINE.TARGET) value = this.memory.newEntry(reader.blob(), message);
       else if (kind === LINE.OPEN) visitor.open(readTail(reader));
       else if (kind === LINE.ADD_RECEIPT) visitor.addReceipt(reader.u32(), reader.u53());
       else if (kind === LINE.REMOVE_RECEIPT) visitor.removeReceipt(reader.u32(), reader.u53());

@@ -6,24 +6,24 @@ import { type Boundary, contains, isEmpty, overlap, type StoreJournal, wholeServ
 import { RECORD } from '../../kv/replicated/records.js';
 import { DATA, InboxKeys } from '../format/keys.js';
 import { Bodies } from './bodies.js';
-import { JournalRecord, type LineVisitor, VALUE_BYTES_MAX } from './journal-record.js';
+import { JournalRecord, type LineVisitor } from './journal-record.js';
 import { SessionRecord } from './session-record.js';
 import {
   copyCounters,
   type FrozenTail,
   getKeyed,
+  isReadSoon,
   type QueueOwner,
   type QueueVisitor,
   scanKeys,
   Tail,
+  type TailLimits,
 } from './tail.js';
 
-export interface JournalLimits {
+export interface JournalLimits extends TailLimits {
   /** A checkpoint starts when the records or the tails reach these sizes. At twice either, queues write through. */
   readonly recordsBytes: number;
   readonly tailsBytes: number;
-  /** A tail of this size is written to its keys, because that must fit into one turn. `Tail.hasCapacity` has an exception. */
-  readonly tailBytesMax: number;
   /** One turn of a checkpoint writes about this much. */
   readonly stepBytes: number;
 }
@@ -35,6 +35,7 @@ export const JOURNAL_LIMITS: JournalLimits = {
   recordsBytes: 32 * 1024 * 1024, // @tiny 4096 65536
   tailsBytes: 64 * 1024 * 1024, // @tiny 8192 65536
   tailBytesMax: 1024 * 1024, // @tiny 1024 8192
+  readQueueBytesMax: 16 * 1024 * 1024, // @tiny 4096 32768
   stepBytes: 256 * 1024, // @tiny 512 4096
 };
 
@@ -47,6 +48,12 @@ export function journalLimitsFor(memoryBytes: number): Partial<JournalLimits> {
   return { recordsBytes: share * JOURNAL_LIMITS.recordsBytes, tailsBytes: share * JOURNAL_LIMITS.tailsBytes };
 }
 
+/** A larger entry bypasses the journal, because a few of them would fill a tail. */
+const VALUE_BYTES_MAX = 768 * 1024; // @tiny 1024 4096
+/** A transaction begins another record at this size, so that a record is built and written within the CPU's cache. */
+const RECORD_BYTES_MAX = 192 * 1024; // @tiny 64 1024
+/** A queue goes on bypassing the journal while a turn brings it this share of a full tail. */
+const BYPASS_SHARE = 1 / 4;
 /** Further receipts get keys, because a tail searches its receipts one by one. */
 const TAIL_RECEIPTS_MAX = 1024; // @tiny 1 4
 /** The deletion of a record counts as this much of a step. */
@@ -62,7 +69,7 @@ const RECORDS = recordSpan(RECORD.JOURNAL);
 const ALL = wholeService(SERVICE.SESSIONS);
 
 /**
- * Collects the changes to all queues of a store in one record per transaction. With many sessions, each queued message
+ * Collects the changes to all queues of a store in one record per transaction, or in a few large ones. With many sessions, each queued message
  * would otherwise dirty pages of its own. The journal is local to the store, and no command depends on it.
  *
  * A session whose queue has changed has a tail (tail.ts) in memory. A message that is acknowledged while it is in the
@@ -74,7 +81,7 @@ const ALL = wholeService(SERVICE.SESSIONS);
  * - A queue consists of its keys and its tail. While a session has a tail, nothing else writes the keys of its queue,
  *   and the session neither ends nor changes its key layout.
  * - A receipt is in the tail or has a key, never both. Receipts that the tail lacks may be written at any time.
- * - Each change to a tail has a line (journal-record.ts) in the record of the same transaction. A replay of the records
+ * - Each change to a tail has a line (journal-record.ts) in a record of the same transaction. A replay of the records
  *   therefore rebuilds exactly the tails of the last commit. It needs no other entry, and writes nothing.
  * - A record is deleted only when all tails that it opens are closed, and the oldest record goes first. A replay thus
  *   skips the lines of a tail whose OPEN line is gone.
@@ -88,7 +95,13 @@ export class QueueJournal implements StoreJournal {
   private readonly tails = new Map<string, Map<string, Tail>>();
   private tailsBytes = 0;
   private lastTailId = 0;
+  /**
+   * The queues that have filled a tail, with the bytes that each has got in this turn. They write through for as long
+   * as each turn brings them so much that a second write of it would cost more than a commit.
+   */
+  private readonly bypassing = new Map<QueueOwner, number>();
   private readonly record = new JournalRecord();
+  private readonly memory = this.record.memory;
   /** The sizes of the stored records, which have consecutive numbers from `firstRecord` on. */
   private recordSizes: number[] = [];
   private firstRecord = 0;
@@ -118,6 +131,7 @@ export class QueueJournal implements StoreJournal {
 
   /** Returns what a snapshot of the engine lacks if it is taken now. This writes nothing, so it works on a full disk. */
   freeze(): FrozenTails {
+    this.memory.keep();
     const frozen = new Map<string, Map<string, FrozenTail>>();
     for (const [tenant, tails] of this.tails) {
       const byClient = new Map<string, FrozenTail>();
@@ -162,7 +176,7 @@ export class QueueJournal implements StoreJournal {
 
   /**
    * Returns a queue's entry, or undefined if it is gone. An entry that holds its Message is valid until the next read,
-   * and one with a Reference for good.
+   * and one with a Reference until the end of the turn.
    */
   get(owner: QueueOwner, seq: number, reader: KvReader): Uint8Array | undefined {
     const { keys } = this;
@@ -179,7 +193,7 @@ export class QueueJournal implements StoreJournal {
 
   /** Joins the parts of an entry in memory that the journal may keep. The Message lies at [start, end) of `bytes`. */
   newEntry(target: Uint8Array, bytes: Uint8Array = NO_BYTES, start = 0, end = bytes.length): Uint8Array {
-    return this.record.newValue(target, bytes, start, end);
+    return this.memory.newEntry(target, bytes, start, end);
   }
 
   /**
@@ -187,10 +201,23 @@ export class QueueJournal implements StoreJournal {
    * caller must call `writeTail` and change the keys itself.
    */
   append(owner: QueueOwner, value: Uint8Array): boolean {
-    const tail = value.length > VALUE_BYTES_MAX ? undefined : this.tailToChange(owner);
-    if (tail === undefined) return false;
+    if (value.length > VALUE_BYTES_MAX || (this.bypassing.size > 0 && this.bypasses(owner, value)))
+      return false;
+    const tail = this.tailToChange(owner);
+    if (tail === undefined) {
+      if (owner.tail?.hasCapacity(owner, this.limits) === false)
+        this.bypassing.set(owner, this.limits.tailBytesMax);
+      return false;
+    }
     this.record.append(tail.id, value);
     this.tailsBytes += tail.append(value);
+    return true;
+  }
+
+  private bypasses(owner: QueueOwner, value: Uint8Array): boolean {
+    const bytes = this.bypassing.get(owner);
+    if (bytes === undefined || isReadSoon(owner, this.limits)) return false;
+    this.bypassing.set(owner, bytes + value.length);
     return true;
   }
 
@@ -256,7 +283,7 @@ export class QueueJournal implements StoreJournal {
     const tail = this.tailOf(owner) ?? this.open(owner);
     if (tail === undefined) return undefined;
     if (owner.tail === undefined) tail.cacheIn(owner);
-    return tail.hasCapacity(this.limits.tailBytesMax) ? tail : undefined;
+    return tail.hasCapacity(owner, this.limits) ? tail : undefined;
   }
 
   private open(owner: QueueOwner): Tail | undefined {
@@ -324,6 +351,23 @@ export class QueueJournal implements StoreJournal {
       this.countRecord(record.bytes);
     }
     record.reset();
+  }
+
+  /** Writes the record before the end of its transaction if it is large. */
+  finishIfLarge(writer: KvWriter): void {
+    if (this.record.lines.length > RECORD_BYTES_MAX) this.finish(writer);
+  }
+
+  /** Releases the memory of the entries that no tail holds. Call it at the end of a turn. */
+  turned(): void {
+    if (this.bypassing.size > 0) this.endBypasses();
+    if (this.memory.isSweepDue(this.tailsBytes)) this.memory.sweep(this.allTails());
+  }
+
+  private endBypasses(): void {
+    for (const [owner, bytes] of this.bypassing)
+      if (bytes > 0 && bytes < BYPASS_SHARE * this.limits.tailBytesMax) this.bypassing.delete(owner);
+      else this.bypassing.set(owner, 0);
   }
 
   private countRecord(bytes: number): void {
@@ -462,6 +506,7 @@ export class QueueJournal implements StoreJournal {
   /** Counts the time. Call it once a second. */
   second(): void {
     this.idleSeconds++;
+    this.bypassing.clear();
     if (this.pauseSeconds > 0) this.pauseSeconds--;
     else if (this.drainSeconds > 0) this.drainSeconds--;
   }

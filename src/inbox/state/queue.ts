@@ -191,7 +191,8 @@ export class Queue {
   store(session: SessionRecord, entry: Uint8Array, bytes: number, writer: KvWriter): void {
     const isInJournal = this.sessions.journal.append(session, entry);
     const seq = session.nextSeq++;
-    if (!isInJournal) this.writeKey(session, seq, entry, writer);
+    if (isInJournal) this.sessions.journal.finishIfLarge(writer);
+    else this.writeKey(session, seq, entry, writer);
     this.sessions.countQueued(session, 1, bytes);
     this.sessions.journal.bodies.count(entry, 1);
     if (session.isAttached) this.sessions.listener?.queued(session, seq, entry);
@@ -221,10 +222,13 @@ export class Queue {
   /** Removes a message from a session's queue. Returns false if the message is not there. */
   unqueue(session: SessionRecord, seq: number, writer: KvWriter): boolean {
     const { sessions } = this;
-    const entry = sessions.journal.get(session, seq, writer);
-    if (entry === undefined) return false;
-    const bytes = entryBytes(entry);
-    sessions.journal.bodies.count(entry, -1);
+    let bytes = session.tail?.scanned?.get(seq);
+    if (bytes === undefined) {
+      const entry = sessions.journal.get(session, seq, writer);
+      if (entry === undefined) return false;
+      bytes = entryBytes(entry);
+      sessions.journal.bodies.count(entry, -1);
+    }
     if (!sessions.journal.remove(session, seq, bytes)) {
       sessions.writeThrough(session, writer);
       writer.remove(sessions.keys.seq(session, DATA.QUEUED, seq));

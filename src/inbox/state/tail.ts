@@ -14,9 +14,17 @@ export interface QueueCounters {
 export interface QueueOwner extends SessionAddress, QueueCounters {
   /** Spares each message the look-up of the tail. If it is undefined, the session may still have a tail. */
   tail?: Tail | undefined;
+  readonly isAttached?: boolean;
 }
 
-/** Receives a queued message, whose bytes are valid during the call. It returns false to end the scan. */
+export interface TailLimits {
+  /** A tail of this size is written to its keys, because that must fit into one turn. */
+  readonly tailBytesMax: number;
+  /** That limit does not apply while the client is connected, and its whole queue is smaller than this. */
+  readonly readQueueBytesMax: number;
+}
+
+/** Receives a queued message, which is valid as `QueueJournal.get` says. It returns false to end the scan. */
 export type QueueVisitor = (seq: number, value: Uint8Array) => boolean;
 
 /** These estimates cover the memory of a tail, and the memory or disk space of a message beside its bytes. */
@@ -25,8 +33,9 @@ const ENTRY_BYTES = 96;
 const SLICED_SHARE = 32;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
 const SEQS_MAX = 8192; // @tiny 4 32
-/** The limits of a tail are so many times higher while its client reads, and its whole queue stays below them. */
-const READ_FACTOR = 4;
+const READ_SEQS_MAX = 4 * SEQS_MAX;
+/** The tail of a queue of at least so many messages remembers the sizes of at most so many. */
+const SCANNED_MAX = 1024; // @tiny 1 4
 
 /** A tail as it was at one moment. It shares the bytes of its messages, which are never overwritten. */
 export type FrozenTail = Readonly<Pick<Tail, 'nextSeq' | 'appended' | 'removed' | 'receipts'>>;
@@ -55,6 +64,8 @@ export class Tail implements SessionAddress, QueueCounters {
   removed: Set<number> | undefined;
   /** The receipts (keys.ts) that have an empty value and no key yet, in any order. */
   readonly receipts: number[] = [];
+  /** The sizes of messages that a scan has read from their keys, so that their removal need not read them again. */
+  scanned: Map<number, number> | undefined;
   private readonly keyBytes: number;
   /** The one object whose `tail` is this tail. */
   private owner: QueueOwner | undefined;
@@ -84,17 +95,12 @@ export class Tail implements SessionAddress, QueueCounters {
     return this.nextSeq - this.appended.length;
   }
 
-  /**
-   * Returns false if the tail must be written to its keys before it changes again. A client that reads is likely to
-   * acknowledge a moderate backlog before the next checkpoint, so those messages need no keys at all.
-   */
-  hasCapacity(bytesMax: number): boolean {
-    const isRead = this.removed !== undefined || this.firstSeq > this.storedBelow;
-    const isModerate = this.queueBytes + this.queueMessages * this.keyBytes < READ_FACTOR * bytesMax;
+  /** Returns false if the tail must be written to its keys before it changes again. */
+  hasCapacity(owner: QueueOwner, limits: TailLimits): boolean {
     // The queue's size bounds the further removals too. If they counted, each tail would end before its client had read
     // the messages of the previous one, and so give the same backlog keys again.
-    if (isRead && isModerate) return this.appended.length < READ_FACTOR * SEQS_MAX;
-    return this.bytes < bytesMax && this.appended.length < SEQS_MAX;
+    if (isReadSoon(owner, limits)) return this.appended.length < READ_SEQS_MAX;
+    return this.bytes < limits.tailBytesMax && this.appended.length < SEQS_MAX;
   }
 
   /** Appends a message, and returns the growth of `bytes`. */
@@ -112,6 +118,7 @@ export class Tail implements SessionAddress, QueueCounters {
     this.queueBytes -= valueBytes;
     if (seq < this.storedBelow) {
       (this.removed ??= new Set()).add(seq);
+      this.scanned?.delete(seq);
       return this.grow(this.keyBytes);
     }
     const { appended } = this;
@@ -186,7 +193,12 @@ export class Tail implements SessionAddress, QueueCounters {
   /** Visits the messages of the queue from `fromSeq` on, first those with keys and then the appended ones. */
   scan(fromSeq: number, keys: InboxKeys, reader: KvReader, visit: QueueVisitor): void {
     const { appended, firstSeq, removed } = this;
-    const unlessRemoved: QueueVisitor = (seq, value) => removed?.has(seq) || visit(seq, value);
+    const unlessRemoved: QueueVisitor = (seq, value) => {
+      if (removed?.has(seq)) return true;
+      if (this.queueMessages >= SCANNED_MAX && !isReference(value) && (this.scanned?.size ?? 0) < SCANNED_MAX)
+        (this.scanned ??= new Map()).set(seq, value.length);
+      return visit(seq, value);
+    };
     const storedFrom = Math.max(fromSeq, this.oldestSeq);
     if (!scanKeys(this, storedFrom, this.storedBelow, keys, reader, unlessRemoved)) return;
     for (let at = Math.max(0, fromSeq - firstSeq); at < appended.length; at++) {
@@ -194,6 +206,13 @@ export class Tail implements SessionAddress, QueueCounters {
       if (value !== undefined && !visit(firstSeq + at, value)) return;
     }
   }
+}
+
+/** Returns true if a queue's client is likely to acknowledge all its messages before they need keys. */
+export function isReadSoon(owner: QueueOwner, { readQueueBytesMax }: TailLimits): boolean {
+  const { isAttached = false, queueMessages, queueBytes } = owner;
+  const bytes = queueBytes + queueMessages * (ENTRY_BYTES + owner.tenant.length + owner.clientId.length);
+  return isAttached && queueMessages < READ_SEQS_MAX && bytes < readQueueBytesMax;
 }
 
 /** Returns a message that has a key. An entry with a Reference is copied, so that it outlasts the next read. */
@@ -216,8 +235,15 @@ export function scanKeys(
   reader: KvReader,
   visit: QueueVisitor,
 ): boolean {
-  if (fromSeq >= toSeq) return true;
-  const start = copyOf(keys.seq(address, DATA.QUEUED, fromSeq));
+  let seq = fromSeq;
+  // A scan copies each value and a lookup does not, so only a gap starts a scan.
+  for (; seq < toSeq; seq++) {
+    const entry = getKeyed(address, seq, keys, reader);
+    if (entry === undefined) break;
+    if (!visit(seq, entry)) return false;
+  }
+  if (seq >= toSeq) return true;
+  const start = copyOf(keys.seq(address, DATA.QUEUED, seq));
   const end = copyOf(keys.seq(address, DATA.QUEUED, toSeq));
   let wantsMore = true;
   reader.scan(

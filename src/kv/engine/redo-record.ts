@@ -14,8 +14,8 @@
  * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
  * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
  */
-import { crc32 } from 'node:zlib';
 import { ByteReader, ByteWriter, bufferOf, u32At } from '../../base/bytes.js';
+import { crc32 } from './crc32.js';
 import { crc32c } from './crc32c.js';
 
 export const LOG_ID_BYTES = 8;

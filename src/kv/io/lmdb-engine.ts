@@ -67,7 +67,7 @@ const VALUE_BYTES_MAX = 1024 * 1024;
 const BUSY_BYTES = 512 * 1024; // @tiny 1 4096
 /** So many segments outlast the journal's records between two checkpoints, and as many bytes of Raft entries. */
 const SEGMENTS_MAX = 12; // @tiny 2 3
-/** The next segment takes over when less than this share of a segment is left beside the room for a commit. */
+/** The next segment takes over when less than this share of a segment is left, or too little for a write like the last. */
 const SEGMENT_FREE_SHARE = 1 / 8;
 /** A log has segments only on a disk with this much free space, so that their values fit into the data file. */
 const SEGMENTS_DISK_BYTES_MIN = 256 * 1024 * 1024;
@@ -107,6 +107,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private segments: LogSegments | undefined;
   /** The size of this second's values that could stay in segments. */
   private shortLivedBytes = 0;
+  /** The size of those of the running or the last write. */
+  private writeValueBytes = 0;
   /** The size of the buffer without the changes of the running write. */
   private loggedBytes = 0;
   /** The number of changes that the running write may still add to the buffer. */
@@ -206,8 +208,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     if (value.length < VALUE_BYTES_MIN || value.length > VALUE_BYTES_MAX || !contains(SHORT_LIVED, key))
       return undefined;
     this.shortLivedBytes += value.length;
-    const hasRoom = this.hasRoom(key.length + POINTER_BYTES, encodedBytesOf(value.length));
-    return hasRoom ? this.segments?.append(this.log!, key, value) : undefined;
+    this.writeValueBytes += value.length;
+    const { segments, log } = this;
+    const hasRoom = segments && this.hasLogRoom(key.length + POINTER_BYTES, encodedBytesOf(value.length));
+    return hasRoom ? segments.append(log!, key, value) : undefined;
   }
 
   remove(key: Uint8Array): void {
@@ -233,6 +237,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     try {
       if (this.log === undefined && this.logPauseSeconds === 0 && !isReadOnly) this.startLog();
       if (this.isSegmentFull) this.nextSegment();
+      this.writeValueBytes = 0;
       work(this);
       if (!isReadOnly) this.store(flushes);
     } catch (error) {
@@ -389,7 +394,11 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
   private get isSegmentFull(): boolean {
     const { log } = this;
     if (this.segments === undefined || log?.takesRecords !== true) return false;
-    return log.freeBytes < SEGMENT_FREE_SHARE * LOG_BYTES + COMMIT_PAGES * this.pageBytes;
+    const expectedBytes = Math.max(
+      SEGMENT_FREE_SHARE * LOG_BYTES,
+      Math.min(1.5 * this.writeValueBytes, LOG_BYTES / 3),
+    );
+    return log.freeBytes < expectedBytes + COMMIT_PAGES * this.pageBytes;
   }
 
   /** Continues in the oldest segment if it is unused or there are enough, and otherwise in a new one. */
@@ -500,20 +509,25 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return fits ? this.buffer : this.transaction();
   }
 
-  /** `valueBytes` is the size of the records that the change needs before its own. */
-  private hasRoom(changeBytes: number, valueBytes = 0): boolean {
+  private hasRoom(changeBytes: number): boolean {
     assert(this.writing && this.scanning === 0, 'writes happen in a transaction and not in a scan');
-    const { buffer, log } = this;
-    if (log === undefined || this.file.isWriting) return false;
+    const { buffer } = this;
+    if (this.log === undefined || this.file.isWriting) return false;
     const bufferBytes = buffer.bytes + CHANGE_HEAD_BYTES + changeBytes;
-    const recordBytes = bufferBytes - this.loggedBytes;
-    const commitBytes = bufferBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
     return (
       this.changesLeft > 0 &&
-      recordBytes <= RECORD_BYTES_MAX &&
+      bufferBytes - this.loggedBytes <= RECORD_BYTES_MAX &&
       bufferBytes <= BUFFER_BYTES_MAX &&
-      valueBytes + recordBytes + commitBytes <= log.freeBytes &&
-      buffer.skippedBytes <= SKIPPED_BYTES_MAX
+      buffer.skippedBytes <= SKIPPED_BYTES_MAX &&
+      this.hasLogRoom(changeBytes)
     );
+  }
+
+  /** `valueBytes` is the size of the records that the change needs before its own. */
+  private hasLogRoom(changeBytes: number, valueBytes = 0): boolean {
+    const { buffer, log } = this;
+    const bufferBytes = buffer.bytes + CHANGE_HEAD_BYTES + changeBytes;
+    const commitBytes = bufferBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
+    return log !== undefined && valueBytes + bufferBytes - this.loggedBytes + commitBytes <= log.freeBytes;
   }
 }

@@ -4,7 +4,7 @@ import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
-import { OUTCOME, type Outcome } from '../replicated/commands.js';
+import { IN_ORDER_HEAD_BYTES, OUTCOME, type Outcome, withHeadroom } from '../replicated/commands.js';
 
 /** One batch of commands, as it is proposed. */
 export interface Entry {
@@ -13,6 +13,8 @@ export interface Entry {
   /** The queue has the outcomes of all lower sequence numbers. */
   readonly lowest: number;
   readonly commands: Uint8Array;
+  /** The same commands from `withHeadroom`. Only a first proposal has them, because a log entry never changes. */
+  readonly data?: Uint8Array | undefined;
 }
 
 /** The replica to which a queue sends its entries. */
@@ -62,6 +64,8 @@ class Batch<Call> {
   readonly commands: Buffer;
   /** The bytes to propose: `commands`, with each withdrawn command replaced by an empty one. */
   proposal: Buffer;
+  /** The buffer in which `commands` lie, until the first proposal makes it the data of a log entry. */
+  data: Buffer | undefined;
   readonly callers: number[];
   readonly callIds: readonly Call[];
   /** The monotonic time at which the batch's commands time out. */
@@ -75,7 +79,8 @@ class Batch<Call> {
 
   constructor(number: number, commands: Buffer, callers: number[], callIds: readonly Call[], dueMs: number) {
     this.number = number;
-    this.commands = this.proposal = commands;
+    this.data = withHeadroom(commands);
+    this.commands = this.proposal = this.data.subarray(IN_ORDER_HEAD_BYTES);
     this.callers = callers;
     this.callIds = callIds;
     this.dueMs = dueMs;
@@ -276,7 +281,7 @@ export class ProposalQueue<Call = number> {
     const nowMs = this.clock.monotonicMs();
     const dueMs = Math.min(this.dueMs, nowMs + TIMINGS.refuseAfterMs);
     if (this.heldBytes === 0) this.waitsSinceMs = nowMs;
-    this.waiting.push(new Batch(++this.lastNumber, gathered.copy(), callers, callIds, dueMs));
+    this.waiting.push(new Batch(++this.lastNumber, gathered.view(), callers, callIds, dueMs));
     this.heldBytes += gathered.length;
     this.callers = [];
     this.callIds = [];
@@ -303,12 +308,14 @@ export class ProposalQueue<Call = number> {
     }
   }
 
-  private propose({ sequence, proposal: commands }: Batch<Call>): void {
+  private propose(batch: Batch<Call>): void {
+    const { sequence, proposal: commands, data } = batch;
+    batch.data = undefined;
     const { session, target, inFlight } = this;
     this.proposedRoute = target.route;
     if (this.reproposeAtMs === Number.POSITIVE_INFINITY)
       this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS;
-    target.send({ session, sequence, lowest: inFlight[0]!.sequence, commands });
+    target.send({ session, sequence, lowest: inFlight[0]!.sequence, commands, data });
   }
 
   private repropose(): void {

@@ -105,7 +105,7 @@ export class ProposalServer {
       this.respond(session, sequence, OUTCOME.WRONG_RANGE);
     else if (!isOwn && !replica.isLeader) this.respond(session, sequence, OUTCOME.NOT_LEADER);
     else {
-      replica.proposeInOrder(session, sequence, lowest, address.epoch, commands);
+      replica.proposeInOrder(session, sequence, lowest, address.epoch, commands, entry.data);
       store.touch(replica);
     }
   }

@@ -38,14 +38,19 @@ function isForwardFull({ forwards, forwardBytes, limits }: Core, bytes: number):
   return forwards.length >= limits.uncommittedCountMax || forwardBytes + bytes > limits.uncommittedBytesMax;
 }
 
-/** Forwards this turn's proposals to the current leader. */
+/** Forwards this turn's proposals to the current leader, in messages that are no larger than appends. */
 export function forward(core: Core): void {
   const { forwards: proposals, id: from, leader: to, term } = core;
   if (proposals.length === 0) return;
   core.forwards = [];
   core.forwardBytes = 0;
   if (to !== NOBODY && to !== from) {
-    core.send({ kind: MESSAGE.PROPOSE, from, to, term, proposals });
+    for (let start = 0, end = 0; start < proposals.length; start = end) {
+      let bytes = proposals[end++]!.data.length;
+      while (end < proposals.length && (bytes += proposals[end]!.data.length) <= core.limits.appendBytesMax)
+        end++;
+      core.send({ kind: MESSAGE.PROPOSE, from, to, term, proposals: proposals.slice(start, end) });
+    }
     return;
   }
   for (const { session, sequence, data } of proposals) propose(core, session, sequence, data);

@@ -110,11 +110,26 @@ export function beginCommand(writer: ByteWriter, command: number, epoch: number)
   return writer.u8(command).u53(epoch);
 }
 
-/** Encodes a proposal queue's batch of commands. `behind` is as in {@link serviceCommand}. */
-export function commandsInOrder(epoch: number, commands: Uint8Array, behind: number): Uint8Array {
-  const writer = new ByteWriter(COMMAND_HEAD_BYTES + LOWEST_BYTES + commands.length);
-  beginCommand(writer, COMMAND.SERVICE | HAS_LOWEST | IN_ORDER, epoch).u32(behind);
-  return writer.raw(commands).view();
+/** The size of the header of a proposal queue's batch. */
+export const IN_ORDER_HEAD_BYTES = COMMAND_HEAD_BYTES + LOWEST_BYTES;
+const HEAD = new ByteWriter(IN_ORDER_HEAD_BYTES);
+
+/** Returns a copy of a batch of commands, behind the space for its header. */
+export function withHeadroom(commands: Uint8Array): Buffer {
+  const data = Buffer.allocUnsafe(IN_ORDER_HEAD_BYTES + commands.length);
+  data.set(commands, IN_ORDER_HEAD_BYTES);
+  return data;
+}
+
+/** Encodes a proposal queue's batch of commands, in `data`. `behind` is as in {@link serviceCommand}. */
+export function commandsInOrder(
+  epoch: number,
+  commands: Uint8Array,
+  behind: number,
+  data: Uint8Array = withHeadroom(commands),
+): Uint8Array {
+  data.set(beginCommand(HEAD.reset(), COMMAND.SERVICE | HAS_LOWEST | IN_ORDER, epoch).u32(behind).bytes);
+  return data;
 }
 
 /**

@@ -25,12 +25,15 @@ export type ItemKind = (typeof ITEM)[keyof typeof ITEM];
 
 const FRAME_VERSION = 1;
 /** A frame that exceeds this size is sent before the next item is added. */
-const FRAME_BYTES_MAX = 1024 * 1024; // @tiny 128 2048
+const FRAME_BYTES_MAX = 128 * 1024; // @tiny 128 2048
 
 /** The headers of a frame and of one item take at most this many bytes. */
 const HEADS_BYTES_MAX = 48;
 
-/** Hands a frame to the transport, which may keep or drop the bytes, but must not change them. */
+/** So many writers of sent frames are kept for the next ones. */
+const SPARE_MAX = 4; // @tiny 0 1
+
+/** Hands a frame to the transport, which may drop it. The bytes are valid only during the call. */
 export type StoreSender = (store: number, frame: Uint8Array) => void;
 
 /** Batches outgoing items into one frame per destination store. */
@@ -40,6 +43,7 @@ export class Frames {
   starts: number;
   readonly send: StoreSender;
   private byStore = new Map<number, VarintWriter>();
+  private readonly spare: VarintWriter[] = [];
   private readonly body = new VarintWriter(1024);
   sent = 0;
   items = 0;
@@ -65,26 +69,22 @@ export class Frames {
 
   /** Returns a frame with one large item, which the caller may `send` any number of times and never changes. */
   single(store: number, kind: ItemKind, range: number, body: Uint8Array): Uint8Array {
-    return this.begin(store, HEADS_BYTES_MAX + body.length)
+    return this.begin(store, new VarintWriter(HEADS_BYTES_MAX + body.length))
       .byte(kind)
       .number(range)
       .blob(body)
       .view();
   }
 
-  private begin(store: number, capacityBytes: number): VarintWriter {
-    return new VarintWriter(capacityBytes)
-      .byte(FRAME_VERSION)
-      .number(this.from)
-      .number(store)
-      .number(this.starts);
+  private begin(store: number, frame: VarintWriter): VarintWriter {
+    return frame.byte(FRAME_VERSION).number(this.from).number(store).number(this.starts);
   }
 
   /** Returns the pending frame for `store`, and starts one if needed. */
   private open(store: number): VarintWriter {
     let frame = this.byStore.get(store);
     if (frame === undefined) {
-      frame = this.begin(store, 512);
+      frame = this.begin(store, this.spare.pop() ?? new VarintWriter());
       this.byStore.set(store, frame);
     }
     return frame;
@@ -110,6 +110,7 @@ export class Frames {
   private flushOne(store: number, frame: VarintWriter): void {
     this.sent++;
     this.send(store, frame.view());
+    if (this.spare.length < SPARE_MAX) this.spare.push(frame.reset());
   }
 }
 

@@ -478,8 +478,9 @@ export class RangeLog implements StoredLog {
   private remember(entry: Entry): void {
     if (entry.kind === ENTRY.CONFIGURATION)
       this.changes.push({ index: entry.index, configuration: configurationOf(entry.data) });
-    // A follower's entry lies in a frame that it shares with those of other ranges.
-    const data = compacted(entry.data);
+    // A follower's entry lies in a frame that it shares with those of other ranges. The tail has room
+    // for only a few large ones, which are not worth a copy.
+    const data = entry.data.length > this.limits.tailBytesMax / 4 ? entry.data : compacted(entry.data);
     this.tail.push(data === entry.data ? entry : { ...entry, data });
     this.tailBytes += entryBytes(entry);
     while (this.tailBytes > this.limits.tailBytesMax) this.tailBytes -= entryBytes(this.tail.shift()!);

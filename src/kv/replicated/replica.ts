@@ -185,8 +185,9 @@ export class Replica {
     lowest: number,
     epoch: number,
     commands: Uint8Array,
+    data?: Uint8Array,
   ): void {
-    this.proposeCommand(session, sequence, commandsInOrder(epoch, commands, sequence - lowest));
+    this.proposeCommand(session, sequence, commandsInOrder(epoch, commands, sequence - lowest, data));
   }
 
   proposeCommand(session: number, sequence: number, data: Uint8Array): void {

@@ -19,6 +19,7 @@ import {
 } from '../../codec/publish-encoder.js';
 import type { MessageHead } from '../../contract/message.js';
 import type { EntryHead } from '../../contract/queue-entry.js';
+import { SLAB_BYTES } from '../../transport/receive-memory.js';
 import type { Drops } from '../message/drops.js';
 import { Encoding } from '../message/encoding.js';
 import type { Publication } from '../message/publication.js';
@@ -153,7 +154,7 @@ export class Sender {
   }
 
   /**
-   * Encodes a small stored message straight from the bytes of its push, which need not outlast the call. Returns false,
+   * Encodes a stored message straight from the bytes of its push, which need not outlast the call. Returns false,
    * and sends nothing, if the message needs any of the further steps of `send`.
    */
   sendStored(
@@ -164,7 +165,6 @@ export class Sender {
     packetId: number,
   ): boolean {
     if (message.expirySeconds >= 0 || receiver.aliases !== null || this.monitor !== null) return false;
-    if (message.payloadEnd - message.propertiesStart >= SHARED_BYTES_MIN) return false;
     const { stored, outbox } = this;
     stored.version = receiver.version;
     stored.qos = qos;
@@ -179,12 +179,14 @@ export class Sender {
     stored.payloadStart = message.payloadStart;
     stored.payloadEnd = message.payloadEnd;
     const length = publishLength(stored);
-    const fits = length <= receiver.packetBytesMax;
+    const fits = length <= receiver.packetBytesMax && length <= SLAB_BYTES;
     if (fits) {
       outbox.freeCapacity();
-      const at = outbox.reserve(length);
-      const { encoded } = outbox.memory;
-      outbox.append(receiver, encoded, at, writePublish(stored, encoded, at));
+      // Transports may write from the turn's input memory, which spares a large packet a second copy.
+      const isLarge = length >= SHARED_BYTES_MIN;
+      const at = isLarge ? outbox.received.reserve(length) : outbox.reserve(length);
+      const buffer = isLarge ? outbox.received.bytes : outbox.memory.encoded;
+      outbox.append(receiver, buffer, at, writePublish(stored, buffer, at));
       this.count(receiver, qos, length, 1, message.payloadEnd - message.payloadStart);
     }
     stored.topic = stored.properties = stored.payload = NO_BYTES;

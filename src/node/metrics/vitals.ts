@@ -1,5 +1,6 @@
 import { performance } from 'node:perf_hooks';
 import { getHeapStatistics } from 'node:v8';
+import { BUFFERS } from '../../base/buffer-pool.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import {
   type CounterBlock,
@@ -42,6 +43,7 @@ export function startVitals(block: CounterBlock, beatMs = BEAT_MS): Vitals {
     const after = performance.eventLoopUtilization();
     block.values[LOOP_UTILIZATION] = performance.eventLoopUtilization(after, before).utilization;
     before = after;
+    BUFFERS.trim();
     sampleMemory(block);
   });
   block.values[KERNEL_THREAD] = kernelThreadId();

@@ -13,6 +13,7 @@ import { performance } from 'node:perf_hooks';
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
+import { BUFFERS } from '../../base/buffer-pool.js';
 
 export const CHECK_MS = 4000;
 const IDLE_UTILIZATION_MAX = 0.02;
@@ -88,14 +89,48 @@ async function compactHeap(): Promise<void> {
   setImmediate(() => session.disconnect());
 }
 
-let collect: (() => void) | undefined;
+type Collector = (options?: { readonly type: 'minor' }) => void;
+let collector: Collector | undefined;
+
+function loadCollector(): Collector {
+  // The flag adds `gc` only to the contexts that are created from now on.
+  if (collector === undefined) setFlagsFromString('--expose-gc');
+  return (collector ??= runInNewContext('gc') as Collector);
+}
 
 /** Runs a full collection of the calling thread at once. */
 export function collectGarbage(): void {
-  if (collect === undefined) {
-    // The flag adds `gc` only to the contexts that are created from now on.
-    setFlagsFromString('--expose-gc');
-    collect = runInNewContext('gc') as () => void;
+  BUFFERS.clear();
+  loadCollector()();
+}
+
+/** The new buffers are measured after this much input. */
+const INPUT_BYTES_MIN = MIB;
+/** They are collected at this size, or at this share of a larger heap. */
+const NEW_BUFFERS_BYTES_MAX = 4 * MIB;
+const NEW_BUFFERS_SHARE_MAX = 1 / 8;
+
+/**
+ * Frees short-lived buffers, such as those of Raft entries, by minor collections. V8 starts those only when new
+ * objects fill the young generation, whereas a few megabytes of new buffers start a full collection, which costs
+ * a hundred times as much. An embedded broker leaves the collections to V8.
+ */
+export class YoungBuffers {
+  /** The owner adds the size of each frame that its thread receives. */
+  inputBytes = 0;
+  private leastBytes = Number.POSITIVE_INFINITY;
+  private readonly isAllowed = getEnvironmentData(OWNS_PROCESS) === true;
+
+  /** Call it at the end of a turn, when few new objects are alive. */
+  collectIfDue(): void {
+    if (this.inputBytes < INPUT_BYTES_MIN) return;
+    this.inputBytes = 0;
+    if (!this.isAllowed) return;
+    const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
+    this.leastBytes = Math.min(this.leastBytes, bytes);
+    if (bytes - this.leastBytes < Math.max(NEW_BUFFERS_BYTES_MAX, heapBytes * NEW_BUFFERS_SHARE_MAX)) return;
+    // Another thread frees the buffers, so only the next measurement shows how many are left.
+    this.leastBytes = bytes;
+    loadCollector()({ type: 'minor' });
   }
-  collect();
 }

@@ -34,12 +34,12 @@ import { AsyncBell } from '../../rings/io/async-bell.js';
 import { TurnLoop } from '../../rings/io/loop.js';
 import { pinThread } from '../../rings/io/pin.js';
 import { Mesh } from '../../rings/mesh.js';
-import type { LinkMemory, MeshPart } from '../../rings/rings.js';
+import type { LinkMemory, MeshPart, PeerFrameHandler } from '../../rings/rings.js';
 import { hashKeys } from '../../topic/hash.js';
 import { readSocketTable } from '../../transport/io/socket-table.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
-import { limitGrowthFor } from '../process/garbage.js';
+import { limitGrowthFor, YoungBuffers } from '../process/garbage.js';
 import { createLog, setLogLevel } from '../process/log.js';
 import { MemoryWatch, type MemoryWatchInput } from '../process/memory-watch.js';
 import { LIST_WILLS, REPORT_STOP } from '../stop/messages.js';
@@ -201,6 +201,7 @@ class MqttWorker implements ThreadContext {
   private readonly claims: ClaimBatches | undefined;
   readonly shard: Shard;
   readonly openSinkPool: ThreadContext['openSinkPool'];
+  private readonly youngBuffers = new YoungBuffers();
   private readonly loop: TurnLoop;
   private readonly timer: Closable;
   private readonly vitals: Closable;
@@ -243,9 +244,7 @@ class MqttWorker implements ThreadContext {
     });
     this.admission = admissionOf(input);
     this.watch = new ListenerWatch(this.admission, input.admission, env.log);
-    this.mesh = new Mesh(input.part, new AsyncBell(input.part), (peer, bytes, start, end) =>
-      this.shard.onFrame(peer, bytes, start, end),
-    );
+    this.mesh = new Mesh(input.part, new AsyncBell(input.part), this.onFrame);
     if (linkPort !== undefined) this.links = this.openLinks(input, env, linkPort);
     if (input.standalone === undefined) this.claims = this.openClaims(links);
     const keys = hashKeys(input.hashSeed);
@@ -355,7 +354,7 @@ class MqttWorker implements ThreadContext {
       schedule: () => this.loop.schedule(),
       report: report => this.post(report),
       handler: {
-        onFrame: (peer, bytes, start, end) => this.shard.onFrame(peer, bytes, start, end),
+        onFrame: this.onFrame,
         onLost: peer => this.shard.hostLost(peer),
         onReset: peer => this.shard.linkReset(peer),
         onDrained: peer => this.shard.onLinkDrained(peer),
@@ -368,12 +367,18 @@ class MqttWorker implements ThreadContext {
     this.port.postMessage(report);
   }
 
+  private readonly onFrame: PeerFrameHandler = (peer, bytes, start, end) => {
+    this.youngBuffers.inputBytes += end - start;
+    this.shard.onFrame(peer, bytes, start, end);
+  };
+
   private readonly flushTurn = (): void => {
     this.shard.hooks.monitor?.events?.flush();
     this.shard.flushTurn();
     this.links?.linkSet.flush();
     this.shard.sweepAhead();
     this.claims?.turn();
+    this.youngBuffers.collectIfDue();
   };
 
   private readonly tick = (): void => {

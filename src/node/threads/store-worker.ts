@@ -42,6 +42,7 @@ import { hashKeys } from '../../topic/hash.js';
 import { sampleRings } from '../metrics/rings.js';
 import { startVitals } from '../metrics/vitals.js';
 import { groupsOf, modulesOf, servicesOf } from '../modules.js';
+import { YoungBuffers } from '../process/garbage.js';
 import { MemoryWatch } from '../process/memory-watch.js';
 import { ANNOUNCE_STOP, HAS_DETACHED_LEFT, HOLD_WILLS } from '../stop/messages.js';
 import { markRetired } from '../store-folders.js';
@@ -121,6 +122,7 @@ class StoreWorker {
   private readonly main: MainThread;
   private readonly expired: ExpiredSessions;
   private readonly usage = new StoredUsage(usage => this.main.report(USAGE, usage));
+  private readonly youngBuffers = new YoungBuffers();
   private readonly frameReader = new ByteReader();
   private readonly dataDir: string;
   private ticks = 0;
@@ -380,6 +382,7 @@ class StoreWorker {
   };
 
   private storeFrame(frame: Uint8Array): void {
+    this.youngBuffers.inputBytes += frame.length;
     this.diskGuard?.countFrame(frame);
     this.host.frame(frame);
   }
@@ -395,6 +398,7 @@ class StoreWorker {
 
   /** Handles a request from a local thread or a proxied remote one. */
   private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
+    this.youngBuffers.inputBytes += end - start;
     if (bytes[start] === OP.RETAIN_LOOKUP && !asksForStatuses(this.frameReader.over(bytes, start, end)))
       this.counters.values[RETAIN_SCANS]! += 1;
     if (!this.diskGuard?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);
@@ -420,6 +424,7 @@ class StoreWorker {
       this.fail(error);
       return;
     }
+    this.youngBuffers.collectIfDue();
     availability.reportStored();
     if (ranges.pending || availability.migration?.isReady) this.loop.schedule();
   };

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { useNativeCrc32 } from '../../../src/kv/engine/crc32.js';
 import { crc32c, useNativeCrc32c } from '../../../src/kv/engine/crc32c.js';
 import { LmdbEngine } from '../../../src/kv/io/lmdb-engine.js';
 import { loadNativeChecksum } from '../../../src/kv/io/native-checksum.js';
@@ -42,7 +43,7 @@ describe('the native checksum', () => {
   });
 
   it('is not adopted if it gives other values', () => {
-    expect(useNativeCrc32c(() => 1)).toBe(false);
+    expect([useNativeCrc32c(() => 1), useNativeCrc32(() => 1)]).toEqual([false, false]);
   });
 
   it('is not needed on a platform without its binary', () => {

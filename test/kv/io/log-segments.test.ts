@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
-import type { KvReader } from '../../../src/kv/engine/engine.js';
+import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { freeBytesOf } from '../../../src/kv/io/disk.js';
 import type { Damage } from '../../../src/kv/io/lmdb-check.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
@@ -190,6 +190,16 @@ describe('the segments of a redo log', () => {
     change(join(root, 'killed/redo.1'));
     expect(await salvage()).toEqual({ saved: [1, 16], lost: numbers(2, 15) });
     expect(() => open('killed')).toThrow(CORRUPT);
+  });
+
+  it('also take the values of a write that is committed at once', () => {
+    const work = (writer: KvWriter) => {
+      writer.put(Buffer.from('large'), Buffer.alloc(100_000));
+      writer.put(keyOf(2), valueFor(2));
+    };
+    openBusy().write(work, () => undefined);
+    kill();
+    expect([isInDataFile(2), numbersIn(open('killed'))]).toEqual([false, [1, 2]]);
   });
 
   it('keep their values on a disk that fills up suddenly, and end when there is room', LONG, ({ skip }) => {

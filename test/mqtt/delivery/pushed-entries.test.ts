@@ -14,7 +14,7 @@ const PROPERTIES = [
 const messages = fc.array(
   fc.record({
     topic: fc.constantFrom('t/', 't/a', `t/${'b'.repeat(40)}`),
-    bytes: fc.constantFrom(0, 1, 5, 23, 64, 130, 511, 512, 3000),
+    bytes: fc.constantFrom(0, 1, 5, 23, 64, 130, 511, 512, 3000, 20_000),
     qos: fc.constantFrom(1, 2),
     retain: fc.boolean(),
     properties: fc.constantFrom(...PROPERTIES),

@@ -143,7 +143,7 @@ export class RangeStoreNode implements Process {
       limits,
       snapshots,
       coprocessors: (service, id) => this.#coprocessorOf(service, id),
-      send: (to, frame) => this.#sendFrame(to, frame),
+      send: (to, frame) => this.#sendFrame(to, frame.slice()),
     });
     this.disk.full = full;
     this.#writer = new LedgerWriter(node.label, this.store, world.ledger, random, env.clock);

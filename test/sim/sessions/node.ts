@@ -129,7 +129,8 @@ export class StoreNode implements Process {
       congested: () => false,
       sendFrame: (store, frame) => {
         const to = world.nodeOf(store);
-        if (to !== undefined) this.#post(to, { kind: 'frame', from: this.ranges.raft.id, bytes: frame });
+        if (to !== undefined)
+          this.#post(to, { kind: 'frame', from: this.ranges.raft.id, bytes: frame.slice() });
       },
       writeBarrierWire: this.#writeBarrierWire,
       flush: () => undefined,

@@ -139,11 +139,12 @@ export interface RunningCluster extends Running {
 export async function startCluster(
   count: number,
   { root, transport = 'tcp' }: Variant,
+  settings: readonly string[] = [],
 ): Promise<RunningCluster> {
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-cluster-'));
   const ports = transport === 'tcp' ? undefined : await Promise.all(Array.from({ length: count }, freePort));
   const listenerOf = (at: number) => (ports ? listenerSettings(transport, ports[at]!, directory) : []);
-  const nodes = await ClusterNode.make(directory, count, listenerOf, root);
+  const nodes = await ClusterNode.make(directory, count, at => [...listenerOf(at), ...settings], root);
   const stop = async () => {
     // The data is discarded, so an orderly stop would only take time.
     await Promise.all(nodes.map(node => node.stop('SIGKILL')));

@@ -1,5 +1,7 @@
 import { execFile } from 'node:child_process';
 import { startCluster } from './cluster-node.js';
+import { FullCollections } from './collections.js';
+import { flushedMbPerSecond } from './disk-speed.js';
 import type { Row, TargetName, Transport } from './scenarios.js';
 import { metric } from './statistics.js';
 import { LOAD, type Running, startTarget, type Variant } from './targets.js';
@@ -63,15 +65,16 @@ export async function measure(
   duration: Duration,
   variant: Variant = {},
 ): Promise<Measurement> {
+  const collections = row.isDiskBound ? new FullCollections() : undefined;
   const play = async (address: readonly string[]): Promise<Measurement> => {
     const warmup = Math.max(duration.warmupSeconds, row.warmupMin ?? 0);
     const times = ['--warmup', String(warmup), '--seconds', String(duration.seconds)];
-    return {
-      kind: 'measured',
-      row: row.name,
-      target,
-      result: await runLoad([...row.load, ...address, ...times]),
+    const result = (await runLoad([...row.load, ...address, ...times])) as object;
+    const more = collections && {
+      fullCollectionsPerSecond: collections.rateInLast(duration.seconds),
+      flushedMbPerSecond: flushedMbPerSecond(),
     };
+    return { kind: 'measured', row: row.name, target, result: { ...result, ...more } };
   };
   try {
     if (target === 'running') return await play(variant.running!.load);
@@ -86,6 +89,8 @@ export async function measure(
     }
   } catch (error) {
     return { kind: 'failed', row: row.name, target, reason: (error as Error).message };
+  } finally {
+    collections?.close();
   }
 }
 

@@ -12,6 +12,8 @@
  *   secured.ts      the login and the rights of `--secured`
  *   quotas.ts       the quotas of `--secured` and of tenants.ts
  *   measurement.ts  one row on one target once
+ *   collections.ts  the full garbage collections during a row
+ *   disk-speed.ts   what the disk flushes by itself
  *   statistics.ts   medians
  *   report.ts       the judgement and the tables
  *   machine.ts      what the figures were measured on
@@ -22,6 +24,7 @@
  *   fleet-day/      `npm run perf -- fleet-day`: 200,000 persistent devices that connect, report and vanish at once
  *                   `npm run perf -- fleet-loss`: the wills of such a fleet when its node is stopped or killed
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
+ *   backlog.ts      `npm run perf -- backlog`: the rates at which one long queue fills and drains
  *   large/          `npm run perf -- large`: restarts, copies and other operations beside a large backlog
  *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
@@ -54,6 +57,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
 import { Command, Option } from 'commander';
+import { measureBacklog } from './backlog.js';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
 import { compareBuilds } from './compare.js';
@@ -251,6 +255,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   firmware: measureFirmware,
   offline: measureOffline,
   retained: measureRetained,
+  backlog: measureBacklog,
   large: measureLarge,
   wear: measureWear,
   rpc: measureRpc,

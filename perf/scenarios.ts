@@ -56,6 +56,8 @@ export interface Row {
   readonly nodes?: number;
   /** True if the publishers are on the first node, and the subscribers on the others. Otherwise clients use all nodes. */
   readonly isApart?: boolean;
+  /** True if the result also gets the full garbage collections, and the speed of the disk right after the load. */
+  readonly isDiskBound?: boolean;
   readonly targets: readonly TargetName[];
   readonly goals: readonly Goal[];
   /** These are reported without a verdict. */
@@ -337,6 +339,37 @@ const COMMIT_ROWS: readonly Row[] = [
   commits('few', 'eight such publishers', '-P 8 --window 1', unpaused(8)),
 ];
 
+function backend(size: string, publishers: number, bytes: number): Row {
+  return {
+    name: `backend-${size}`,
+    title: `${publishers} publishers → 1 persistent session, ${bytes} bytes, four in flight each`,
+    load: `persistent -P ${publishers} -S 1 --window 4 --window-by both --payload ${bytes}`.split(' '),
+    transport: 'tcp',
+    isDiskBound: true,
+    targets: BROKERS,
+    goals: [overMosquitto(1)],
+    figures: [
+      CPU,
+      { metric: 'fullCollectionsPerSecond', label: 'full collections/s', bound: 'at-most' },
+      { metric: 'flushedMbPerSecond', label: 'MB/s of the disk alone', bound: 'at-least' },
+    ],
+  };
+}
+
+const BACKEND_ROWS: readonly Row[] = [
+  backend('64b', 2000, 64),
+  backend('1k', 500, 1000),
+  backend('16k', 100, 16_000),
+  backend('256k', 10, 256_000),
+  {
+    ...backend('nodes-1k', 500, 1000),
+    ...ALONE,
+    title: 'the load of 1,000 bytes on three nodes',
+    nodes: 3,
+    goals: [{ ...ownTcp('backend-1k'), value: 1 / 3 }],
+  },
+];
+
 const FAN_OUT_LOAD = ['fan-out', '-S', '1000', '--window', '64'];
 
 function fanOutOverTls(subscribers: number): Row {
@@ -455,6 +488,7 @@ export const ROWS: readonly Row[] = [
   storedPairs('stored-subscribers', 'subscribers', 1),
   storedPairs('stored-both-q1', 'subscribers and publishers', 1, '--persistent-publishers'),
   storedPairs('stored-both-q2', 'subscribers and publishers', 2, '--persistent-publishers'),
+  ...BACKEND_ROWS,
   ...COMMIT_ROWS,
   idle('tcp', 4 * 1024),
   {

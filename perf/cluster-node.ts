@@ -71,10 +71,11 @@ export class ClusterNode {
     return this.child!.pid!;
   }
 
-  /** Starts the node, and returns the milliseconds until its listeners were open. */
-  async start(waitMs = START_MS): Promise<number> {
+  /** Starts the node, and returns the milliseconds until its listeners were open. `set` holds for this run. */
+  async start(waitMs = START_MS, set: readonly string[] = []): Promise<number> {
     const startMs = performance.now();
-    const child = (this.child = spawn(process.execPath, [this.cli, ...this.args], {
+    const args = [this.cli, ...this.args, ...set.flatMap(one => ['--set', one])];
+    const child = (this.child = spawn(process.execPath, args, {
       stdio: ['ignore', 'pipe', 'pipe'],
     }));
     const kill = () => child.kill('SIGKILL');

@@ -9,7 +9,6 @@ import { Command } from 'commander';
 import { ClusterNode } from '../cluster-node.js';
 import { describeMachine, machineLine } from '../machine.js';
 import { positive, someOf } from '../options.js';
-import { alignedTable } from '../report.js';
 import { makeSessions } from '../stored.js';
 import { ROOT } from '../targets.js';
 import { Ledger, NUMBER_BYTES } from './ledger.js';
@@ -28,8 +27,9 @@ import {
 import { Bystander, Publisher, readAll } from './traffic.js';
 
 const MIB = 2 ** 20;
-const SAMPLE_MS = 500;
+const SAMPLE_MS = 1000;
 const NAMES = [...Object.keys(OPERATIONS), 'delete'];
+const NAME_LENGTH = Math.max(...NAMES.map(({ length }) => length));
 const HEADER = [
   'operation',
   'backlog MiB',
@@ -48,15 +48,14 @@ A restart follows an absence of ten seconds, and counts from the start until the
 of another persistent client. Memory and file are those of the largest node. A copy is counted if it lasts for more than a
 second, and releases up to 0.8.0 report none. TMPDIR needs about fifteen times the backlog, which the traffic enlarges.
 The operation "absence" adds a quarter to the backlog at full speed while one node is stopped.
-
-For a round trip of 30 ms, run as root in a network namespace of its own:
-  unshare -n sh -c 'ip link set lo up && tc qdisc add dev lo root netem delay 15ms && npm run perf -- large --only copy'`;
+In "interrupted-copy" the sender is killed halfway, and in "distant-copy" a proxy adds a round trip of 30 ms.`;
 
 interface Options {
   readonly mib: number;
   readonly sessions: number;
   readonly bytes: number;
   readonly rate: number;
+  readonly copyRate?: number;
   readonly only: readonly string[];
   readonly build: string;
   readonly from?: string;
@@ -73,6 +72,7 @@ function parse(args: readonly string[]): Options {
     .option('--sessions <n>', 'the sessions that share it', positive, 1)
     .option('--bytes <n>', 'the size of a payload', positive, 1000)
     .option('--rate <MB/s>', 'the traffic during the operations', positive, 1)
+    .option('--copy-rate <MB/s>', 'the traffic during the three copies, if it differs', positive)
     .option('--only <names>', 'the operations to play, comma-separated', someOf(NAMES), NAMES)
     .option('--build <directory>', 'a built checkout to measure in place of this one', folder, ROOT)
     .option(
@@ -84,6 +84,11 @@ function parse(args: readonly string[]): Options {
     .addHelpText('after', HELP)
     .parse(args, { from: 'user' })
     .opts<Options>();
+}
+
+function printRow([name, ...cells]: readonly string[]): void {
+  const figures = cells.map((cell, at) => cell.padStart(HEADER[at + 1]!.length));
+  process.stdout.write(`${[name!.padEnd(NAME_LENGTH), ...figures].join('  ')}\n`);
 }
 
 /** Plays one operation, and returns its row of the table. */
@@ -113,7 +118,6 @@ async function measure(
   await sample();
   const rate = ((ledger.acknowledged - before) * ledger.payloadBytes) / (performance.now() - beganMs) / 1000;
   const inMib = (bytes: number) => (bytes / MIB).toFixed(0);
-  process.stderr.write(`${name} took ${(ms / 1000).toFixed(1)} s\n`);
   return [
     name,
     inMib(before * ledger.payloadBytes),
@@ -135,8 +139,8 @@ async function fill({ nodes, ledger }: Scene, publisher: Publisher, { mib, rate 
   publisher.bytesPerSecond = rate * 1e6;
 }
 
-async function play(scene: Scene, options: Options, rows: string[][]): Promise<void> {
-  const { nodes, ledger, verdicts } = scene;
+async function play(scene: Scene, options: Options): Promise<void> {
+  const { nodes, ledger } = scene;
   const ports = nodes.all.slice(0, 3).map(({ port }) => port);
   await Promise.all(ports.map((_, at) => nodes.start(at)));
   await nodes.untilWell();
@@ -145,19 +149,20 @@ async function play(scene: Scene, options: Options, rows: string[][]): Promise<v
   await makeSessions(ports[0]!, ledger.sessions);
   const bystander = new Bystander(ports);
   const add = async (name: string, operation: Operation, on = scene) =>
-    rows.push(await measure(name, operation, on, bystander));
+    printRow(await measure(name, operation, on, bystander));
   let publisher = new Publisher(ledger, ports);
   scene.publisher = publisher;
   try {
     await add('fill', () => timed(() => fill(scene, publisher, options)));
     if (options.from !== undefined) await add('upgrade', upgrade);
-    for (const [name, operation] of Object.entries(OPERATIONS))
-      if (options.only.includes(name)) await add(name, operation);
+    for (const [name, operation] of Object.entries(OPERATIONS)) {
+      const { only, rate, copyRate = rate } = options;
+      publisher.bytesPerSecond = 1e6 * (name.endsWith('copy') ? copyRate : rate);
+      if (only.includes(name)) await add(name, operation);
+    }
     publisher.close();
     if (publisher.refused > 0) process.stderr.write(`${publisher.refused} messages were refused\n`);
-    await add('read', () =>
-      timed(async () => verdicts.set('the cluster', await readAll(ports[SUBJECT]!, ledger))),
-    );
+    await add('read', () => timed(() => readAll('the cluster', ports[SUBJECT]!, ledger)));
     if (!options.only.includes('delete')) return;
     const refilled = { ...scene, ledger: new Ledger(ledger.sessions, ledger.payloadBytes) };
     publisher = new Publisher(refilled.ledger, ports);
@@ -180,17 +185,12 @@ export async function measureLarge(args: readonly string[]): Promise<void> {
     options.wait * 1000,
   );
   const ledger = new Ledger(Math.ceil(options.sessions), Math.max(NUMBER_BYTES, Math.ceil(options.bytes)));
-  const scene: Scene = { nodes, ledger, build, verdicts: new Map() };
-  const rows: string[][] = [];
+  const scene: Scene = { nodes, ledger, build };
+  process.stdout.write(`${machineLine(describeMachine())}\n\n`);
+  printRow(HEADER);
   try {
-    await play(scene, options, rows);
+    await play(scene, options);
   } finally {
     await Promise.all(nodes.all.map(node => node.stop('SIGKILL')));
-    process.stdout.write(`${machineLine(describeMachine())}\n\n${alignedTable(HEADER, [0], rows)}\n\n`);
-    for (const [where, { acknowledged, ...faults }] of scene.verdicts) {
-      const counts = Object.entries(faults).map(([fault, count]) => `${count} ${fault}`);
-      process.stdout.write(`Of ${acknowledged} acknowledged messages, ${where} has ${counts.join(', ')}.\n`);
-      if (Object.values(faults).some(count => count > 0)) process.exitCode = 1;
-    }
   }
 }

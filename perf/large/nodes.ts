@@ -27,8 +27,8 @@ export class Nodes {
     return path.join(this.directory, String(at));
   }
 
-  start(at: number): Promise<number> {
-    return this.all[at]!.start(this.waitMs);
+  start(at: number, ...set: string[]): Promise<number> {
+    return this.all[at]!.start(this.waitMs, set);
   }
 
   /** Asks the first node. */

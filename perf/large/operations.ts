@@ -4,7 +4,8 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ClusterNode } from '../cluster-node.js';
 import { Client, forEachDevice } from '../stored.js';
-import type { Ledger, Verdict } from './ledger.js';
+import { DelayProxy, PROXY_HOST } from './delay-proxy.js';
+import type { Ledger } from './ledger.js';
 import { Nodes, storeOf } from './nodes.js';
 import { type Publisher, readAll } from './traffic.js';
 
@@ -13,6 +14,7 @@ export const LEADER = 1;
 export const SUBJECT = 2;
 const SPARE = 3;
 const ABSENCE_MS = 10_000;
+const ROUND_TRIP_MS = 30;
 
 /** The queues grow for as long as the run takes. */
 export const SETTINGS = ['threads.apply=1', 'limits.backlogAwaySecondsMax=604800'];
@@ -21,7 +23,6 @@ export interface Scene {
   readonly nodes: Nodes;
   readonly ledger: Ledger;
   readonly build: string;
-  readonly verdicts: Map<string, Verdict>;
   publisher?: Publisher;
   /** The messages that were acknowledged before the backup began. */
   backedUp?: Ledger;
@@ -38,12 +39,13 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
   absence,
   copy,
   'interrupted-copy': interruptedCopy,
+  'distant-copy': distantCopy,
   split,
   merge,
-  move,
   compact,
   backup,
   restore,
+  move,
 };
 
 export async function timed(work: () => Promise<unknown>): Promise<number> {
@@ -81,8 +83,8 @@ async function empty(nodes: Nodes): Promise<void> {
   rmSync(nodes.dataDirOf(SUBJECT), { recursive: true });
 }
 
-function refill(nodes: Nodes): Promise<number> {
-  return timed(() => nodes.start(SUBJECT).then(() => nodes.untilWell()));
+function refill(nodes: Nodes, ...set: string[]): Promise<number> {
+  return timed(() => nodes.start(SUBJECT, ...set).then(() => nodes.untilWell()));
 }
 
 async function copy({ nodes }: Scene): Promise<number> {
@@ -99,6 +101,15 @@ async function interruptedCopy({ nodes, ledger }: Scene): Promise<number> {
   };
   await empty(nodes);
   return timed(() => Promise.all([refill(nodes), killSender()]).then(() => nodes.untilWell()));
+}
+
+async function distantCopy({ nodes }: Scene): Promise<number> {
+  await empty(nodes);
+  const refilled = refill(nodes, `cluster.advertise=${PROXY_HOST}`);
+  const proxy = new DelayProxy(nodes.all[SUBJECT]!.pid, ROUND_TRIP_MS);
+  const ms = await refilled.finally(() => nodes.all[SUBJECT]!.stop()).finally(() => proxy.close());
+  await nodes.start(SUBJECT);
+  return ms;
 }
 
 async function split({ nodes }: Scene): Promise<number> {
@@ -130,22 +141,20 @@ async function reshape(
   return timed(() => nodes.until(`${route} has taken effect`, isDone));
 }
 
-/** Moves a replica to the spare node. That node then leaves, which moves the replica back. */
+/** Moves a replica from the first node to the spare one. It stays there, so this operation comes last. */
 async function move({ nodes }: Scene): Promise<number> {
   await nodes.start(SPARE);
   await nodes.untilWell();
-  const { id: range, members } = await nodes.largestRange();
-  // The stores of the emptied directories have the same name.
-  const from = members.find(({ name }) => name === storeOf(SUBJECT))!.id;
-  const ms = await timed(async () => {
-    await nodes.request('POST', '/kv/move', { range, from, to: storeOf(SPARE) });
+  const { id: range } = await nodes.largestRange();
+  const hasMoved = async () =>
+    (await nodes.ranges()).some(
+      ({ id, members }) => id === range && members.every(({ name }) => name !== storeOf(0)),
+    );
+  return timed(async () => {
+    await nodes.request('POST', '/kv/move', { range, from: storeOf(0), to: storeOf(SPARE) });
+    await nodes.until('the replica has moved', hasMoved);
     await nodes.untilWell();
   });
-  await nodes.command(SPARE, 'node', 'drain', '--for-good', '--notice', '0');
-  await nodes.untilWell();
-  await nodes.all[SPARE]!.stop();
-  rmSync(nodes.dataDirOf(SPARE), { recursive: true });
-  return ms;
 }
 
 async function compact({ nodes }: Scene): Promise<number> {
@@ -162,9 +171,10 @@ function backup(scene: Scene): Promise<number> {
   return timed(() => scene.nodes.command(0, 'backup', backupOf(scene.nodes)));
 }
 
-/** Restores the backup into a lone node, and reads it there. */
+/** Restores the backup into a lone node, and reads it there. The cluster has no traffic meanwhile. */
 async function restore(scene: Scene): Promise<number> {
   if (scene.backedUp === undefined) await backup(scene);
+  scene.publisher!.bytesPerSecond = 0;
   const directory = path.join(scene.nodes.directory, 'restored');
   const lone = new Nodes(
     await ClusterNode.make(directory, 1, () => SETTINGS, scene.build),
@@ -173,7 +183,7 @@ async function restore(scene: Scene): Promise<number> {
   );
   await lone.start(0);
   const ms = await timed(() => lone.command(0, 'restore', backupOf(scene.nodes)));
-  scene.verdicts.set('the restored node', await readAll(lone.all[0]!.port, scene.backedUp!));
+  await readAll('the restored node', lone.all[0]!.port, scene.backedUp!);
   await lone.all[0]!.stop('SIGKILL');
   for (const one of [directory, backupOf(scene.nodes)]) rmSync(one, { recursive: true });
   return ms;

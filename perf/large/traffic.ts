@@ -2,8 +2,10 @@
 import { connect, type Socket } from 'node:net';
 import mqtt, { type MqttClient } from 'mqtt';
 import { generate, type Packet, parser } from 'mqtt-packet';
-import { Client, forEachDevice, topicOf } from '../stored.js';
-import type { Ledger, Verdict } from './ledger.js';
+import { ByteWriter } from '../../src/base/bytes.js';
+import { forEachDevice, topicOf } from '../stored.js';
+import type { Ledger } from './ledger.js';
+import { acknowledge, onPackets, PACKET, writePublish } from './packets.js';
 
 const HOST = '127.0.0.1';
 /** MQTT 3 could not tell a refused message from a stored one. */
@@ -13,6 +15,7 @@ const IN_FLIGHT_BYTES_MAX = 2 * 1024 * 1024;
 const TICK_MS = 20;
 const RECONNECT_MS = 100;
 const PROBE_MS = 200;
+const SILENCE_MS_MAX = 60_000;
 
 /** Publishes the messages of a ledger at QoS 1. It sends none twice. */
 export class Publisher {
@@ -23,6 +26,7 @@ export class Publisher {
   private readonly timer = setInterval(() => this.send(), TICK_MS);
   /** Maps packet ids to the numbers of their messages. */
   private readonly inFlight = new Map<number, number>();
+  private readonly output = new ByteWriter();
   private socket: Socket | undefined;
   /** It is 0 without an accepted connection. */
   private window = 0;
@@ -38,13 +42,17 @@ export class Publisher {
 
   private connect(attempt: number): void {
     if (this.isClosed) return;
-    const reader = parser(MQTT_5).on('packet', packet => this.receive(packet));
+    const reader = parser(MQTT_5).on('packet', packet => this.connected(packet));
     const socket = connect(this.ports[attempt % this.ports.length]!, HOST).setNoDelay();
     this.socket = socket;
-    socket.on('data', data => {
-      reader.parse(data);
-      this.send();
-    });
+    onPackets(
+      socket,
+      (type, packet, at) => {
+        if (type === PACKET.PUBACK) this.answered(packet.readUInt16BE(at), packet[at + 2] ?? 0);
+        else reader.parse(packet);
+      },
+      () => this.send(),
+    );
     socket.on('error', () => socket.destroy());
     socket.on('close', () => {
       this.window = 0;
@@ -54,34 +62,32 @@ export class Publisher {
     socket.write(generate({ cmd: 'connect', clientId: '', clean: true, ...MQTT_5 }));
   }
 
-  private receive(packet: Packet): void {
-    if (packet.cmd === 'connack' && packet.reasonCode === 0) {
-      const fitting = Math.ceil(IN_FLIGHT_BYTES_MAX / this.ledger.payloadBytes);
-      this.window = Math.min(IN_FLIGHT_MAX, fitting, packet.properties?.receiveMaximum ?? IN_FLIGHT_MAX);
-    }
-    if (packet.cmd !== 'puback') return;
-    if ((packet.reasonCode ?? 0) >= 0x80) this.refused++;
-    else this.ledger.acknowledge(this.inFlight.get(packet.messageId!)!);
-    this.inFlight.delete(packet.messageId!);
+  private connected(packet: Packet): void {
+    if (packet.cmd !== 'connack' || packet.reasonCode !== 0) return;
+    const fitting = Math.ceil(IN_FLIGHT_BYTES_MAX / this.ledger.payloadBytes);
+    this.window = Math.min(IN_FLIGHT_MAX, fitting, packet.properties?.receiveMaximum ?? IN_FLIGHT_MAX);
+  }
+
+  private answered(packetId: number, reasonCode: number): void {
+    if (reasonCode >= 0x80) this.refused++;
+    else this.ledger.acknowledge(this.inFlight.get(packetId)!);
+    this.inFlight.delete(packetId);
   }
 
   private send(): void {
-    const { ledger, inFlight, window } = this;
+    const { ledger, inFlight, window, output } = this;
     const nowMs = performance.now();
     const earned = ((nowMs - this.creditedMs) * this.bytesPerSecond) / 1000 / ledger.payloadBytes;
-    this.credit = Math.min(window, this.credit + earned);
+    // The publisher makes up for a pause of a second.
+    this.credit = Math.min(1 + this.bytesPerSecond / ledger.payloadBytes, this.credit + earned);
     this.creditedMs = nowMs;
-    const packets: Buffer[] = [];
     for (; this.credit >= 1 && inFlight.size < window; this.credit--) {
       const number = ledger.nextNumber();
-      const messageId = (number % 0xffff) + 1;
-      const [topic, payload] = [topicOf(ledger.sessionOf(number)), ledger.payloadOf(number)];
-      inFlight.set(messageId, number);
-      packets.push(
-        generate({ cmd: 'publish', topic, payload, messageId, qos: 1, retain: false, dup: false }, MQTT_5),
-      );
+      const packetId = (number % 0xffff) + 1;
+      inFlight.set(packetId, number);
+      writePublish(output, topicOf(ledger.sessionOf(number)), packetId, ledger.payloadOf(number));
     }
-    if (packets.length > 0) this.socket!.write(Buffer.concat(packets));
+    if (output.length > 0) this.socket!.write(output.take());
   }
 
   close(): void {
@@ -130,15 +136,38 @@ export class Bystander {
   }
 }
 
-/** Reads the queues of all sessions. After a minute without a message, the rest of them counts as lost. */
-export async function readAll(port: number, ledger: Ledger): Promise<Verdict> {
-  await forEachDevice(ledger.sessions, async session => {
-    const client = new Client(port, `device-${session}`, false, payload => ledger.receive(session, payload));
-    while (!ledger.isComplete(session)) {
-      client.expectMessage();
-      await client.atMost(0);
-    }
-    client.end();
-  }).catch(error => process.stderr.write(`${error}\n`));
-  return ledger.verdict;
+/** Reads all queues, and prints the verdict. After a minute without a message, the rest counts as lost. */
+export async function readAll(where: string, port: number, ledger: Ledger): Promise<void> {
+  await forEachDevice(ledger.sessions, session => readQueue(port, ledger, session)).catch(error =>
+    process.stderr.write(`${error}\n`),
+  );
+  const { acknowledged, ...faults } = ledger.verdict;
+  const counts = Object.entries(faults).map(([fault, count]) => `${count} ${fault}`);
+  process.stdout.write(`Of ${acknowledged} acknowledged messages, ${where} has ${counts.join(', ')}.\n`);
+  if (Object.values(faults).some(count => count > 0)) process.exitCode = 1;
+}
+
+function readQueue(port: number, ledger: Ledger, session: number): Promise<void> {
+  const clientId = `device-${session}`;
+  const socket = connect(port, HOST).setNoDelay();
+  const output = new ByteWriter(64);
+  socket.setTimeout(SILENCE_MS_MAX, () => socket.destroy());
+  socket.write(generate({ cmd: 'connect', clientId, clean: false }));
+  onPackets(
+    socket,
+    (type, packet, at) => {
+      if (type === PACKET.PUBLISH) ledger.receive(session, acknowledge(output, packet, at));
+    },
+    () => {
+      if (socket.writableEnded) return;
+      if (ledger.isComplete(session)) socket.end(output.raw(generate({ cmd: 'disconnect' })).take());
+      else socket.write(output.take());
+    },
+  );
+  return new Promise((resolve, reject) => {
+    socket.on('error', () => socket.destroy());
+    socket.on('close', () =>
+      ledger.isComplete(session) ? resolve() : reject(new Error(`${clientId} has not got all its messages`)),
+    );
+  });
 }

@@ -306,6 +306,10 @@ export const UNDELETED_ENTRIES = gauge(
   'undeleted_entries',
   'Queued messages of ended sessions that this store has not deleted yet; an estimate.',
 );
+export const UNDELETED_BYTES = gauge(
+  'undeleted_bytes',
+  'Bytes of the queued messages of ended sessions that this store has not deleted yet; an estimate.',
+);
 export const DELAYED = gauge(
   'delayed_messages',
   'Delayed messages that wait in the ranges that this store leads.',

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CounterBlock, UNDELETED_ENTRIES } from '../../src/base/metrics.js';
+import { CounterBlock, UNDELETED_BYTES, UNDELETED_ENTRIES } from '../../src/base/metrics.js';
 import { OP } from '../../src/contract/contract.js';
 import { WILL, writeDetach } from '../../src/contract/inbox.js';
 import { localKindOf, SERVICE } from '../../src/kv/keys.js';
@@ -33,10 +33,10 @@ function leave(store: StoreHarness, attachments: readonly number[], expirySecond
   store.sent.length = 0;
 }
 
-function undeleted({ ranges }: StoreHarness): number {
+function undeleted({ ranges }: StoreHarness, gauge = UNDELETED_ENTRIES): number {
   const counters = new CounterBlock();
   ranges.inbox.measure(counters);
-  return counters.values[UNDELETED_ENTRIES];
+  return counters.values[gauge];
 }
 
 describe('the second in which much is due', () => {
@@ -69,6 +69,7 @@ describe('the second in which much is due', () => {
     for (let at = 0; at < 300; at++) store.ask(2, OP.INBOX_INSERT, insertRequest(message('a', 'x')));
     store.settle();
     store.checkpoint();
+    const bytesEach = store.ranges.inbox.memory.attached.get(attachments[0]!)!.queueBytes / 300;
     leave(store, attachments, 0);
     const left = 12 * (300 - 64);
     expect(undeleted(store)).toBeGreaterThanOrEqual(left);
@@ -76,12 +77,15 @@ describe('the second in which much is due', () => {
     restarted.settle();
     expect(undeleted(restarted)).toBeGreaterThanOrEqual(left);
     expect(undeleted(restarted)).toBeLessThanOrEqual(left + 12);
+    for (const one of [store, restarted])
+      expect(undeleted(one, UNDELETED_BYTES) / undeleted(one)).toBe(bytesEach);
     restarted.tick(1_000);
     // One step deletes thousands of entries, because a slow disk allows only a few steps a second.
     for (let turns = 0; turns < 5 && undeleted(restarted) >= left; turns++) restarted.turn();
     expect(undeleted(restarted)).toBeLessThan(left / 2);
     restarted.settle();
     expect([undeleted(restarted), restarted.ranges.inbox.memory.tenantStates.size]).toEqual([0, 0]);
+    expect(undeleted(restarted, UNDELETED_BYTES)).toBe(0);
   });
 
   it.each([12, 13])('deletes large messages in steps of 8 MiB from range version 13 on: %i', version => {

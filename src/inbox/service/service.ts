@@ -1,7 +1,14 @@
 import { ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
 import { LimitedLog } from '../../base/limited-log.js';
-import { type CounterBlock, DROP, DROPS, type Drop, UNDELETED_ENTRIES } from '../../base/metrics.js';
+import {
+  type CounterBlock,
+  DROP,
+  DROPS,
+  type Drop,
+  UNDELETED_BYTES,
+  UNDELETED_ENTRIES,
+} from '../../base/metrics.js';
 import type { QueueSettings } from '../../base/queue-policy.js';
 import { DEFAULT_GRACE, type GraceSettings } from '../../base/reconnect-grace.js';
 import type { StoredQueue } from '../../clients/forecast.js';
@@ -275,6 +282,7 @@ export class InboxService implements ApplyListener {
     measureSessions(this.proposer.directory.replicas, counters);
     measureDelayed(this.ledDelayed, counters);
     counters.values[UNDELETED_ENTRIES] = this.memory.undeleted.total(this.options.engine);
+    counters.values[UNDELETED_BYTES] = this.memory.undeleted.bytes;
     for (const [reason, count] of this.drops.entries()) counters.values[DROPS + reason]! += count;
     this.drops.fill(0);
   }

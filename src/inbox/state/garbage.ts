@@ -43,13 +43,13 @@ export class Garbage {
 
   /** Takes the first step for a session that has been removed. If it `hasMoved`, another store has its messages. */
   add(session: SessionRecord, hasMoved: boolean, writer: KvWriter): void {
-    const { queueMessages, hasGroupMessages } = session;
+    const { queueMessages, queueBytes, hasGroupMessages } = session;
     const messages = hasMoved ? 0 : queueMessages;
     const mayReturn = hasGroupMessages && messages > 0;
     if (!mayReturn && messages > 0) this.sessions.listener?.dropped(session, DROP.SESSION_GONE, messages);
     const key = copyOf(this.sessions.keys.due(session, KIND.GARBAGE, 0));
     const value = garbageValue(mayReturn ? session : undefined);
-    this.sessions.undeleted.set(key, queueMessages);
+    this.sessions.undeleted.set(key, queueMessages, Math.ceil(queueBytes / Math.max(1, queueMessages)));
     if (this.step(key, value, COLLECT_MAX, ANY_BYTES, writer)) this.sessions.undeleted.delete(key);
     else this.sessions.putDue(key, value, writer);
   }

@@ -1,3 +1,4 @@
+import { entryBytes } from '../../contract/queue-entry.js';
 import type { KvReader } from '../../kv/engine/engine.js';
 import { latin1, prefixEnd, readOrdered53 } from '../../kv/keys.js';
 import { DATA, InboxKeys } from '../format/keys.js';
@@ -11,25 +12,29 @@ const KEYS = new InboxKeys();
  * command reads these numbers, because replicas differ in them.
  */
 export class UndeletedEntries {
-  private readonly counts = new Map<string, number>();
+  /** The size of the entries. Each counts with the mean size in its queue. */
+  bytes = 0;
+  private readonly queues = new Map<string, { readonly count: number; readonly meanBytes: number }>();
   /** The sessions that had ended before they were loaded. Their lengths are not stored. */
   private readonly unknown = new Set<string>();
   private sum = 0;
 
   of(key: Uint8Array): number | undefined {
-    return this.counts.get(latin1(key));
+    return this.queues.get(latin1(key))?.count;
   }
 
   /** Sets the count of a session that still has entries, so the count is at least 1. */
-  set(key: Uint8Array, count: number): void {
+  set(key: Uint8Array, entries: number, meanBytes: number): void {
+    const count = Math.max(1, entries);
     this.delete(key);
-    this.counts.set(latin1(key), Math.max(1, count));
-    this.sum += Math.max(1, count);
+    this.queues.set(latin1(key), { count, meanBytes });
+    this.sum += count;
+    this.bytes += count * meanBytes;
   }
 
   subtract(key: Uint8Array, deleted: number): void {
-    const count = this.of(key);
-    if (count !== undefined) this.set(key, count - deleted);
+    const queue = this.queues.get(latin1(key));
+    if (queue !== undefined) this.set(key, queue.count - deleted, queue.meanBytes);
   }
 
   addUnknown(key: Uint8Array): void {
@@ -38,8 +43,10 @@ export class UndeletedEntries {
 
   delete(key: Uint8Array): void {
     const name = latin1(key);
-    this.sum -= this.counts.get(name) ?? 0;
-    this.counts.delete(name);
+    const { count = 0, meanBytes = 0 } = this.queues.get(name) ?? {};
+    this.sum -= count;
+    this.bytes -= count * meanBytes;
+    this.queues.delete(name);
     this.unknown.delete(name);
   }
 
@@ -49,23 +56,28 @@ export class UndeletedEntries {
     for (const name of this.unknown) {
       if (left-- === 0) break;
       const key = Buffer.from(name, 'latin1');
-      this.set(key, queuedBeside(key, reader));
+      this.set(key, ...queuedBeside(key, reader));
     }
     return this.sum + this.unknown.size;
   }
 
   clear(): void {
-    this.counts.clear();
+    this.queues.clear();
     this.unknown.clear();
-    this.sum = 0;
+    this.sum = this.bytes = 0;
   }
 }
 
-/** Estimates the length of an ended session's queue from its first and its last sequence number. */
-function queuedBeside(garbage: Uint8Array, reader: KvReader): number {
+/** Estimates an ended session's queue from its first and its last entry. */
+function queuedBeside(garbage: Uint8Array, reader: KvReader): [count: number, meanBytes: number] {
   const start = Buffer.concat([KEYS.dataBeside(garbage).start, Uint8Array.of(DATA.QUEUED)]);
   const seqs: number[] = [];
-  for (const isReverse of [false, true])
-    reader.scan(start, prefixEnd(start), key => seqs.push(readOrdered53(key, start.length)) === 0, isReverse);
-  return seqs.length === 0 ? 0 : seqs[1]! - seqs[0]! + 1;
+  let meanBytes = 0;
+  const visit = (key: Uint8Array, entry: Uint8Array) => {
+    seqs.push(readOrdered53(key, start.length));
+    meanBytes += entryBytes(entry) / 2;
+    return false;
+  };
+  for (const isReverse of [false, true]) reader.scan(start, prefixEnd(start), visit, isReverse);
+  return [seqs.length === 0 ? 0 : seqs[1]! - seqs[0]! + 1, Math.ceil(meanBytes)];
 }

@@ -62,6 +62,8 @@ const CLEAR_KEYS_MAX = 1000; // @tiny 2 16
 const PLACE_CHUNKS_MIN = 4; // @tiny 1 2
 const PLACE_CHUNKS_MAX = 16;
 const STAGE_CHUNKS_MAX = 16; // @tiny 1 2
+/** Records of this mean size cost less than their commit does, so a turn places the most chunks of them. */
+const LARGE_RECORD_BYTES = 512;
 /** A chunk waits in memory for a lost or late one if it is at most this many ahead. A later one is dropped. */
 const EARLY_CHUNKS_MAX = 32;
 /** A sender that has been silent for this many ticks has given up. That is a minute by default. */
@@ -251,9 +253,11 @@ export class Install {
       if (left === 0) return false;
     }
     this.placing.reset();
-    for (let at = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) {
-      if (at >= PLACE_CHUNKS_MIN && this.placing.length >= COPY_SHARE * appendedBytes) break;
-      this.place(writer, shared);
+    for (let at = 0, records = 0; at < PLACE_CHUNKS_MAX && this.placed < this.total; at++) {
+      const bytes = this.placing.length;
+      const hasShare = at >= PLACE_CHUNKS_MIN && bytes >= COPY_SHARE * appendedBytes;
+      if (hasShare && bytes < records * LARGE_RECORD_BYTES) break;
+      records += this.place(writer, shared);
     }
     if (this.placed < this.total || cache?.load(this.head!.descriptor.boundary, writer) === false) {
       this.save(writer);
@@ -265,7 +269,8 @@ export class Install {
     return true;
   }
 
-  private place(writer: KvWriter, shared: SharedValues | undefined): void {
+  /** Places the next chunk, and returns the number of its records. */
+  private place(writer: KvWriter, shared: SharedValues | undefined): number {
     const key = this.chunkKey(this.placed);
     const stored = writer.get(key);
     assert(stored !== undefined, 'a received chunk is in the staging area');
@@ -273,13 +278,15 @@ export class Install {
     const reader = new ByteReader(this.placing.raw(stored).view(), start);
     if (this.placed === 0) readSnapshotHead(reader);
     const spans = stateSpans(this.head!.descriptor);
-    while (reader.remaining > 0) {
+    let records = 0;
+    for (; reader.remaining > 0; records++) {
       const at = reader.blob();
       assert(isWithin(at, spans), 'a snapshot holds only keys of its range');
       if (shared === undefined) writer.put(at, reader.blob());
       else shared.place(at, reader.blob(), writer);
     }
     writer.remove(this.chunkKey(this.placed++));
+    return records;
   }
 
   /** Deletes some chunks of an unwanted snapshot, and returns true when none are left. */

@@ -20,13 +20,17 @@ export function repairQueues(
   writer: KvWriter,
   failed: readonly Damage[],
   lost: (damage: Damage) => void,
+  onRead?: (bytes: number) => void,
 ): void {
   const openings = failed.flatMap(({ value }) => confirmedOpenings(value ?? NO_BYTES, writer));
   for (const tail of tailsIn(writer, new Map(openings.map(tail => [tail.id, tail])), lost))
     writeTail(tail, writer);
   const incomplete: Uint8Array[] = [];
   const { start, end } = wholeService(SERVICE.SESSIONS);
+  let bytes = 0;
   writer.scan(start, end, (key, entry) => {
+    bytes += key.length + entry.length;
+    onRead?.(bytes);
     if (holdsEntry(key) && lacksBody(entry, writer)) incomplete.push(copyOf(key));
     return true;
   });

@@ -27,6 +27,7 @@ export interface ImportOptions {
   readonly isBridge: (clientId: string) => boolean;
   /** The import adds to these numbers as it proceeds. */
   readonly counts: { retained: number; sessions: number };
+  readonly onWritten: (bytes: number) => void;
 }
 
 export interface ImportResult {
@@ -47,6 +48,7 @@ export async function importMosquitto(found: MosquittoDb, options: ImportOptions
   const { left } = converter;
   const persistent = found.sessions.filter(({ expirySeconds }) => expirySeconds > 0);
   const store = await OfflineStore.open(config, log);
+  store.onWritten = options.onWritten;
   try {
     for (const [tenant, messages] of converter.retained())
       for await (const batch of batchesOf(messages)) {
@@ -65,7 +67,7 @@ export async function importMosquitto(found: MosquittoDb, options: ImportOptions
   return { left, bridges: found.sessions.map(({ clientId }) => clientId).filter(isBridge) };
 }
 
-/** Yields batches, and lets timers run between them so that the caller can report progress. */
+/** Yields batches, and lets timers run between them. */
 async function* batchesOf<T>(items: readonly T[]): AsyncGenerator<T[]> {
   for (let at = 0; at < items.length; at += BATCH_ITEMS) {
     yield items.slice(at, at + BATCH_ITEMS);

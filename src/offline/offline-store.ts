@@ -41,6 +41,8 @@ const QUEUE_PART_BYTES = 256 * 1024;
  * flushes. All changes are durable after `close`.
  */
 export class OfflineStore {
+  /** Receives the size of each command or request that the store is given. */
+  onWritten: ((bytes: number) => void) | undefined;
   private readonly scope = new Scope();
   private readonly ranges: StoreRanges;
   private readonly wallMs: () => number;
@@ -151,9 +153,11 @@ export class OfflineStore {
 
   private submit(kind: number, write: (command: ByteWriter) => void): void {
     this.turnUntil(() => !this.ranges.hasBacklog);
-    this.ranges.inbox.requests.submit(command =>
-      write(writeStep(command.u8(kind), this.source, ++this.step)),
-    );
+    this.ranges.inbox.requests.submit(command => {
+      const start = command.length;
+      write(writeStep(command.u8(kind), this.source, ++this.step));
+      this.onWritten?.(command.length - start);
+    });
   }
 
   /** Sends a request for each item, and returns the statuses of the replies. */
@@ -174,6 +178,7 @@ export class OfflineStore {
         item,
       );
       ranges.handle(CALLER_PEER, frame.bytes, 0, frame.length);
+      this.onWritten?.(frame.length);
       return this.lastCall;
     });
     this.turnUntil(() => replies.size === calls.length);

@@ -21,10 +21,11 @@
  */
 
 import { createHash } from 'node:crypto';
-import { createReadStream, existsSync, readdirSync } from 'node:fs';
+import { createReadStream, existsSync, readdirSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { isStorageError, ShoalError } from '../base/errors.js';
+import type { OnProgress, ProgressOf } from '../base/progress.js';
 import type { Closable } from '../base/scope.js';
 import { RECORD, type StateRecord } from '../contract/state.js';
 import { type LeftWill, readLeftWills } from '../contract/stop.js';
@@ -65,10 +66,10 @@ export class StoppedNodeDirs implements Closable {
   private wills: readonly LeftWill[] = [];
 
   /** Throws SHOAL_DATA_DIR_LOCKED, SHOAL_DATA_DIR_UNUSABLE or an error of LmdbEngine. */
-  static async open(dataDirs: readonly string[]): Promise<StoppedNodeDirs> {
+  static async open(dataDirs: readonly string[], progressOf?: ProgressOf): Promise<StoppedNodeDirs> {
     const opened = new StoppedNodeDirs();
     try {
-      await opened.load([...new Set(dataDirs.map(dataDir => resolve(dataDir)))].sort());
+      await opened.load([...new Set(dataDirs.map(dataDir => resolve(dataDir)))].sort(), progressOf);
       return opened;
     } catch (error) {
       await opened.close();
@@ -76,14 +77,14 @@ export class StoppedNodeDirs implements Closable {
     }
   }
 
-  private async load(dataDirs: readonly string[]): Promise<void> {
+  private async load(dataDirs: readonly string[], progressOf?: ProgressOf): Promise<void> {
     const where = dataDirs.join(', ');
     await Promise.all(dataDirs.map(dataDir => awaitHeartbeat(dataDir)));
     const v2Dir = dataDirs.filter(isV2).at(0);
     if (v2Dir !== undefined && dataDirs.length > 1)
       throw unusable(`${v2Dir} is of release 0.1, whose nodes share no data`, 'Import it by itself.');
     const groups = v2Dir === undefined ? databasesByGroup(dataDirs) : [[join(v2Dir, V2_STORE_DIR)]];
-    this.source = await fingerprintOf(groups.flat());
+    this.source = await fingerprintOf(groups.flat(), progressOf?.('identifying the data'));
     for (const dataDir of dataDirs) this.journals.push(await FileJournal.open(dataDir));
     for (const dataDir of dataDirs)
       this.wills = this.wills.concat(
@@ -95,7 +96,7 @@ export class StoppedNodeDirs implements Closable {
         }),
       );
     for (const paths of groups) {
-      const engines = paths.map(path => this.openEngine(path));
+      const engines = paths.map(path => this.openEngine(path, progressOf?.(`checking ${path}`)));
       this.groups.push(v2Dir === undefined ? stateOf(engines, where) : v2StateOf(engines[0]!));
     }
     if (this.hasTenantTwice())
@@ -105,8 +106,8 @@ export class StoppedNodeDirs implements Closable {
       );
   }
 
-  private openEngine(path: string): LmdbEngine {
-    const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true });
+  private openEngine(path: string, onChecked?: OnProgress): LmdbEngine {
+    const engine = new LmdbEngine({ path, durability: 'flush', isReadOnly: true, onChecked });
     this.engines.push(engine);
     return engine;
   }
@@ -256,9 +257,16 @@ function unusable(message: string, remedy: string): ShoalError {
 }
 
 /** Returns a hash of all bytes of the databases. It is never 0. */
-async function fingerprintOf(paths: readonly string[]): Promise<number> {
+async function fingerprintOf(paths: readonly string[], onProgress?: OnProgress): Promise<number> {
   const hash = createHash('sha256');
   const files = paths.flatMap(path => [join(path, DATA_FILE), ...logFilesIn(path)]).filter(existsSync);
-  for (const file of files) for await (const piece of createReadStream(file)) hash.update(piece);
+  const totalBytes = files.reduce((sum, file) => sum + statSync(file).size, 0);
+  let doneBytes = 0;
+  for (const file of files)
+    for await (const piece of createReadStream(file)) {
+      hash.update(piece);
+      doneBytes += piece.length;
+      onProgress?.(doneBytes, totalBytes);
+    }
   return Number(hash.digest().readBigUInt64BE() >> 11n) || 1;
 }

@@ -1,6 +1,7 @@
 /** Reads the intact data from the damaged data directory of a stopped node, and reports the losses. */
 
 import { join, relative } from 'node:path';
+import type { ProgressOf } from '../base/progress.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { StateRecord } from '../contract/state.js';
 import { DATA, holdsEntry, KIND, NUMBER_BYTES } from '../inbox/format/keys.js';
@@ -36,6 +37,7 @@ export async function salvage(
   work: string,
   report: SalvageReport,
   save: (records: Iterable<StateRecord>) => Promise<void>,
+  progressOf?: ProgressOf,
 ): Promise<void> {
   const engines: LmdbEngine[] = [];
   const groups: GroupState[] = [];
@@ -62,16 +64,23 @@ export async function salvage(
         const name = relative(dataDir, path);
         const failed: Damage[] = [];
         const damaged = (damage: Damage) => report.damaged(`${name}: ${damageWords(damage)}`);
-        await salvageDatabase(path, copy, damage => {
+        const found = (damage: Damage) => {
           if (damage.key !== undefined && contains(JOURNAL, damage.key)) failed.push(damage);
           damaged(damage);
-        });
+        };
+        await salvageDatabase(path, copy, found, progressOf?.(`searching ${name}`));
         if (logFilesIn(path).length > 0)
           report.unverified(
             `${name}: the node has crashed, and damage to the end of its redo log looks like an interrupted write`,
           );
-        engines.push(new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true }));
-        engines.at(-1)!.writeUnflushed(writer => repairQueues(writer, failed, damaged));
+        const onChecked = progressOf?.(`checking the copy of ${name}`);
+        const engine = new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true, onChecked });
+        engines.push(engine);
+        const { fileBytes } = engine.fileSizes();
+        const onRead = progressOf?.(`checking the queues of ${name}`);
+        engine.writeUnflushed(writer =>
+          repairQueues(writer, failed, damaged, bytes => onRead?.(bytes, fileBytes)),
+        );
       }
       const stores = engines.slice(-paths.length);
       groups.push({

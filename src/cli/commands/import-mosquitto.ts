@@ -20,8 +20,7 @@ import { isMosquittoDb, type MosquittoDb, readMosquittoDb } from '../../offline/
 import { authoritiesWithoutList } from '../../transport/io/tls/tls-lifetimes.js';
 import { print } from '../node-requests.js';
 import { complain } from '../report.js';
-import { countsText } from '../state/contents.js';
-import { PROGRESS_INTERVAL_MS } from '../state/progress.js';
+import { Progress } from '../state/progress.js';
 import { checkAddress, interfaceAddresses } from './import-addresses.js';
 
 /** Runs `shoalmq import` for a mosquitto.conf or a mosquitto.db. */
@@ -253,16 +252,14 @@ async function importDatabase(
   { problems, notes }: Findings,
 ): Promise<void> {
   const { importMosquitto } = await import('../../offline/mosquitto-import.js');
-  const counts = { retained: 0, sessions: 0, entries: 0 };
-  const progress = setInterval(() => complain(`${countsText(counts)} so far`), PROGRESS_INTERVAL_MS);
-  try {
-    const log = createLog(config.log, 'import');
-    const { left, bridges } = await importMosquitto(found, { config, log, isBridge, counts });
-    for (const item of left) problems.push(`${item} is left out`);
-    for (const id of bridges)
-      notes.push(`the session ${id} is left out, because it belongs to a bridge of mosquitto`);
-  } finally {
-    clearInterval(progress);
-  }
+  const counts = { retained: 0, sessions: 0 };
+  const log = createLog(config.log, 'import');
+  const { left, bridges } = await Progress.during(progress => {
+    progress.begin('storing');
+    return importMosquitto(found, { config, log, isBridge, counts, onWritten: bytes => progress.add(bytes) });
+  });
+  for (const item of left) problems.push(`${item} is left out`);
+  for (const id of bridges)
+    notes.push(`the session ${id} is left out, because it belongs to a bridge of mosquitto`);
   print(`${counts.retained} retained messages and ${counts.sessions} sessions are in ${config.node.dataDir}`);
 }

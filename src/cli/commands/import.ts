@@ -76,7 +76,7 @@ async function importDirectories(
 ): Promise<void> {
   const { StoppedNodeDirs } = await import('../../offline/offline.js');
   const where = paths.join(', ');
-  const dataDir = await StoppedNodeDirs.open(paths);
+  const dataDir = await Progress.during(progress => StoppedNodeDirs.open(paths, progress.of));
   try {
     const read = () => dataDir.records();
     const contents = await Progress.during(async progress => checkRecords(where, read(), progress));

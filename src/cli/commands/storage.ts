@@ -89,10 +89,11 @@ async function salvageInto(file: string, dataDir: string): Promise<void> {
   const work = mkdtempSync(`${file}.work-`);
   try {
     await Progress.during(async progress => {
-      await salvage(dataDir, work, report, async records => {
+      const save = async (records: Iterable<StateRecord>) => {
         for (const piece of intactPieces(records, contents, progress, report.damaged))
           await writer.defer(piece);
-      });
+      };
+      await salvage(dataDir, work, report, save, progress.of);
       if (contents.hasChains) await writer.record(CHAIN_GUARD);
       await writer.writeDeferred(progress);
       const lacks = isDamaged ? [`what was damaged in ${dataDir}`] : [];

@@ -1,3 +1,4 @@
+import type { ProgressOf } from '../../base/progress.js';
 import { bytesText } from '../../base/units.js';
 import { complain } from '../report.js';
 
@@ -26,6 +27,11 @@ export class Progress {
     this.bytes = 0;
     this.totalBytes = totalBytes;
   }
+
+  readonly of: ProgressOf = stage => (doneBytes, totalBytes) => {
+    this.begin(stage, totalBytes);
+    this.add(doneBytes);
+  };
 
   /** It prints by itself, because no timer runs while a command reads a database. */
   add(bytes: number): void {

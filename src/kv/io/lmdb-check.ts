@@ -1,8 +1,9 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
-import { NO_BYTES } from '../../base/bytes.js';
+import { NO_BYTES, u32At } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { OnProgress } from '../../base/progress.js';
 import { crc32c } from '../engine/crc32c.js';
+import { compareKeys } from '../keys.js';
 import { diskError } from './disk.js';
 import {
   childOf,
@@ -13,6 +14,7 @@ import {
   P_META,
   P_OVERFLOW,
   PAGE_HEADER_BYTES,
+  u64At,
 } from './lmdb-pages.js';
 import { loadNativeChecksum } from './native-checksum.js';
 
@@ -27,7 +29,7 @@ export interface Damage {
 }
 
 export interface FileVisitor {
-  /** Receives each record that matches its checksum. */
+  /** Receives each record that matches its checksum. Key and value are valid during the call. */
   record(key: Uint8Array, value: Uint8Array): void;
   /** If this is given, the check reports damage instead of throwing, and goes on with whatever it can still reach. */
   readonly damaged?: ((damage: Damage) => void) | undefined;
@@ -43,8 +45,8 @@ export interface FileVisitor {
  * - Each record matches its checksum (data-file.ts).
  * - The numbers of pages and entries match the header.
  *
- * The check reads the file once, at about 400 MB/s from the page cache. It also checks the structure of the free list,
- * which LMDB follows when it writes.
+ * The check reads the file once. It also checks the structure of the free list, which LMDB follows when it
+ * writes.
  *
  * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
  * @throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`.
@@ -73,7 +75,8 @@ export function checkLmdbFile(path: string, visitor?: FileVisitor, onProgress?: 
 const MAGIC = 0xbeefc0de;
 const VERSION = 2;
 const F_BIGDATA = 1;
-const NO_PAGE = 0xffff_ffff_ffff_ffffn;
+/** All bits are set, which `u64At` rounds to this number. */
+const NO_PAGE = 2 ** 64;
 const META_AT = PAGE_HEADER_BYTES;
 const META_DBS_AT = META_AT + 24;
 const DB_BYTES = 48;
@@ -82,16 +85,16 @@ const CRC_BYTES = 4;
 
 interface Tree {
   readonly depth: number;
-  readonly root: bigint;
+  readonly root: number;
   /** The numbers of pages and entries are unknown if the header is lost. */
   readonly counts?: Counts;
 }
 
 interface Counts {
-  branch: bigint;
-  leaf: bigint;
-  overflow: bigint;
-  entries: bigint;
+  branch: number;
+  leaf: number;
+  overflow: number;
+  entries: number;
 }
 
 /** The main tree of a commit. */
@@ -119,14 +122,16 @@ class FileWalk {
   private lastPage = 0;
   private txnId = 0;
   private seen: Uint8Array = NO_BYTES;
-  private counts: Counts = { branch: 0n, leaf: 0n, overflow: 0n, entries: 0n };
+  private counts: Counts = { branch: 0, leaf: 0, overflow: 0, entries: 0 };
   private treeDepth = 0;
   private checksums = false;
-  private lastKey: Buffer | null = null;
-  private floor: Buffer | null = null;
+  private lastKey: Uint8Array | null = null;
+  private floor: Uint8Array | null = null;
   private readonly onProgress: OnProgress | undefined;
   /** The size of the pages of the tree that is being read. */
   private treeBytes = 0;
+  /** Each level of the tree reads its pages into one buffer. Large values and the headers share the first. */
+  private readonly buffers: Buffer[] = [];
 
   constructor(fd: number, fileBytes: number, visitor: FileVisitor | undefined, onProgress?: OnProgress) {
     this.onProgress = onProgress;
@@ -171,11 +176,13 @@ class FileWalk {
     const last = this.survey(headers[0]!);
     if (this.doubts.size === 0 && 2 * last.records > last.commit.main.counts!.entries)
       return this.readRecords(last.commit);
-    const found = findRoots(this.fd, this.fileBytes).map(({ pageBytes, txnId, ...main }) => ({
-      pageBytes,
-      txnId,
-      main,
-    }));
+    const found = findRoots(this.fd, this.fileBytes, this.onProgress).map(
+      ({ pageBytes, txnId, ...main }) => ({
+        pageBytes,
+        txnId,
+        main,
+      }),
+    );
     // Pages that are newer than an intact header belong to a commit that was never finished.
     const earlier = found.filter(({ txnId }) => this.doubts.size > 0 || txnId <= last.commit.txnId);
     const surveys = [...headers, ...earlier].map(commit => this.survey(commit));
@@ -193,7 +200,7 @@ class FileWalk {
   private survey(commit: Commit): { commit: Commit; records: number; isWhole: boolean } {
     const result = { commit, records: 0, isWhole: true };
     const visitor = { record: () => result.records++, damaged: () => (result.isWhole = false) };
-    const walk = new FileWalk(this.fd, this.fileBytes, visitor);
+    const walk = new FileWalk(this.fd, this.fileBytes, visitor, this.onProgress);
     walk.readRecords(commit);
     walk.endGap(null);
     return result;
@@ -233,14 +240,17 @@ class FileWalk {
     this.gapReason ??= (error as Error).message;
   }
 
-  private endGap(before: Buffer | null): void {
+  private endGap(before: Uint8Array | null): void {
     if (this.gapReason === undefined) return;
-    this.visitor?.damaged?.({ what: this.gapReason, gap: { after: this.lastKey, before } });
+    const gap = { after: this.lastKey && Buffer.from(this.lastKey), before: before && Buffer.from(before) };
+    this.visitor?.damaged?.({ what: this.gapReason, gap });
     this.gapReason = undefined;
   }
 
-  private read(at: number, bytes: number): Buffer {
-    const out = Buffer.allocUnsafe(bytes);
+  /** Returns a buffer that begins with the wanted bytes, until the next read for the same depth. */
+  private read(at: number, bytes: number, depth = 0): Buffer {
+    if ((this.buffers[depth]?.length ?? 0) < bytes) this.buffers[depth] = Buffer.allocUnsafeSlow(bytes);
+    const out = this.buffers[depth]!;
     let done = 0;
     while (done < bytes) {
       const count = readSync(this.fd, out, done, bytes - done, at + done);
@@ -275,14 +285,14 @@ class FileWalk {
   }
 
   private tree(tree: Tree, checksums: boolean): void {
-    this.counts = { branch: 0n, leaf: 0n, overflow: 0n, entries: 0n };
+    this.counts = { branch: 0, leaf: 0, overflow: 0, entries: 0 };
     this.checksums = checksums;
     this.lastKey = null;
     this.floor = null;
     this.treeDepth = tree.depth;
     this.treeBytes = tree.counts ? this.bytesOf(tree.counts) : this.fileBytes;
     if (tree.root !== NO_PAGE) this.page(tree.root, 1);
-    else if (tree.counts?.entries !== 0n) this.doubt('a tree has entries and no root');
+    else if (tree.counts?.entries !== 0) this.doubt('a tree has entries and no root');
     if (tree.counts === undefined) return;
     const { branch, leaf, overflow, entries } = this.counts;
     if (branch !== tree.counts.branch || leaf !== tree.counts.leaf) this.doubt('pages are missing');
@@ -291,26 +301,23 @@ class FileWalk {
   }
 
   private bytesOf({ branch, leaf, overflow }: Counts): number {
-    return Number(branch + leaf + overflow) * this.pageBytes;
+    return (branch + leaf + overflow) * this.pageBytes;
   }
 
-  private claim(number: bigint, pages: number): number {
-    if (number < 2n || number + BigInt(pages) - 1n > BigInt(this.lastPage))
-      this.fail('a page number is out of bounds');
-    const first = Number(number);
+  private claim(first: number, pages: number): void {
+    if (first < 2 || first + pages - 1 > this.lastPage) this.fail('a page number is out of bounds');
     for (let i = first; i < first + pages; i++) {
       if (this.seen[i >> 3]! & (1 << (i & 7))) this.fail('a page is in two places');
       this.seen[i >> 3]! |= 1 << (i & 7);
     }
-    return first;
   }
 
-  private page(number: bigint, depth: number): void {
+  private page(number: number, depth: number): void {
     if (depth > this.treeDepth) this.doubt('a tree is deeper than it says');
-    const first = this.claim(number, 1);
-    const page = this.read(first * this.pageBytes, this.pageBytes);
-    if (page.readBigUInt64LE(0) !== number) this.doubt('a page is not the one it should be');
-    if (page.readBigUInt64LE(8) > BigInt(this.txnId)) this.doubt('a page is younger than the last commit');
+    this.claim(number, 1);
+    const page = this.read(number * this.pageBytes, this.pageBytes, depth);
+    if (u64At(page, 0) !== number) this.doubt('a page is not the one it should be');
+    if (u64At(page, 8) > this.txnId) this.doubt('a page is younger than the last commit');
     const flags = page.readUInt16LE(18);
     const isLowest = depth === this.treeDepth;
     const leaf = flags === P_LEAF || (flags !== P_BRANCH && isLowest);
@@ -323,7 +330,7 @@ class FileWalk {
     if (lower % 2 !== 0 || lower > upper || upper > nodesEnd) this.doubt('a page has absurd bounds');
     if (leaf) {
       this.counts.leaf++;
-      this.counts.entries += BigInt(count);
+      this.counts.entries += count;
     } else this.counts.branch++;
     for (let i = 0; i < count; i++) {
       const at = page.readUInt16LE(PAGE_HEADER_BYTES + i * 2);
@@ -336,6 +343,8 @@ class FileWalk {
         this.skip(error);
       }
     }
+    // The next leaf overwrites this one.
+    if (leaf) this.lastKey &&= Buffer.from(this.lastKey);
     if (this.checksums) this.onProgress?.(this.bytesOf(this.counts), this.treeBytes);
   }
 
@@ -356,12 +365,9 @@ class FileWalk {
     this.page(child, depth + 1);
   }
 
-  private compare(a: Buffer, b: Buffer): number {
-    if (this.checksums) return Buffer.compare(a, b);
+  private compare(a: Uint8Array, b: Uint8Array): number {
     // The free list is ordered by transaction, a little-endian number.
-    const x = a.readBigUInt64LE(0);
-    const y = b.readBigUInt64LE(0);
-    return x < y ? -1 : x > y ? 1 : 0;
+    return this.checksums ? compareKeys(a, b) : u64At(a, 0) - u64At(b, 0);
   }
 
   private leafNode(page: Buffer, node: number): void {
@@ -374,14 +380,17 @@ class FileWalk {
     if (keyBytes === 0 || dataAt + inPage > this.pageBytes) this.fail('a node lies outside its page');
     if (!this.checksums && keyBytes !== 8) this.fail('the free list has an absurd key');
     const key = page.subarray(node + NODE_HEADER_BYTES, dataAt);
-    const data =
-      flags === F_BIGDATA
-        ? this.overflow(page, dataAt, dataBytes)
-        : page.subarray(dataAt, dataAt + dataBytes);
-    if (this.checksums && !isIntact(key, data)) {
+    const data = flags === F_BIGDATA ? this.overflow(page, dataAt, dataBytes) : page;
+    const start = flags === F_BIGDATA ? PAGE_HEADER_BYTES : dataAt;
+    const end = start + dataBytes;
+    if (this.checksums && !isIntact(key, data, start, end)) {
       const what = 'a record fails its checksum';
       return this.visitor?.damaged
-        ? this.visitor.damaged({ what, key, value: data.subarray(CRC_BYTES) })
+        ? this.visitor.damaged({
+            what,
+            key: Buffer.from(key),
+            value: Buffer.from(data.subarray(start + CRC_BYTES, end)),
+          })
         : this.fail(what);
     }
     this.endGap(key);
@@ -389,8 +398,8 @@ class FileWalk {
     if (this.floor !== null && this.compare(key, this.floor) < 0) this.doubt('keys are out of order');
     this.floor = null;
     this.lastKey = key;
-    if (this.checksums) this.visitor?.record(key, data.subarray(CRC_BYTES));
-    else this.freePages(data);
+    if (this.checksums) this.visitor?.record(key, data.subarray(start + CRC_BYTES, end));
+    else this.freePages(data.subarray(start, end));
   }
 
   /**
@@ -405,40 +414,37 @@ class FileWalk {
     for (let at = 8; at < end; at += 8) {
       const word = data.readBigInt64LE(at);
       if (word === 0n) continue;
-      if (word > 0n) this.claim(word, 1);
+      if (word > 0n) this.claim(Number(word), 1);
       else {
         at += 8;
         if (at >= end || -word > BigInt(this.lastPage)) this.fail('the free list has an absurd record');
-        this.claim(data.readBigUInt64LE(at), Number(-word));
+        this.claim(u64At(data, at), Number(-word));
       }
     }
   }
 
   /**
-   * Reads a large value. Its node names a run of pages (u64 first, u64 transaction, u64 count), which may be oversized.
+   * Reads a large value with its page's header. Its node names a run of pages (u64 first, u64 transaction, u64
+   * count), which may be oversized.
    */
   private overflow(page: Buffer, at: number, dataBytes: number): Buffer {
-    const number = page.readBigUInt64LE(at);
-    const pages = Number(page.readBigUInt64LE(at + 16));
+    const number = u64At(page, at);
+    const pages = u64At(page, at + 16);
     if (pages > this.lastPage || pages * this.pageBytes < PAGE_HEADER_BYTES + dataBytes)
       this.fail('a large value does not fit its pages');
-    const first = this.claim(number, pages);
-    const run = this.read(first * this.pageBytes, PAGE_HEADER_BYTES + dataBytes);
-    if (
-      run.readBigUInt64LE(0) !== number ||
-      run.readUInt16LE(18) !== P_OVERFLOW ||
-      run.readUInt32LE(20) !== pages
-    )
+    this.claim(number, pages);
+    const run = this.read(number * this.pageBytes, PAGE_HEADER_BYTES + dataBytes);
+    if (u64At(run, 0) !== number || run.readUInt16LE(18) !== P_OVERFLOW || run.readUInt32LE(20) !== pages)
       this.fail('a page is not the one it should be');
-    this.counts.overflow += BigInt(pages);
-    return run.subarray(PAGE_HEADER_BYTES);
+    this.counts.overflow += pages;
+    return run;
   }
 }
 
-function isIntact(key: Buffer, data: Buffer): boolean {
+function isIntact(key: Uint8Array, data: Uint8Array, start: number, end: number): boolean {
   return (
-    data.length >= CRC_BYTES &&
-    crc32c(data, CRC_BYTES, data.length, crc32c(key, 0, key.length)) === data.readUInt32LE(0)
+    end - start >= CRC_BYTES &&
+    crc32c(data, start + CRC_BYTES, end, crc32c(key, 0, key.length)) === u32At(data, start)
   );
 }
 
@@ -446,11 +452,11 @@ function readTree(page: Buffer, at: number): Tree {
   return {
     depth: page.readUInt16LE(at + 6),
     counts: {
-      branch: page.readBigUInt64LE(at + 8),
-      leaf: page.readBigUInt64LE(at + 16),
-      overflow: page.readBigUInt64LE(at + 24),
-      entries: page.readBigUInt64LE(at + 32),
+      branch: u64At(page, at + 8),
+      leaf: u64At(page, at + 16),
+      overflow: u64At(page, at + 24),
+      entries: u64At(page, at + 32),
     },
-    root: page.readBigUInt64LE(at + 40),
+    root: u64At(page, at + 40),
   };
 }

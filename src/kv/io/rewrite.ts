@@ -12,7 +12,7 @@ import { copyOf } from '../keys.js';
 import { DATA_FILE, DataFile } from './data-file.js';
 import { readIntactBlocks } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
-import { checkLmdbFile, type Damage, type FileVisitor } from './lmdb-check.js';
+import { checkLmdbFile, type Damage } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';
 import { LogSegments, SHORT_LIVED } from './log-segments.js';
 import { logFileOf, logFilesIn } from './redo-log.js';
@@ -58,9 +58,10 @@ export function salvageDatabase(
   path: string,
   target: string,
   damaged: (damage: Damage) => void,
+  onProgress?: OnProgress,
 ): Promise<void> {
   return create(target, copy => {
-    const commit = copyRecords(path, copy, damaged);
+    const commit = checkLmdbFile(join(path, DATA_FILE), { record: putInSteps(copy), damaged }, onProgress);
     if (commit === 0) damaged({ what: 'its data file is missing or empty' });
     const logId = replayLog(path, commit, copy, damaged);
     if (logId !== undefined) copyValues(path, logId, copy, damaged);
@@ -142,11 +143,6 @@ async function create(path: string, fill: (file: DataFile) => void): Promise<voi
   } finally {
     await file.close();
   }
-}
-
-/** Returns the commit whose records were copied. */
-function copyRecords(path: string, copy: DataFile, damaged?: FileVisitor['damaged']): number {
-  return checkLmdbFile(join(path, DATA_FILE), { record: putInSteps(copy), damaged });
 }
 
 /** Returns a function that writes a record, and commits whenever the transaction has become large. */

@@ -1,4 +1,4 @@
-import { type ByteReader, ByteWriter } from '../base/bytes.js';
+import { type ByteReader, ByteWriter, u32At } from '../base/bytes.js';
 import { type Placement, readPlacement, writePlacement } from './placement.js';
 
 /**
@@ -25,6 +25,8 @@ export const RECORD = { RETAINED: 1, SESSION: 2, QUEUE: 3, ENTRY: 4, DELAYED: 5 
 
 /** The size of a record's length field. */
 const RECORD_HEAD_BYTES = 4;
+/** The size of a record without its body. */
+export const RECORD_START_BYTES = RECORD_HEAD_BYTES + 1;
 
 export interface StateRecord {
   readonly kind: number;
@@ -48,19 +50,25 @@ export class RecordReader {
     return this.bytes === 0;
   }
 
-  /** Yields the records that a piece completes. The piece is retained, so the caller must not reuse it. */
+  /** Yields the records that a piece completes. Their bodies may be views of the piece, which is not retained. */
   *take(piece: Uint8Array): Generator<StateRecord> {
+    // Only the record that has begun earlier is copied.
+    const missing = Math.max(0, this.wanted() - this.bytes);
+    yield* this.append(piece.subarray(0, missing));
+    yield* this.append(piece.subarray(missing));
+  }
+
+  private *append(piece: Uint8Array): Generator<StateRecord> {
     if (piece.length === 0) return;
-    this.pieces.push(piece);
     this.bytes += piece.length;
-    if (this.bytes < this.wanted()) return;
-    const all = this.pieces.length === 1 ? piece : Buffer.concat(this.pieces);
+    if (this.bytes < this.wanted()) return void this.pieces.push(Buffer.from(piece));
+    const all = this.pieces.length === 0 ? piece : Buffer.concat([...this.pieces, piece]);
     let at = 0;
     for (let end = endOf(all, at); end <= all.length; end = endOf(all, at)) {
-      yield { kind: all[at + RECORD_HEAD_BYTES]!, body: all.subarray(at + RECORD_HEAD_BYTES + 1, end) };
+      yield { kind: all[at + RECORD_HEAD_BYTES]!, body: all.subarray(at + RECORD_START_BYTES, end) };
       at = end;
     }
-    this.pieces = at === all.length ? [] : [all.subarray(at)];
+    this.pieces = at === all.length ? [] : [Buffer.from(all.subarray(at))];
     this.bytes = all.length - at;
   }
 
@@ -69,15 +77,14 @@ export class RecordReader {
    */
   private wanted(): number {
     const [first] = this.pieces;
-    return first!.length < RECORD_HEAD_BYTES ? 0 : endOf(first!, 0);
+    return first === undefined || first.length < RECORD_HEAD_BYTES ? 0 : endOf(first, 0);
   }
 }
 
 /** Returns the end offset of the record at `at`, or infinity if its length field is incomplete. */
 function endOf(bytes: Uint8Array, at: number): number {
   if (bytes.length < at + RECORD_HEAD_BYTES) return Number.POSITIVE_INFINITY;
-  const length = Buffer.from(bytes.buffer, bytes.byteOffset + at, RECORD_HEAD_BYTES).readUInt32LE(0);
-  return at + RECORD_HEAD_BYTES + Math.max(length, 1);
+  return at + RECORD_HEAD_BYTES + Math.max(u32At(bytes, at), 1);
 }
 
 /**

@@ -47,6 +47,8 @@ export interface Definition<Params = unknown, Query = unknown, Body = unknown, R
   readonly body?: Schema<Body>;
   /** The largest body, if it differs from the default of 128 KiB. */
   readonly bodyBytesMax?: number;
+  /** True if the body may also have the type `RAW_TYPE` (raw-body.ts). */
+  readonly takesBytes?: boolean;
   /** The JSON response, or one item of a stream. A route without it answers 204, or with a file. */
   readonly response?: Schema<Result>;
   /** The type of the {@link FileReply} with which the route may answer instead of JSON. */
@@ -74,6 +76,8 @@ export interface ApiRequest<Params = unknown, Query = unknown, Body = unknown> {
   readonly params: Params;
   readonly query: Query;
   readonly body: Body;
+  /** The bytes that follow the JSON in a body of the type `RAW_TYPE` (raw-body.ts). */
+  readonly bytes?: Uint8Array | undefined;
   /** The caller. It is undefined only on a `public` route. */
   readonly caller: Caller | undefined;
   /** The caller's own tenant, or else the one that `?tenant=` names. It is undefined if there is neither. */

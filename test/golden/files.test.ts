@@ -232,12 +232,17 @@ golden.codes('kind of a record of a backup', { ...RECORD, ...FILE_RECORD });
 golden.lines('exported entry of the map', async () => {
   const records = new Records(undefined, NO_LOG);
   records.cache('entry key', 'value');
-  const answer = await readState({} as never, records, {
-    service: 'map',
-    reader: 0,
-    after: '',
-    partial: false,
-  });
+  const answer = await readState(
+    {} as never,
+    records,
+    {
+      service: 'map',
+      reader: 0,
+      after: '',
+      partial: false,
+    },
+    {} as never,
+  );
   const { piece } = (answer as { body: { piece: string } }).body;
   return [`exported: ${textOf(Buffer.from(piece, 'base64').subarray(4))}`];
 });

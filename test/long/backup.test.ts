@@ -113,6 +113,22 @@ describe('a backup', () => {
       await expectRestored(broker, release, 0);
     });
 
+  it('carries a backlog of many pieces, each message whole and in order', async () => {
+    const file = join(folder, 'all');
+    const [first, second] = [await openAlone(), await openAlone()];
+    const session = { version: 4, clientId: 'away', clean: false } as const;
+    const away = await connect(first, session);
+    await away.subscribe('backlog', { qos: 1 });
+    away.drop();
+    const payloads = Array.from({ length: 150 }, (_, at) => `${at}\n`.repeat(200 * at + 1));
+    const publisher = await connect(first, { version: 5 });
+    for (const payload of payloads) await publisher.publish('backlog', payload, { qos: 1 });
+    await run(first, 'backup', file);
+    await run(second, 'restore', file);
+    const back = await connect(second, session);
+    for (const payload of payloads) await back.receive({ topic: 'backlog', payload });
+  });
+
   it('has each will that becomes due meanwhile, in its session or retained', { tags: 'smoke' }, async () => {
     const file = join(folder, 'all');
     const broker = await openAlone();

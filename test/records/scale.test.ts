@@ -49,8 +49,8 @@ describe('among many records', () => {
     const records = new Records(undefined, SILENT);
     records.cache('$records/name/a', '1');
     forbidScans(records);
-    const page = await readState({} as never, records, { service: 'map', after: '' } as never);
-    expect(page.body).toMatchObject({ after: '$records/name/a', last: true });
+    const page = await readState({} as never, records, { service: 'map', after: '' } as never, {} as never);
+    expect(page).toMatchObject({ body: { after: '$records/name/a', last: true } });
     const routes = ruleRoutes({
       records,
       unusedSource: () => undefined,

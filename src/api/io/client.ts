@@ -1,8 +1,11 @@
 import type { IncomingMessage } from 'node:http';
 import { text as textOf } from 'node:stream/consumers';
+import { finished } from 'node:stream/promises';
+import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Config } from '../../config/config.js';
 import { shownUrl } from '../../config/redaction.js';
+import { joinRaw, RAW_TYPE, splitRaw } from '../../control/raw-body.js';
 import type { Method } from '../../control/route.js';
 import {
   type InputArguments,
@@ -94,6 +97,17 @@ export function call<Name extends RouteName>(
   return requestAdmin(port, method, path, body);
 }
 
+/** Calls a route whose request or answer may have bytes behind its JSON. */
+export function callWithBytes<Name extends RouteName>(
+  port: AdminPort,
+  name: Name,
+  input: InputOf<Name>,
+  bytes?: Uint8Array,
+): Promise<[result: ResultOf<Name>, bytes: Buffer]> {
+  const { method, path, body } = requestOf(name, input);
+  return exchange(port, method, path, bytes === undefined ? body : joinRaw(body ?? {}, [bytes]));
+}
+
 /** Calls a route that answers with a page, until the list has `input.limit` items or ends. */
 export function callPages<Name extends ListName>(
   port: AdminPort,
@@ -110,19 +124,30 @@ export async function requestAdmin<T>(
   path: string,
   body?: object,
 ): Promise<T> {
+  const [result] = await exchange<T>(port, method, path, body);
+  return result;
+}
+
+async function exchange<T>(
+  port: AdminPort,
+  method: Method,
+  path: string,
+  body?: object,
+): Promise<[T, Buffer]> {
   const signal = AbortSignal.timeout(RESPONSE_TIMEOUT_MS + (port.waitMs ?? 0));
-  let status: number;
-  let text: string;
+  let response: IncomingMessage;
+  const chunks: Buffer[] = [];
   try {
-    const response = await send(port, method, path, body, signal);
-    status = response.statusCode!;
-    text = await textOf(response);
+    response = await send(port, method, path, body, signal);
+    await finished(response.on('data', chunk => chunks.push(chunk)));
   } catch (cause) {
     throw unreachable(port, cause, signal.aborted);
   }
-  if (status === 204) return undefined as T;
-  const response = parsed(text);
-  if (status < 300 && response !== undefined) return response as T;
+  const [status, all] = [response.statusCode!, Buffer.concat(chunks)];
+  const [json, bytes] = response.headers['content-type'] === RAW_TYPE ? splitRaw(all) : [all, NO_BYTES];
+  const text = json.toString();
+  const result = parsed(text);
+  if (status === 204 || (status < 300 && result !== undefined)) return [result as T, bytes];
   throw refused(port, path, status, text);
 }
 
@@ -167,11 +192,16 @@ async function send(
   const origin = new URL('/', url);
   // `fetch` is avoided because it refuses ports that browsers block, and loading it takes a third of a command's time.
   const { request } = await (origin.protocol === 'https:' ? import('node:https') : import('node:http'));
-  const text = JSON.stringify(body) ?? '';
+  const isRaw = Buffer.isBuffer(body);
+  const content = isRaw ? body : (JSON.stringify(body) ?? '');
   const authorization = token.includes(':')
     ? `Basic ${Buffer.from(token).toString('base64')}`
     : `Bearer ${token}`;
-  const headers = { Authorization: authorization, 'Content-Length': Buffer.byteLength(text) };
+  const headers = {
+    Authorization: authorization,
+    'Content-Length': Buffer.byteLength(content),
+    ...(isRaw && { 'Content-Type': RAW_TYPE }),
+  };
   // The path bypasses the URL parser, which would resolve a name such as "..".
   const options = {
     method,
@@ -180,7 +210,7 @@ async function send(
     signal,
     ...(certificate !== undefined && trustOnly(certificate)),
   };
-  return new Promise((resolve, reject) => request(origin, options, resolve).on('error', reject).end(text));
+  return new Promise((resolve, reject) => request(origin, options, resolve).on('error', reject).end(content));
 }
 
 function trustOnly(ca: string): object {

@@ -12,6 +12,7 @@ import type { Log } from '../../base/env.js';
 import { isLoopback } from '../../config/security.js';
 import { clean } from '../../control/finding.js';
 import { forbidden, invoke } from '../../control/invoke.js';
+import { RAW_TYPE, splitRaw } from '../../control/raw-body.js';
 import { type Refusal, refusal } from '../../control/response.js';
 import { isChange, type Method, type Reply, type Route } from '../../control/route.js';
 import { audit } from '../audit.js';
@@ -41,6 +42,9 @@ export const STREAM_HEARTBEAT_MS = 15_000;
 
 const HEADERS = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' };
 
+/** The bytes that follow the JSON of a request. */
+const bytesOf = new WeakMap<FastifyRequest, Buffer>();
+
 const EMQX_CODES: Readonly<Record<number, string>> = {
   400: 'INVALID_PARAMETER',
   401: 'BAD_API_KEY_OR_SECRET',
@@ -65,6 +69,7 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
     if (login !== undefined) logins.set(request, login);
     const refused = route && forbidden(route, login?.caller);
     if (refused !== undefined) return respond(route!, reply, refused);
+    if (route?.takesBytes && request.headers['content-type'] === RAW_TYPE) return;
     // A body is JSON whatever its declared type, because `curl -d` declares a form and older commands declare nothing.
     request.raw.headers['content-type'] = 'application/json';
   });
@@ -90,7 +95,7 @@ export async function createApiServer(options: ApiServerOptions): Promise<Reques
         if ((route.isStream || route.waits) && login !== undefined)
           endWhenRevoked(reply, signal, () => gate.isValid(login));
         const raw = { params, query, body, headers, address, caller: login?.caller, signal };
-        const response = await invoke(route, raw);
+        const response = await invoke(route, { ...raw, bytes: bytesOf.get(request) });
         // The login may have ended since the last check.
         if (route.waits && !gate.isValid(login!)) reply.raw.destroy();
         return respond(route, reply, response);
@@ -113,6 +118,7 @@ function newApplication(log: Log): FastifyInstance {
       send(reply, refusal(400, 'the path is not percent-encoded UTF-8')),
   });
   app.addContentTypeParser('application/json', { parseAs: 'buffer' }, parseJson);
+  app.addContentTypeParser(RAW_TYPE, { parseAs: 'buffer' }, parseRaw);
   app.setErrorHandler((error: FastifyError, request, reply) => send(reply, refusalOf(error, request, log)));
   app.setNotFoundHandler((request, reply) => {
     const [path = ''] = request.url.split('?', 1);
@@ -152,6 +158,12 @@ async function parseJson(_request: FastifyRequest, body: Buffer): Promise<unknow
   } catch {
     throw Object.assign(new Error('the body is not JSON'), { statusCode: 400 });
   }
+}
+
+function parseRaw(request: FastifyRequest, body: Buffer): Promise<unknown> {
+  const [json, bytes] = splitRaw(body);
+  bytesOf.set(request, bytes);
+  return parseJson(request, json);
 }
 
 function refusalOf(error: FastifyError, { routeOptions }: FastifyRequest, log: Log): Refusal {

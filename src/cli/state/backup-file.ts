@@ -1,11 +1,12 @@
 import { createHash, type Hash, randomBytes } from 'node:crypto';
-import { createReadStream, existsSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { type FileHandle, open, rm, stat } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { renameDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
+import { piecesOf } from './file-pieces.js';
 import type { Progress } from './progress.js';
 import { Spool } from './spool.js';
 
@@ -39,7 +40,6 @@ const MAGIC = /^ShoalMQ backup (\d+)\n/;
 const FORMAT = 1;
 const FIRST_LINE = `ShoalMQ backup ${FORMAT}\n`;
 const DIGEST_BYTES = 32;
-const READ_BYTES = 256 * 1024;
 
 /**
  * Writes a backup file. It throws SHOAL_BACKUP_FILE, or SHOAL_STORAGE_FULL on a full disk, and then leaves no file
@@ -84,8 +84,9 @@ export class BackupWriter {
   }
 
   async write(bytes: Uint8Array): Promise<void> {
+    const written = this.put(bytes);
     this.hash.update(bytes);
-    await this.put(bytes);
+    await written;
   }
 
   /** Keeps bytes that belong behind others which have not been read yet. */
@@ -131,10 +132,10 @@ export class BackupWriter {
   ): Promise<void> {
     await this.json(FILE_RECORD.END, { ...counts, ...(lacks.length > 0 && { lacks }) });
     await this.put(this.hash.digest());
-    await verify?.(this.part);
+    const synced = this.handle.sync().catch(error => Promise.reject(writeError(this.file, error)));
+    await Promise.all([synced, verify?.(this.part)]);
     refuseExisting(this.file);
     try {
-      await this.handle.sync();
       await renameDurably(this.part, this.file);
     } catch (error) {
       throw writeError(this.file, error);
@@ -221,7 +222,7 @@ export async function checkBackup(
   return { file, head, counts, lacks };
 }
 
-/** All records of a file that was checked. */
+/** Yields all records of a file that was checked. Each body is valid until the next record. */
 export async function* readBackup(file: string): AsyncGenerator<StateRecord> {
   const records = new RecordReader();
   for await (const piece of readPieces(file, FIRST_LINE.length, (await sizeOf(file)) - DIGEST_BYTES))
@@ -242,15 +243,14 @@ async function sizeOf(file: string): Promise<number> {
 
 async function* readPieces(file: string, start: number, end: number): AsyncGenerator<Buffer> {
   if (end <= Math.max(start, 0)) return;
-  const stream = createReadStream(file, {
-    start: Math.max(start, 0),
-    end: end - 1,
-    highWaterMark: READ_BYTES,
-  });
+  let handle: FileHandle | undefined;
   try {
-    for await (const piece of stream) yield piece as Buffer;
+    handle = await open(file);
+    yield* piecesOf(handle, Math.max(start, 0), end);
   } catch (cause) {
     throw new ShoalError('SHOAL_BACKUP_FILE', `cannot read ${file}: ${(cause as Error).message}`, { cause });
+  } finally {
+    await handle?.close();
   }
 }
 

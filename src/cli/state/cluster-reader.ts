@@ -15,7 +15,10 @@ import type { Progress } from './progress.js';
 import { isUnknownRoute } from './record-import.js';
 import { StreamCheck } from './restorable.js';
 
-/** Reads the records of a running cluster that belong into a backup. Each piece that it yields consists of whole records. */
+/**
+ * Reads the records of a running cluster that belong into a backup. Each piece that it yields consists of whole
+ * records, and is valid until the next.
+ */
 export class ClusterReader {
   readonly contents = new Contents();
   /** The descriptions of the data that was left out. */
@@ -78,6 +81,6 @@ export class ClusterReader {
       }
     }
     this.progress.add(piece.length);
-    return piece.copy();
+    return piece.view();
   }
 }

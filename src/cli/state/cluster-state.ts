@@ -1,10 +1,16 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { InputOf } from '../../api/calls.js';
-import { type AdminPort, call } from '../../api/io/client.js';
-import { ByteWriter } from '../../base/bytes.js';
+import { type AdminPort, call, callWithBytes } from '../../api/io/client.js';
+import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { RECORD, type SkippedRecords, type StateRecord, writeRecord } from '../../contract/state.js';
-import { PIECE_BYTES_MAX, type StateImported, type StateRead } from '../../ops/backups/commands.js';
+import {
+  RECORD,
+  RECORD_START_BYTES,
+  type SkippedRecords,
+  type StateRecord,
+  writeRecord,
+} from '../../contract/state.js';
+import { RAW_BYTES_MAX, type StateImported } from '../../ops/backups/commands.js';
 import { holeWords } from '../../ops/storage/holes.js';
 import type { HoleRow } from '../../ops/storage/ranges.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
@@ -13,6 +19,7 @@ import { Backoff } from './backoff.js';
 import { type Counts, FILE_RECORD, readJson } from './backup-file.js';
 import { count, noCounts, type RecordStream } from './contents.js';
 import { EntryImport, type Remark } from './entry-import.js';
+import { PieceSize } from './piece-size.js';
 import { PlacementSnapshot } from './placement-snapshot.js';
 
 /** Reads the cluster's stored state through any node, and imports state through any node. */
@@ -23,6 +30,8 @@ type ImportedService = 'retained' | 'sessions';
 const HOLE_REMEDY = 'Start the nodes that have them, or add --partial to save all other data.';
 /** Imported users and rules are in effect on all nodes after this time. */
 const RECORDS_SETTLE_MS = 2_000;
+/** A store takes a piece in one turn, so many small records make a smaller piece. */
+const PIECE_RECORDS_MAX = 1000;
 
 /**
  * Yields the record stream of a service in pieces, which may end in the middle of a record. With `skip`, it leaves out the keys
@@ -35,17 +44,24 @@ export async function* readState(
 ): AsyncGenerator<Buffer> {
   const backoff = new Backoff();
   let body: InputOf<'POST /kv/state/read'>['body'] = { service, partial: skip !== undefined };
+  const size = new PieceSize(RAW_BYTES_MAX);
+  const request = () =>
+    size.adaptTo(callWithBytes(port, 'POST /kv/state/read', { body: { ...body, rawBytes: size.bytes } }));
+  let ahead: ReturnType<typeof request> | undefined;
   for (let isLast = false; !isLast; ) {
-    const page: StateRead = await call(port, 'POST /kv/state/read', { body });
+    const [page, raw] = await (ahead ?? request());
     const { state, store, reader, after, piece, last, holes = [] } = page;
     if (reader > 0 || after !== '') body = { ...body, reader, after, store: store || undefined };
+    // The node reads the next piece while the caller works on this one. A failure is thrown when it is awaited.
+    ahead = state === 'page' && !last ? request() : undefined;
+    ahead?.catch(() => undefined);
     if (state === 'later' && holes.length > 0)
       await backoff.wait(`no running store has had ${holeWords(holes[0]!)}`, HOLE_REMEDY);
     else if (state === 'later') await backoff.wait(unavailable(service));
     else {
       for (const hole of holes) skip?.(hole);
       backoff.reset();
-      yield Buffer.from(piece, 'base64');
+      yield piece === '' ? raw : Buffer.from(piece, 'base64');
     }
     isLast = last;
   }
@@ -79,7 +95,10 @@ export class Feed {
   private readonly port: AdminPort;
   private readonly source: number;
   private readonly backoff = new Backoff();
-  private readonly gathered = new ByteWriter(2 * PIECE_BYTES_MAX);
+  private readonly gathered = new ByteWriter();
+  private readonly size = new PieceSize();
+  /** Nodes up to release 0.8.0 take only small pieces in Base64. */
+  private takesRaw = false;
   private records = 0;
   private at = 0;
   private steps = 0;
@@ -93,38 +112,47 @@ export class Feed {
 
   /** Copies a record into the buffer, and sends the buffer when it is full. */
   async add(record: StateRecord): Promise<void> {
-    this.records++;
-    writeRecord(this.gathered, record);
-    if (this.gathered.length >= PIECE_BYTES_MAX) await this.send();
+    const { gathered, size } = this;
+    // A piece of whole records saves the store a copy.
+    if (gathered.length + RECORD_START_BYTES + record.body.length > size.bytes) await this.send();
+    writeRecord(gathered, record);
+    if (++this.records % PIECE_RECORDS_MAX === 0) await this.send();
   }
 
   private async send(): Promise<void> {
-    const bytes = this.gathered.copy();
-    this.gathered.reset();
-    for (let from = 0; from < bytes.length; ) {
-      const piece = bytes.subarray(from, from + PIECE_BYTES_MAX);
-      const { taken } = await this.request({ at: this.at, piece: piece.toString('base64') });
+    const { gathered, size } = this;
+    for (let from = 0; from < gathered.length; ) {
+      const piece = gathered.view().subarray(from, from + size.bytes);
+      const { taken } = await size.adaptTo(this.request(piece));
       if (taken === this.at) await this.backoff.wait('the cluster has imported nothing');
       else from += piece.length;
       this.at = taken;
     }
+    gathered.reset();
   }
 
-  private async request(given: { readonly at?: number; readonly piece?: string }): Promise<StateImported> {
-    const { service, source, store } = this;
-    const body = { service, source, store, ...given };
-    const imported = await call(this.port, 'POST /kv/state/adopt', { body });
+  private async request(piece: Buffer): Promise<StateImported> {
+    const { port, service, source, store, at, takesRaw } = this;
+    const body = { service, source, store, at, piece: takesRaw ? '' : piece.toString('base64') };
+    const [imported] = await callWithBytes(
+      port,
+      'POST /kv/state/adopt',
+      { body },
+      takesRaw ? piece : undefined,
+    );
     if (imported.store > 0) this.store = imported.store;
     if (imported.steps > this.steps || imported.taken > this.at) this.backoff.reset();
     this.steps = Math.max(this.steps, imported.steps);
     this.skipped = imported.skipped ?? this.skipped;
+    this.takesRaw = imported.rawBytesMax !== undefined;
+    this.size.bytesMax = imported.rawBytesMax ?? this.size.bytesMax;
     return imported;
   }
 
   /** Sends the remaining records, and waits until the cluster has imported all of them. */
   async finish(): Promise<void> {
     await this.send();
-    while ((await this.request({ at: this.at })).steps < this.records)
+    while ((await this.request(NO_BYTES)).steps < this.records)
       await this.backoff.wait('the cluster has imported nothing');
   }
 }

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { type FileHandle, open, rm } from 'node:fs/promises';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
+import { piecesOf } from './file-pieces.js';
 
 /** Each file is freed once it has been read, so a copy of the spool needs only this much more disk space. */
 const FILE_BYTES = 64 * 1024 * 1024;
@@ -28,8 +29,12 @@ export class Spool {
     this.freeBytes -= bytes.length;
   }
 
+  /** Each piece is valid until the next. */
   async *drain(): AsyncGenerator<Buffer> {
-    for (const handle of this.handles) yield* handle.createReadStream({ start: 0 });
+    for (const handle of this.handles) {
+      yield* piecesOf(handle);
+      await handle.close();
+    }
   }
 
   async close(): Promise<void> {

@@ -93,12 +93,17 @@ export class RangeLog implements StoredLog {
 
   /** Opens a range's stored log, or returns undefined if the store has none. */
   static open(rangeId: number, engine: KvReader, limits: LogLimits = LOG_LIMITS): RangeLog | undefined {
-    const stored = engine.get(recordKey(new ByteWriter(16), RECORD.STATE, rangeId).view());
-    if (stored === undefined) return undefined;
-    const state = readLogState(new ByteReader(copyOf(stored)));
+    const state = RangeLog.storedState(rangeId, engine);
+    if (state === undefined) return undefined;
     const log = new RangeLog(rangeId, engine, state, limits);
     log.readBatches();
     return log;
+  }
+
+  /** Reads no entries, unlike `open`. A log that is kept for an absent replica may have gigabytes of them. */
+  static storedState(rangeId: number, engine: KvReader): LogState | undefined {
+    const stored = engine.get(recordKey(new ByteWriter(16), RECORD.STATE, rangeId).view());
+    return stored && readLogState(new ByteReader(copyOf(stored)));
   }
 
   /** Creates a log that starts after `state.snapshot`. The next `finish` stores it. */

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { ByteWriter } from '../../base/bytes.js';
 import { type Data, model } from '../../base/data.js';
+import type { Clock } from '../../base/env.js';
 import {
   encodeStateRequest,
   RECORD,
@@ -9,7 +10,9 @@ import {
   STATE_REQUEST,
   writeRecord,
 } from '../../contract/state.js';
+import { joinRaw, RAW_TYPE } from '../../control/raw-body.js';
 import { ok, type Response, refusal } from '../../control/response.js';
+import type { FileReply } from '../../control/route.js';
 import { CALL_KIND } from '../../kv/client/client.js';
 import { SERVICE } from '../../kv/keys.js';
 import { contains, wholeService } from '../../kv/kv.js';
@@ -21,12 +24,21 @@ import { holeRow, holesOf } from '../storage/holes.js';
 import { call, type MapAccess } from '../storage/map-access.js';
 import type { HoleRow } from '../storage/ranges.js';
 import { holesSchema } from '../storage/ranges.js';
-import { readExport, requestFromStores, type Stores } from '../storage/store-requests.js';
+import {
+  type ExportPosition,
+  readExport,
+  requestFromStores,
+  type Stores,
+} from '../storage/store-requests.js';
 
 /**
  * Reads the cluster's stored state for a backup, and imports it again. The state is a stream of
  * records (contract/state.ts), and each request carries one piece of it. The state `later` asks the caller to retry.
  */
+
+export const RAW_BYTES_MAX = 2 * 1024 * 1024;
+/** An answer gathers the pages of a store for at most this long. */
+const GATHER_MS = 500;
 
 const count = z.int().min(0);
 const lastStore = z.int().min(1).optional().describe('The store of the previous answer.');
@@ -42,6 +54,12 @@ export const readRequestSchema = z.object({
     .default('')
     .describe('The position of the previous answer.'),
   partial: z.boolean().default(false).describe('Skip the keys of which no running store has a replica.'),
+  rawBytes: count
+    .max(RAW_BYTES_MAX)
+    .optional()
+    .describe(
+      'Allows an answer in which about this many bytes follow a line of JSON, in place of its piece.',
+    ),
 });
 type ReadRequest = Data<typeof readRequestSchema>;
 
@@ -78,10 +96,16 @@ export const importedSchema = model('ImportProgress', {
     .object({ expired: count, present: count })
     .optional()
     .describe('The records that had expired, and those for which the cluster has kept its own.'),
+  rawBytesMax: count
+    .optional()
+    .describe(`The largest piece that may follow a line of JSON, in a request of the type ${RAW_TYPE}.`),
 });
 export type StateImported = Data<typeof importedSchema>;
 
-/** The largest piece that one import request can carry, in bytes. */
+/** Proxies such as nginx refuse a larger body by default. */
+export const IMPORT_BODY_BYTES_MAX = 1024 * 1024;
+const RAW_PIECE_BYTES_MAX = IMPORT_BODY_BYTES_MAX - 1024;
+/** The largest piece in Base64 that all releases take. */
 export const PIECE_BYTES_MAX = 88 * 1024;
 
 interface StateSource extends Stores {
@@ -95,8 +119,9 @@ const MAP_MS = 5_000;
 export async function readState(
   kv: StateSource,
   records: Pick<Records, 'stored' | 'keys'>,
-  { service, store, reader, after, partial }: ReadRequest,
-): Promise<Response<StateRead>> {
+  { service, store, reader, after, partial, rawBytes }: ReadRequest,
+  clock: Pick<Clock, 'monotonicMs'>,
+): Promise<Response<StateRead> | FileReply> {
   if (service === 'map') {
     const error = prefixError(after);
     if (error !== undefined) return refusal(400, `after: ${error}`);
@@ -115,19 +140,41 @@ export async function readState(
       : { state: 'later' as const, after, last: false };
     return ok<StateRead>({ ...position, store: 0, reader: 0, piece: '', holes: [row] });
   }
-  const step = await readExport(kv, { service: SERVICES[service] }, { store: store ?? 0, reader, from });
-  if (step.kind === 'refused') return step.answer;
-  const { next } = step;
+  return readPages(kv, SERVICES[service], { store: store ?? 0, reader, from }, rawBytes, clock);
+}
+
+/** Reads one page of an export, or with `rawBytes` several. A hole may follow an export, so no second one is opened. */
+async function readPages(
+  kv: Stores,
+  service: number,
+  start: ExportPosition,
+  rawBytes: number | undefined,
+  clock: Pick<Clock, 'monotonicMs'>,
+): Promise<Response<StateRead> | FileReply> {
+  const endMs = clock.monotonicMs() + GATHER_MS;
+  const pieces: Uint8Array[] = [];
+  let next: ExportPosition | undefined = start;
+  let leftBytes = rawBytes ?? 0;
+  do {
+    const step = await readExport(kv, { service }, next);
+    if (step.kind === 'refused') return step.answer;
+    next = step.next;
+    if (step.kind === 'later') break;
+    pieces.push(step.piece);
+    leftBytes -= step.piece.length;
+  } while (next !== undefined && next.reader > 0 && leftBytes > 0 && clock.monotonicMs() < endMs);
   // The cursor is never empty, because callers keep their previous position if it is.
-  const cursor = next?.from.length ? next.from : [SERVICES[service]];
-  return ok<StateRead>({
-    state: step.kind,
+  const cursor = next?.from.length ? next.from : [service];
+  const answer: StateRead = {
+    state: pieces.length > 0 ? 'page' : 'later',
     store: next?.store ?? 0,
     reader: next?.reader ?? 0,
     after: Buffer.from(cursor).toString('base64url'),
-    piece: Buffer.from(step.piece).toString('base64'),
+    piece: rawBytes === undefined ? Buffer.concat(pieces).toString('base64') : '',
     last: next === undefined,
-  });
+  };
+  if (rawBytes === undefined) return ok(answer);
+  return { status: 200, contentType: RAW_TYPE, bytes: joinRaw(answer, pieces) };
 }
 
 /** Returns the hole in which `key` lies, with the key behind it unless the service ends there. An empty key is the first. */
@@ -195,13 +242,14 @@ async function readMap(
 export async function importState(
   kv: StateSource,
   { service, store, source, at, piece }: ImportRequest,
+  bytes?: Uint8Array,
 ): Promise<Response<StateImported>> {
   const given = {
     kind: STATE_REQUEST.IMPORT,
     service: SERVICES[service],
     source,
     at,
-    piece: Buffer.from(piece, 'base64'),
+    piece: bytes ?? Buffer.from(piece, 'base64'),
   };
   const requested = await requestFromStores(kv, store, encodeStateRequest(given));
   if (requested.kind === 'refused') return requested.answer;
@@ -215,5 +263,13 @@ export async function importState(
     );
   const { held = 0, steps = 0, taken = at, skipped } = status ?? {};
   const state = status?.state === STATE.OK ? 'taken' : 'later';
-  return ok<StateImported>({ state, store: requested.store, held, steps, taken, skipped });
+  return ok<StateImported>({
+    state,
+    store: requested.store,
+    held,
+    steps,
+    taken,
+    skipped,
+    rawBytesMax: RAW_PIECE_BYTES_MAX,
+  });
 }

@@ -1,10 +1,12 @@
 import { z } from 'zod';
 import type { FeatureContext } from '../../control/control.js';
+import { RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
 import type { Records } from '../../records/records.js';
 import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
 import {
+  IMPORT_BODY_BYTES_MAX,
   importedSchema,
   importRequestSchema,
   importState,
@@ -67,7 +69,8 @@ const STATE_ROUTES = [
     isReadOnly: true,
     body: readRequestSchema,
     response: readSchema,
-    handle: ({ kv, records }, body) => readState(kv, records, body),
+    contentType: RAW_TYPE,
+    handle: ({ kv, records, clock }, body) => readState(kv, records, body, clock),
   }),
   storeRoute({
     method: 'POST',
@@ -75,7 +78,9 @@ const STATE_ROUTES = [
     summary: 'Import the next piece of a backup',
     role: 'administrator',
     body: importRequestSchema,
+    takesBytes: true,
+    bodyBytesMax: IMPORT_BODY_BYTES_MAX,
     response: importedSchema,
-    handle: ({ kv }, body) => importState(kv, body),
+    handle: ({ kv }, body, bytes) => importState(kv, body, bytes),
   }),
 ];

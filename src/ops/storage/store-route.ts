@@ -19,6 +19,7 @@ interface StoreRoute<Body, Result>
   handle(
     context: KvContext & Pick<StoreSources, 'records'>,
     body: Body,
+    bytes: Uint8Array | undefined,
   ): ReturnType<Definition<unknown, unknown, Body, Result>['handle']>;
 }
 
@@ -29,11 +30,11 @@ export function storeRoute<Verb extends Method, Path extends `/${string}`, Body,
   definition: StoreRoute<Body, Result> & Signature<Verb, Path, unknown, BodyInput>,
 ) {
   return (sources: StoreSources) => {
-    const handle: Definition['handle'] = ({ params, body }) => {
+    const handle: Definition['handle'] = ({ params, body, bytes }) => {
       const { env, timers, records, groups } = sources;
       const kv = groups.get((params as z.infer<typeof GROUP> | undefined)?.group ?? '');
       if (kv === undefined) return refusal(404, 'storage.groups of the asked node has no such group');
-      return definition.handle({ kv, clock: env.clock, timers, records }, body as Body);
+      return definition.handle({ kv, clock: env.clock, timers, records }, body as Body, bytes);
     };
     const row: Definition = { ...definition, scope: 'cluster', handle };
     const rows = [row, { ...row, path: `/groups/:group${row.path}`, params: GROUP }];

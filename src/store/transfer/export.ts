@@ -192,10 +192,10 @@ export class StateExport implements Closable {
     const { service } = this.request;
     if (!this.isEnough(leadingRanges(this.local, this.span).end)) this.waiting = STATE.ELSEWHERE;
     if (marks === undefined || this.waiting !== STATE.LATER) return undefined;
-    const snapshot = ranges.raft.engine.snapshot();
+    const snapshot = ranges.raft.engine.snapshot({ reusesValues: true });
     const { leading, end } = leadingRanges(heldRanges(snapshot, service), this.span);
     const isBehind = leading.some(
-      ({ id }) => (RangeLog.open(id, snapshot)?.applied ?? 0) < (marks.get(id) ?? 0),
+      ({ id }) => (RangeLog.storedState(id, snapshot)?.applied ?? 0) < (marks.get(id) ?? 0),
     );
     // A replica on a full disk would never reach its mark.
     if (isBehind && leading.some(({ id }) => ranges.raft.replica(id)?.isCatchingUp))

@@ -103,6 +103,8 @@ export class StoredState {
   readonly engine: KvReader;
   private readonly layout: StateLayout;
   private readonly reader = new ByteReader();
+  /** Gathers one page of `entries`, which then takes a single copy of it. */
+  private readonly page = new ByteWriter();
   private readonly keys: InboxKeys;
   private readonly part: StatePart | undefined;
 
@@ -163,18 +165,15 @@ export class StoredState {
    */
   private *entries(start: Uint8Array, end: Uint8Array): Generator<Entry> {
     for (let from = start; ; ) {
-      const page: Entry[] = [];
-      let bytes = 0;
-      let isWhole = true;
-      this.engine.scan(from, end, (key, value) => {
-        page.push([copyOf(key), copyOf(value)]);
-        bytes += key.length + value.length;
-        isWhole = bytes < PAGE_BYTES;
-        return isWhole;
-      });
-      yield* page;
-      if (isWhole) return;
-      from = Buffer.concat([page.at(-1)![0], Uint8Array.of(0)]);
+      const page = this.page.reset();
+      this.engine.scan(from, end, (key, value) => page.blob(key).blob(value).length < PAGE_BYTES);
+      const copy = new ByteReader(page.take());
+      while (copy.remaining > 0) {
+        from = copy.blob();
+        yield [from, copy.blob()];
+      }
+      if (copy.end < PAGE_BYTES) return;
+      from = Buffer.concat([from, Uint8Array.of(0)]);
     }
   }
 
@@ -305,7 +304,7 @@ export class StoredState {
       const kind = key[at - 1];
       if (kind === DATA.FILTER) subscriptions.push(readSubscriptionValue(readUtf8(key, at), value));
       else if (kind === DATA.RECEIVED)
-        received.push([packetIdOf(key), value.length === 0 ? undefined : readProgress(value)]);
+        received.push([packetIdOf(key), value.length === 0 ? undefined : readProgress(copyOf(value))]);
       else if (kind === DATA.PENDING_PUBREL) pendingPubrels.push(readOrdered53(key, at));
       else if (kind === DATA.QUEUED) firstQueued = copyOf(key);
       return kind !== DATA.QUEUED;

@@ -55,7 +55,8 @@ it('a spool returns its bytes in order from several files, none of which has a n
 
 describe('a backup file', () => {
   it('returns the records that were written', async () => {
-    const large = 'x'.repeat(1_000_000);
+    // The record outlasts the buffers into which the file is read.
+    const large = 'abcdefg'.repeat(1_000_000);
     await write('one', '', large);
     const { head, counts } = await checkBackup(file);
     expect(counts).toEqual(COUNTS);
@@ -133,8 +134,9 @@ it('records are read from chunks of any size', () => {
   for (const size of [1, 2, 3, 5, 64, 1000]) {
     const reader = new RecordReader();
     const found: string[] = [];
+    const reused = Buffer.alloc(size);
     for (let at = 0; at < all.length; at += size)
-      for (const { kind, body } of reader.take(all.subarray(at, at + size))) {
+      for (const { kind, body } of reader.take(reused.subarray(0, all.copy(reused.fill(0xff), 0, at)))) {
         expect(kind).toBe(RECORD.SESSION);
         found.push(Buffer.from(body).toString());
       }

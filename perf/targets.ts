@@ -207,8 +207,11 @@ export function targetVersion(
   return execFileSync(process.execPath, [entry, 'version'], { encoding: 'utf8' }).trim().split('\n')[0];
 }
 
-/** These ports lie below those that the kernel gives to connections, one of which could take a port before its server starts. */
-const PORTS = { first: 6100, count: 1800 } as const;
+/**
+ * These ports lie above those that `fetch` refuses. They lie below those that the kernel gives to connections, one of
+ * which could take a port before its server starts.
+ */
+const PORTS = { first: 6700, count: 1200 } as const;
 let nextPort = Math.floor(Math.random() * PORTS.count);
 
 export async function freePort(): Promise<number> {

@@ -36,6 +36,8 @@ export class ThreadQueues {
   private readonly self: number;
   /** The frames to this thread itself. They wait for a turn of their own, so that no handler is entered twice. */
   private looped = new ByteWriter();
+  /** The frames of that turn. Like those of a ring, they are valid only while they are handled. */
+  private receiving = new ByteWriter();
   private timer: NodeJS.Timeout | undefined;
   private ticks = 0;
 
@@ -118,9 +120,10 @@ export class ThreadQueues {
 
   private readonly receiveLooped = (): void => {
     const reader = new ByteReader(this.looped.view());
-    this.looped = new ByteWriter();
+    [this.looped, this.receiving] = [this.receiving, this.looped];
     this.shard.turns.beginTurn();
     while (reader.remaining > 0) this.onFrame(this.self, readQueueFrame(reader));
+    this.receiving.reset();
     this.shard.turns.endTurn();
   };
 

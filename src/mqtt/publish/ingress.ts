@@ -21,6 +21,8 @@ const PENDING_MAX = 16_384; // @tiny 2 16
 const PENDING_BYTES_MAX = 8 * 1024 * 1024; // @tiny 1024 16384
 /** A larger frame is copied into its own buffer instead of the receive memory. */
 const TAKEN_BYTES_MAX = 64 * 1024; // @tiny 128 1024
+/** A link that makes no progress is given up well before this time (links/links.ts). */
+const TRANSIT_SECONDS_MAX = 60;
 
 /** The state of one link from a thread of another node. */
 class IncomingLink {
@@ -238,8 +240,9 @@ export class Ingress {
     if (publication.topicBytes !== topic.topicBytes) publication.topicBytes = topic.topicBytes;
     publication.qos = view.qos;
     publication.retain = view.retain;
-    publication.publishedAtMs = view.stampMs !== 0 ? view.stampMs : this.wallMs() - view.ageMs;
+    publication.publishedAtMs = this.wallMs() - view.ageMs;
     publication.expirySeconds = view.expirySeconds;
+    if (view.stampMs !== 0) adoptStamp(publication, view.stampMs);
     if (publication.buffer !== copied) publication.buffer = publication.properties = copied;
     return publication;
   }
@@ -298,4 +301,16 @@ export class Ingress {
     this.held.delete(link);
     link.isHeld = false;
   }
+}
+
+/**
+ * Dates a message by its own broker's clock, so that its time on the link counts. Cluster time can differ
+ * between nodes for a moment, as when two clusters join. A difference that no link explains therefore does not
+ * shorten the lifetime.
+ */
+function adoptStamp(publication: Publication, stampMs: number): void {
+  const behindSeconds = Math.round((publication.publishedAtMs - stampMs) / 1000);
+  publication.publishedAtMs = stampMs;
+  if (publication.expirySeconds > 0 && behindSeconds > TRANSIT_SECONDS_MAX)
+    publication.expirySeconds = Math.min(0xffff_ffff, publication.expirySeconds + behindSeconds);
 }

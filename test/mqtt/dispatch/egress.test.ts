@@ -125,6 +125,16 @@ describe('a message for another node', () => {
     },
   );
 
+  it.each([-3_600_000, 3_600_000])('keeps its lifetime if the time there differs by %i ms', aheadMs => {
+    const { a, b, publisher, carry } = open(QOS_0);
+    const subscriber = b.connect();
+    subscriber.subscribe('t');
+    b.wallMs = a.wallMs + aheadMs;
+    publisher.publish('t', 'x', { properties: { messageExpiryInterval: 10 } });
+    carry();
+    expect(subscriber.messages()).toMatchObject([{ properties: { messageExpiryInterval: 10 } }]);
+  });
+
   it('goes out there as it came here, whatever version, QoS and flags its receivers want', () => {
     const { b, publisher, carry, a } = open(QUEUED);
     const old = a.connect({ version: 4 });

@@ -116,7 +116,7 @@ const NEW_BUFFERS_SHARE_MAX = 1 / 8;
  * a hundred times as much. An embedded broker leaves the collections to V8.
  */
 export class YoungBuffers {
-  /** The owner adds the size of each frame that its thread receives. */
+  /** The owner adds the size of each frame that its thread receives, and of those that carry stored data away. */
   inputBytes = 0;
   private leastBytes = Number.POSITIVE_INFINITY;
   private readonly isAllowed = getEnvironmentData(OWNS_PROCESS) === true;

@@ -216,7 +216,10 @@ class StoreWorker {
   private openKv(): KvThread {
     const { mesh } = this;
     return new KvThread({
-      send: (bytes, start, end) => void mesh.send(MAIN, bytes, start, end),
+      send: (bytes, start, end) => {
+        this.youngBuffers.inputBytes += end - start;
+        mesh.send(MAIN, bytes, start, end);
+      },
       get congested() {
         return mesh.port(MAIN)?.congested ?? false;
       },
@@ -272,6 +275,7 @@ class StoreWorker {
     const keys = hashKeys(input.hashSeed);
     const memoryBytes = usableMemoryBytesOf(input.config.node.memoryBytesMax);
     const reportEvent = sessionEndReporter(input.config, () => time.nowMs(), this.main);
+    const sendFrame = this.siblings?.frame ?? wire?.frame ?? kv.frame;
     return new StoreRanges({
       engine,
       env,
@@ -290,7 +294,10 @@ class StoreWorker {
       ...(standalone && tablesOfStore(standalone, keys, input.index)),
       send: proxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: proxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
-      sendFrame: this.siblings?.frame ?? wire?.frame ?? kv.frame,
+      sendFrame: (store, frame) => {
+        this.youngBuffers.inputBytes += frame.length;
+        sendFrame(store, frame);
+      },
       writeBarrierWire: wire ?? NO_PEERS,
       flush: () => {
         network?.flush();
@@ -389,6 +396,7 @@ class StoreWorker {
 
   private control(bytes: Buffer, start: number, end: number): void {
     if (bytes[start] === OP.KV_FRAME && this.network?.awaitsHosts) return;
+    this.youngBuffers.inputBytes += end - start;
     this.kv.onFrame(this.frameReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Frontends are sent away only once, because a frontend that finds no other backend comes back.

@@ -66,6 +66,8 @@ export class Registrars {
   /** This host's STOPPING, with which each new link begins. */
   private stopMessage: DictMessage | undefined;
   private isStopping = false;
+  /** True once this host has left the cluster. Responses that are still on their way then have no effect. */
+  hasParted = false;
   /** Messages that may not have reached a registrar before it left the view. */
   private orphans: readonly DictMessage[] = [];
   /** Messages from this host to itself. They are handled after the current event, like remote ones. */
@@ -88,6 +90,7 @@ export class Registrars {
     this.deferredWills = new DeferredWills(quota);
     const sendAndDrain: SendBatch = (host, batch, done) =>
       sendBatch(host, batch, response => {
+        if (this.hasParted) return;
         done(response);
         this.drainLocal();
         cluster.schedule();

@@ -430,6 +430,7 @@ export class SessionDict {
     this.stop = undefined;
     for (const owner of this.entries.values()) owner.registeredAt = null;
     this.willChecks?.close();
+    if (this.registrars !== undefined) this.registrars.hasParted = true;
     this.registrars = this.wills = this.willChecks = undefined;
     for (const waiting of this.waiting.values()) {
       waiting.awaitsRegistrar = false;

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { ByteReader, ByteWriter } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { writeOwnership } from '../../src/contract/session-dict.js';
+import { encodeResponse, MESSAGE, RESPONSE } from '../../src/session-dict/messages.js';
 import { SessionDict } from '../../src/session-dict/session-dict.js';
 import { cases } from '../seed.js';
 
@@ -148,6 +149,23 @@ describe('session directory', () => {
     fixture.dict.part();
     expect([...granted, ...fixture.takeGrants()].sort()).toEqual(calls);
     expect(fixture.dict.size).toBe(calls.length - 1);
+  });
+
+  it.each([
+    { kind: MESSAGE.NOT_SUPERSEDED, checkId: 1 },
+    { kind: MESSAGE.WILLS_PUBLISHED, epoch: 1 },
+  ])('ignores the response %o after it has left the cluster', message => {
+    const { dict } = new Fixture();
+    const unanswered: ((response: Uint8Array) => void)[] = [];
+    const clock = { wallMs: () => 0, monotonicMs: () => 5 };
+    dict.join({ self: 1, clock, sendBatch: (_host, _batch, done) => unanswered.push(done), schedule() {} });
+    dict.hosts([{ id: 2, takesWills: false }]);
+    dict.turn();
+    dict.part();
+    expect(unanswered).toHaveLength(1);
+    expect(() =>
+      unanswered[0]!(encodeResponse({ status: RESPONSE.OK, messages: [message] }, 5)),
+    ).not.toThrow();
   });
 
   it('has one owner at most, and grants the last claim of living shards in the end (property)', () => {

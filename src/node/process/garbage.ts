@@ -104,8 +104,8 @@ export function collectGarbage(): void {
   loadCollector()();
 }
 
-/** The new buffers are measured after this much input. */
-const INPUT_BYTES_MIN = MIB;
+/** The new buffers are measured after so many bytes of frames. */
+const FRAME_BYTES_MIN = MIB;
 /** They are collected at this size, or at this share of a larger heap. */
 const NEW_BUFFERS_BYTES_MAX = 4 * MIB;
 const NEW_BUFFERS_SHARE_MAX = 1 / 8;
@@ -113,18 +113,18 @@ const NEW_BUFFERS_SHARE_MAX = 1 / 8;
 /**
  * Frees short-lived buffers, such as those of Raft entries, by minor collections. V8 starts those only when new
  * objects fill the young generation, whereas a few megabytes of new buffers start a full collection, which costs
- * a hundred times as much. An embedded broker leaves the collections to V8.
+ * far more. An embedded broker leaves the collections to V8.
  */
 export class YoungBuffers {
   /** The owner adds the size of each frame that its thread receives, and of those that carry stored data away. */
-  inputBytes = 0;
+  frameBytes = 0;
   private leastBytes = Number.POSITIVE_INFINITY;
   private readonly isAllowed = getEnvironmentData(OWNS_PROCESS) === true;
 
   /** Call it at the end of a turn, when few new objects are alive. */
   collectIfDue(): void {
-    if (this.inputBytes < INPUT_BYTES_MIN) return;
-    this.inputBytes = 0;
+    if (this.frameBytes < FRAME_BYTES_MIN) return;
+    this.frameBytes = 0;
     if (!this.isAllowed) return;
     const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
     this.leastBytes = Math.min(this.leastBytes, bytes);

@@ -368,7 +368,7 @@ class MqttWorker implements ThreadContext {
   }
 
   private readonly onFrame: PeerFrameHandler = (peer, bytes, start, end) => {
-    this.youngBuffers.inputBytes += end - start;
+    this.youngBuffers.frameBytes += end - start;
     this.shard.onFrame(peer, bytes, start, end);
   };
 

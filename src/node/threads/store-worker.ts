@@ -217,7 +217,7 @@ class StoreWorker {
     const { mesh } = this;
     return new KvThread({
       send: (bytes, start, end) => {
-        this.youngBuffers.inputBytes += end - start;
+        this.youngBuffers.frameBytes += end - start;
         mesh.send(MAIN, bytes, start, end);
       },
       get congested() {
@@ -295,7 +295,7 @@ class StoreWorker {
       send: proxy?.send ?? ((peer, bytes, start, end) => mesh.send(peer, bytes, start, end)),
       congested: proxy?.congested ?? (peer => mesh.port(peer)?.congested ?? false),
       sendFrame: (store, frame) => {
-        this.youngBuffers.inputBytes += frame.length;
+        this.youngBuffers.frameBytes += frame.length;
         sendFrame(store, frame);
       },
       writeBarrierWire: wire ?? NO_PEERS,
@@ -389,14 +389,14 @@ class StoreWorker {
   };
 
   private storeFrame(frame: Uint8Array): void {
-    this.youngBuffers.inputBytes += frame.length;
+    this.youngBuffers.frameBytes += frame.length;
     this.diskGuard?.countFrame(frame);
     this.host.frame(frame);
   }
 
   private control(bytes: Buffer, start: number, end: number): void {
     if (bytes[start] === OP.KV_FRAME && this.network?.awaitsHosts) return;
-    this.youngBuffers.inputBytes += end - start;
+    this.youngBuffers.frameBytes += end - start;
     this.kv.onFrame(this.frameReader.over(bytes, start, end));
     const { isLeaving } = this.host;
     // Frontends are sent away only once, because a frontend that finds no other backend comes back.
@@ -406,7 +406,7 @@ class StoreWorker {
 
   /** Handles a request from a local thread or a proxied remote one. */
   private request(peer: number, bytes: Uint8Array, start: number, end: number): void {
-    this.youngBuffers.inputBytes += end - start;
+    this.youngBuffers.frameBytes += end - start;
     if (bytes[start] === OP.RETAIN_LOOKUP && !asksForStatuses(this.frameReader.over(bytes, start, end)))
       this.counters.values[RETAIN_SCANS]! += 1;
     if (!this.diskGuard?.refuses(peer, bytes, start, end)) this.ranges.handle(peer, bytes, start, end);

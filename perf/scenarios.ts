@@ -365,8 +365,9 @@ const BACKEND_ROWS: readonly Row[] = [
     ...backend('nodes-1k', 500, 1000),
     ...ALONE,
     title: 'the load of 1,000 bytes on three nodes',
+    warmupMin: 20,
     nodes: 3,
-    goals: [{ ...ownTcp('backend-1k'), value: 1 / 3 }],
+    goals: [{ ...ownTcp('backend-1k'), value: 0.25 }],
   },
 ];
 

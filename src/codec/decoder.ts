@@ -262,7 +262,7 @@ export class Decoder {
    */
   private growPartial(partial: Buffer, have: number, total: number): Buffer {
     const length = Math.min(total, Math.max(have, PARTIAL_BYTES_FIRST, partial.length * 2));
-    // A very large packet keeps its last buffer, which therefore must be no longer than the packet.
+    // A very large packet keeps its last buffer, so that one gains nothing from the pool.
     const isKept = length === total && total > RESERVED_BYTES_MAX;
     const grown = isKept ? Buffer.allocUnsafeSlow(total) : BUFFERS.take(length);
     partial.copy(grown, 0, 0, this.partialBytes);

@@ -2,7 +2,10 @@ import { BUFFERS } from '../base/buffer-pool.js';
 import { NO_BYTES } from '../base/bytes.js';
 import { FRAME_BYTES_MAX, HEADER_BYTES, lengthAt, numberAt } from './frames.js';
 
-/** Receives one frame including its header, which is valid during the call. It returns false to stop reading because the link is gone. */
+/**
+ * Receives one frame including its header, which is valid during the call. It returns false to stop reading
+ * because the link is gone.
+ */
 export interface FrameSink {
   onFrame(bytes: Buffer, start: number, end: number): boolean;
 }

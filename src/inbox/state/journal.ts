@@ -69,8 +69,9 @@ const RECORDS = recordSpan(RECORD.JOURNAL);
 const ALL = wholeService(SERVICE.SESSIONS);
 
 /**
- * Collects the changes to all queues of a store in one record per transaction, or in a few large ones. With many sessions, each queued message
- * would otherwise dirty pages of its own. The journal is local to the store, and no command depends on it.
+ * Collects the changes to all queues of a store in one record per transaction, or in a few large ones. With
+ * many sessions, each queued message would otherwise dirty pages of its own. The journal is local to the store,
+ * and no command depends on it.
  *
  * A session whose queue has changed has a tail (tail.ts) in memory. A message that is acknowledged while it is in the
  * tail never gets a key, nor does a QoS 2 receipt (keys.ts) that is removed in that time. A checkpoint writes the tails

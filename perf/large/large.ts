@@ -5,6 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { setFlagsFromString } from 'node:v8';
 import { Command } from 'commander';
 import { ClusterNode } from '../cluster-node.js';
 import { describeMachine, machineLine } from '../machine.js';
@@ -176,6 +177,8 @@ async function play(scene: Scene, options: Options): Promise<void> {
 
 export async function measureLarge(args: readonly string[]): Promise<void> {
   const options = parse(args);
+  // The clients' buffers would otherwise cause full collections, which take CPU time from the nodes.
+  setFlagsFromString('--heap-growing-percent=1000');
   const { build, from = build } = options;
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-large-'));
   process.once('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 10 }));

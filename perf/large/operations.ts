@@ -114,14 +114,15 @@ async function distantCopy({ nodes }: Scene): Promise<number> {
 
 async function split({ nodes }: Scene): Promise<number> {
   const { id: range, epoch, splitAt } = await nodes.largestRange();
-  return reshape(nodes, '/kv/split', { range, key: splitAt || 'default/device-0' }, epoch);
+  // A single queue may begin its range already, so the cut lies behind it.
+  return reshape(nodes, '/kv/split', { range, key: splitAt || 'default/e' }, epoch);
 }
 
 async function merge(scene: Scene): Promise<number> {
   const { nodes } = scene;
   if ((await nodes.ranges()).length === 1) await split(scene);
   await nodes.lead(LEADER);
-  const { id: range, epoch } = (await nodes.ranges())[0]!;
+  const { id: range, epoch } = (await nodes.ranges()).at(-2)!;
   return reshape(nodes, '/kv/merge', { range }, epoch);
 }
 

@@ -25,6 +25,7 @@ import { RulesFile } from './cluster/rules-file.js';
 import { StoredData } from './cluster/stored-data.js';
 import type { ExtraStore } from './extra-stores.js';
 import { groupsOf, modulesOf } from './modules.js';
+import { YoungBuffers } from './process/garbage.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import type { LinksControl } from './threads/links.js';
 import type { Thread } from './threads/threads.js';
@@ -83,12 +84,18 @@ export class ControlPlane implements Closable {
     this.env = env;
     this.options = options;
     this.threads = new Threads(options.threads, ({ peer }, bytes, end) => this.send(peer, bytes, 0, end));
+    // A backup passes all stored data through this thread.
+    const youngBuffers = new YoungBuffers();
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
-      if (peer <= mqttThreads) this.dict.onFrame(peer, bytes, start, end);
-      else this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
+      if (peer <= mqttThreads) return this.dict.onFrame(peer, bytes, start, end);
+      youngBuffers.inputBytes += end - start;
+      this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
     });
     this.dict = new SessionDict((to, bytes, start, end) => void this.mesh.send(to, bytes, start, end));
-    this.loop = new TurnLoop(this.mesh, () => this.dict.turn());
+    this.loop = new TurnLoop(this.mesh, () => {
+      this.dict.turn();
+      youngBuffers.collectIfDue();
+    });
     scope.own({ close: () => this.mesh.close() });
     scope.own({ close: () => this.loop.close() });
     this.groups = scope.own(this.makeGroups(options));

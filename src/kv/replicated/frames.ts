@@ -67,13 +67,15 @@ export class Frames {
     this.flushOne(store, frame);
   }
 
-  /** Returns a frame with one large item, which the caller may `send` any number of times and never changes. */
-  single(store: number, kind: ItemKind, range: number, body: Uint8Array): Uint8Array {
-    return this.begin(store, new VarintWriter(HEADS_BYTES_MAX + body.length))
-      .byte(kind)
-      .number(range)
-      .blob(body)
-      .view();
+  /** Writes a frame with one large item, which the caller owns and may `send` any number of times. */
+  single(
+    store: number,
+    kind: ItemKind,
+    range: number,
+    body: Uint8Array,
+    frame = new VarintWriter(HEADS_BYTES_MAX + body.length),
+  ): VarintWriter {
+    return this.begin(store, frame.reset()).byte(kind).number(range).blob(body);
   }
 
   private begin(store: number, frame: VarintWriter): VarintWriter {

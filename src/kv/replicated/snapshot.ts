@@ -136,7 +136,9 @@ interface Transfer {
   next: Uint8Array;
   head: Uint8Array | undefined;
   /** The unacknowledged chunks, starting at number `acked`. */
-  readonly window: { readonly frame: Uint8Array; readonly sentMs: number }[];
+  readonly window: { readonly frame: VarintWriter; readonly sentMs: number }[];
+  /** The buffers of acknowledged chunks, for the next ones. They live too long for a minor collection to free them. */
+  readonly spare: VarintWriter[];
   acked: number;
   isRead: boolean;
   /** The size of the entries behind the snapshot when chunks were last read. */
@@ -225,6 +227,7 @@ export class SnapshotSender {
       spanAt: 0,
       next: spans[0]!.start,
       window: [],
+      spare: [],
       id: randomU53(this.env.random) || 1,
       head: head.copy(),
       acked: 0,
@@ -253,7 +256,8 @@ export class SnapshotSender {
     } else if (progress === PROGRESS.UNKNOWN && transfer.acked > 0)
       this.giveUp(transfer, 'the receiver no longer has the earlier chunks');
     else if (received > transfer.acked) {
-      transfer.window.splice(0, received - transfer.acked);
+      for (const { frame } of transfer.window.splice(0, received - transfer.acked))
+        transfer.spare.push(frame.reset());
       transfer.acked = received;
       transfer.advancedMs = nowMs;
       replica.copyingUntilMs.set(transfer.to, nowMs);
@@ -282,9 +286,9 @@ export class SnapshotSender {
       if (reason !== undefined) this.giveUp(transfer, reason);
       else if (nowMs - Math.max(advancedMs, resentMs) >= this.limits.resendMs) {
         transfer.resentMs = nowMs;
-        for (const { frame } of window.slice(0, SLOW_WINDOW_CHUNKS)) this.frames.send(store, frame);
+        for (const { frame } of window.slice(0, SLOW_WINDOW_CHUNKS)) this.frames.send(store, frame.view());
         if (isRead && window.length === 0)
-          this.frames.send(store, this.frameOf(transfer, PART.REQUEST, NO_BYTES));
+          this.frames.send(store, this.frameOf(transfer, PART.REQUEST, NO_BYTES).view());
       }
     }
   }
@@ -347,17 +351,23 @@ export class SnapshotSender {
     const frame = this.frameOf(transfer, transfer.isRead ? PART.LAST : PART.MORE, bytes);
     this.records.reset();
     transfer.window.push({ frame, sentMs: this.env.clock.monotonicMs() });
-    this.frames.send(transfer.store, frame);
+    this.frames.send(transfer.store, frame.view());
   }
 
   /** Returns the frame of the chunk that follows the window. */
   private frameOf(
-    { replica, to, id, store, acked, window }: Transfer,
+    { replica, to, id, store, acked, window, spare }: Transfer,
     part: number,
     bytes: Uint8Array,
-  ): Uint8Array {
+  ): VarintWriter {
     const chunk = { from: replica.id, to, transfer: id, number: acked + window.length, part, bytes };
-    const frame = this.frames.single(store, ITEM.CHUNK, replica.rangeId, encodeChunk(this.body, chunk));
+    const frame = this.frames.single(
+      store,
+      ITEM.CHUNK,
+      replica.rangeId,
+      encodeChunk(this.body, chunk),
+      spare.pop(),
+    );
     this.body.reset();
     return frame;
   }

@@ -52,7 +52,7 @@ function scenarioNames(text: string): readonly string[] {
 function listOf(scenarios: readonly Playable[]): string {
   const sizeOf = ({ hosts, hostsMin }: Playable) =>
     hosts === 0 ? '' : ` (${hosts} hosts, at least ${hostsMin})`;
-  return scenarios.map(one => `  ${one.name.padEnd(20)}${one.about}${sizeOf(one)}`).join('\n');
+  return scenarios.map(one => `  ${one.name.padEnd(19)} ${one.about}${sizeOf(one)}`).join('\n');
 }
 
 const HELP = `

@@ -6,9 +6,12 @@ const STATUSES = 'src/mqtt/status/statuses';
 export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'old-will-wins',
-    about: 'no connection counts as newer than another',
+    about: 'no connection counts as newer than another, and no will as older than a message',
     scenario: 'device-cuts',
-    edits: [edit('src/contract/fence', 'oneMs > otherMs + SKEW_MS', 'false')],
+    edits: [
+      edit('src/contract/fence', 'oneMs > otherMs + SKEW_MS', 'false'),
+      edit('src/retain/fence', 'wasDueEarlier(fence, setter, stored, skewMs);', 'false;'),
+    ],
   },
   {
     name: 'stored-will-follows-online',

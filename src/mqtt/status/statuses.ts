@@ -122,7 +122,10 @@ export class Statuses implements StatusListener {
     const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
     const { liveMs, liveHash, liveTick } = topic;
     const isReplay = isReplayId(publication.deduplicationId);
-    if (isReplay && isOutdated(topic, publication)) return [];
+    // A later retained message may have passed the replay. If that one is wrong, its own check is still open.
+    const isPassed =
+      topic.retainedMs > publication.publishedAtMs && this.topics.ticks - liveTick < TICKS.slowStore;
+    if (isReplay && (isPassed || isOutdated(topic, publication))) return [];
     topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
     if (!isReplay || topic.liveMs !== liveMs || topic.liveHash !== liveHash) return subscriptions;

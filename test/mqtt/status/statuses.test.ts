@@ -1,9 +1,10 @@
 /** A device's status ends true on a lone node with `wills.deviceTopics`, in the retained store and for each subscriber. */
-import { afterEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
+import { openPair } from '../two-nodes.js';
 
 const WILL = { topic: 'state', payload: 'offline', qos: 1, retain: true };
 const PERSISTENT = { clientId: 'backend', clean: false, expiry: 1000 };
@@ -152,6 +153,26 @@ describe.each([
       publisher.publish('state', `${at}`, { qos, retain: true });
     expect(settled(subscriber)).toEqual(['0', '2', '1']);
   });
+});
+
+it.each([
+  ['older', -50, 0],
+  ['newer', 50, 1],
+])("another node's replay of a status that is %s than the last one", (_, afterMs, receivers) => {
+  const { a, b } = openPair();
+  onTestFinished(() => b.close());
+  broker = a;
+  broker.connect().subscribe('state');
+  const [{ sessions, dispatcher }] = broker.shards;
+  const onLive = vi.spyOn(sessions.statuses, 'onLive');
+  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
+  const [last, subscriptions] = onLive.mock.lastCall;
+  const replay = Object.assign(last.cloneForRepublish(), {
+    topic: last.topic,
+    publishedAtMs: last.publishedAtMs + afterMs,
+    deduplicationId: dispatcher.deduplicationIds.nextReplay(),
+  });
+  expect(sessions.statuses.onLive(replay, subscriptions)).toHaveLength(receivers);
 });
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {

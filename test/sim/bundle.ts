@@ -74,7 +74,7 @@ export async function bundle(
 ): Promise<string> {
   const build = await openBuild([entry], { edits, isTiny });
   try {
-    return (await build.generate({ format, strict: true })).output[0].code;
+    return (await build.generate({ format, strict: true, codeSplitting: false })).output[0].code;
   } finally {
     await build.close();
   }

@@ -88,7 +88,7 @@ export class ControlPlane implements Closable {
     const youngBuffers = new YoungBuffers();
     this.mesh = new Mesh(part, new AsyncBell(part), (peer, bytes, start, end) => {
       if (peer <= mqttThreads) return this.dict.onFrame(peer, bytes, start, end);
-      youngBuffers.inputBytes += end - start;
+      youngBuffers.frameBytes += end - start;
       this.groups.relayOfPeer(peer)?.onFrame(peer, bytes, start, end);
     });
     this.dict = new SessionDict((to, bytes, start, end) => void this.mesh.send(to, bytes, start, end));

@@ -98,7 +98,11 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'the repeat of a stored will replaced a later status, and subscribers dropped it as a duplicate',
     file: 'test/sim/devices/scripts.test',
     test: 'does not replace a later will',
-    edits: [edit('src/mqtt/dispatch/status-writes', '!this.unstored.has(deduplicationId)', 'false')],
+    edits: [
+      edit('src/mqtt/dispatch/status-writes', '!this.unstored.has(deduplicationId)', 'false'),
+      // The times at which both wills were due now protect this case too.
+      edit('src/retain/fence', 'wasDueEarlier(fence, setter, stored, skewMs);', 'false;'),
+    ],
   },
   {
     about: 'a node that was cut off dropped a will that its backup had never received',

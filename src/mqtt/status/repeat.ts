@@ -11,7 +11,7 @@ import { merge, type Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
 import type { OrderedSession } from '../retained/output-order.js';
 import type { DeviceStatus } from './lookup.js';
-import type { NotedTopic } from './topics.js';
+import type { NotedTopic, Repeat } from './topics.js';
 
 /** Reports whether a connected session has been sent all messages that are queued for it now. */
 export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolean) => void): void {
@@ -69,32 +69,37 @@ export function repeatStatus(
   const subscription = subscriptionFor(session, copies, isOwn);
   if (subscription === undefined) return done('unwanted');
   if (session.queue.isStored && publication.qos > 0 && subscription.qos > 0) {
-    noteQueued(session, topic, status);
+    topic.queuedRepeat = withReceiver(topic.queuedRepeat, session, status);
     return insert(session, publication, done);
   }
-  done(session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed');
+  if (!session.canWrite() || !session.deliver(publication, subscription, false)) return done('failed');
+  // A session with identifiers gets several copies, of which this is only one.
+  if (copies.ids === null) topic.sentRepeat = withReceiver(topic.sentRepeat, session, status);
+  done('sent');
 }
 
-function noteQueued(
+function withReceiver(
+  last: Repeat | null,
   session: OrderedSession,
-  topic: NotedTopic,
   { publication, decidedMs }: DeviceStatus,
-): void {
-  const sessions = isQueuedRepeat(topic, publication) ? topic.queuedRepeat!.sessions : new WeakSet();
+): Repeat {
+  const sessions = isRepeatOf(last, publication) ? last!.sessions : new WeakSet();
   const { publishedAtMs } = publication;
-  topic.queuedRepeat = {
-    publishedAtMs,
-    hash: hashOfPayload(publication),
-    decidedMs,
-    sessions: sessions.add(session),
-  };
+  return { publishedAtMs, hash: hashOfPayload(publication), decidedMs, sessions: sessions.add(session) };
 }
 
-function isQueuedRepeat({ queuedRepeat }: NotedTopic, publication: Publication): boolean {
-  return (
-    queuedRepeat?.publishedAtMs === publication.publishedAtMs &&
-    queuedRepeat.hash === hashOfPayload(publication)
-  );
+function isRepeatOf(repeat: Repeat | null, publication: Publication): boolean {
+  return repeat?.publishedAtMs === publication.publishedAtMs && repeat.hash === hashOfPayload(publication);
+}
+
+/** Returns the subscriptions to which no check has sent a status that another node now replays. */
+export function withoutRepeated(
+  { sentRepeat }: NotedTopic,
+  replay: Publication,
+  subscriptions: readonly Subscription[],
+): readonly Subscription[] {
+  if (!isRepeatOf(sentRepeat, replay)) return subscriptions;
+  return subscriptions.filter(({ ids, subscriber }) => ids !== null || !sentRepeat!.sessions.has(subscriber));
 }
 
 /** Returns false for a repeat that a later message has passed on its way through the session's queue. */
@@ -103,7 +108,7 @@ export function admitsQueued(
   topic: NotedTopic | undefined,
   publication: Publication,
 ): boolean {
-  if (topic === undefined || !isQueuedRepeat(topic, publication)) return true;
+  if (topic === undefined || !isRepeatOf(topic.queuedRepeat, publication)) return true;
   const { sessions, decidedMs } = topic.queuedRepeat!;
   return !sessions.delete(session) || (topic.retainedMs <= decidedMs && !isOutdated(topic, publication));
 }

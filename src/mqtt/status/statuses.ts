@@ -41,7 +41,7 @@ import { Candidates } from './candidates.js';
 import { StatusChecks } from './checks.js';
 import { StatusLog } from './log.js';
 import { StatusLookups } from './lookup.js';
-import { admitsQueued, isOutdated } from './repeat.js';
+import { admitsQueued, isOutdated, withoutRepeated } from './repeat.js';
 import { StatusReplays } from './replays.js';
 import { StatusScans } from './scans.js';
 import { type NotedTopic, NotedTopics } from './topics.js';
@@ -128,8 +128,10 @@ export class Statuses implements StatusListener {
     if (isReplay && (isPassed || isOutdated(topic, publication))) return [];
     topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
-    if (!isReplay || topic.liveMs !== liveMs || topic.liveHash !== liveHash) return subscriptions;
-    return subscriptions.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+    if (!isReplay) return subscriptions;
+    const lacking = withoutRepeated(topic, publication, subscriptions);
+    if (topic.liveMs !== liveMs || topic.liveHash !== liveHash) return lacking;
+    return lacking.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
   }
 
   /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */

@@ -9,8 +9,8 @@ import { TICKS } from './bounds.js';
 /** The approximate memory of a topic without its name. */
 const TOPIC_BYTES = 250;
 
-/** A status that was inserted again into the queues of some sessions. */
-export interface QueuedRepeat {
+/** A status that some sessions have got again. */
+export interface Repeat {
   readonly publishedAtMs: number;
   readonly hash: number;
   readonly decidedMs: number;
@@ -36,7 +36,9 @@ export class NotedTopic {
   liveMs = 0;
   liveHash = 0;
   liveTick = 0;
-  queuedRepeat: QueuedRepeat | null = null;
+  /** The last repeat that was inserted into queues, and the last that was sent directly. */
+  queuedRepeat: Repeat | null = null;
+  sentRepeat: Repeat | null = null;
 
   constructor(tenant: string, name: string, key: number) {
     this.tenant = tenant;

@@ -2,6 +2,7 @@
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
+import { repeatStatus } from '../../../src/mqtt/status/repeat.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
 import { openPair } from '../two-nodes.js';
@@ -173,6 +174,24 @@ it.each([
     deduplicationId: dispatcher.deduplicationIds.nextReplay(),
   });
   expect(sessions.statuses.onLive(replay, subscriptions)).toHaveLength(receivers);
+});
+
+it("another node's replay skips the session to which a check has sent that status", () => {
+  const { a, b } = openPair();
+  onTestFinished(() => b.close());
+  broker = a;
+  for (const clientId of ['checked', 'other']) broker.connect({ clientId }).subscribe('state');
+  const [{ sessions, dispatcher }] = broker.shards;
+  const onLive = vi.spyOn(sessions.statuses, 'onLive');
+  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
+  const [last, subscriptions] = onLive.mock.lastCall;
+  const publication = Object.assign(last.cloneForRepublish(), { publishedAtMs: last.publishedAtMs + 50 });
+  const topic = sessions.statuses.topics.of(last.topic.tenant, last.topicBytes);
+  repeatStatus(subscriptions[0].subscriber, { topic, ids: null }, { publication }, () => undefined);
+  publication.deduplicationId = dispatcher.deduplicationIds.nextReplay();
+  expect(sessions.statuses.onLive(publication, subscriptions).map(one => one.subscriber.clientId)).toEqual([
+    'other',
+  ]);
 });
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {

@@ -3,7 +3,6 @@ import { PRESSURE } from '../../src/base/memory-pressure.js';
 import { LoadClient, numberedPayload } from '../model/loads/load-client.js';
 import { useBroker } from './broker.js';
 import { until } from './deadline.js';
-import { LONG } from './tiers.js';
 
 const MIB = 2 ** 20;
 // The budget of the queues is larger than the node, so only the memory limit stops the publisher.
@@ -11,7 +10,7 @@ const broker = useBroker({
   set: { 'node.memoryBytesMax': 256 * MIB, 'limits.connectedQueuesBytesMax': 1024 * MIB },
 });
 
-it('refuses connections while a backlog fills the memory, delivers it, and recovers', LONG, async () => {
+it('refuses connections while a backlog fills the memory, delivers it, and recovers', async () => {
   const faults: string[] = [];
   const connect = (id: string) => new LoadClient(id, {}, why => faults.push(why)).connect(broker);
   const pressure = () => broker.metric('shoalmq_memory_pressure');

@@ -7,6 +7,7 @@ import { renameDurably } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { RecordReader, type StateRecord, writeRecord } from '../../contract/state.js';
 import { piecesOf } from './file-pieces.js';
+import { FlushingWriter } from './flushing-writer.js';
 import type { Progress } from './progress.js';
 import { Spool } from './spool.js';
 
@@ -51,6 +52,7 @@ export class BackupWriter {
   private readonly file: string;
   private readonly part: string;
   private readonly handle: FileHandle;
+  private readonly output: FlushingWriter;
   private readonly hash: Hash = createHash('sha256');
   private readonly deferred: Spool;
   private deferredBytes = 0;
@@ -60,6 +62,7 @@ export class BackupWriter {
     this.file = file;
     this.part = part;
     this.handle = handle;
+    this.output = new FlushingWriter(handle);
     this.deferred = new Spool(file);
   }
 
@@ -117,7 +120,7 @@ export class BackupWriter {
 
   private async put(bytes: Uint8Array): Promise<void> {
     try {
-      await this.handle.writeFile(bytes);
+      await this.output.write(bytes);
     } catch (error) {
       throw writeError(this.file, error);
     }
@@ -132,7 +135,7 @@ export class BackupWriter {
   ): Promise<void> {
     await this.json(FILE_RECORD.END, { ...counts, ...(lacks.length > 0 && { lacks }) });
     await this.put(this.hash.digest());
-    const synced = this.handle.sync().catch(error => Promise.reject(writeError(this.file, error)));
+    const synced = this.output.flush().catch(error => Promise.reject(writeError(this.file, error)));
     await Promise.all([synced, verify?.(this.part)]);
     refuseExisting(this.file);
     try {

@@ -225,9 +225,14 @@ function selfMark(): Mark {
   return {
     pid: process.pid,
     startedAt: startOf(process.pid) ?? '',
-    bootId: readOrNothing('/proc/sys/kernel/random/boot_id')?.trim() ?? '',
+    bootId: readBootId(),
     pidNamespace: pidNamespace(),
   };
+}
+
+/** Returns an id that changes with each boot of the machine, or '' if the system has none. */
+export function readBootId(): string {
+  return readOrNothing('/proc/sys/kernel/random/boot_id')?.trim() ?? '';
 }
 
 function pidNamespace(): string {

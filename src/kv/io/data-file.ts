@@ -10,8 +10,9 @@ import type { OnProgress } from '../../base/progress.js';
 import { duplicate } from '../../base/word-copy.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, EntryVisitor, FileSizes, KvWriter, SnapshotOptions } from '../engine/engine.js';
+import { CheckStamp, discardCheckStamp } from './check-stamp.js';
 import { diskError, freeBytesOf, isOutOfSpace, isSystemError } from './disk.js';
-import { checkLmdbFile } from './lmdb-check.js';
+import { checkLmdbFile, checkLmdbHeaders } from './lmdb-check.js';
 import { withLockFile } from './lmdb-lock.js';
 
 export const DATA_FILE = 'data.mdb';
@@ -19,6 +20,15 @@ export const DATA_FILE = 'data.mdb';
 const KEY_COMMIT = Uint8Array.of(0, 0x63);
 /** This flag of `transactionSync` commits within the call, with LMDB's two flushes: the data, then the meta page. */
 const TXN_SYNCHRONOUS = 2;
+
+export interface DataFileOptions {
+  /** Changes no stored data. Writes stay in one transaction, which `close` aborts. */
+  readonly isReadOnly?: boolean;
+  /** Follows the check of the data file, which reads all of it. */
+  readonly onChecked?: OnProgress | undefined;
+  /** From this size on, a file that is unchanged since its last use is not checked again. By default, every file is. */
+  readonly stampedBytesMin?: number;
+}
 
 interface ReadOptions {
   readonly transaction: Transaction;
@@ -29,7 +39,7 @@ interface ReadOptions {
  *
  * A record is stored as `u32 crc32c(key, value), value` and is verified on every read. LMDB maps the file and has no
  * page checksums, so a truncated or altered file would crash the process or be believed. The whole file is therefore
- * checked before it is opened (lmdb-check.ts).
+ * checked before it is opened (lmdb-check.ts), unless it has a valid stamp (check-stamp.ts).
  */
 export class DataFile implements KvWriter {
   /** The id of the last commit, or 0 in a new file. */
@@ -40,6 +50,7 @@ export class DataFile implements KvWriter {
   private readonly db: Database;
   /** True for a reader that a writing process cannot see, so that the pages of its commit may be reused. */
   private readonly isUnseenReader: boolean;
+  private readonly stamp: CheckStamp | undefined;
   private readonly scratch = new ByteWriter(4096);
   private transaction: OpenTransaction | undefined;
   /** Reads share this transaction until the next write. The package would renew its own with a timer after each turn. */
@@ -47,10 +58,15 @@ export class DataFile implements KvWriter {
   private statistics: Statistics | undefined;
 
   /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
-  constructor(path: string, mustExist: boolean, isReadOnly = false, onChecked?: OnProgress) {
+  constructor(
+    path: string,
+    mustExist: boolean,
+    { isReadOnly = false, onChecked, stampedBytesMin }: DataFileOptions = {},
+  ) {
     const file = join(path, DATA_FILE);
     this.path = path;
-    this.lastCommit = checkLmdbFile(file, undefined, onChecked);
+    this.stamp = stampedBytesMin === undefined ? undefined : new CheckStamp(file, stampedBytesMin);
+    this.lastCommit = this.stamp?.take() ? checkLmdbHeaders(file) : checkLmdbFile(file, undefined, onChecked);
     if (mustExist && this.lastCommit === 0)
       throw this.corrupt(`${DATA_FILE} is missing or empty, and all that was stored is gone`);
     try {
@@ -62,6 +78,7 @@ export class DataFile implements KvWriter {
     } catch (cause) {
       throw diskError(`cannot open ${path}`, cause);
     }
+    this.stamp?.renew();
     process.on('exit', this.abort);
   }
 
@@ -202,6 +219,7 @@ export class DataFile implements KvWriter {
       throw this.commitFailure(error);
     }
     this.lastCommit = id;
+    this.stamp?.renew();
   }
 
   /**
@@ -257,6 +275,8 @@ export class DataFile implements KvWriter {
   close(): Promise<void> {
     this.abort();
     this.endReading();
+    if (!this.isBroken) this.stamp?.close();
+    else if (this.stamp !== undefined) discardCheckStamp(this.path);
     process.off('exit', this.abort);
     return this.db.close();
   }

@@ -52,6 +52,15 @@ export interface FileVisitor {
  * @throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`.
  */
 export function checkLmdbFile(path: string, visitor?: FileVisitor, onProgress?: OnProgress): number {
+  return checkWith(path, (fd, bytes) => new FileWalk(fd, bytes, visitor, onProgress).run());
+}
+
+/** Like {@link checkLmdbFile}, but reads only the two meta pages. */
+export function checkLmdbHeaders(path: string): number {
+  return checkWith(path, (fd, bytes) => new FileWalk(fd, bytes, undefined).headers()[0].txnId);
+}
+
+function checkWith(path: string, check: (fd: number, bytes: number) => number): number {
   loadNativeChecksum();
   let fd: number;
   try {
@@ -62,7 +71,7 @@ export function checkLmdbFile(path: string, visitor?: FileVisitor, onProgress?: 
   }
   try {
     const bytes = fstatSync(fd).size;
-    return bytes === 0 ? 0 : new FileWalk(fd, bytes, visitor, onProgress).run();
+    return bytes === 0 ? 0 : check(fd, bytes);
   } catch (error) {
     if (error instanceof Unreadable)
       throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path}: ${error.message}`);
@@ -147,7 +156,7 @@ class FileWalk {
     return this.txnId;
   }
 
-  private walk(): void {
+  headers(): [last: Meta, previous: Meta] {
     const first = this.meta(0, 0);
     this.pageBytes = first.pageBytes;
     const second = this.meta(1, first.pageBytes);
@@ -157,8 +166,12 @@ class FileWalk {
     const neighbours = Math.abs(first.txnId - second.txnId) === 1;
     if (!fresh && !(neighbours && first.txnId % 2 === 0 && second.txnId % 2 === 1))
       this.doubt('its headers are not of neighbouring commits');
-    const meta = first.txnId >= second.txnId ? first : second;
-    if (this.visitor?.damaged) return this.salvage([meta, meta === first ? second : first]);
+    return first.txnId >= second.txnId ? [first, second] : [second, first];
+  }
+
+  private walk(): void {
+    const [meta, previous] = this.headers();
+    if (this.visitor?.damaged) return this.salvage([meta, previous]);
     this.lastPage = meta.lastPage;
     this.txnId = meta.txnId;
     // The file may end before the last page, because a page that is freed in the transaction that allocated it is never

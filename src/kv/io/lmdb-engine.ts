@@ -4,7 +4,6 @@ import { performance } from 'node:perf_hooks';
 import { assert } from '../../base/assert.js';
 import { NO_BYTES } from '../../base/bytes.js';
 import { isStorageFull, ShoalError } from '../../base/errors.js';
-import type { OnProgress } from '../../base/progress.js';
 import {
   type EngineSnapshot,
   type EntryVisitor,
@@ -18,7 +17,7 @@ import {
 import { encodedBytesOf, POINTER_BYTES, readLog } from '../engine/redo-record.js';
 import { CHANGE_HEAD_BYTES, WriteBuffer } from '../engine/write-buffer.js';
 import { contains, overlap } from '../kv.js';
-import { DataFile } from './data-file.js';
+import { DataFile, type DataFileOptions } from './data-file.js';
 import { freeBytesOf, readIfPresent } from './disk.js';
 import {
   decodeFormat,
@@ -32,17 +31,13 @@ import { LogSegments, SHORT_LIVED } from './log-segments.js';
 import { LongKeys } from './long-keys.js';
 import { logFileOf, logFilesIn, RedoLog } from './redo-log.js';
 
-export interface LmdbOptions {
+export interface LmdbOptions extends DataFileOptions {
   /** The folder of the database, which is created if it is missing. */
   readonly path: string;
   /** With `async`, no write waits for the log's flush. */
   readonly durability: 'flush' | 'async';
-  /** Changes no stored data. Writes stay in one transaction, which `close` aborts. */
-  readonly isReadOnly?: boolean;
   /** True if the database was created earlier, so that an empty one is damaged. */
   readonly mustExist?: boolean;
-  /** Follows the check of the data file, which reads all of it. */
-  readonly onChecked?: OnProgress | undefined;
 }
 
 /** The size of the log, which also bounds the pages that a commit of the buffer dirties. */
@@ -126,14 +121,9 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
    * error of `diskError`. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
   constructor(options: LmdbOptions) {
-    const { path, mustExist, isReadOnly, onChecked } = options;
+    const { path, mustExist, isReadOnly } = options;
     this.options = options;
-    this.file = new DataFile(
-      path,
-      mustExist || isReadOnly || logFilesIn(path).length > 0,
-      isReadOnly,
-      onChecked,
-    );
+    this.file = new DataFile(path, mustExist || isReadOnly || logFilesIn(path).length > 0, options);
     this.buffer = new WriteBuffer(this.file, BUFFER_BYTES_MAX);
     try {
       this.pageBytes = this.file.sizes().pageBytes;

@@ -5,6 +5,7 @@ import type { OnProgress } from '../../base/progress.js';
 import type { Config } from '../../config/config.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
+import { discardCheckStamp, STAMPED_BYTES_MIN } from '../../kv/io/check-stamp.js';
 import { isPresent } from '../../kv/io/disk.js';
 import { randomU32 } from './store-control.js';
 
@@ -28,7 +29,18 @@ export async function openEngine(
   if (wasCreated && !isPresent(join(path, 'data.mdb')))
     throw new ShoalError('SHOAL_STORAGE_CORRUPT', `${path} is missing, with all that was stored`);
   prepareRanges(dataDir, RANGES, { u32: randomU32 });
-  const engine = new LmdbEngine({ path, durability, mustExist: wasCreated, onChecked });
+  const engine = new LmdbEngine({
+    path,
+    durability,
+    mustExist: wasCreated,
+    onChecked,
+    stampedBytesMin: STAMPED_BYTES_MIN,
+  });
   if (!wasCreated) writeDurablySync(marker, '');
   return engine;
+}
+
+/** Makes the next `openEngine` check the whole data file, whose damage may have caused a store's failure. */
+export function requireCheck({ storage, node }: Config): void {
+  if (storage.kind === 'disk') discardCheckStamp(join(node.dataDir, RANGES));
 }

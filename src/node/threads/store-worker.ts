@@ -48,7 +48,7 @@ import { ANNOUNCE_STOP, HAS_DETACHED_LEFT, HOLD_WILLS } from '../stop/messages.j
 import { markRetired } from '../store-folders.js';
 import { listenForLinks } from './links.js';
 import { MeteredEngine } from './metered-engine.js';
-import { openEngine } from './open-engine.js';
+import { openEngine, requireCheck } from './open-engine.js';
 import { tablesOfStore } from './standalone-memory.js';
 import { checkStartMemory } from './start-memory.js';
 import { StoreAvailability } from './store-availability.js';
@@ -75,6 +75,8 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
   if (!input.hasWork) return idle(input);
   // The next task may run in this same thread, so everything is closed even after a partial start.
   const scope = new Scope();
+  let hasFailed = true;
+  scope.own({ close: () => void (hasFailed && requireCheck(input.config)) });
   try {
     const group = groupsOf(input.config)[input.index];
     const linkPort = input.remote && scope.own(await listenForLinks(input.config, group));
@@ -89,6 +91,7 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
     const worker = new StoreWorker(input, scope, engine, linkPort);
     if (input.config.storage.kind === 'disk') await worker.startMigration();
     await worker.stopped;
+    hasFailed = false;
   } finally {
     await scope.close();
   }

@@ -1,5 +1,5 @@
 /** The operations of `npm run perf -- large`. Each returns the milliseconds of its measured part. */
-import { rmSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ClusterNode } from '../cluster-node.js';
@@ -80,7 +80,7 @@ async function absence({ nodes, ledger, publisher }: Scene): Promise<number> {
 
 async function empty(nodes: Nodes): Promise<void> {
   await nodes.all[SUBJECT]!.stop();
-  rmSync(nodes.dataDirOf(SUBJECT), { recursive: true });
+  await rm(nodes.dataDirOf(SUBJECT), { recursive: true });
 }
 
 function refill(nodes: Nodes, ...set: string[]): Promise<number> {
@@ -186,7 +186,7 @@ async function restore(scene: Scene): Promise<number> {
   const ms = await timed(() => lone.command(0, 'restore', backupOf(scene.nodes)));
   await readAll('the restored node', lone.all[0]!.port, scene.backedUp!);
   await lone.all[0]!.stop('SIGKILL');
-  for (const one of [directory, backupOf(scene.nodes)]) rmSync(one, { recursive: true });
+  for (const one of [directory, backupOf(scene.nodes)]) await rm(one, { recursive: true });
   return ms;
 }
 

@@ -128,6 +128,10 @@ export class StatusChecks {
     if (sent.hash !== null) check?.note(sent);
   }
 
+  has(session: WatchedSession, topic: NotedTopic, ids: Copies['ids']): boolean {
+    return this.bySession.get(session)?.has(keyOf(topic, ids)) === true;
+  }
+
   private open(session: WatchedSession, topic: NotedTopic, sent: Sent): Check | undefined {
     if (!this.watches.admits(1)) return undefined;
     const check = new Check(this.watches.use(session), topic, sent);
@@ -190,6 +194,7 @@ export class StatusChecks {
     const mismatches = new Map<Watch, Mismatch[]>();
     for (const { item, status, isPartial } of results) {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
+      if (status) item.topic.storedMs = status.publication.publishedAtMs;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
         // All receivers of the last live message now follow this status, so that none needs its replay.

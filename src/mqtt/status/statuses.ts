@@ -122,16 +122,30 @@ export class Statuses implements StatusListener {
     const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
     const { liveMs, liveHash, liveTick } = topic;
     const isReplay = isReplayId(publication.deduplicationId);
-    // A later retained message may have passed the replay. If that one is wrong, its own check is still open.
-    const isPassed =
-      topic.retainedMs > publication.publishedAtMs && this.topics.ticks - liveTick < TICKS.slowStore;
+    // A later live message may have passed the replay. If that one is wrong, its own check is still open.
+    const isPassed = liveMs > publication.publishedAtMs && this.topics.ticks - liveTick < TICKS.slowStore;
     if (isReplay && (isPassed || isOutdated(topic, publication))) return [];
     topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
     if (!isReplay) return subscriptions;
-    const lacking = withoutRepeated(topic, publication, subscriptions);
+    const lacking = withoutRepeated(topic, publication, subscriptions).filter(
+      one => !this.mayHaveLater(one, topic, publication),
+    );
     if (topic.liveMs !== liveMs || topic.liveHash !== liveHash) return lacking;
     return lacking.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+  }
+
+  /** Returns true if a later message may have passed a replay through a session's queue, which other sessions do not share. */
+  private mayHaveLater(
+    { subscriber, ids }: Subscription,
+    topic: NotedTopic,
+    { publishedAtMs }: Publication,
+  ): boolean {
+    const session = subscriber as WatchedSession;
+    if (topic.retainedMs <= publishedAtMs) return false;
+    if (this.checks.has(session, topic, ids)) return true;
+    if (session.storedQueue === null) return false;
+    return topic.isStatus ? topic.storedMs > publishedAtMs : session.statusWatch !== null;
   }
 
   /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */

@@ -26,6 +26,8 @@ export class NotedTopic {
   next: NotedTopic | undefined = undefined;
   /** True if the store had a status at the last lookup. */
   isStatus = false;
+  /** The time of publication of the status that was last read from the store. */
+  storedMs = 0;
   /** The number of checks and candidates that refer to the topic. */
   uses = 0;
   idleTick = 0;

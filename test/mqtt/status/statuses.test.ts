@@ -194,6 +194,25 @@ it("another node's replay skips the session to which a check has sent that statu
   ]);
 });
 
+it("another node's replay skips only the session whose queue has brought a later message", () => {
+  const { a, b } = openPair();
+  onTestFinished(() => b.close());
+  broker = a;
+  broker.connect(PERSISTENT).subscribe('state');
+  broker.connect({ clientId: 'other' }).subscribe('state');
+  const [{ sessions, dispatcher }] = broker.shards;
+  const onLive = vi.spyOn(sessions.statuses, 'onLive');
+  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
+  const [last, subscriptions] = onLive.mock.lastCall;
+  const after = (ms: number) =>
+    Object.assign(last.cloneForRepublish(), { topic: last.topic, publishedAtMs: last.publishedAtMs + ms });
+  sessions.statuses.onSent(subscriptions[0].subscriber, after(100), null, false);
+  const replay = Object.assign(after(50), { deduplicationId: dispatcher.deduplicationIds.nextReplay() });
+  expect(sessions.statuses.onLive(replay, subscriptions).map(one => one.subscriber.clientId)).toEqual([
+    'other',
+  ]);
+});
+
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
   broker = new Broker({ shards: 2, deviceTopics: ['state'], isInCluster: true });
   const subscriber = broker.connect();

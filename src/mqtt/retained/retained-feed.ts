@@ -310,12 +310,20 @@ export class RetainedFeed implements PageReader {
   private admit({ publication, start }: Found): boolean {
     const { session, seen } = this;
     const { subscription } = start;
-    if (!this.isWanted(start) || seen.supersedes(publication, start)) return false;
+    if (!this.isWanted(start) || this.isSuperseded(publication, start)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
     publication.retain = false;
     if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) !== false) return true;
     countDenied(session, publication);
     return false;
+  }
+
+  private isSuperseded(publication: Publication, start: Start | undefined): boolean {
+    return this.seen.supersedes(
+      publication,
+      start,
+      start && this.session.subscriptions.get(start.subscription.filter),
+    );
   }
 
   /** Sends the messages whose SUBACK has been sent. */
@@ -372,7 +380,7 @@ export class RetainedFeed implements PageReader {
   /** Returns whether a message from a transient session's queue should still be sent with the flag `retain`. */
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
     if (publication.retain || retain === 0) return true;
-    return !this.seen.supersedes(publication, this.starts?.get(subscription));
+    return !this.isSuperseded(publication, this.starts?.get(subscription));
   }
 
   /** Returns the SUBSCRIBE for which the feed has inserted a message. */
@@ -397,7 +405,7 @@ export class RetainedFeed implements PageReader {
       start.request.stored--;
       start.request.open--;
     }
-    return !this.seen.supersedes(publication, start);
+    return !this.isSuperseded(publication, start);
   }
 }
 

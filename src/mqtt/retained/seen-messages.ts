@@ -1,5 +1,6 @@
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
+import type { Subscription } from '../message/subscription.js';
 import type { Start } from './retained-request.js';
 
 /** The most topics for which a newer live message is remembered, and the most own messages that are remembered. */
@@ -66,8 +67,11 @@ export class SeenMessages {
     return this.own?.has(keyOf(publication)) === true;
   }
 
-  /** Returns whether the session has received a newer message on the same topic, or this one since `start`. */
-  supersedes(publication: Publication, start: Start | undefined): boolean {
+  /**
+   * Returns whether the session has received a newer message on the same topic, or this one since `start`. `current` is the
+   * subscription that has its filter now, and whose identifier the later copies carry.
+   */
+  supersedes(publication: Publication, start: Start | undefined, current?: Subscription): boolean {
     const seen = this.latest?.get(publication.topicBytes.toString('utf8'));
     if (seen === undefined || publication.publishedAtMs > seen.atMs) return false;
     const own = hashOfPayload(publication);
@@ -77,11 +81,14 @@ export class SeenMessages {
     if (own !== last.hash) return start === undefined || !precedes(last, start);
     if (start === undefined) return false;
     const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
-    const id = start.subscription.ids?.[0];
-    return seen.copies.some(
-      ({ hash, ids, count, seq }) =>
-        hash === own && (id === undefined || ids?.includes(id)) && (count > liveCount || seq >= firstSeq),
-    );
+    const { subscription } = start;
+    const ownIds = [subscription, current ?? subscription].map(({ ids }) => ids?.[0]);
+    // Several subscriptions may have replaced a stored one in turn, but the queue shows which messages have followed it.
+    const takesAnyId = current !== subscription && subscription.qos > 0;
+    return seen.copies.some(({ hash, ids, count, seq }) => {
+      const hasOwnId = ownIds.some(id => id === undefined || ids?.includes(id));
+      return hash === own && (seq >= firstSeq ? hasOwnId || takesAnyId : hasOwnId && count > liveCount);
+    });
   }
 }
 

@@ -1,5 +1,7 @@
 /** A lookup waits for the retained messages that are on their way, and a SUBSCRIBE does not wait for those that never come. */
+
 import { afterEach, describe, expect, it } from 'vitest';
+import { randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import type { TestClient } from '../test-client.js';
 
@@ -30,6 +32,42 @@ describe('a subscriber gets a retained message that waits outside the full ring 
     expect(reader.payloads()).toEqual(['on']);
   });
 });
+
+it.for([
+  { changes: [3], expiry: 100 },
+  { changes: [3, 4], expiry: 100 },
+  { changes: ['unsubscribe'], expiry: 100 },
+  { changes: [3, 4], expiry: undefined },
+  { changes: ['unsubscribe'], expiry: undefined },
+])(
+  'an ended subscription gets no retained message ahead of its live ones: %j',
+  { tags: 'slow' },
+  ({ changes, expiry }) => {
+    open({ shards: 2, isInCluster: true });
+    const random = randomFor('ended subscriptions');
+    const peers = [1, 2, broker.matchPeer, broker.storePeer];
+    const runSome = () => {
+      for (let left = random.u32() % 16; left > 0; left--) broker.turn(random.pick(peers));
+    };
+    for (let round = 0; round < 100; round++) {
+      const publisher = broker.connect();
+      const [topic, client] = [`${round}/t`, broker.connect({ shard: 1, expiry })];
+      if (round % 2 === 0) client.subscribe(`${round}/+`, { qos: 1, id: 1 });
+      publisher.publish(topic, 'first', { qos: 1 });
+      for (const [at, id] of [2, ...changes].entries()) {
+        if (id === 'unsubscribe') client.sendUnsubscribe(topic);
+        else client.sendSubscribe(topic, { qos: 1, id });
+        runSome();
+        publisher.sendPublish(topic, `${at}`, { qos: 1, retain: true });
+        runSome();
+      }
+      broker.advance(5);
+      const ofEnded = client.messages().filter(({ properties }) => properties.subscriptionIdentifier === 2);
+      const payloads = ofEnded.map(({ payload }) => String(payload));
+      expect(payloads, `round ${round}`).toEqual(payloads.toSorted());
+    }
+  },
+);
 
 describe('a retained message that the queue of a persistent session has dropped', () => {
   /** Subscribes, and returns what has come without any time passing, including the answer to a later PINGREQ. */

@@ -128,6 +128,16 @@ export class Handover {
     this.leave(() => {});
   }
 
+  /** Returns true if the inbox has not been sent a new subscription yet, so that all its messages are older than that. */
+  isUnstored(subscription: Subscription): boolean {
+    const { filter } = subscription;
+    return (
+      this.state !== 'storing' &&
+      this.replaced.has(filter) &&
+      this.session.subscriptions.get(filter) === subscription
+    );
+  }
+
   whenEnded(proceed: () => void): void {
     this.waiting.push(proceed);
   }

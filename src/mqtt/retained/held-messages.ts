@@ -84,7 +84,10 @@ export class HeldMessages {
   /** Decides on a live message from the inbox. It waits while it is unknown whether it is older than a new subscription. */
   takeStored({ seq, entry: { head } }: StoredDelivery, publication: Publication): Verdict {
     if (head.isShared || seq <= this.lastSeq) return 'send';
-    const starts = this.startsFor(publication).filter(({ request }) => holdsAcknowledged(request));
+    const { handover } = this.session.storedQueue!;
+    const starts = this.startsFor(publication).filter(
+      ({ request, subscription }) => holdsAcknowledged(request) && !handover?.isUnstored(subscription),
+    );
     if (starts.some(({ firstSeq }) => firstSeq === undefined)) return 'wait';
     const request = latestOf(starts.filter(({ firstSeq }) => seq >= firstSeq!));
     if (request === undefined && this.storedCount === 0) return 'send';

@@ -507,3 +507,27 @@ it('a returning session that raises its QoS gets a message once that its queue h
   backend.take('suback');
   backend.expectNothing();
 });
+
+it('a session keeps the order if it adds an overlapping filter at QoS 1 while it returns', {
+  tags: 'slow',
+}, () => {
+  start({ isInCluster: true });
+  const random = new SeededRandom(SEED);
+  for (let round = 0; round < cases(30); round++) {
+    const [client, topic] = [{ clientId: `backend-${round}` }, `${round}/a`];
+    leave(`${round}/#`, {}, client);
+    const publisher = broker.connect({ shard: 1 });
+    publisher.publish(topic, '0', { qos: 1 });
+    const backend = broker.socket();
+    backend.sendConnect({ ...STORED, ...client });
+    const subscribesAt = random.pick(numbers(8, 1));
+    for (const payload of numbers(19, 1)) {
+      broker.pass(1);
+      publisher.sendPublish(topic, payload, { qos: 1 });
+      if (payload === subscribesAt) backend.sendSubscribe(topic, { qos: 1 });
+      for (let left = random.below(24); left > 0; left--) broker.turn(random.pick(broker.peers));
+    }
+    broker.advance(100);
+    expect(backend.payloads(), `round ${round}`).toEqual(numbers(20));
+  }
+});

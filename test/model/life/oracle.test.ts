@@ -297,6 +297,13 @@ describe('a shared topic', () => {
     expect(scene.receive(run).retain(run).broken()).toEqual([]);
   });
 
+  it('allows a repeat behind an earlier message without RETAIN only if an older status has come', () => {
+    const { scene, run, stop } = pump(1500);
+    const note = () => scene.send({ ...run, retain: false, sentAt: 1400 }, 'note');
+    expect(scene.receive(run, stop, note(), run).retain(run).broken()).toEqual([]);
+    expect(scene.receive(note(), run).broken()).toEqual(['twice']);
+  });
+
   it('finds a repeat behind a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');

@@ -151,7 +151,8 @@ function mayComeAgain(
  * `before` it.
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
-  const last = before.at(-1)!;
+  // An earlier message without RETAIN does not change which status the subscriber is left with.
+  const last = before.findLast(one => one.retain || isWill(one) || one.sentAt >= status.sentAt)!;
   return (
     isStatus(status) && last !== status && last.retain && !before.some(one => isBefore(history, status, one))
   );

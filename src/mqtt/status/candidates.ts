@@ -155,7 +155,6 @@ export class Candidates {
       const hash = hashOfPayload(status.publication);
       const isStored = ({ sent }: Delivery) => sent.hash === hash && sent.publishedAtMs <= status.decidedMs;
       topic.isStatus = true;
-      topic.storedMs = status.publication.publishedAtMs;
       if (isPartial || !deliveries.every(isStored))
         for (const { sent, receivers, count } of deliveries)
           for (const session of receivers.sessions.slice(0, count)) this.checks.add(session, topic, sent);

@@ -194,7 +194,6 @@ export class StatusChecks {
     const mismatches = new Map<Watch, Mismatch[]>();
     for (const { item, status, isPartial } of results) {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
-      if (status) item.topic.storedMs = status.publication.publishedAtMs;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
         // All receivers of the last live message now follow this status, so that none needs its replay.

@@ -122,30 +122,35 @@ export class Statuses implements StatusListener {
     const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
     const { liveMs, liveHash, liveTick } = topic;
     const isReplay = isReplayId(publication.deduplicationId);
-    // A later live message may have passed the replay. If that one is wrong, its own check is still open.
-    const isPassed = liveMs > publication.publishedAtMs && this.topics.ticks - liveTick < TICKS.slowStore;
-    if (isReplay && (isPassed || isOutdated(topic, publication))) return [];
+    if (isReplay && isOutdated(topic, publication)) return [];
+    const isRepeated =
+      isReplay && publication.publishedAtMs === liveMs && hashOfPayload(publication) === liveHash;
+    let lacking = isReplay ? withoutRepeated(topic, publication, subscriptions) : subscriptions;
+    if (isRepeated)
+      lacking = lacking.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+    if (isReplay && topic.retainedMs > publication.publishedAtMs) {
+      this.checkAgain(topic, publication, lacking);
+      return [];
+    }
     topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
-    if (!isReplay) return subscriptions;
-    const lacking = withoutRepeated(topic, publication, subscriptions).filter(
-      one => !this.mayHaveLater(one, topic, publication),
-    );
-    if (topic.liveMs !== liveMs || topic.liveHash !== liveHash) return lacking;
-    return lacking.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+    return lacking;
   }
 
-  /** Returns true if a later message may have passed a replay through a session's queue, which other sessions do not share. */
-  private mayHaveLater(
-    { subscriber, ids }: Subscription,
-    topic: NotedTopic,
-    { publishedAtMs }: Publication,
-  ): boolean {
-    const session = subscriber as WatchedSession;
-    if (topic.retainedMs <= publishedAtMs) return false;
-    if (this.checks.has(session, topic, ids)) return true;
-    if (session.storedQueue === null) return false;
-    return topic.isStatus ? topic.storedMs > publishedAtMs : session.statusWatch !== null;
+  /**
+   * Lets the store decide between a replay and a later message that some session has got. That message may have passed
+   * the replay, but it may also be a late will to which the store prefers the replayed status.
+   */
+  private checkAgain(topic: NotedTopic, replay: Publication, subscriptions: readonly Subscription[]): void {
+    const { retainedHash, retainedMs, liveMs } = topic;
+    for (const { subscriber, ids, qos } of subscriptions) {
+      // A request that waits for its response is no session, and needs no status.
+      if (!('statusWatch' in subscriber)) continue;
+      const session = subscriber as WatchedSession;
+      const isQueued = session.storedQueue !== null && qos > 0 && replay.qos > 0;
+      if (isQueued || session.ended || this.checks.has(session, topic, ids)) continue;
+      this.add(session, topic, this.sentOf(retainedHash, retainedMs, ids, retainedMs === liveMs, false));
+    }
   }
 
   /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */
@@ -194,12 +199,12 @@ export class Statuses implements StatusListener {
     const isConfirmed = !isLive && session.retainedFeed?.mayBeOutdated === false;
     if (isConfirmed && !this.concernsCheck(session, publication)) return;
     const topic = this.topics.of(session.tenant, publication.topicBytes);
-    if (publishedAtMs > topic.retainedMs) topic.retainedMs = publishedAtMs;
-    this.add(
-      session,
-      topic,
-      this.sentOf(hashOfPayload(publication), publishedAtMs, ids, isLive, mayBeDiscarded),
-    );
+    const hash = hashOfPayload(publication);
+    if (publishedAtMs >= topic.retainedMs) {
+      topic.retainedMs = publishedAtMs;
+      topic.retainedHash = hash;
+    }
+    this.add(session, topic, this.sentOf(hash, publishedAtMs, ids, isLive, mayBeDiscarded));
     if (isLive && ids === null && !mayBeDiscarded && this.candidates.isListing(topic))
       this.lastListed = publication;
   }

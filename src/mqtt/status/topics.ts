@@ -26,14 +26,14 @@ export class NotedTopic {
   next: NotedTopic | undefined = undefined;
   /** True if the store had a status at the last lookup. */
   isStatus = false;
-  /** The time of publication of the status that was last read from the store. */
-  storedMs = 0;
   /** The number of checks and candidates that refer to the topic. */
   uses = 0;
   idleTick = 0;
   /** The latest times of publication among the messages with RETAIN, and among those without. */
   retainedMs = 0;
   unretainedMs = 0;
+  /** The hash of the message at `retainedMs`. */
+  retainedHash = 0;
   /** The time, the hash and the tick of the last live message with RETAIN. Only a cluster notes them. */
   liveMs = 0;
   liveHash = 0;

@@ -194,24 +194,39 @@ it("another node's replay skips the session to which a check has sent that statu
   ]);
 });
 
-it("another node's replay skips only the session whose queue has brought a later message", () => {
-  const { a, b } = openPair();
-  onTestFinished(() => b.close());
-  broker = a;
-  broker.connect(PERSISTENT).subscribe('state');
-  broker.connect({ clientId: 'other' }).subscribe('state');
-  const [{ sessions, dispatcher }] = broker.shards;
-  const onLive = vi.spyOn(sessions.statuses, 'onLive');
-  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
-  const [last, subscriptions] = onLive.mock.lastCall;
-  const after = (ms: number) =>
-    Object.assign(last.cloneForRepublish(), { topic: last.topic, publishedAtMs: last.publishedAtMs + ms });
-  sessions.statuses.onSent(subscriptions[0].subscriber, after(100), null, false);
-  const replay = Object.assign(after(50), { deduplicationId: dispatcher.deduplicationIds.nextReplay() });
-  expect(sessions.statuses.onLive(replay, subscriptions).map(one => one.subscriber.clientId)).toEqual([
-    'other',
-  ]);
-});
+it.each([{}, PERSISTENT])(
+  "another node's replay arrives if the store has preferred it to a later message: %j",
+  session => {
+    const { a, b, carry } = openPair();
+    onTestFinished(() => b.close());
+    broker = a;
+    const subscriber = broker.connect(session);
+    subscriber.subscribe('state');
+    const [{ sessions, dispatcher }] = broker.shards;
+    const onLive = vi.spyOn(sessions.statuses, 'onLive');
+    const device = broker.connect({ will: WILL });
+    const settle = () => {
+      for (let tick = 0; tick < 80; tick++) {
+        a.advance(100);
+        carry();
+      }
+    };
+    device.publish('state', 'checked', { retain: true });
+    const { publishedAtMs } = onLive.mock.lastCall[0];
+    settle();
+    onLive.mockReturnValueOnce([]);
+    device.publish('state', 'missed', { retain: true });
+    const [missed, subscriptions] = onLive.mock.lastCall;
+    const replay = Object.assign(missed.cloneForRepublish(), {
+      topic: missed.topic,
+      publishedAtMs: publishedAtMs - 50,
+      deduplicationId: dispatcher.deduplicationIds.nextReplay(),
+    });
+    sessions.statuses.onLive(replay, subscriptions);
+    settle();
+    expect(subscriber.payloads()).toEqual(['checked', 'missed']);
+  },
+);
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
   broker = new Broker({ shards: 2, deviceTopics: ['state'], isInCluster: true });

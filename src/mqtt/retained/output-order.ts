@@ -13,8 +13,8 @@ export interface OrderedSession extends QueueOwner {
   retainedFeed: RetainedFeed | null;
   outputOrder: OutputOrder | null;
   onControl(step: OrderedStep): void;
-  /** Is called for each page of retained messages, with the filters whose lookup may lack earlier writes. */
-  onLookedUp(partialFilters: readonly string[]): void;
+  /** Is called for each page of retained messages that may lack earlier writes. */
+  onPartialLookup(filters: readonly string[]): void;
   end(step: Step): void;
 }
 

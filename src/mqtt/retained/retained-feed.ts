@@ -217,7 +217,7 @@ export class RetainedFeed implements PageReader {
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
     if (status === STATUS.NO_QUORUM) return this.retryLater();
     this.mayBeOutdated ||= isPartial;
-    session.onLookedUp(isPartial ? filtersOf(current) : []);
+    if (isPartial) session.onPartialLookup(filtersOf(current));
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
       const start = current[at]!;

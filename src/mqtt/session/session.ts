@@ -75,7 +75,7 @@ export class Session extends Publisher implements WatchedSession {
   /** Null while no reply or live message has to wait for retained or resumed messages. */
   outputOrder: OutputOrder | null = null;
   statusWatch: Watch | null = null;
-  lookupTick = -1;
+  subscribedSeq = -1;
   /** True once CONNACK has been sent. */
   opened = false;
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */
@@ -450,8 +450,8 @@ export class Session extends Publisher implements WatchedSession {
       this.sessions.statuses.onSent(this, publication, ids, mayBeDiscarded);
   }
 
-  onLookedUp(partialFilters: readonly string[]): void {
-    this.sessions.statuses.onLookedUp(this, partialFilters);
+  onPartialLookup(filters: readonly string[]): void {
+    this.sessions.statuses.onPartialLookup(this, filters);
   }
 
   /** Appends a QoS 0 burst to the output. Returns false if its messages must be written one by one. */

@@ -60,6 +60,8 @@ export class Statuses implements StatusListener {
   private readonly replays: StatusReplays | null;
   /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
   private readonly prefixes: RetainedPrefixes | undefined;
+  /** Numbers the live messages with RETAIN, so that they can be ordered against subscriptions. */
+  private liveSeq = 0;
   private lastSent: Sent | null = null;
   /** The live message whose receivers are being listed. */
   private lastListed: Publication | null = null;
@@ -114,26 +116,27 @@ export class Statuses implements StatusListener {
     this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, this.io.turns.wallMs());
   }
 
-  /** If this thread has had a replayed status, only a session that has read the store since can lack it. */
+  /** If this thread has had a replayed status, only a session that has subscribed since can lack it. */
   private onLiveRetained(
     publication: Publication,
     subscriptions: readonly Subscription[],
   ): readonly Subscription[] {
     const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
-    const { liveMs, liveHash, liveTick } = topic;
+    const { liveMs, liveHash, liveSeq } = topic;
     const isReplay = isReplayId(publication.deduplicationId);
     if (isReplay && isOutdated(topic, publication)) return [];
     const isRepeated =
       isReplay && publication.publishedAtMs === liveMs && hashOfPayload(publication) === liveHash;
     let lacking = isReplay ? withoutRepeated(topic, publication, subscriptions) : subscriptions;
     if (isRepeated)
-      lacking = lacking.filter(({ subscriber }) => (subscriber as WatchedSession).lookupTick >= liveTick);
+      lacking = lacking.filter(({ subscriber }) => (subscriber as WatchedSession).subscribedSeq >= liveSeq);
     if (isReplay && topic.retainedMs > publication.publishedAtMs) {
       this.checkAgain(topic, publication, lacking);
       return [];
     }
     topic.noteLive(publication);
     topic.liveTick = this.topics.ticks;
+    topic.liveSeq = ++this.liveSeq;
     return lacking;
   }
 
@@ -251,10 +254,14 @@ export class Statuses implements StatusListener {
     this.prefixes?.addStatus(tenant.name, Buffer.from(topic));
   }
 
-  /** Notes a lookup for new subscriptions. It may have missed topics of `partialFilters`. */
-  onLookedUp(session: WatchedSession, partialFilters: readonly string[]): void {
-    session.lookupTick = this.topics.ticks;
-    if (partialFilters.length > 0) this.scans.add(session, partialFilters, session.retainedFeed!.seen.topics);
+  /** Notes a subscription that gets the earlier statuses from the store, and the later ones live. */
+  onSubscribed(session: WatchedSession): void {
+    session.subscribedSeq = this.liveSeq;
+  }
+
+  /** Notes a lookup for new subscriptions that may have missed topics of its filters. */
+  onPartialLookup(session: WatchedSession, filters: readonly string[]): void {
+    this.scans.add(session, filters, session.retainedFeed!.seen.topics);
   }
 
   /** Must be called before an ended session closes its queue. The checks of a persistent session go on. */

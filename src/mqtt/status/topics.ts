@@ -34,10 +34,11 @@ export class NotedTopic {
   unretainedMs = 0;
   /** The hash of the message at `retainedMs`. */
   retainedHash = 0;
-  /** The time, the hash and the tick of the last live message with RETAIN. Only a cluster notes them. */
+  /** The time, the hash, the tick and the number of the last live message with RETAIN. Only a cluster notes them. */
   liveMs = 0;
   liveHash = 0;
   liveTick = 0;
+  liveSeq = 0;
   /** The last repeat that was inserted into queues, and the last that was sent directly. */
   queuedRepeat: Repeat | null = null;
   sentRepeat: Repeat | null = null;

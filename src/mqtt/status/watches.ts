@@ -14,8 +14,8 @@ export type StatusIo = Pick<Io, 'turns' | 'counters' | 'pressure'>;
 export interface WatchedSession extends OrderedSession {
   /** Null unless a delivery to the session has yet to be compared with the store. */
   statusWatch: Watch | null;
-  /** The tick in which the session last got a page of retained messages, or -1. */
-  lookupTick: number;
+  /** The number of the thread's last live message with RETAIN when the session last asked for retained messages, or -1. */
+  subscribedSeq: number;
 }
 
 /** A message with RETAIN as it was sent. Sessions that get the same copy share the object. */

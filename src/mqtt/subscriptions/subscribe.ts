@@ -130,7 +130,9 @@ export class Subscribing extends Control {
     const { liveCount } = session.retainedFeed!.seen;
     const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined };
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
-    return { request, filter, options, isNew, index, start };
+    const granted = { request, filter, options, isNew, index, start };
+    if (getsRetained(granted)) session.sessions.statuses.onSubscribed(session);
+    return granted;
   }
 
   private reportRefusal(filter: string, code: number, reason?: string): void {

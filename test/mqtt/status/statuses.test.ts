@@ -228,6 +228,33 @@ it.each([{}, PERSISTENT])(
   },
 );
 
+it("another node's replay skips a session that got the status live during its SUBSCRIBE", () => {
+  const { a, b, carry } = openPair();
+  onTestFinished(() => b.close());
+  broker = a;
+  const [{ sessions, dispatcher }] = broker.shards;
+  const onLive = vi.spyOn(sessions.statuses, 'onLive');
+  const early = broker.connect({ clientId: 'early' });
+  early.subscribe('state');
+  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
+  const [status] = onLive.mock.lastCall;
+  broker.connect({ clientId: 'late' }).subscribe('state');
+  for (let tick = 0; tick < 20; tick++) {
+    a.advance(100);
+    carry();
+  }
+  expect(early.payloads()).toEqual(['online']);
+  const replay = Object.assign(status.cloneForRepublish(), {
+    topic: status.topic,
+    publishedAtMs: status.publishedAtMs,
+    deduplicationId: dispatcher.deduplicationIds.nextReplay(),
+  });
+  const { subscriptions } = dispatcher.router.subscribers.of(status.topic);
+  expect(sessions.statuses.onLive(replay, subscriptions).map(one => one.subscriber.clientId)).toEqual([
+    'late',
+  ]);
+});
+
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {
   broker = new Broker({ shards: 2, deviceTopics: ['state'], isInCluster: true });
   const subscriber = broker.connect();

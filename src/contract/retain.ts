@@ -57,8 +57,16 @@ export type RetainQuota = (typeof QUOTAS)[number];
 /** A LATE_WILL has waited for its turn or for a majority. It does not replace what others have published meanwhile. */
 export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
 
-/** The `aliveMs` of a status whose topic is no device topic. No connection counts as its successor. */
-export const NO_DEVICE = Number.MAX_SAFE_INTEGER;
+/** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
+export const OVERLAP_MS_MAX = 15_000;
+
+/**
+ * Returns the `aliveMs` that marks a status whose topic is no device topic. A range below version 13 ignores `dueMs`.
+ * With this value, it lets the status yield only to a connection that began after the status was due.
+ */
+export function aliveMsWithoutDevice(dueMs: number): number {
+  return dueMs + OVERLAP_MS_MAX;
+}
 
 /** Names the connection that sets the topic of its retained will. */
 export interface RetainFence {
@@ -66,7 +74,7 @@ export interface RetainFence {
   /** One of {@link SET_BY}. */
   readonly setBy: number;
   readonly sentMs: number;
-  /** The latest time at which the connection is known to have been alive, or NO_DEVICE. Releases up to 0.7.0 omit it. */
+  /** The latest time at which the connection is known to have been alive, or `aliveMsWithoutDevice`. Releases up to 0.7.0 omit it. */
   readonly aliveMs?: number | undefined;
   /** The time at which the message was published, or the will was due. Releases up to 0.8.0 omit it. */
   readonly dueMs?: number | undefined;

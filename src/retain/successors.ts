@@ -2,16 +2,13 @@
  * Orders the statuses of a device topic (`wills.deviceTopics`). All its clients are one device, so a later
  * connection succeeds an earlier one, whatever their client ids are.
  *
- * A cluster's ranges below version 13 decide every topic here, as their older replicas do. Other topics then
- * have an `aliveMs` of NO_DEVICE, which no connection succeeds.
+ * A cluster's ranges below version 13 decide every topic here, as their older replicas do. On other topics,
+ * only a connection that began after a status was due is then its successor (`aliveMsWithoutDevice`).
  */
 import { type ConnectionStamp, isNewer } from '../contract/fence.js';
 import type { Message } from '../contract/message.js';
-import { type RetainFence, SET_BY } from '../contract/retain.js';
+import { OVERLAP_MS_MAX, type RetainFence, SET_BY } from '../contract/retain.js';
 import type { Setter } from './setter.js';
-
-/** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
-const OVERLAP_MS_MAX = 15_000;
 
 /** Returns true if a status must leave the stored message as it is. */
 export function yieldsOnDeviceTopic(

@@ -54,7 +54,6 @@ import {
 import {
   departureFence,
   isStatusLookup,
-  NO_DEVICE,
   type RetainFence,
   RetainReader,
   readLookup,
@@ -226,7 +225,13 @@ golden.format(
     (writer, fence: RetainFence) => writeRetain(writer, 'acme', ONLINE, 0, undefined, fence),
     reader => new RetainReader().over(reader).readRest().fence,
   ),
-  { stamp: STATUS_STAMP, setBy: SET_BY.WILL, sentMs: NOW_MS + 1, aliveMs: NO_DEVICE, dueMs: NOW_MS - 3 },
+  {
+    stamp: STATUS_STAMP,
+    setBy: SET_BY.WILL,
+    sentMs: NOW_MS + 1,
+    aliveMs: Number.MAX_SAFE_INTEGER,
+    dueMs: NOW_MS - 3,
+  },
 );
 
 golden.format(

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { departureFence, NO_DEVICE, SET_BY, writeRetain } from '../../src/contract/retain.js';
+import { aliveMsWithoutDevice, departureFence, SET_BY, writeRetain } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
@@ -131,7 +131,8 @@ describe('the topic of a retained will', () => {
 describe('a topic that clients share', () => {
   const event = (client, connectedMs, dueMs, setBy) => {
     const atMs = setBy === CLIENT ? dueMs : 120_000;
-    return { client, nonce: client, connectedMs, dueMs, atMs, setBy, sentMs: 120_000, aliveMs: NO_DEVICE };
+    const aliveMs = aliveMsWithoutDevice(dueMs);
+    return { client, nonce: client, connectedMs, dueMs, atMs, setBy, sentMs: 120_000, aliveMs };
   };
 
   it.each([3, 4, 5])('ends with the last of %i events, in whatever order they arrive', count => {
@@ -148,6 +149,16 @@ describe('a topic that clients share', () => {
       expect(retainedIn(store, order.join()), order.join()).toEqual([`${count - 1}`]);
     }
   });
+
+  it.each([SUCCESSOR_VERSION, DUE_ORDER_VERSION])(
+    'keeps the status of a connection that began after a will was due, at range version %i',
+    version => {
+      const store = new StoreCluster(1, version).stores[0];
+      set(store, 'online', event(2, 102_001, 102_100, CLIENT));
+      set(store, 'offline', event(1, 100_000, 102_000, WILL));
+      expect(retainedIn(store)).toEqual(['online']);
+    },
+  );
 
   it.each([FENCE_VERSION, SUCCESSOR_VERSION, DUE_ORDER_VERSION])(
     'takes the will of an older client, and survives a departure, at range version %i',

@@ -4,8 +4,8 @@ import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
 import { Message } from '../../contract/message.js';
 import {
+  aliveMsWithoutDevice,
   departureFence,
-  NO_DEVICE,
   type RetainFence,
   readExceededQuota,
   SET_BY,
@@ -109,7 +109,7 @@ export class Retains {
     if (stamp === null) return undefined;
     const sentMs = this.wallMs();
     const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
-    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : NO_DEVICE;
+    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs);
     return { stamp, setBy: kind.isWill ? byWill : SET_BY.CLIENT, sentMs, aliveMs, dueMs: stamp.dueMs };
   }
 }

@@ -53,7 +53,13 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'repeat-undoes-will',
     about: 'every topic is taken for that of one device',
     scenario: 'shared-topics',
-    edits: [edit('src/mqtt/dispatch/retains', 'stamp.aliveMs : NO_DEVICE', 'stamp.aliveMs : stamp.aliveMs')],
+    edits: [
+      edit(
+        'src/mqtt/dispatch/retains',
+        'stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs)',
+        'stamp.aliveMs : stamp.aliveMs',
+      ),
+    ],
   },
   {
     name: 'cut-hides-status',

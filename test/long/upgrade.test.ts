@@ -73,7 +73,9 @@ async function restartWith({ broker }: ClusterHost, cli: string): Promise<void> 
 async function expectRangeVersion(host: ClusterHost, version: number): Promise<void> {
   await eventually(async () => {
     const { ranges } = await host.ask<RangesReport>('GET', '/kv/ranges');
-    expect(ranges.map(({ level }) => level)).toEqual([version, version, version]);
+    // With more stores than replicas, the balancer may split a busy range.
+    expect(ranges.length).toBeGreaterThanOrEqual(3);
+    expect(ranges.map(({ level }) => level)).toEqual(ranges.map(() => version));
   });
 }
 

@@ -104,6 +104,8 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await sees('1 of 2 connected clients would be refused');
       await picture('offer');
       await press('Require logins', page);
+      // The forecast moves the buttons, so a click at that moment could miss.
+      await sees('1 of 2 connected clients would be refused', dialog());
       await submit('Require logins');
       await stranger.expect('disconnect', { reasonCode: 0x87 });
       expect([await loginCode(broker, ANN), await loginCode(broker, { ...ANN, password: 'wrong' })]).toEqual([
@@ -218,6 +220,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await dialog().getByLabel('Rules, one').fill('allow all sensors/#');
       await submit('Add rules');
       await press('Enforce rules', page);
+      await sees('Queued messages that the rules deny are dropped', dialog());
       await submit('Enforce rules');
       expect(await (await connect(broker, ANN)).subscribe(['sensors/1', 'other'], { qos: 1 })).toEqual([
         1, 0x87,

@@ -188,7 +188,9 @@ describe.each([SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE])('a lone node of 
         }
         return logOf(fresh).includes('redo.2');
       });
-      expect(logOf(upgraded)).toEqual(['redo.log']);
+      // Segments came with release 0.8.0.
+      if (release === EIGHTH_RELEASE) expect(logOf(upgraded)).toContain('redo.1');
+      else expect(logOf(upgraded)).toEqual(['redo.log']);
       upgraded.cli = previous;
       for (const broker of [upgraded, fresh]) {
         await broker.kill9();

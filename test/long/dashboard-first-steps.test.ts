@@ -81,6 +81,7 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await dialog.getByLabel('Password').fill('secret');
     await press('Add user', dialog);
     await press('Require logins');
+    await dialog.getByText(/would be refused|No client is connected/).waitFor();
     await press('Require logins', dialog);
     await dialog.waitFor({ state: 'detached' });
     await page.goBack();

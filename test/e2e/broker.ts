@@ -46,6 +46,8 @@ const LOG_LINES_MAX = 300;
 /** libuv starts the threads of its pool on first use, and each may open a descriptor or two. */
 const LAZY_THREADS = 4;
 const LAZY_FILES = 8;
+/** A busy store adds segments to its redo log, and keeps them for reuse. A deleted one does not match. */
+const LOG_SEGMENT = /\/redo\.\d+$/;
 const PORT_FIRST = 10_000;
 const PORT_LAST = 32_000;
 const SLICE_PORTS = 100;
@@ -372,17 +374,18 @@ interface Resources {
 /** Counts nothing on a system without /proc, where only the broker's metrics show a leak. */
 function resourcesOf(pid: number): Resources {
   if (!HAS_PROC) return { sockets: 0, files: 0, threads: 0 };
-  let sockets = 0;
-  const descriptors = readdirSync(`/proc/${pid}/fd`);
-  for (const descriptor of descriptors) {
+  let [sockets, files] = [0, 0];
+  for (const descriptor of readdirSync(`/proc/${pid}/fd`)) {
     try {
-      if (readlinkSync(`/proc/${pid}/fd/${descriptor}`).startsWith('socket:')) sockets++;
+      const target = readlinkSync(`/proc/${pid}/fd/${descriptor}`);
+      if (target.startsWith('socket:')) sockets++;
+      else if (!LOG_SEGMENT.test(target)) files++;
     } catch {
       // closed since it was listed
     }
   }
   const threads = readdirSync(`/proc/${pid}/task`).length;
-  return { sockets, files: descriptors.length - sockets, threads };
+  return { sockets, files, threads };
 }
 
 /** Runs `shoalmq` with `args` until it exits. */

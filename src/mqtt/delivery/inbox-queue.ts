@@ -489,8 +489,9 @@ export class InboxQueue extends SessionQueue implements StoredQueue {
 
   /** Returns false if the client already has this message, or a newer one in place of a retained message. */
   private isNews(publication: Publication, { retain, ids, isShared }: EntryHead, seq: number): boolean {
-    // A shared group's copy has no live counterpart.
-    if (!isShared && this.copyBalance?.admitsStored(publication, ids) === false) return false;
+    // A shared group's copy has no live counterpart, and does not stand for the copy of any other subscription.
+    if (isShared) return true;
+    if (this.copyBalance?.admitsStored(publication, ids) === false) return false;
     return this.session.retainedFeed?.shouldSendStored(publication, retain, ids, seq) !== false;
   }
 

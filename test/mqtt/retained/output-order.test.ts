@@ -206,6 +206,23 @@ describe('the answers to later packets', () => {
   });
 });
 
+it("a shared group's copies do not keep the last retained message from a new subscription", () => {
+  open({ shards: 2, pollFramesMax: 1 });
+  for (let seed = SEED; seed < SEED + cases(100); seed++) {
+    const [random, topic] = [new SeededRandom(seed), `t/${seed}`];
+    const client = broker.connect({ expiry: 100 });
+    client.subscribe(`$share/g/${topic}`, { qos: 1 });
+    for (const payload of ['first', 'last']) sender.sendPublish(topic, payload, { qos: 1, retain: true });
+    for (let turns = random.below(25); turns > 0; turns--) broker.turn(random.pick(broker.peers));
+    client.sendSubscribe(topic, { qos: 1 });
+    for (let turns = 100; turns > 0; turns--) broker.turn(random.pick(broker.peers));
+    broker.pump();
+    // One copy is the group's, and the other is the subscription's.
+    expect(seen(client).filter(one => one === 'last').length, `seed ${seed}`).toBe(2);
+    client.cut();
+  }
+});
+
 describe('the live messages of a new subscription', () => {
   for (const expiry of SESSIONS)
     it.each([0, 1] as const)(`follow all pages of retained ones, at QoS %i (expiry ${expiry})`, qos => {

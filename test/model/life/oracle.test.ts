@@ -227,6 +227,16 @@ describe('statuses', () => {
     expect(scene.receive(online).broken()).toEqual(['twice']);
   });
 
+  it('demands a will after a restore, unless it was published during the backup', () => {
+    const scene = new Scene();
+    const { will, online } = scene.announce();
+    scene.receive(online).retain(will).end('cut');
+    will.seenAt = 1000;
+    expect(scene.broken({ rewind: { from: 900, to: 1100 } })).toEqual([]);
+    expect(scene.broken({ rewind: { from: 800, to: 900 } })).toEqual(['last-status']);
+    expect(scene.broken({ rewind: { from: 1100, to: 1200 } })).toEqual(['last-status']);
+  });
+
   it('demands a new status for a live subscriber after an outage', () => {
     const scene = new Scene({}, CLEAN);
     const { online } = scene.announce();

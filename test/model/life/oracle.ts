@@ -349,9 +349,13 @@ function trueStatusOf(round: Round, { profile, connections }: Party): Message | 
  * A subscriber that stays connected gets a status even across a gap, unless the node that had it was killed.
  */
 function isStatusOwed(history: History, receiver: Receiver, status: Message): boolean {
+  const { rewind, killedNode } = history.rounds.at(-1)!;
+  const { seenAt = 0 } = status;
+  // Like any message, a will that is published during a backup may be in some queues and not in others.
+  if (rewind !== undefined && rewind.from < seenAt && seenAt < rewind.to) return false;
   if (isOwed(history, receiver, status)) return true;
   const { node, end } = status.connection;
-  const isLostWithNode = node === history.rounds.at(-1)!.killedNode && end === 'cut';
+  const isLostWithNode = node === killedNode && end === 'cut';
   return !isLostWithNode && isConnectedSince(receiver, publishedAt(status));
 }
 

@@ -103,7 +103,7 @@ describe('traffic directives', () => {
       });
     }
     expect((await c.traffic('get', 'tenant-0')).stdout).toMatch(
-      /^SERVICE.*\n([a-z-]+ +tenant-0\* +canary=7 =3\n){14}$/,
+      new RegExp(`^SERVICE.*\n([a-z-]+ +tenant-0\\* +canary=7 =3\n){${SERVICES.length}}$`),
     );
     expect((await b.traffic('unset', 'tenant-0')).code).toBe(0);
     await eventually(async () => {

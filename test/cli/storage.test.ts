@@ -83,7 +83,9 @@ function flip(file: string, mark: string): void {
 
 async function salvage(): Promise<{ stdout: string; lost: string[] }> {
   const { code, stdout, stderr } = await runInProcess(['storage', 'salvage', 'saved'], root);
-  expect({ code, stderr }).toEqual({ code: 0, stderr: '' });
+  // A salvage reports its progress if the machine is slow.
+  const errors = stderr.replace(/^shoalmq: .* so far\n/gm, '');
+  expect({ code, errors }).toEqual({ code: 0, errors: '' });
   const saved = readFileSync(join(root, 'saved'));
   rmSync(join(root, 'saved'));
   expect(readdirSync(root).sort()).toEqual(['data', 'killed', 'live']);

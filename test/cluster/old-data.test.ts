@@ -16,7 +16,7 @@ const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
@@ -30,13 +30,14 @@ for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0'])
     await expectStored(broker, name, 2);
   });
 
-it('a single node finishes a stop of 0.8.0, and has its logins and its queue at QoS 0', async () => {
-  const broker = new Broker({ set: STOPPED_SET });
-  broker.prepare = dataDir => unpack('0.8.0-stopped', dataDir);
-  brokers.push(broker);
-  await broker.start();
-  await expectAfterStop(broker);
-});
+for (const release of ['0.8.0', '0.9.0'])
+  it(`a single node finishes a stop of ${release}, and has its logins and its queue at QoS 0`, async () => {
+    const broker = new Broker({ set: STOPPED_SET });
+    broker.prepare = dataDir => unpack(`${release}-stopped`, dataDir);
+    brokers.push(broker);
+    await broker.start();
+    await expectAfterStop(broker);
+  });
 
 it('all nodes of a cluster serve the old data that one of them brings', { tags: 'long' }, async () => {
   const hosts: ClusterHost[] = [];

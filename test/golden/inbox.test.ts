@@ -32,7 +32,7 @@ import { type Message, writeMessage } from '../../src/contract/message.js';
 import { PHASE } from '../../src/contract/placement.js';
 import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
-import { SET_BY, writeLookup, writeRetain } from '../../src/contract/retain.js';
+import { aliveMsWithoutDevice, SET_BY, writeLookup, writeRetain } from '../../src/contract/retain.js';
 import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 import {
   RECORD as EXPORTED,
@@ -816,35 +816,64 @@ world.step('an absent session queues a message at QoS 0', () => {
 
 let statusCommands = 0;
 
-/** Proposes a status as a node of release 0.8.0 does. */
+/** Returns the times with which a status ends: `aliveMs`, and since release 0.9.0 also `dueMs`. */
+type LastTimes = (atMs: number) => number[];
+
 function proposeStatus(
   topic: string,
   payload: string,
   stamp: typeof STAMP,
   setBy: number,
   afterMs: number,
+  lastTimes: LastTimes,
 ): void {
   const atMs = STAMP.connectedMs + afterMs;
   const command = new ByteWriter().u8(RETAIN_COMMAND.SET).u53(4005).u53(5_000_006).text(TENANT);
   writeMessage(command, message(topic, payload, { publishedAtMs: atMs }));
-  writeConnectionStamp(command.u53(0).u53(49_000).u53(50_000), stamp).u8(setBy).u53(atMs).u53(atMs);
+  writeConnectionStamp(command.u53(0).u53(49_000).u53(50_000), stamp).u8(setBy).u53(atMs);
+  for (const timeMs of lastTimes(atMs)) command.u53(timeMs);
   holder.ranges.raft.propose(RETAINED_RANGE, 1, 79, ++statusCommands, command.view());
   world.settle();
 }
 
-// Replicas of release 0.8.0 apply the same commands, so even a decision that is wrong today must stay for them.
+/** Proposes a status of a newer connection and then one of an older connection, on one topic for each case. */
+function proposeStatusPairs(lastTimes: LastTimes): void {
+  for (const [id, client] of Object.entries({ same: STAMP.client, other: 0xe1e2_e3e4 }))
+    for (const first of [SET_BY.CLIENT, SET_BY.WILL])
+      for (const second of [SET_BY.CLIENT, SET_BY.WILL, SET_BY.LATE_WILL])
+        for (const afterMs of [500, 3000, 20_000]) {
+          const topic = [id, first, second, afterMs].join('/');
+          const newer = { connectedMs: STAMP.connectedMs + 1000, client, nonce: 0xf1f2_f3f4 };
+          proposeStatus(topic, 'newer', newer, first, 2000, lastTimes);
+          proposeStatus(topic, 'older', STAMP, second, afterMs, lastTimes);
+        }
+}
+
+const storedStatuses: Selector = (label, key) => label === 'stored' && key[0] === SERVICE.RETAINED;
+
+// Replicas of earlier releases apply the same commands, so even a decision that is wrong today must stay for them.
 world.step(
   'the status of an older connection meets that of a newer one',
+  () => proposeStatusPairs(atMs => [atMs]),
+  storedStatuses,
+);
+
+// -- Range version 13 --------------------------------------------------------------------------------------------
+
+world.step(
+  'statuses with due times meet on device topics',
   () => {
-    for (const [id, client] of Object.entries({ same: STAMP.client, other: 0xe1e2_e3e4 }))
-      for (const first of [SET_BY.CLIENT, SET_BY.WILL])
-        for (const second of [SET_BY.CLIENT, SET_BY.WILL, SET_BY.LATE_WILL])
-          for (const afterMs of [500, 3000, 20_000]) {
-            const topic = [id, first, second, afterMs].join('/');
-            const newer = { connectedMs: STAMP.connectedMs + 1000, client, nonce: 0xf1f2_f3f4 };
-            proposeStatus(topic, 'newer', newer, first, 2000);
-            proposeStatus(topic, 'older', STAMP, second, afterMs);
-          }
+    startAnew(0xba, 13);
+    proposeStatusPairs(atMs => [atMs, atMs]);
   },
-  (label, key) => label === 'stored' && key[0] === SERVICE.RETAINED,
+  storedStatuses,
+);
+
+world.step(
+  'statuses with due times meet on other topics',
+  () => {
+    startAnew(0xbb, 13);
+    proposeStatusPairs(atMs => [aliveMsWithoutDevice(atMs), atMs]);
+  },
+  storedStatuses,
 );

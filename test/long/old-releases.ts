@@ -25,6 +25,8 @@ export const SIXTH_RELEASE = 'a1bcc2e';
 export const SEVENTH_RELEASE = '43aa1a0';
 /** Release 0.8.0. */
 export const EIGHTH_RELEASE = '78d8096';
+/** Release 0.9.0. */
+export const NINTH_RELEASE = '7f839ab';
 
 /** Returns whether to skip a suite because this clone lacks `commit`. */
 export function lacksCommit(commit: string): boolean {

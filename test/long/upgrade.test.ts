@@ -30,6 +30,7 @@ import {
   FIFTH_RELEASE,
   FOURTH_RELEASE,
   lacksCommit,
+  NINTH_RELEASE,
   SEVENTH_RELEASE,
   SIXTH_RELEASE,
   THIRD_RELEASE,
@@ -48,7 +49,9 @@ const RELEASES = [
   SIXTH_RELEASE,
   SEVENTH_RELEASE,
   EIGHTH_RELEASE,
+  NINTH_RELEASE,
 ];
+const releasesSince = (first: string) => RELEASES.slice(RELEASES.indexOf(first));
 
 /** CI builds only the last release. */
 const tagsOf = (release: string) => (release === RELEASES.at(-1) ? ['smoke'] : []);
@@ -134,7 +137,7 @@ describe.each(RELEASES)('a cluster of release %s', release => {
   );
 });
 
-describe.each([SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE])('a lone node of release %s', release => {
+describe.each(releasesSince(SIXTH_RELEASE))('a lone node of release %s', release => {
   for (const stores of [1, 2])
     it.skipIf(lacksCommit(release))(
       `goes back with the sessions of ${stores} stores`,
@@ -189,7 +192,7 @@ describe.each([SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE])('a lone node of 
         return logOf(fresh).includes('redo.2');
       });
       // Segments came with release 0.8.0.
-      if (release === EIGHTH_RELEASE) expect(logOf(upgraded)).toContain('redo.1');
+      if (releasesSince(EIGHTH_RELEASE).includes(release)) expect(logOf(upgraded)).toContain('redo.1');
       else expect(logOf(upgraded)).toEqual(['redo.log']);
       upgraded.cli = previous;
       for (const broker of [upgraded, fresh]) {

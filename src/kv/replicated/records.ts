@@ -61,8 +61,9 @@ export const RECORDS_VERSION = 2;
  *      a queue may hold messages at QoS 0 (contract/qos0.ts)
  *  13  the statuses of different clients apply in the order in which they were due (retain/fence.ts), and
  *      a step in the deletion of a queue is bounded in bytes (inbox/state/garbage.ts)
+ *  14  a store writes its buffered changes to the data file in steps, so that file is whole only together with its redo log
  */
-export const RANGE_VERSION = 13;
+export const RANGE_VERSION = 14;
 export const BACKLOG_VERSION = 8;
 export const RETURNS_VERSION = 8;
 export const DELAYED_VERSION = 8;

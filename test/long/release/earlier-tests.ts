@@ -4,6 +4,7 @@ import {
   FIFTH_RELEASE,
   FIRST_RELEASE,
   FOURTH_RELEASE,
+  NINTH_RELEASE,
   SECOND_RELEASE,
   SEVENTH_RELEASE,
   SIXTH_RELEASE,
@@ -178,6 +179,12 @@ export const RELEASES: readonly Release[] = [
     version: '0.8.0',
     commit: EIGHTH_RELEASE,
     suites: [...RECENT_SUITES, 'e2e/definitions'],
+    exceptions: [NEW_ROUTES],
+  },
+  {
+    version: '0.9.0',
+    commit: NINTH_RELEASE,
+    suites: [...RECENT_SUITES, 'e2e/definitions', 'e2e/requests'],
     exceptions: [NEW_ROUTES],
   },
 ];

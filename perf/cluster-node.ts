@@ -20,6 +20,8 @@ export class ClusterNode {
   readonly port: number;
   /** The built checkout that the next start runs. */
   root: string;
+  /** The further variables of its environment. */
+  env: Readonly<Record<string, string>> = {};
   private readonly metricsPort: number;
   private readonly args: readonly string[];
   private child: ChildProcess | undefined;
@@ -76,6 +78,7 @@ export class ClusterNode {
     const startMs = performance.now();
     const args = [this.cli, ...this.args, ...set.flatMap(one => ['--set', one])];
     const child = (this.child = spawn(process.execPath, args, {
+      env: { ...process.env, ...this.env },
       stdio: ['ignore', 'pipe', 'pipe'],
     }));
     const kill = () => child.kill('SIGKILL');

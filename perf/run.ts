@@ -26,6 +26,7 @@
  *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
  *   backlog.ts      `npm run perf -- backlog`: the rates at which one long queue fills and drains
  *   large/          `npm run perf -- large`: restarts, copies and other operations beside a large backlog
+ *   volumes/        `npm run perf -- volumes`: retained states and cold reads on disks with limited operations
  *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
  *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
  *   retained.ts     `npm run perf -- retained`: CPU time and memory of retained values with many live subscribers
@@ -88,6 +89,7 @@ import { measureStored } from './stored.js';
 import { buildNative, ROOT, type RunningBroker, targetVersion, type Variant } from './targets.js';
 import { measureTenants } from './tenants.js';
 import { measureTls } from './tls.js';
+import { measureVolumes } from './volumes/volumes.js';
 import { measureWear } from './wear.js';
 
 interface Options {
@@ -257,6 +259,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   retained: measureRetained,
   backlog: measureBacklog,
   large: measureLarge,
+  volumes: measureVolumes,
   wear: measureWear,
   rpc: measureRpc,
   tls: measureTls,

@@ -49,6 +49,8 @@ interface Ports {
 export interface Launch {
   readonly command: string;
   readonly args: readonly string[];
+  /** The further variables of its environment. */
+  readonly env?: Readonly<Record<string, string>>;
   /** Ports that must accept before the server counts as started. */
   readonly awaits: readonly number[];
 }
@@ -263,7 +265,8 @@ export async function startServer(
 ): Promise<{ pid: number; exited: Promise<number | null>; stop(): Promise<void> }> {
   const logFile = path.join(directory, 'log');
   const log = openSync(logFile, 'w');
-  const child = spawn(launch.command, launch.args, { cwd: directory, stdio: ['ignore', log, log] });
+  const env = { ...process.env, ...launch.env };
+  const child = spawn(launch.command, launch.args, { cwd: directory, env, stdio: ['ignore', log, log] });
   closeSync(log);
   const kill = () => child.kill('SIGKILL');
   process.once('exit', kill);

@@ -3,13 +3,14 @@
  * (fleet-node.ts), so the figures leave out the kernel, and include the devices' own work and about 100 bytes for each.
  */
 import path from 'node:path';
-import { Command } from 'commander';
+import { Command, Option } from 'commander';
 import { describeMachine, machineLine } from '../machine.js';
 import { positive, someOf } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
 import { CHOSEN_SHAPE, nameOfShape, shapeOf } from '../shape.js';
 import { quantile } from '../statistics.js';
 import { ROOT } from '../targets.js';
+import { type Usage, VOLUMES, type VolumeName } from '../volumes/volume.js';
 import { Day, type StepResult } from './day.js';
 import { FleetNode } from './fleet-node.js';
 
@@ -37,6 +38,8 @@ const HEAD = [
   'kB a device',
   'bystander p99 ms',
   'other tenant',
+  'disk operations',
+  'written MiB',
   'outcome',
 ];
 
@@ -47,6 +50,7 @@ interface Options {
   readonly stepSeconds: number;
   readonly set: readonly string[];
   readonly with?: string;
+  readonly volume?: VolumeName;
   readonly rounds: number;
 }
 
@@ -56,7 +60,13 @@ function outcomeOf({ isComplete, counts }: StepResult): string {
   return [...(isComplete ? [] : ['INCOMPLETE']), ...texts].join(', ');
 }
 
-function lineOf(name: string, result: StepResult, devices: number, emptyBytes: number): string[] {
+function lineOf(
+  name: string,
+  result: StepResult,
+  devices: number,
+  emptyBytes: number,
+  disk?: Usage,
+): string[] {
   const { seconds, cpuSeconds, bytes, peakBytes, ownLatencies, otherLatencies } = result;
   const figures = [
     seconds,
@@ -66,6 +76,8 @@ function lineOf(name: string, result: StepResult, devices: number, emptyBytes: n
     (bytes - emptyBytes) / devices / 1000,
     quantile(ownLatencies, 0.99),
     quantile(otherLatencies, 0.99),
+    disk ? disk.writes + disk.reads : Number.NaN,
+    disk ? disk.writtenBytes / MIB : Number.NaN,
   ];
   return [name, ...figures.map(formatNumber), outcomeOf(result)];
 }
@@ -78,6 +90,7 @@ async function playDay(root: string, options: Options): Promise<void> {
     fleetFile,
     shape: SHAPE,
     settings: options.set,
+    hasVolume: options.volume !== undefined,
   });
   const devicesPerThread = Math.ceil(options.devices / SHAPE.mqtt);
   const lines: string[][] = [];
@@ -87,7 +100,9 @@ async function playDay(root: string, options: Options): Promise<void> {
     const emptyBytes = node.anonymousBytes();
     for (const name of options.steps) {
       process.stderr.write(`${root}: ${name}\n`);
-      lines.push(lineOf(name, await STEPS[name]!(day), devicesPerThread * SHAPE.mqtt, emptyBytes));
+      node.volume?.reset(options.volume!);
+      const result = await STEPS[name]!(day);
+      lines.push(lineOf(name, result, devicesPerThread * SHAPE.mqtt, emptyBytes, node.volume?.usage()));
     }
     await day.end();
     const title = `${root}, ${formatNumber(emptyBytes / MIB)} MiB without devices`;
@@ -112,6 +127,11 @@ export async function measureFleetDay(args: readonly string[]): Promise<void> {
     .option('--step-seconds <s>', 'the time after which a step counts as incomplete', positive, 240)
     .option('--set <key=value...>', 'settings of the node, such as node.memoryBytesMax=2147483648', [])
     .option('--with <directory>', 'another checkout, built, which plays the same day after this one')
+    .addOption(
+      new Option('--volume <iops>', 'limit the disk like a rented volume, and count its operations').choices(
+        Object.keys(VOLUMES),
+      ),
+    )
     .option('--rounds <n>', 'days for each checkout', positive, 1)
     .parse(args, { from: 'user' })
     .opts<Options>();

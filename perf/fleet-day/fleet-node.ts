@@ -10,6 +10,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { keysOfShape, type Shape } from '../shape.js';
 import { freePort, startServer } from '../targets.js';
+import { Volume } from '../volumes/volume.js';
 import { Counts, type Order, onMessage, send } from './orders.js';
 
 const ACCEPTOR_OF = '\tacceptorOf(access) {';
@@ -30,6 +31,8 @@ export interface FleetNodeOptions {
   readonly shape: Shape;
   /** Further settings, each as KEY=VALUE. */
   readonly settings: readonly string[];
+  /** True if the data lies on a `Volume`. */
+  readonly hasVolume?: boolean;
 }
 
 /** The ports of the listeners for the devices' tenant and for another one. */
@@ -45,10 +48,11 @@ export class FleetNode {
   /** Resolves with the exit code, or with null after a signal. */
   readonly exited: Promise<number | null>;
   readonly directory: string;
+  readonly volume: Volume | undefined;
   private readonly threads: readonly Socket[];
 
   private constructor(
-    parts: Pick<FleetNode, 'pid' | 'ports' | 'stop' | 'exited'>,
+    parts: Pick<FleetNode, 'pid' | 'ports' | 'stop' | 'exited' | 'volume'>,
     directory: string,
     threads: Socket[],
   ) {
@@ -56,6 +60,7 @@ export class FleetNode {
     this.ports = parts.ports;
     this.stop = parts.stop;
     this.exited = parts.exited;
+    this.volume = parts.volume;
     this.directory = directory;
     this.threads = threads;
     for (const socket of threads) onMessage<Counts>(socket, counts => socket.emit('counts', counts));
@@ -69,16 +74,16 @@ export class FleetNode {
     const control: Server = createServer({ noDelay: true }, socket => threads.push(socket.unref()));
     await once(control.listen(0, '127.0.0.1').unref(), 'listening');
     const ports = { own: await freePort(), other: await freePort() };
-    // Nothing may be awaited between this line and the spawn, because the nodes of a cluster start together.
-    process.env.FLEET_DAY_PORT = String((control.address() as AddressInfo).port);
+    const volume = options.hasVolume ? new Volume(path.join(directory, 'data')) : undefined;
     const server = await startServer(directory, {
       command: process.execPath,
       args: [path.join(options.bundle, 'src/cli/cli.js'), 'start', ...argumentsOf(options, ports)],
+      env: { ...volume?.env, FLEET_DAY_PORT: String((control.address() as AddressInfo).port) },
       awaits: [ports.own, ports.other],
     });
     while (threads.length < options.shape.mqtt) await once(control, 'connection');
     control.close();
-    return new FleetNode({ ...server, ports }, directory, threads);
+    return new FleetNode({ ...server, ports, volume }, directory, threads);
   }
 
   /** Gives each mqtt thread an order. */

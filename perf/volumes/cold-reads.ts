@@ -1,0 +1,105 @@
+/** The rows of `npm run perf -- volumes` that read a large data file, of which nothing is in the page cache. */
+import { execFileSync } from 'node:child_process';
+import { rmSync } from 'node:fs';
+import path from 'node:path';
+import { discardCheckStamp } from '../../src/kv/io/check-stamp.js';
+import { LightClient } from './light-client.js';
+import { States, untilZero } from './states.js';
+import { VOLUMES, type VolumeName } from './volume.js';
+import { VolumeNodes } from './volume-nodes.js';
+import { startBystander } from './watchers.js';
+import type { Result } from './writes.js';
+
+const MIB = 2 ** 20;
+const PAYLOAD_BYTES = 500;
+/** A device takes about this much of the file, with its retained state and the copy of it in the backlog. */
+const DEVICE_BYTES = 1500;
+const SETTINGS = ['limits.queueMessagesMax=10000000', 'limits.queueBytesMax=16GiB'];
+
+type Step = (nodes: VolumeNodes, devices: number) => Promise<unknown>;
+
+/** The rows share their data, and run in this order. Only the first node runs before the copy. */
+export const COLD_ROWS: Readonly<Record<string, Step>> = {
+  'cold-start': nodes => nodes.start(0),
+  'cold-backup': async nodes => {
+    const file = path.join(nodes.directory, 'backup');
+    await nodes.command(0, 'backup', file);
+    rmSync(file);
+  },
+  'cold-backlog': async (nodes, devices) => {
+    const backend = new LightClient(nodes.ports[0]!);
+    let left = devices;
+    backend.onMessage = () => left--;
+    await backend.connect('backend', { clean: false });
+    await untilZero(() => left);
+    backend.end();
+    if (left > 0) throw new Error(`${left} messages of the backlog have not arrived`);
+  },
+  'cold-copy': async nodes => {
+    await Promise.all([nodes.start(1), nodes.start(2)]);
+    await nodes.untilWell();
+  },
+};
+
+export interface ColdOptions {
+  readonly names: readonly string[];
+  readonly mib: number;
+  readonly volume: VolumeName;
+  readonly settings: readonly string[];
+}
+
+export function playColdReads(
+  { names, mib, volume, settings }: ColdOptions,
+  root: string,
+  report: (name: string, result: Result) => void,
+): Promise<void> {
+  return VolumeNodes.with(names.includes('cold-copy') ? 3 : 1, [...SETTINGS, ...settings], async nodes => {
+    const devices = Math.ceil((mib * MIB) / DEVICE_BYTES);
+    for (const node of nodes.all) node.root = root;
+    await fill(nodes, devices);
+    for (const name of names) report(name, await measure(nodes, name, devices, volume));
+  });
+}
+
+/** The states arrive in random order, which scatters their pages and those of the backlog. */
+async function fill(nodes: VolumeNodes, devices: number): Promise<void> {
+  const port = nodes.ports[0]!;
+  await nodes.start(0);
+  const backend = await new LightClient(port).connect('backend', { clean: false });
+  (await backend.subscribe('devices/#', 1)).end();
+  const states = new States(devices, PAYLOAD_BYTES);
+  await states.connect([port]);
+  await states.fill();
+  states.disconnect();
+}
+
+async function measure(
+  nodes: VolumeNodes,
+  name: string,
+  devices: number,
+  volume: VolumeName,
+): Promise<Result> {
+  const isStart = name === 'cold-start';
+  // The kernel keeps the pages that a process has mapped, so each row needs a new process.
+  nodes.reset('local');
+  await nodes.stopAll();
+  if (!isStart) await nodes.start(0);
+  const endBystander = isStart ? undefined : await startBystander(nodes.ports[0]!);
+  for (const file of nodes.dataFiles()) {
+    if (isStart) discardCheckStamp(path.dirname(file));
+    execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
+  }
+  nodes.reset(volume);
+  const [beganMs, fileBytes] = [performance.now(), nodes.dataBytes()];
+  await COLD_ROWS[name]!(nodes, devices);
+  const { reads, readBytes } = nodes.volumes[0]!.usage();
+  const cells = {
+    'file MiB': fileBytes / MIB,
+    'in order s': fileBytes / VOLUMES[volume].bytesPerSecond,
+    seconds: (performance.now() - beganMs) / 1000,
+    reads,
+    'read MiB': readBytes / MIB,
+    'other p99 ms': endBystander?.() ?? Number.NaN,
+  };
+  return { cells, remarks: [] };
+}

@@ -17,6 +17,7 @@ import {
   u64At,
 } from './lmdb-pages.js';
 import { loadNativeChecksum } from './native-checksum.js';
+import { PageQueue, type PageRun } from './page-queue.js';
 
 export interface Damage {
   readonly what: string;
@@ -45,14 +46,22 @@ export interface FileVisitor {
  * - Each record matches its checksum (data-file.ts).
  * - The numbers of pages and entries match the header.
  *
- * The check reads the file once. It also checks the structure of the free list, which LMDB follows when it
- * writes.
+ * It also checks the structure of the free list, which LMDB follows when it writes.
+ *
+ * The pages of an aged file are scattered, so reading them in key order takes an operation of the disk for each. Only
+ * a visitor needs that order. Without one, leaves and large values wait in two queues of `queueBytesMax`, and are read
+ * in the order of the file.
  *
  * @returns the id of the last commit, or 0 if there is no file or nothing was ever committed.
  * @throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`.
  */
-export function checkLmdbFile(path: string, visitor?: FileVisitor, onProgress?: OnProgress): number {
-  return checkWith(path, (fd, bytes) => new FileWalk(fd, bytes, visitor, onProgress).run());
+export function checkLmdbFile(
+  path: string,
+  visitor?: FileVisitor,
+  onProgress?: OnProgress,
+  queueBytesMax = QUEUE_BYTES_MAX,
+): number {
+  return checkWith(path, (fd, bytes) => new FileWalk(fd, bytes, visitor, onProgress).run(queueBytesMax));
 }
 
 /** Like {@link checkLmdbFile}, but reads only the two meta pages. */
@@ -91,6 +100,9 @@ const META_DBS_AT = META_AT + 24;
 const DB_BYTES = 48;
 const META_BYTES = META_DBS_AT + 2 * DB_BYTES + 24;
 const CRC_BYTES = 4;
+/** A queue of this size holds about half a million pages. A file with more is read in several passes. */
+const QUEUE_BYTES_MAX = 32 * 1024 * 1024; // @tiny 64 4096
+const BAD_CHECKSUM = 'a record fails its checksum';
 
 interface Tree {
   readonly depth: number;
@@ -141,6 +153,8 @@ class FileWalk {
   private treeBytes = 0;
   /** Each level of the tree reads its pages into one buffer. Large values and the headers share the first. */
   private readonly buffers: Buffer[] = [];
+  /** The unread pages of the main tree. The key of a leaf is its lower bound, and the upper bound of the leaf before. */
+  private queues: { readonly leaves: PageQueue; readonly values: PageQueue } | undefined;
 
   constructor(fd: number, fileBytes: number, visitor: FileVisitor | undefined, onProgress?: OnProgress) {
     this.onProgress = onProgress;
@@ -150,8 +164,8 @@ class FileWalk {
   }
 
   /** Returns the commit that was read. */
-  run(): number {
-    this.skipIfUnreadable(() => this.walk());
+  run(queueBytesMax: number): number {
+    this.skipIfUnreadable(() => this.walk(queueBytesMax));
     this.endGap(null);
     return this.txnId;
   }
@@ -169,7 +183,7 @@ class FileWalk {
     return first.txnId >= second.txnId ? [first, second] : [second, first];
   }
 
-  private walk(): void {
+  private walk(queueBytesMax: number): void {
     const [meta, previous] = this.headers();
     if (this.visitor?.damaged) return this.salvage([meta, previous]);
     this.lastPage = meta.lastPage;
@@ -178,6 +192,13 @@ class FileWalk {
     // written. Such files occur after a kill -9. The walk still detects a missing page that a tree refers to.
     this.seen = new Uint8Array(Math.floor(meta.lastPage / 8) + 1);
     this.tree(meta.free, false);
+    const queueAt = (depth: number) =>
+      new PageQueue(
+        (at, bytes) => this.read(at, bytes, depth),
+        this.pageBytes,
+        Math.min(queueBytesMax, this.fileBytes),
+      );
+    if (this.visitor === undefined) this.queues = { leaves: queueAt(meta.main.depth), values: queueAt(0) };
     this.tree(meta.main, true);
   }
 
@@ -306,6 +327,8 @@ class FileWalk {
     this.treeBytes = tree.counts ? this.bytesOf(tree.counts) : this.fileBytes;
     if (tree.root !== NO_PAGE) this.page(tree.root, 1);
     else if (tree.counts?.entries !== 0) this.doubt('a tree has entries and no root');
+    this.checkQueuedLeaves(null);
+    this.checkQueuedValues();
     if (tree.counts === undefined) return;
     const { branch, leaf, overflow, entries } = this.counts;
     if (branch !== tree.counts.branch || leaf !== tree.counts.leaf) this.doubt('pages are missing');
@@ -328,7 +351,33 @@ class FileWalk {
   private page(number: number, depth: number): void {
     if (depth > this.treeDepth) this.doubt('a tree is deeper than it says');
     this.claim(number, 1);
-    const page = this.read(number * this.pageBytes, this.pageBytes, depth);
+    const { queues, floor, pageBytes } = this;
+    if (queues === undefined || depth < this.treeDepth)
+      return this.checkPage(this.read(number * pageBytes, pageBytes, depth), number, depth);
+    if (queues.leaves.isFull) this.checkQueuedLeaves(floor);
+    queues.leaves.add({ first: number, pages: 1, bytes: pageBytes, key: floor ?? NO_BYTES });
+  }
+
+  /** `end` is the upper bound of the leaf that was queued last. */
+  private checkQueuedLeaves(end: Uint8Array | null): void {
+    this.queues?.leaves.drain(({ first, key }, page, nextKey) => {
+      this.floor = key;
+      this.checkPage(page, first, this.treeDepth);
+      const ceiling = nextKey ?? end;
+      if (ceiling !== null) this.checkFollows(ceiling);
+      this.lastKey = null;
+    });
+  }
+
+  private checkQueuedValues(): void {
+    this.queues?.values.drain((run, content) => {
+      this.checkOverflow(run, content);
+      if (!isIntact(run.key, content, PAGE_HEADER_BYTES, run.bytes)) this.fail(BAD_CHECKSUM);
+      this.onProgress?.(this.bytesOf(this.counts), this.treeBytes);
+    });
+  }
+
+  private checkPage(page: Buffer, number: number, depth: number): void {
     if (u64At(page, 0) !== number) this.doubt('a page is not the one it should be');
     if (u64At(page, 8) > this.txnId) this.doubt('a page is younger than the last commit');
     const flags = page.readUInt16LE(18);
@@ -371,11 +420,22 @@ class FileWalk {
       return;
     }
     const separator = page.subarray(node + NODE_HEADER_BYTES, node + NODE_HEADER_BYTES + keyBytes);
-    if (this.lastKey !== null && this.compare(this.lastKey, separator) >= 0)
-      this.doubt('keys are out of order');
+    this.checkFollows(separator);
     // From here on every key must be at least the separator, which its leaf checks against `floor`.
     this.floor = separator;
     this.page(child, depth + 1);
+  }
+
+  private checkFollows(key: Uint8Array): void {
+    if (this.lastKey !== null && this.compare(this.lastKey, key) >= 0) this.doubt('keys are out of order');
+  }
+
+  private advanceTo(key: Uint8Array): void {
+    this.endGap(key);
+    this.checkFollows(key);
+    if (this.floor !== null && this.compare(key, this.floor) < 0) this.doubt('keys are out of order');
+    this.floor = null;
+    this.lastKey = key;
   }
 
   private compare(a: Uint8Array, b: Uint8Array): number {
@@ -393,24 +453,26 @@ class FileWalk {
     if (keyBytes === 0 || dataAt + inPage > this.pageBytes) this.fail('a node lies outside its page');
     if (!this.checksums && keyBytes !== 8) this.fail('the free list has an absurd key');
     const key = page.subarray(node + NODE_HEADER_BYTES, dataAt);
-    const data = flags === F_BIGDATA ? this.overflow(page, dataAt, dataBytes) : page;
-    const start = flags === F_BIGDATA ? PAGE_HEADER_BYTES : dataAt;
+    const run = flags === F_BIGDATA ? this.claimOverflow(page, dataAt, dataBytes, key) : undefined;
+    if (run && this.queues) {
+      if (this.queues.values.isFull) this.checkQueuedValues();
+      this.queues.values.add(run);
+      return this.advanceTo(key);
+    }
+    const data = run ? this.read(run.first * this.pageBytes, run.bytes) : page;
+    if (run) this.checkOverflow(run, data);
+    const start = run ? PAGE_HEADER_BYTES : dataAt;
     const end = start + dataBytes;
     if (this.checksums && !isIntact(key, data, start, end)) {
-      const what = 'a record fails its checksum';
       return this.visitor?.damaged
         ? this.visitor.damaged({
-            what,
+            what: BAD_CHECKSUM,
             key: Buffer.from(key),
             value: Buffer.from(data.subarray(start + CRC_BYTES, end)),
           })
-        : this.fail(what);
+        : this.fail(BAD_CHECKSUM);
     }
-    this.endGap(key);
-    if (this.lastKey !== null && this.compare(this.lastKey, key) >= 0) this.doubt('keys are out of order');
-    if (this.floor !== null && this.compare(key, this.floor) < 0) this.doubt('keys are out of order');
-    this.floor = null;
-    this.lastKey = key;
+    this.advanceTo(key);
     if (this.checksums) this.visitor?.record(key, data.subarray(start + CRC_BYTES, end));
     else this.freePages(data.subarray(start, end));
   }
@@ -436,21 +498,23 @@ class FileWalk {
     }
   }
 
-  /**
-   * Reads a large value with its page's header. Its node names a run of pages (u64 first, u64 transaction, u64
-   * count), which may be oversized.
-   */
-  private overflow(page: Buffer, at: number, dataBytes: number): Buffer {
-    const number = u64At(page, at);
-    const pages = u64At(page, at + 16);
-    if (pages > this.lastPage || pages * this.pageBytes < PAGE_HEADER_BYTES + dataBytes)
+  /** The node of a large value names a run of pages (u64 first, u64 transaction, u64 count), which may be oversized. */
+  private claimOverflow(page: Buffer, at: number, dataBytes: number, key: Uint8Array): PageRun {
+    const [first, pages, bytes] = [u64At(page, at), u64At(page, at + 16), PAGE_HEADER_BYTES + dataBytes];
+    if (pages > this.lastPage || pages * this.pageBytes < bytes)
       this.fail('a large value does not fit its pages');
-    this.claim(number, pages);
-    const run = this.read(number * this.pageBytes, PAGE_HEADER_BYTES + dataBytes);
-    if (u64At(run, 0) !== number || run.readUInt16LE(18) !== P_OVERFLOW || run.readUInt32LE(20) !== pages)
+    this.claim(first, pages);
+    return { first, pages, bytes, key };
+  }
+
+  private checkOverflow({ first, pages }: PageRun, content: Buffer): void {
+    if (
+      u64At(content, 0) !== first ||
+      content.readUInt16LE(18) !== P_OVERFLOW ||
+      content.readUInt32LE(20) !== pages
+    )
       this.fail('a page is not the one it should be');
     this.counts.overflow += pages;
-    return run;
   }
 }
 

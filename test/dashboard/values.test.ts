@@ -2,10 +2,12 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
 import { connectionsText } from '../../src/dashboard/values/connections.js';
+import { certificateCommands, isHost } from '../../src/dashboard/values/first-steps.js';
 import { findingsText } from '../../src/dashboard/values/format.js';
 import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
 import { matches as brokerMatches } from '../../src/topic/topic.js';
+import { blocks } from '../markdown.js';
 
 const joined = (text: string, isCut = false) =>
   jsonLines(text, isCut)
@@ -106,4 +108,14 @@ it('the heading of the findings counts each of them', () => {
     '2 problems',
     '1 note',
   ]);
+});
+
+it('the first steps take only a host name or an IPv4 address', () => {
+  const valid = ['192.168.1.255', '10.0.0.1', 'localhost', '4pi.example-1.com'];
+  const invalid = ['192.168.1.300', '192.168.1', '1.2.3.4.5', '1.2.3.4.', '192.168.01.1', 'a..b', 'a;b', ''];
+  expect([...valid, ...invalid].filter(isHost)).toEqual(valid);
+});
+
+it("the first steps show the manual's commands, which long/renewals.test.ts runs", () => {
+  expect(blocks('docs/setup.md')).toContain(`${certificateCommands('192.168.1.20')}\n`);
 });

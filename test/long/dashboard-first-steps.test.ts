@@ -97,7 +97,7 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await steps.getByLabel('Name or address').fill('localhost ');
     await press('Use this name');
     const [certificate, file, start] = await steps.locator('[open] pre').allTextContents();
-    await terminal.run(certificate);
+    await terminal.run(`sh -ec '${certificate}'`);
     writeFileSync(join(terminal.folder, 'shoalmq.yaml'), file);
     broker.kill();
     await once(broker, 'exit');

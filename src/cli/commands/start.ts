@@ -34,7 +34,7 @@ To make a cluster, give every node the same secret, a certificate of the cluster
 
   $ openssl rand -base64 32 > cluster.key
   $ shoalmq start --set cluster.host=0.0.0.0 --set cluster.keyFile=cluster.key --set cluster.seeds=10.0.0.1:4800 \\
-      --set cluster.tls.certFile=host.pem --set cluster.tls.keyFile=host.key --set cluster.tls.caFile=ca.pem
+      --set cluster.tls.certFile=node.pem --set cluster.tls.keyFile=node.key --set cluster.tls.caFile=cluster-ca.pem
 
 "shoalmq config-keys" lists every key, "shoalmq check-config" shows what is in effect.`;
 

@@ -7,9 +7,9 @@ import { administersCluster, useSession } from '../session.js';
 import { FieldError } from '../values/field-errors.js';
 import {
   type Check,
-  certificateCommand,
+  certificateCommands,
   clientsOf,
-  HOST_NAME,
+  isHost,
   loginCheck,
   type Nodes,
   subscribeCommand,
@@ -129,7 +129,7 @@ function TlsStep({
   readonly onHost: (host: string) => void;
 }): VNode {
   const submit = ({ host: entered = '' }: Values) => {
-    if (!HOST_NAME.test(entered))
+    if (!isHost(entered))
       throw new FieldError('host', 'it must be a host name or an IPv4 address, without a scheme or a port');
     onHost(entered);
   };
@@ -145,9 +145,10 @@ function TlsStep({
         />
       </Form>
       <p>
-        In the folder in which the broker was started, make a certificate for that name, unless you have one:
+        In the folder in which the broker was started, make an authority and a certificate for that name with
+        OpenSSL 3, unless you have a certificate. Run the same lines again within each year to renew it.
       </p>
-      <Lines text={certificateCommand(host ?? EXAMPLE_HOST)} />
+      <Lines text={certificateCommands(host ?? EXAMPLE_HOST)} />
       <p>
         Put these lines into <code>shoalmq.yaml</code> in that folder, or merge them into the file that you
         have. They keep the ports without TLS on this machine.
@@ -173,7 +174,8 @@ function DeviceStep({ command }: { readonly command: string | undefined }): VNod
       {command && <Lines text={command} />}
       {command?.includes('--cafile') && (
         <p>
-          Copy <code>host.pem</code> to the device first, and let the port through your firewall.
+          Copy <code>ca.pem</code> to the device first, and let the port through your firewall. The file lasts
+          20 years, and a renewal does not change it.
         </p>
       )}
     </>

@@ -10,8 +10,13 @@ export interface Check {
   readonly state: string;
 }
 
-/** The name goes into shell commands, so it must have no other characters. */
-export const HOST_NAME = /^[a-z\d][a-z\d.-]*$/i;
+const IPV4 = /^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/;
+/** The name goes into shell commands, so it must have no other characters. Its last label is no number. */
+const HOST_NAME = /^([a-z\d][a-z\d-]*\.)*(?!\d+$)[a-z\d][a-z\d-]*$/i;
+
+export function isHost(text: string): boolean {
+  return IPV4.test(text) || HOST_NAME.test(text);
+}
 
 export const TLS_LINES = `auth:
   requireLogins: true
@@ -49,9 +54,17 @@ export function tlsCheck(nodes: Nodes): Check {
   return { isDone: true, state: `Port ${open.port} listens for other machines with TLS.` };
 }
 
-export function certificateCommand(host: string): string {
-  return `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 \\
-  -keyout host.key -out host.pem -subj /CN=shoalmq -addext subjectAltName=${/^[\d.]+$/.test(host) ? 'IP' : 'DNS'}:${host}`;
+/**
+ * Devices trust an authority that outlasts the certificate. Running the commands again replaces only `host.pem`.
+ * An address is a DNS name too, because Mbed TLS 2 compares no other names.
+ */
+export function certificateCommands(host: string): string {
+  return `test -e ca.pem || openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 7300 \\
+  -keyout ca.key -out ca.pem -subj /CN=shoalmq-authority -addext keyUsage=critical,keyCertSign
+test -e host.key || openssl ecparam -name prime256v1 -genkey -noout -out host.key
+openssl req -x509 -CA ca.pem -CAkey ca.key -key host.key -days 365 -out host.pem -subj /CN=shoalmq \\
+  -addext basicConstraints=CA:FALSE -addext extendedKeyUsage=serverAuth \\
+  -addext subjectAltName=${IPV4.test(host) ? `IP:${host},` : ''}DNS:${host}`;
 }
 
 /** Returns a command with which a client reaches this node, unless the node has no listener for it. */
@@ -60,7 +73,7 @@ export function subscribeCommand(nodes: Nodes, host: string): string | undefined
   const listener =
     own.find(one => one.kind === 'tls' && !isLocal(one)) ?? own.find(({ kind }) => kind === 'tcp');
   if (listener === undefined) return undefined;
-  const tls = listener.kind === 'tls' ? ' --cafile host.pem' : '';
+  const tls = listener.kind === 'tls' ? ' --cafile ca.pem' : '';
   const login = listener.details?.anonymous ? '' : ' -u USER -P PASSWORD';
   const address = isLocal(listener) ? listener.details?.host : host;
   return `mosquitto_sub -h ${address} -p ${listener.port}${tls}${login} -t 'demo/#' -v`;

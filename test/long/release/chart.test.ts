@@ -246,7 +246,7 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
       const [recipe, kubectl] = blocks('docs/install.md').at(-1)!.split('kubectl') as [string, string];
       execFileSync('sh', ['-ec', recipe], { cwd: folder, stdio: 'pipe' });
       const files = kubectl
-        .match(/(?<=--from-file=)\S+/g)!
+        .match(/(?<=--from-file=)[^\s=]+/g)!
         .map(name => [name, readFileSync(join(folder, name), 'utf8')]);
       const keys = { kind: 'Secret', metadata: { name: 'keys' }, stringData: Object.fromEntries(files) };
       const all = parsed(render(...set)).concat(keys as KubernetesObject);

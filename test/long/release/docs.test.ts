@@ -74,7 +74,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     const [, , , secrets, start] = blocks('docs/cluster.md');
     const output = await paste(`${MACHINES}
       ${secrets}
-      for name in one two; do mkdir $name; cp cluster.key host.key host.pem ca.pem $name; done
+      for name in one two; do mkdir $name; cp cluster.key node.key node.pem cluster-ca.pem $name; done
       machine one 10.0.0.1; machine two 10.0.0.2
       for name in one two; do on $name 'cd $HOSTNAME; ${start}' 2>$name.log & done
       on one up; on two up

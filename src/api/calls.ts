@@ -77,7 +77,7 @@ export async function readPages<Name extends ListName>(
   let { limit = Number.POSITIVE_INFINITY, cursor } = input as { limit?: number; cursor?: string | undefined };
   const items: ItemOf<Name>[] = [];
   const missing = new Set<string>();
-  let warnings: readonly string[] | undefined;
+  const warnings = new Set<string>();
   do {
     const page = await send(
       requestOf(name, { ...input, cursor, limit: Math.min(limit - items.length, PAGE_ITEMS) }),
@@ -85,9 +85,22 @@ export async function readPages<Name extends ListName>(
     items.push(...page.items!);
     for (const node of page.missing ?? []) missing.add(node);
     cursor = page.cursor;
-    warnings = page.warnings;
+    for (const text of page.warnings ?? []) warnings.add(text);
   } while (cursor !== undefined && items.length < limit);
-  return { items, cursor, missing: [...missing], warnings };
+  return { items, cursor, missing: [...missing], warnings: warnings.size === 0 ? undefined : [...warnings] };
+}
+
+/** Counts the items of a list, and keeps none of them. */
+export function countItems(
+  read: (page: {
+    limit: number;
+    cursor: string | undefined;
+  }) => Promise<{ readonly items: readonly unknown[]; readonly cursor?: string | undefined }>,
+): Promise<number> {
+  return countAll(async from => {
+    const { items, cursor } = await read({ limit: PAGE_ITEMS, cursor: from });
+    return { count: items.length, cursor };
+  });
 }
 
 /** Repeats a change that works in steps until its response has no cursor, and adds up the counts. */

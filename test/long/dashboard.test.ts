@@ -327,7 +327,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     const rules = 'deny all home/secret/#\nallow publish qos=0,1 retain=false home/#';
     await submit('Add rules', page, { Name: 'bob', 'Rules, one': rules });
     await sees('allow all old/#', dialog());
-    await press('Replace');
+    await press('Save anyway');
     await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
     await sees('Logins are not required', card('Users'));
     await sees('The rules are not enforced', card('Access rules'));

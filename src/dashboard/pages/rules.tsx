@@ -1,12 +1,14 @@
-import type { VNode } from 'preact';
+import type { ComponentChildren, VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
+import { ruleLine, typoWarning } from '../../auth/chain/rule-lines.js';
 import { usePages } from '../loading.js';
 import { call, readList } from '../requests.js';
 import { useOneTenant, useSession } from '../session.js';
 import { FieldError } from '../values/field-errors.js';
-import { parseRules, ruleText } from '../values/rules.js';
+import { plural, visible } from '../values/format.js';
+import { parseRules } from '../values/rules.js';
 import { Dialog, Input, Select, TextArea, type Values } from '../widgets/forms.js';
-import { Card, Empty, Name } from '../widgets/layout.js';
+import { Badge, Card, Empty, Name } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
 import { useOffer } from './chains.js';
@@ -45,19 +47,31 @@ async function remove({ tenant, kind, name }: Subject): Promise<string> {
   return 'The rules were deleted.';
 }
 
-async function warningFor(values: Values): Promise<VNode | undefined> {
+async function typosIn({ rules = '' }: Values): Promise<VNode[] | undefined> {
+  const warnings = parseRules(rules).flatMap(rule => typoWarning(rule) ?? []);
+  return warnings.length === 0 ? undefined : warnings.map((text, at) => <p key={at}>{visible(text)}</p>);
+}
+
+async function warningFor(values: Values): Promise<ComponentChildren> {
   const { tenant, kind, name } = subjectOf(values);
   const { items } = await readList('GET /api/v1/access-rules', { tenant });
   const present = items.find(list => list.kind === kind && list.name === name);
-  return present && <>The new rules replace these: {rulesCell(present)}</>;
+  const typos = await typosIn(values);
+  return present ? (
+    <>
+      {typos}The new rules replace these: {rulesCell(present)}
+    </>
+  ) : (
+    typos
+  );
 }
 
 function rulesCell({ rules }: RuleList): VNode {
   return (
     <div>
-      {rules.map(ruleText).map((text, at) => (
+      {rules.map((rule, at) => (
         <div key={at}>
-          <Name text={text} />
+          <Name text={ruleLine(rule)} /> {typoWarning(rule) && <Badge tone="warn">looks mistyped</Badge>}
         </div>
       ))}
     </div>
@@ -77,7 +91,7 @@ function RulesField({ list }: { readonly list?: RuleList }): VNode {
     <TextArea
       label="Rules, one in each line; the first that matches decides"
       name="rules"
-      value={list?.rules.map(ruleText).join('\n')}
+      value={list?.rules.map(ruleLine).join('\n')}
       placeholder={EXAMPLE}
       rows={5}
       required
@@ -99,18 +113,21 @@ export function Rules(): VNode {
         mainField="rules"
         tenant={list.tenant}
         onSubmit={values => set(list, values)}
+        warningFor={typosIn}
+        warnedAction="Save anyway"
       >
         {subjectCell(list)}
         <RulesField list={list} />
       </Dialog>{' '}
       <Dialog
         action="Delete"
-        title="Delete these rules?"
+        title={`Delete ${plural(list.rules.length, 'rule')}?`}
         tenant={list.tenant}
         onSubmit={() => remove(list).finally(paged.reload)}
         isDangerous
       >
         {subjectCell(list)}
+        {rulesCell(list)}
         <p>Connected clients are checked against the remaining rules.</p>
       </Dialog>
     </>
@@ -122,6 +139,7 @@ export function Rules(): VNode {
       mainField="rules"
       onSubmit={values => set(subjectOf(values), values)}
       warningFor={warningFor}
+      warnedAction="Save anyway"
       isPrimary
     >
       <TenantSelect value={firstTenant} />

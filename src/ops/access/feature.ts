@@ -38,6 +38,7 @@ export const accessFeature = feature({
   },
   findings: async ({ records }, { config }) => [
     ...(await import('./doctor.js')).accessFindings(withStoredChains(config, records), records),
+    ...(await (await import('./typos.js')).typoFindings(records)),
     ...(isAdminExposed(config) ? [UNENCRYPTED] : []),
   ],
 });

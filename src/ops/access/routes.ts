@@ -27,6 +27,8 @@ import { prefixOf, type RecordKind, type Records } from '../../records/records.j
 import { TENANT } from '../../records/tenants.js';
 import { DELAYED_PREFIX } from '../../topic/delay.js';
 import type { StoredSource } from './doctor.js';
+import { typoWarnings } from './typos.js';
+import { type UserName, userNamed } from './user-names.js';
 
 /**
  * The routes for the users and rules that are stored in the cluster. A list without a tenant shows all tenants, and any
@@ -157,11 +159,10 @@ export function ruleRoutes(sources: AccessSources) {
       scope: 'tenant',
       query: z.object(paging),
       response: pageOf(ruleList),
-      handle: request =>
-        ok({
-          ...list(sources.records, RULE_LIST, ruleListId, request),
-          warnings: warningsOf(sources, 'rules'),
-        }),
+      handle: request => {
+        const page = list(sources.records, RULE_LIST, ruleListId, request);
+        return ok({ ...page, warnings: warningsOf(sources, 'rules', ...typoWarnings(page.items)) });
+      },
     }),
     ...subjectRoutes(sources, 'client', 'clients/:name', z.object({ name }), 'a client id'),
     ...subjectRoutes(sources, 'user', 'users/:name', z.object({ name }), 'a user'),
@@ -214,7 +215,10 @@ function subjectRoutes<Path extends string, Params extends object>(
         };
         await sources.records.update(RULE_LIST, id, () => stored);
         const warning = splitNameWarning(stored) ?? literalNameWarning(subject);
-        return ok({ ...stored, warnings: warningsOf(sources, 'rules', warning, delayWarning(stored)) });
+        return ok({
+          ...stored,
+          warnings: warningsOf(sources, 'rules', warning, delayWarning(stored), ...typoWarnings([stored])),
+        });
       },
     }),
     route({
@@ -230,23 +234,6 @@ function subjectRoutes<Path extends string, Params extends object>(
       },
     }),
   ];
-}
-
-type UserName = Pick<User, 'tenant' | 'name'>;
-
-/**
- * Reads a user's name as a login, so that `acme/bob` is the user bob of the tenant acme. Tokens and login servers can
- * give users names with a slash, so the name stays whole if the request names another tenant, or if `find` has a record
- * with the whole name.
- */
-function userNamed(
-  { params: { name }, tenant }: Pick<ApiRequest<{ name: string }>, 'params' | 'tenant'>,
-  find: (user: UserName) => unknown,
-): UserName {
-  const login = splitLogin(name);
-  const whole = { tenant: tenant ?? DEFAULT_TENANT, name };
-  if (login.tenant !== (tenant ?? login.tenant) || find(whole) !== undefined) return whole;
-  return { tenant: login.tenant, name: login.user };
 }
 
 /**

@@ -1,0 +1,21 @@
+import type { ApiRequest } from '../../control/route.js';
+import { splitLogin } from '../../plugin/login-name.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import type { User } from '../../records/access.js';
+
+export type UserName = Pick<User, 'tenant' | 'name'>;
+
+/**
+ * Reads a user's name as a login, so that `acme/bob` is the user bob of the tenant acme. Tokens and login servers can
+ * give users names with a slash, so the name stays whole if the request names another tenant, or if `find` has a record
+ * with the whole name.
+ */
+export function userNamed(
+  { params: { name }, tenant }: Pick<ApiRequest<{ name: string }>, 'params' | 'tenant'>,
+  find: (user: UserName) => unknown,
+): UserName {
+  const login = splitLogin(name);
+  const whole = { tenant: tenant ?? DEFAULT_TENANT, name };
+  if (login.tenant !== (tenant ?? login.tenant) || find(whole) !== undefined) return whole;
+  return { tenant: login.tenant, name: login.user };
+}

@@ -58,6 +58,13 @@ export function portOf(options: NodeRequestOptions): AdminPort {
   return options.group === undefined ? port : ofGroup(port, options.group);
 }
 
+/** Returns the tenant that the options name, or else the one to which the command's key is bound. */
+export async function tenantOf(
+  options: NodeRequestOptions & { readonly tenant?: string },
+): Promise<string | undefined> {
+  return options.tenant ?? (await call(portOf(options), 'GET /api/v1/session')).tenant;
+}
+
 /** Scopes an administration port to the stores of one group. */
 export function ofGroup(port: AdminPort, group: string): AdminPort {
   if (group === '' || group === DEFAULT_GROUP) return port;

@@ -25,7 +25,8 @@ export function useLoad<Name extends RouteName>(
   return useLoadWith(key, refreshMs, signal => read(name, input!, signal));
 }
 
-function useLoadWith<T>(
+/** Like `useLoad`, for data that takes several requests. It is loaded anew when `key` changes. */
+export function useLoadWith<T>(
   key: string | undefined,
   refreshMs: number,
   fetchData: (signal: AbortSignal) => Promise<T>,

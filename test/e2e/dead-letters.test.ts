@@ -104,6 +104,9 @@ it('keeps dead letters, and sends the same records again to their sink alone', a
     'but under direct, hook.',
   );
   expect((await site.run('dead-letters', 'delete', 'hook')).stderr).toContain('add --yes');
+  expect((await site.run('dead-letters', 'delete', 'hook', '--yes', '--dry-run')).stdout).toContain(
+    'would delete 3 dead letters',
+  );
   expect((await site.run('dead-letters', 'delete', 'hook', '2')).stdout).toBe('deleted 1 dead letter\n');
   expect(await site.api.status(RESEND, { source: 'hook', number: 2 })).toBe(404);
   expect(await site.api.status(RESEND, { source: 'hook', to: 'other' })).toBe(404);

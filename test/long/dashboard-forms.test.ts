@@ -3,7 +3,7 @@
  * meant, or mark the field. With `SHOALMQ_SCREENSHOTS=FOLDER` the marked forms are saved there as pictures.
  */
 import { join } from 'node:path';
-import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
+import { type Browser, chromium, type Locator, type Page, type Route } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
@@ -49,11 +49,14 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await page.locator('form[aria-busy="true"]').waitFor({ state: 'detached' });
   }
 
+  async function picture(): Promise<void> {
+    const folder = process.env.SHOALMQ_SCREENSHOTS;
+    if (folder !== undefined) await page.screenshot({ path: join(folder, `form-${++pictures}.png`) });
+  }
+
   /** Expects an error at exactly these fields, and none elsewhere. */
   async function expectMarked(errors: Record<string, string>): Promise<void> {
-    const folder = process.env.SHOALMQ_SCREENSHOTS;
-    if (folder !== undefined && Object.keys(errors).length > 0)
-      await page.screenshot({ path: join(folder, `form-${++pictures}.png`) });
+    if (Object.keys(errors).length > 0) await picture();
     const shown = await form
       .getByRole('alert')
       .evaluateAll(alerts =>
@@ -219,6 +222,63 @@ describe.skipIf(lacksProgram('chromium'))('the form', () => {
     await expectMarked({ [rules]: '' });
     await save('Add rules', { [rules]: 'deny all a \r\n allow all b\r\n' });
     expect((await get('access-rules')).items).toMatchObject([{ rules: [{ topic: 'a' }, { topic: 'b' }] }]);
+  });
+
+  it('of rules that look mistyped, which keep their meaning through a change', async () => {
+    const rules = [{ permission: 'allow', action: 'publish', topic: 'retain=true cmd/#' }];
+    await api.send('PUT /api/v1/access-rules/all?tenant=typos', { rules });
+    await visit('users?tenant=typos', 'Cancel');
+    await sees('looks mistyped');
+    await button('Change').click();
+    await submit('Change');
+    await form.getByText('may allow nothing').waitFor();
+    await picture();
+    await submit('Save anyway');
+    await sees('stored in the tenant typos');
+    expect((await get('access-rules?tenant=typos')).items[0].rules).toEqual(rules);
+  });
+
+  it('of a deletion, which takes the typed filter and first says how many', async () => {
+    const retain = (topic: string) =>
+      api.send('POST /api/v1/publish?tenant=site', { topic, payload: 'x', qos: 1, retain: true });
+    for (const topic of ['plant/1', ...[...'123456'].map(name => `test/${name}`)]) await retain(topic);
+    await visit('retained?tenant=site', 'Cancel');
+    await sees('plant/1');
+    await page.getByLabel('Topic filter').fill('test/# ');
+    await button('Delete all that match').click();
+    await sees('This deletes 6 retained messages');
+    await button('Cancel').click();
+    await form.waitFor({ state: 'detached' });
+    await retain('test/7');
+    const counting = new Promise<Route>(hold => page.route('**/retained?*', hold, { times: 1 }));
+    await button('Delete all that match').click();
+    expect(await form.locator(button('Delete all that match')).isDisabled()).toBe(true);
+    await (await counting).continue();
+    await sees('This deletes 7 retained messages');
+    await picture();
+    await submit('Delete all that match');
+    await sees('Deleted 7 retained messages');
+    expect((await get('retained?tenant=site')).items).toMatchObject([{ topic: 'plant/1' }]);
+  });
+
+  it('of the deletion of a queue, a session or a tenant, which counts the contents', async () => {
+    const device = await connect(broker, { version: 4, clientId: 'absent', clean: false });
+    await device.subscribe('counted', { qos: 1 });
+    await device.disconnect();
+    await api.send('PUT /api/v1/queues/counted?tenant=works', { filter: 'counted' });
+    await api.send('PUT /api/v1/users/bob?tenant=works', { password: 'secret' });
+    for (const tenant of ['default', 'works'])
+      await api.send('POST /api/v1/publish', { tenant, topic: 'counted', payload: '', qos: 1 });
+    for (const [address, opener, counts] of [
+      ['queues?tenant=works', 'Delete', '1 job and 0 dead letters'],
+      ['client?id=absent', 'End session', '1 subscription and 1 queued message'],
+      ['tenant?name=works', 'Delete', '0 retained messages, 1 user'],
+    ]) {
+      await openDialog(address, opener);
+      await sees(counts);
+      await picture();
+      await button('Cancel').click();
+    }
   });
 
   it('of a ban, which keeps a blank that is meant', async () => {

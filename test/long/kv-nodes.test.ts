@@ -87,6 +87,8 @@ describe('three nodes', () => {
       for (const other of hosts)
         expect(await other.kv('get', 'greeting')).toMatchObject({ code: 0, stdout: `hello ${at}` });
     }
+    for (const host of hosts)
+      expect((await host.kv('delete', 'greeting', '--dry-run')).stdout).toContain('would delete 1 key;');
     expect((await hosts[1].kv('delete', 'greeting')).code).toBe(0);
     expect((await hosts[2].kv('get', 'greeting')).code).not.toBe(0);
   });

@@ -43,6 +43,10 @@ export async function secretOf(password: string, kind: PasswordKind): Promise<st
   return kind === 'argon2' ? hash(password) : formatScram(await deriveScramKeys(password));
 }
 
+export async function hasPassword(file: string, login: string): Promise<boolean> {
+  return (await readLines(file, 'must exist')).some(line => isOf(line, login));
+}
+
 /** Deletes every line of `login`; false when there was none. */
 export async function deletePassword(file: string, login: string): Promise<boolean> {
   const lines = await readLines(file, 'must exist');

@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import { call, prefixOf } from '../../api/io/client.js';
 import { clean } from '../../control/finding.js';
 import { ROLES, type Role } from '../../control/route.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { keysText } from '../tables/access.js';
@@ -18,7 +19,7 @@ const KEYS_HELP = `
 A viewer may only read, a publisher may only publish, and an administrator may do everything. A key with a tenant sees
 nothing of other tenants or of the cluster. Commands use a key if --token-file names a file with KEY:SECRET.`;
 
-type Options = NodeRequestOptions & { json?: true; role: Role; tenant?: string };
+type Options = NodeRequestOptions & { dryRun?: true; json?: true; role: Role; tenant?: string };
 
 export function addAccessCommands(program: Command): void {
   const keys = program
@@ -43,12 +44,17 @@ export function addAccessCommands(program: Command): void {
       print(`${key.name}:${key.secret}`);
       complain(`the key has the role ${key.role}; its secret cannot be shown again`);
     });
-  define('delete <name>', 'delete a key, and end its dashboard sessions').action(
-    async (name: string, options: Options) => {
+  define('delete <name>', 'delete a key, and end its dashboard sessions')
+    .option(...DRY_RUN)
+    .action(async (name: string, options: Options) => {
+      if (options.dryRun) {
+        const { items } = await call(portOf(options), 'GET /api/v1/keys');
+        const matching = items.filter(key => key.name === name && key.source === 'stored');
+        return printDryRun(options, { keys: matching.length });
+      }
       await call(portOf(options), 'DELETE /api/v1/keys/:name', { name });
       print(`the key ${clean(name)} is deleted`);
-    },
-  );
+    });
   withNodeOptions(program.command('dashboard').description('print a link that logs in to the dashboard once'))
     .option('--json', 'print JSON')
     .action(async (options: Options) => {

@@ -1,8 +1,16 @@
 import { Argument, type Command } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
-import type { BanKind } from '../../records/bans.js';
+import { type BanKind, canonicalRange } from '../../records/bans.js';
 import { durationSeconds } from '../arguments.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
+import {
+  type NodeRequestOptions,
+  portOf,
+  print,
+  printReport,
+  tenantOf,
+  withNodeOptions,
+} from '../node-requests.js';
 import { bansText, banText, targetText } from '../tables/access.js';
 
 /** Defines the commands `shoalmq ban …`. */
@@ -22,7 +30,13 @@ const KINDS = { client: 'clientId', user: 'user', address: 'address' } as const 
 >;
 
 type Kind = keyof typeof KINDS;
-type Options = NodeRequestOptions & { json?: true; tenant?: string; for?: number; reason?: string };
+type Options = NodeRequestOptions & {
+  dryRun?: true;
+  json?: true;
+  tenant?: string;
+  for?: number;
+  reason?: string;
+};
 
 export function addBanCommands(program: Command): void {
   const ban = program
@@ -54,9 +68,19 @@ export function addBanCommands(program: Command): void {
       const { items } = await callPages(portOf(options), 'GET /api/v1/bans', { tenant: options.tenant });
       printReport(options, { items }, () => bansText(items));
     });
-  targeted(define('remove', 'end a ban')).action(async (kind: Kind, who: string, options: Options) => {
-    const target = { kind: KINDS[kind], who, tenant: options.tenant };
-    await call(portOf(options), 'DELETE /api/v1/bans/:kind/:who', target);
-    print(`the ban of ${targetText(target)} is removed`);
-  });
+  targeted(define('remove', 'end a ban'))
+    .option(...DRY_RUN)
+    .action(async (kind: Kind, who: string, options: Options) => {
+      if (options.dryRun) return printDryRun(options, { bans: await countBans(KINDS[kind], who, options) });
+      const target = { kind: KINDS[kind], who, tenant: options.tenant };
+      await call(portOf(options), 'DELETE /api/v1/bans/:kind/:who', target);
+      print(`the ban of ${targetText(target)} is removed`);
+    });
+}
+
+async function countBans(kind: BanKind, text: string, options: Options): Promise<number> {
+  const tenant = await tenantOf(options);
+  const who = kind === 'address' ? canonicalRange(text) : text;
+  const { items } = await callPages(portOf(options), 'GET /api/v1/bans', { tenant });
+  return items.filter(ban => ban.kind === kind && ban.who === who && ban.tenant === tenant).length;
 }

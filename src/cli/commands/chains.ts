@@ -10,6 +10,7 @@ import { effectText, rightsEffectText, WITHOUT_CHAIN } from '../../ops/definitio
 import { failureText } from '../../ops/servers/words.js';
 import type { Chain, Settings } from '../../records/definitions.js';
 import { confirmDeletion, readInput, settingsText } from '../definitions.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import { promptHidden, readLine } from '../prompt.js';
 
@@ -29,6 +30,7 @@ const PATH = '/api/v1/definitions/chains/:name';
 const SOURCES = { stored: 'stored in the cluster', file: 'defined by the configuration', none: 'not set' };
 
 type Options = NodeRequestOptions & {
+  dryRun?: true;
   json?: true;
   yes?: true;
   force?: true;
@@ -73,7 +75,14 @@ export function addChainCommands(program: Command): void {
   );
   define('delete', 'delete a stored chain')
     .option('-y, --yes', 'do not ask')
+    .option(...DRY_RUN)
     .action(async (name: ChainName, options: Options) => {
+      if (options.dryRun) {
+        const { chains } = await call(portOf(options), 'GET /api/v1/definitions');
+        return printDryRun(options, {
+          chains: chains.filter(one => one.name === name && one.isStored).length,
+        });
+      }
       await confirmDeletion(
         `without this chain or a source in the configuration, ${WITHOUT_CHAIN[name]}`,
         options,

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 import { clean } from '../../control/finding.js';
 import { byteCount } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { printReport, warnOfNewTenant } from '../node-requests.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -41,6 +42,7 @@ interface ListOptions extends PageOptions {
 
 interface KickOptions extends TenantOptions {
   readonly endSession?: true;
+  readonly dryRun?: true;
   readonly serverReference?: string;
   readonly reason?: string;
 }
@@ -65,7 +67,11 @@ export function addClientCommands(program: Command): void {
     )
     .option('--server-reference <address>', 'tell an MQTT 5 client to use this server instead')
     .option('--reason <text>', 'tell an MQTT 5 client why')
-    .action((id: string, options: KickOptions) => kick(requests, id, options));
+    .option(...DRY_RUN)
+    .action((id: string, options: KickOptions, command: Command) => {
+      if (options.dryRun && !options.endSession) command.error('error: --dry-run needs --end-session');
+      return kick(requests, id, options);
+    });
   requests
     .listCommand(clients, 'receivers <topic>', 'list the subscriptions that would receive a topic')
     .action(async (topic: string, options: PageOptions) =>
@@ -131,6 +137,12 @@ function addList(clients: Command, requests: TenantRequests): void {
 }
 
 async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {
+  if (options.dryRun) {
+    const { subscriptionCount, queuedMessages } = await requests.request(options, 'GET /api/v1/clients/:id', {
+      id,
+    });
+    return printDryRun(options, { sessions: 1, subscriptions: subscriptionCount, queuedMessages });
+  }
   if (options.endSession) {
     await requests.request(options, 'DELETE /api/v1/clients/:id/session', { id });
     return printResult(options, { ended: true }, () => `the session of ${clean(id)} is ended`);

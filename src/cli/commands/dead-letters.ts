@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { countAll } from '../../api/calls.js';
+import { countAll, countItems } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { ShoalError } from '../../base/errors.js';
 import type { Page } from '../../clients/clients.js';
@@ -9,6 +9,7 @@ import type { LetterView } from '../../ops/dead-letters/commands.js';
 import type { LettersReport } from '../../ops/dead-letters/report.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees } from '../node-requests.js';
 import { complain } from '../report.js';
 import { previewOf } from '../tables/clients.js';
@@ -30,7 +31,7 @@ const CELL_MAX = 300;
 const NONE = 'There are no dead letters.';
 const ONE = ['[number]', 'one dead letter; default: all', wholeNumber] as const;
 
-type Options = TenantOptions & { readonly to?: string; readonly yes?: true };
+type Options = TenantOptions & { readonly to?: string; readonly yes?: true; readonly dryRun?: true };
 
 export function addDeadLetterCommands(program: Command): void {
   const requests = new TenantRequests(
@@ -83,8 +84,11 @@ function addChanges(letters: Command, requests: TenantRequests): void {
     .command(letters, 'delete <source>', 'delete dead letters')
     .argument(...ONE)
     .option('-y, --yes', 'do not ask before deleting all')
+    .option(...DRY_RUN)
     .action(async (source: string, number: number | undefined, options: Options) => {
-      if (number === undefined && !options.yes) await confirmDeletion(source);
+      const present = () => countLetters(requests, source, number, options);
+      if (options.dryRun) return printDryRun(options, { deadLetters: await present() });
+      if (number === undefined && !options.yes) await confirmDeletion(source, present);
       const count = await countAll(cursor =>
         requests.request(options, 'DELETE /api/v1/dead-letters/messages', { source, number, cursor }),
       );
@@ -112,8 +116,25 @@ async function hintAtOthers(requests: TenantRequests, source: string, options: O
   if (text !== NONE) complain(text);
 }
 
-async function confirmDeletion(source: string): Promise<void> {
-  if (process.stdin.isTTY && (await agrees(`Delete all dead letters of ${clean(source)}? [y/N] `))) return;
+function countLetters(
+  requests: TenantRequests,
+  source: string,
+  number: number | undefined,
+  options: Options,
+): Promise<number> {
+  if (number !== undefined)
+    return requests.request(options, 'GET /api/v1/dead-letters/message', { source, number }).then(() => 1);
+  return countItems(page =>
+    requests.request(options, 'GET /api/v1/dead-letters/messages', { ...page, source, payloadBytesMax: 0 }),
+  );
+}
+
+async function confirmDeletion(source: string, count: () => Promise<number>): Promise<void> {
+  if (
+    process.stdin.isTTY &&
+    (await agrees(`Delete all dead letters of ${clean(source)} (${await count()} now)? [y/N] `))
+  )
+    return;
   throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', { remedy: 'To delete all, add --yes.' });
 }
 

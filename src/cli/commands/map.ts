@@ -4,6 +4,7 @@ import { clean } from '../../control/finding.js';
 import { MAP_VALUE_BYTES_MAX } from '../../kv/map/map-codec.js';
 import { LISTED_MAX, type MapFound, type MapOutcome, TIMEOUT_MS } from '../../ops/map/commands.js';
 import { millisecondCount, readAll, wholeNumber } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { listedText } from '../tables/kv.js';
@@ -29,6 +30,7 @@ because a node died meanwhile. Read the key, or repeat the command: with --expec
 const EXIT_UNKNOWN = 2;
 
 type Options = NodeRequestOptions & {
+  dryRun?: true;
   json?: true;
   expect?: number;
   timeout: number;
@@ -67,13 +69,16 @@ export function addMapCommands(kv: Command): void {
       printOutcome(outcome, revision => `done, revision ${revision}`);
     },
   );
-  expecting(one('delete <key>', 'remove a key')).action(async (key: string, options: Options) => {
-    const body = { key, expected: options.expect, timeoutMs: options.timeout };
-    const outcome = await call(portOf(options), 'POST /kv/map/delete', { body });
-    printOutcome(outcome, revision =>
-      revision === 0 ? 'it was not there' : `done, it had revision ${revision}`,
-    );
-  });
+  expecting(one('delete <key>', 'remove a key'))
+    .option(...DRY_RUN)
+    .action(async (key: string, options: Options) => {
+      if (options.dryRun) return countKey(key, options);
+      const body = { key, expected: options.expect, timeoutMs: options.timeout };
+      const outcome = await call(portOf(options), 'POST /kv/map/delete', { body });
+      printOutcome(outcome, revision =>
+        revision === 0 ? 'it was not there' : `done, it had revision ${revision}`,
+      );
+    });
   one('get <key>', 'print the value of a key')
     .option('--json', 'as JSON with the revision; the value is in Base64')
     .action(async (key: string, options: Options) => {
@@ -91,6 +96,15 @@ export function addMapCommands(kv: Command): void {
       else if (found.outcome === 'listed') print(listedText(found));
       if (found.outcome === 'not-done') notDone(found.why);
     });
+}
+
+async function countKey(key: string, options: Options): Promise<void> {
+  const found = await call(portOf(options), 'POST /kv/map/get', {
+    body: { key, timeoutMs: options.timeout },
+  });
+  if (found.outcome === 'not-done') return notDone(found.why);
+  const matches = found.outcome !== 'absent' && found.revision === (options.expect ?? found.revision);
+  printDryRun(options, { keys: Number(matches) });
 }
 
 function printOutcome(outcome: MapOutcome, words: (revision: number) => string): void {

@@ -1,9 +1,11 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
+import { countItems } from '../../api/calls.js';
 import { ShoalError } from '../../base/errors.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import { readAll, secondCount } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
@@ -38,6 +40,7 @@ Quote a filter, because # begins a comment in a shell. No wildcard matches a fir
   $ shoalmq retained list 'home/+/temperature'
   $ shoalmq retained get config/mode                      # the payload, byte for byte
   $ shoalmq retained delete config/mode                   # subscribers are not told
+  $ shoalmq retained delete 'test/#' --dry-run            # only counts
   $ shoalmq retained delete 'test/#' --yes`;
 
 const DELAYED_HELP = `
@@ -66,6 +69,11 @@ interface RequestOptions extends Omit<PublishOptions, 'retain' | 'expiry' | 'cor
   readonly timeout: number;
   readonly correlationField?: string;
   readonly requireCorrelationData?: true;
+}
+
+interface DeleteOptions extends TenantOptions {
+  readonly yes?: true;
+  readonly dryRun?: true;
 }
 
 export function addMessageCommands(program: Command): void {
@@ -192,8 +200,11 @@ function addRetained(program: Command, requests: TenantRequests): void {
       'delete the retained message of a topic, or all that match a filter',
     )
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
-    .action(async (filter: string, options: TenantOptions & { readonly yes?: true }) => {
-      if (!options.yes) await confirmDeletion('retained', filter);
+    .option(...DRY_RUN)
+    .action(async (filter: string, options: DeleteOptions) => {
+      const count = () => countMessages(requests, 'retained', filter, options);
+      if (options.dryRun) return printDryRun(options, { retainedMessages: await count() });
+      if (!options.yes) await confirmDeletion('retained', filter, count);
       const response = await requests.request(options, 'DELETE /api/v1/retained', { filter });
       printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
     });
@@ -220,21 +231,22 @@ function addDelayed(program: Command, requests: TenantRequests): void {
   deleting
     .option('--filter <filter>', 'a topic or a topic filter, in place of the id')
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
-    .action(
-      async (
-        id: string | undefined,
-        options: TenantOptions & { readonly filter?: string; readonly yes?: true },
-      ) => {
-        const { filter, yes } = options;
-        if ((id === undefined) === (filter === undefined))
-          deleting.error('error: give either an id or --filter');
-        if (filter !== undefined && !yes) await confirmDeletion('delayed', filter);
-        const response = await (filter === undefined
-          ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
-          : requests.request(options, 'DELETE /api/v1/delayed', { filter }));
-        printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
-      },
-    );
+    .option(...DRY_RUN)
+    .action(async (id: string | undefined, options: DeleteOptions & { readonly filter?: string }) => {
+      const { filter, yes } = options;
+      if ((id === undefined) === (filter === undefined))
+        deleting.error('error: give either an id or --filter');
+      const count = () =>
+        filter === undefined
+          ? requests.request(options, 'GET /api/v1/delayed/:id', { id: id! }).then(() => 1)
+          : countMessages(requests, 'delayed', filter, options);
+      if (options.dryRun) return printDryRun(options, { delayedMessages: await count() });
+      if (filter !== undefined && !yes) await confirmDeletion('delayed', filter, count);
+      const response = await (filter === undefined
+        ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
+        : requests.request(options, 'DELETE /api/v1/delayed', { filter }));
+      printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'delayed message')}`);
+    });
 }
 
 export function printPayload(options: TenantOptions, message: MessageView): void {
@@ -244,15 +256,26 @@ export function printPayload(options: TenantOptions, message: MessageView): void
   else process.stdout.write(Buffer.from(message.payloadBase64, 'base64'));
 }
 
+function countMessages(
+  requests: TenantRequests,
+  kind: 'retained' | 'delayed',
+  filter: string,
+  options: TenantOptions,
+): Promise<number> {
+  return countItems(page =>
+    requests.request(options, `GET /api/v1/${kind}`, { ...page, filter, payloadBytesMax: 0 }),
+  );
+}
+
 /** Throws unless the filter has no wildcard, or the operator agrees. */
-async function confirmDeletion(kind: string, filter: string): Promise<void> {
+async function confirmDeletion(kind: string, filter: string, count: () => Promise<number>): Promise<void> {
   if (!/[+#]/.test(filter)) return;
   if (
     process.stdin.isTTY &&
-    (await agrees(`Delete all ${kind} messages that match ${clean(filter)}? [y/N] `))
+    (await agrees(`Delete all ${kind} messages that match ${clean(filter)} (${await count()} now)? [y/N] `))
   )
     return;
   throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {
-    remedy: 'To delete by a wildcard, add --yes.',
+    remedy: 'To delete by a wildcard, add --yes. --dry-run counts the messages.',
   });
 }

@@ -1,15 +1,19 @@
 import type { Command } from 'commander';
 import { ShoalError } from '../../base/errors.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { askTwice, readLine } from '../prompt.js';
 
 interface PasswdOptions {
   stdin?: true;
   scram?: true;
   delete?: true;
+  dryRun?: true;
 }
 
-async function passwd(file: string, user: string, options: PasswdOptions): Promise<void> {
-  const { deletePassword, setPassword } = await import('../../auth/io/password-edit.js');
+async function passwd(file: string, user: string, options: PasswdOptions, command: Command): Promise<void> {
+  const { deletePassword, hasPassword, setPassword } = await import('../../auth/io/password-edit.js');
+  if (options.dryRun && !options.delete) command.error('error: --dry-run needs --delete');
+  if (options.dryRun) return printDryRun({}, { users: Number(await hasPassword(file, user)) });
   if (options.delete) {
     if (!(await deletePassword(file, user))) {
       throw new ShoalError('SHOAL_AUTH_FILE', `${file} has no user ${JSON.stringify(user)}`, {
@@ -29,6 +33,7 @@ export function addPasswdCommand(program: Command): void {
     .option('--stdin', 'read the password from standard input instead of asking twice')
     .option('--scram', 'for enhanced authentication by SCRAM-SHA-256 instead of user name and password')
     .option('--delete', 'delete the user')
+    .option(...DRY_RUN)
     .addHelpText(
       'after',
       `

@@ -3,17 +3,20 @@ import { call } from '../../api/io/client.js';
 import { duration } from '../../base/duration.js';
 import { ShoalError } from '../../base/errors.js';
 import { counted } from '../../clients/words.js';
+import { QUEUE_SOURCE_PREFIX } from '../../contract/dead-letters.js';
 import { QUEUE_ID_PREFIX } from '../../contract/queues.js';
 import { clean } from '../../control/finding.js';
 import { type QueueRow, type QueuesReport, queueFindings } from '../../ops/queues/report.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount, durationSeconds, wholeNumber } from '../arguments.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import {
   type NodeRequestOptions,
   portOf,
   print,
   printReport,
+  tenantOf,
   warnOfNewTenant,
   withNodeOptions,
 } from '../node-requests.js';
@@ -54,6 +57,7 @@ const CELL_MAX = 60;
 const JOBS_SHOWN = 10;
 
 type Options = NodeRequestOptions & {
+  dryRun?: true;
   json?: true;
   yes?: true;
   tenant?: string;
@@ -111,6 +115,7 @@ export function addQueueCommands(program: Command): void {
     .action(updateQueue);
   ofOneTenant(queues.command('delete <name>').description('delete a queue with its jobs and dead letters'))
     .option('-y, --yes', 'do not wait five seconds at a terminal')
+    .option(...DRY_RUN)
     .action(deleteQueue);
 }
 
@@ -199,15 +204,35 @@ async function putQueue(name: string, filter: string, options: Options, kept?: Q
   return row;
 }
 
+/** Also finds the jobs that a queue has left behind. */
+async function findQueue(name: string, options: Options) {
+  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
+  const { items, leftovers } = await call(portOf(options), 'GET /api/v1/queues', { tenant });
+  return [...items, ...leftovers].find(one => one.name === name);
+}
+
+async function countQueue(name: string, options: Options): Promise<Record<string, number>> {
+  const tenant = (await tenantOf(options)) ?? DEFAULT_TENANT;
+  const queue = await findQueue(name, { ...options, tenant });
+  if (queue !== undefined && queue.depth === undefined)
+    throw new ShoalError('SHOAL_ADMIN_REFUSED', "the queue's jobs cannot be counted now", {
+      remedy: '"shoalmq status" shows whether its store is available.',
+    });
+  const { items } = await call(portOf(options), 'GET /api/v1/dead-letters', { tenant });
+  return {
+    queues: queue === undefined ? 0 : 1,
+    jobs: queue?.depth?.messages ?? 0,
+    deadLetters: items.find(({ source }) => source === QUEUE_SOURCE_PREFIX + name)?.messages ?? 0,
+  };
+}
+
 async function deleteQueue(name: string, options: Options): Promise<void> {
+  if (options.dryRun) return printDryRun(options, await countQueue(name, options));
   const { tenant, yes } = options;
   const port = portOf(options);
   // A script that is started from a terminal inherits its input, and would not show the notice in redirected output.
   if (!yes && process.stdin.isTTY && process.stderr.isTTY) {
-    const { items, leftovers } = await call(port, 'GET /api/v1/queues', { tenant });
-    const depth = [...items, ...leftovers].find(
-      one => one.name === name && one.tenant === (tenant ?? DEFAULT_TENANT),
-    )?.depth;
+    const depth = (await findQueue(name, options))?.depth;
     const jobs = depth === undefined ? 'its jobs' : counted(depth.messages, 'job');
     const notice = `The queue ${clean(name)} will be deleted with ${jobs} and its dead letters`;
     if (await objects(notice, DELETE_PAUSE_SECONDS))

@@ -5,6 +5,7 @@ import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
 import type { Settings } from '../../records/definitions.js';
 import { confirmDeletion, readInput, settingsText } from '../definitions.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 
 /** Defines the commands of `shoalmq bridges` for the bridges that are stored in the cluster. */
@@ -20,7 +21,13 @@ name stay as they are, but a new target needs its secrets again.`;
 
 const PATH = '/api/v1/definitions/bridges/:name';
 
-type Options = NodeRequestOptions & { json?: true; yes?: true; topic?: string[]; read?: string[] };
+type Options = NodeRequestOptions & {
+  dryRun?: true;
+  json?: true;
+  yes?: true;
+  topic?: string[];
+  read?: string[];
+};
 
 export function addStoredBridgeCommands(bridges: Command): void {
   const define = (usage: string, description: string) =>
@@ -53,6 +60,7 @@ export function addStoredBridgeCommands(bridges: Command): void {
   define('resume <name>', 'send again after a pause').action((name, options) => pause(name, false, options));
   define('delete <name>', 'delete a stored bridge with its backlog')
     .option('-y, --yes', 'do not ask before messages are dropped')
+    .option(...DRY_RUN)
     .action(remove);
 }
 
@@ -117,6 +125,7 @@ async function pause(name: string, paused: boolean, options: Options): Promise<v
 async function remove(name: string, options: Options): Promise<void> {
   const port = portOf(options);
   const { dropped } = await call(port, `DELETE ${PATH}`, { name, dryRun: true });
+  if (options.dryRun) return printDryRun(options, { bridges: 1, messages: dropped });
   if (dropped > 0) await confirmDeletion(`deleting the bridge drops ${counted(dropped, 'message')}`, options);
   printReport(
     options,

@@ -1,5 +1,5 @@
 import { type Command, InvalidArgumentError } from 'commander';
-import type { InputOf } from '../../api/calls.js';
+import { countItems, type InputOf } from '../../api/calls.js';
 import { call, callPages } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
@@ -11,6 +11,7 @@ import {
   type Section,
   valueOfText,
 } from '../../tenants/settings.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
 import {
   agrees,
   type NodeRequestOptions,
@@ -38,7 +39,7 @@ const KEYS_HELP = `\nThe keys are:${SECTIONS.flatMap(section =>
   Object.keys(SETTINGS[section]).map(key => `\n  ${section}.${key}`),
 ).join('')}`;
 
-type Options = NodeRequestOptions & { json?: true; yes?: true };
+type Options = NodeRequestOptions & { dryRun?: true; json?: true; yes?: true };
 type Changes = Pick<InputOf<'PUT /api/v1/tenants/:name'>['body'], Section>;
 
 export function addTenantCommands(program: Command): void {
@@ -80,12 +81,20 @@ export function addTenantCommands(program: Command): void {
   reporting('resume <name>', "admit a suspended tenant's clients again").action(setSuspended(false));
   define('delete <name>', 'delete a tenant with its sessions, retained messages, users, rules, bans and keys')
     .option('-y, --yes', 'do not ask')
+    .option(...DRY_RUN)
     .action(deleteTenant);
 }
 
 async function deleteTenant(name: string, options: Options): Promise<void> {
   const port = portOf(options);
   const { usage } = await call(port, 'GET /api/v1/tenants/:name', { name });
+  if (options.dryRun)
+    return printDryRun(options, {
+      tenants: 1,
+      storedSessions: usage.persistentSessions,
+      retainedMessages: usage.retainedMessages,
+      users: await countItems(page => call(port, 'GET /api/v1/users', { ...page, tenant: name })),
+    });
   const data = `${usage.persistentSessions} stored sessions and ${usage.retainedMessages} retained messages`;
   const request = `Delete ${clean(name)} with ${data}, and its users, rules and keys? [y/N] `;
   if (!options.yes && !(process.stdin.isTTY && (await agrees(request))))

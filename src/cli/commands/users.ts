@@ -1,7 +1,17 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import type { InputOf } from '../../api/calls.js';
 import { call, callPages } from '../../api/io/client.js';
-import { type NodeRequestOptions, portOf, print, printReport, withNodeOptions } from '../node-requests.js';
+import { parseRule, type TypedRule } from '../../auth/chain/rule-lines.js';
+import { type UserName, userNamed } from '../../ops/access/user-names.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { DRY_RUN, printDryRun } from '../dry-run.js';
+import {
+  type NodeRequestOptions,
+  portOf,
+  print,
+  printReport,
+  tenantOf,
+  withNodeOptions,
+} from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
 import { rulesText, usersText } from '../tables/access.js';
 import { addChainCommands, offerLogins } from './chains.js';
@@ -22,15 +32,18 @@ A new password disconnects the user's clients.`;
 const ACL_HELP = `
   $ shoalmq acl set --user alice 'deny all home/secret/#' 'allow all home/#'
   $ shoalmq acl set --tenant acme 'allow publish devices/\${clientid}/#'    # for all clients of acme
+  $ shoalmq acl set --client panel 'deny publish retain=true cmd/#' 'allow publish qos=0,1 cmd/#'
   $ shoalmq acl list
   $ shoalmq acl delete --user alice
 
-A rule is allow or deny, then publish, subscribe or all, then a filter. The first rule that matches decides: those of
-the client id, then those of the user, then those for all. They apply where auth.rights has the link { kind: rules },
-or after "shoalmq chains set rights rules".`;
+A rule is allow or deny, then publish, subscribe or all, then optionally qos=0,1 and retain=true, then one filter. The
+filter may have +, #, \${clientid} and \${username}; *, %c and %u are literal.
 
-type Rule = InputOf<'PUT /api/v1/access-rules/all'>['body']['rules'][number];
+The first rule that matches decides: those of the client id, then those of the user, then those for all. They apply
+where auth.rights has the link { kind: rules }, or after "shoalmq chains set rights rules".`;
+
 type Options = NodeRequestOptions & {
+  dryRun?: true;
   json?: true;
   tenant?: string;
   stdin?: true;
@@ -61,12 +74,13 @@ export function addUserCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => usersText(items));
     });
-  define('delete <name>', 'delete a user, and disconnect its clients').action(
-    async (name: string, options: Options) => {
+  define('delete <name>', 'delete a user, and disconnect its clients')
+    .option(...DRY_RUN)
+    .action(async (name: string, options: Options) => {
+      if (options.dryRun) return printDryRun(options, { users: await countUsers(name, options) });
       await call(portOf(options), 'DELETE /api/v1/users/:name', { name, tenant: options.tenant });
       print('the user is deleted');
-    },
-  );
+    });
   addUserImportCommand(users);
   addAclCommands(program);
   addChainCommands(program);
@@ -83,7 +97,7 @@ function addAclCommands(program: Command): void {
       );
   targeted(define('set', 'replace the rules of a user, a client id or all clients'))
     .argument('<rules...>', 'rules such as "allow publish home/#"', withRule)
-    .action(async (rules: Rule[], options: Options) => {
+    .action(async (rules: TypedRule[], options: Options) => {
       const [path, subject] = subjectOf(options);
       const list = await call(portOf(options), `PUT ${path}`, { ...subject, body: { rules } });
       printReport(options, list, () => rulesText([list]));
@@ -96,13 +110,37 @@ function addAclCommands(program: Command): void {
       });
       printReport(options, { items, warnings }, () => rulesText(items));
     });
-  targeted(define('delete', 'delete the rules of a user, a client id or all clients')).action(
-    async (options: Options) => {
+  targeted(define('delete', 'delete the rules of a user, a client id or all clients'))
+    .option(...DRY_RUN)
+    .action(async (options: Options) => {
+      if (options.dryRun) return printDryRun(options, { rules: await countRules(options) });
       const [path, subject] = subjectOf(options);
       await call(portOf(options), `DELETE ${path}`, subject);
       print('the rules are deleted');
-    },
-  );
+    });
+}
+
+async function countUsers(name: string, options: Options): Promise<number> {
+  const tenant = await tenantOf(options);
+  const find = finderIn((await callPages(portOf(options), 'GET /api/v1/users', { tenant })).items);
+  return find(userNamed({ params: { name }, tenant }, find)) === undefined ? 0 : 1;
+}
+
+async function countRules(options: Options): Promise<number> {
+  const { user, client } = options;
+  const tenant = await tenantOf(options);
+  const kind = user !== undefined ? 'user' : client !== undefined ? 'client' : 'all';
+  const { items } = await callPages(portOf(options), 'GET /api/v1/access-rules', { tenant });
+  const find = finderIn(items.filter(list => list.kind === kind));
+  const subject =
+    user === undefined
+      ? { tenant: tenant ?? DEFAULT_TENANT, name: client ?? '' }
+      : userNamed({ params: { name: user }, tenant }, find);
+  return find(subject)?.rules.length ?? 0;
+}
+
+function finderIn<Item extends UserName>(items: readonly Item[]): (wanted: UserName) => Item | undefined {
+  return wanted => items.find(({ tenant, name }) => tenant === wanted.tenant && name === wanted.name);
 }
 
 /** Gives a group of commands its help, and returns a function that adds a command to it. */
@@ -129,9 +167,9 @@ function subjectOf({ user, client, tenant }: Options) {
   ] as const;
 }
 
-function withRule(text: string, earlier: Rule[] = []): Rule[] {
-  const [, permission, action, topic] = /^(allow|deny) +(publish|subscribe|all) +(.+)$/s.exec(text) ?? [];
-  if (topic === undefined)
+function withRule(line: string, earlier: TypedRule[] = []): TypedRule[] {
+  const rule = parseRule(line);
+  if (rule === undefined)
     throw new InvalidArgumentError('Write a rule in quotes, such as "allow publish home/#".');
-  return [...earlier, { permission, action, topic } as Rule];
+  return [...earlier, rule];
 }

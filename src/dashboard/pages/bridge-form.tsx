@@ -3,15 +3,15 @@ import { useState } from 'preact/hooks';
 import { sinkKindOf } from '../../config/bridge-urls.js';
 import type { BridgeDefinition } from '../../ops/definitions/report.js';
 import type { Settings } from '../../records/definitions.js';
-import { NEVER, useLoad } from '../loading.js';
-import { call, messageOf } from '../requests.js';
+import { call, messageOf, read } from '../requests.js';
 import { useSession } from '../session.js';
 import { rowsOf, settingsOf, textOf } from '../values/definitions.js';
 import { FieldError } from '../values/field-errors.js';
 import { plural, visible } from '../values/format.js';
 import { type FieldsByKind, SettingsFields } from '../widgets/definitions.js';
+import { Deletion } from '../widgets/deletion.js';
 import { Dialog, Input, Select, type Values } from '../widgets/forms.js';
-import { Await, Name, Notice } from '../widgets/layout.js';
+import { Name, Notice } from '../widgets/layout.js';
 
 const PATH = '/api/v1/definitions/bridges/:name';
 const KINDS: Values = { mqtt: 'MQTT broker', postgres: 'PostgreSQL', kafka: 'Kafka', http: 'HTTP server' };
@@ -199,23 +199,21 @@ export function BridgeActions(props: Editing & { readonly bridge: BridgeDefiniti
           </p>
         </Dialog>
       )}
-      <Dialog action="Delete" title={`Delete the bridge ${name}?`} onSubmit={remove} isDangerous>
-        <Loss name={name} />
-      </Dialog>
+      <Deletion
+        action="Delete"
+        title={`Delete the bridge ${name}?`}
+        target={name}
+        count={signal => read(`DELETE ${PATH}`, { name, dryRun: true }, signal)}
+        onSubmit={remove}
+      >
+        {({ dropped }) =>
+          dropped === 0 ? (
+            <p>No messages wait for this bridge.</p>
+          ) : (
+            <Notice tone="warn">This drops its backlog of {plural(dropped, 'message')}.</Notice>
+          )
+        }
+      </Deletion>
     </footer>
-  );
-}
-
-function Loss({ name }: { readonly name: string }): VNode {
-  return (
-    <Await loaded={useLoad(`DELETE ${PATH}`, { name, dryRun: true }, NEVER)}>
-      {({ dropped }) =>
-        dropped === 0 ? (
-          <p>No messages wait for this bridge.</p>
-        ) : (
-          <Notice tone="warn">This drops its backlog of {plural(dropped, 'message')}.</Notice>
-        )
-      }
-    </Await>
   );
 }

@@ -129,7 +129,11 @@ function Actions(
           onSubmit={endSession}
           isDangerous
         >
-          <p>The client is disconnected, and its subscriptions and queued messages are deleted.</p>
+          <p>
+            This disconnects the client, and deletes{' '}
+            <strong>{plural(client.subscriptionCount, 'subscription')}</strong> and{' '}
+            <strong>{plural(client.queuedMessages, 'queued message')}</strong>.
+          </p>
         </Dialog>
       )}
       <NewBan who={id} tenant={tenant} onAdded={onChange} />

@@ -2,10 +2,11 @@ import type { VNode } from 'preact';
 import { countAll, type ItemOf } from '../../api/calls.js';
 import { NEVER, useLoad, usePages } from '../loading.js';
 import { goTo } from '../location.js';
-import { call } from '../requests.js';
+import { call, read } from '../requests.js';
 import { DEFAULT_TENANT, type PageProps, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { count, plural, size, visible } from '../values/format.js';
+import { Deletion } from '../widgets/deletion.js';
 import { Dialog, Input, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Empty, Facts, Heading, Link, Name, When } from '../widgets/layout.js';
 import { Message } from '../widgets/message.js';
@@ -37,6 +38,11 @@ export function KeptLetters({
       {count(row.messages)} kept
     </Link>
   );
+}
+
+export async function countLetters({ tenant, source }: Source, signal: AbortSignal) {
+  const { items, missing } = await read('GET /api/v1/dead-letters', { tenant }, signal);
+  return { letters: items.find(one => one.source === source)?.messages ?? 0, missing };
 }
 
 function Sources(): VNode {
@@ -198,15 +204,20 @@ function Actions(props: Source & { readonly number?: number; readonly onChanged:
         <p>No other subscriber gets them again. A message that still fails comes back here.</p>
         <Input label="To the sink, or queue/NAME" name="to" value={source} required />
       </Dialog>{' '}
-      <Dialog
+      <Deletion
         action={`Delete${all}`}
         title={`Delete ${which}?`}
         tenant={tenant}
+        target={source}
+        count={async signal => (number === undefined ? countLetters(props, signal) : { letters: 1 })}
         onSubmit={remove}
-        isDangerous
       >
-        <p>That cannot be undone.</p>
-      </Dialog>
+        {({ letters }) => (
+          <p>
+            This deletes <strong>{plural(letters, 'dead letter')}</strong>, and cannot be undone.
+          </p>
+        )}
+      </Deletion>
     </>
   );
 }

@@ -3,11 +3,12 @@ import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
 import { declarationOf } from '../../ops/queues/settings.js';
 import { useLoad } from '../loading.js';
-import { call } from '../requests.js';
+import { call, read } from '../requests.js';
 import { useSession } from '../session.js';
 import { amountOf } from '../values/amounts.js';
 import { FieldError } from '../values/field-errors.js';
 import { count, plural, size, visible } from '../values/format.js';
+import { Deletion } from '../widgets/deletion.js';
 import { Amount, Dialog, Input, type Values } from '../widgets/forms.js';
 import {
   Await,
@@ -23,7 +24,7 @@ import {
   When,
 } from '../widgets/layout.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
-import { KeptLetters } from './dead-letters.js';
+import { countLetters, KeptLetters } from './dead-letters.js';
 
 type Queue = ItemOf<'GET /api/v1/queues'>;
 
@@ -83,11 +84,6 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
     onChanged();
     return `The queue ${name} was changed.`;
   };
-  const remove = async () => {
-    await call('DELETE /api/v1/queues/:name', { name, tenant });
-    onChanged();
-    return `The queue ${name} was deleted.`;
-  };
   const { mayChange } = useSession();
   return (
     <Card title={name} aside={<Badge tone={TONES[state]}>{state}</Badge>}>
@@ -135,14 +131,40 @@ function QueueCard({ queue, letters, onChanged }: CardProps): VNode {
           <Dialog action="Change" title="Change this queue" tenant={tenant} onSubmit={edit}>
             <Settings queue={queue} />
           </Dialog>
-          <Dialog action="Delete" title="Delete this queue?" tenant={tenant} onSubmit={remove} isDangerous>
-            <p>
-              The queue <Name text={name} /> is deleted with all its jobs and dead letters.
-            </p>
-          </Dialog>
+          <QueueDeletion queue={queue} onChanged={onChanged} />
         </div>
       )}
     </Card>
+  );
+}
+
+function QueueDeletion({ queue: { name, tenant }, onChanged }: Omit<CardProps, 'letters'>): VNode {
+  const countLoss = async (signal: AbortSignal) => ({
+    jobs: (await read('GET /api/v1/queues/:name', { name, tenant }, signal)).depth?.messages,
+    ...(await countLetters({ tenant, source: `queue/${name}` }, signal)),
+  });
+  const remove = async () => {
+    await call('DELETE /api/v1/queues/:name', { name, tenant });
+    onChanged();
+    return `The queue ${name} was deleted.`;
+  };
+  return (
+    <Deletion
+      action="Delete"
+      title={`Delete the queue ${name}?`}
+      tenant={tenant}
+      target={name}
+      count={countLoss}
+      onSubmit={remove}
+    >
+      {({ jobs, letters }) => (
+        <p>
+          This deletes{' '}
+          <strong>{jobs === undefined ? 'an unknown number of jobs' : plural(jobs, 'job')}</strong> and{' '}
+          <strong>{plural(letters, 'dead letter')}</strong>.
+        </p>
+      )}
+    </Deletion>
   );
 }
 

@@ -1,28 +1,31 @@
 import type { VNode } from 'preact';
+import { useLayoutEffect, useState } from 'preact/hooks';
+import { countItems } from '../../api/calls.js';
 import { NEVER, usePages } from '../loading.js';
 import { goTo } from '../location.js';
-import { call } from '../requests.js';
+import { call, read } from '../requests.js';
 import { DEFAULT_TENANT, type PageProps, useOneTenant, useSession } from '../session.js';
 import { payloadOf } from '../values/bytes.js';
 import { plural, size } from '../values/format.js';
-import { Dialog, Form, Input } from '../widgets/forms.js';
+import { Deletion } from '../widgets/deletion.js';
+import { Form, Input } from '../widgets/forms.js';
 import { Card, Empty, Heading, Link, Name, When } from '../widgets/layout.js';
 import { PayloadPreview } from '../widgets/payload.js';
 import { PagedTable } from '../widgets/table.js';
 
 const PER_PAGE = 50;
+const EXAMPLES_MAX = 5;
 
 export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
-  const { mayChange, caller } = useSession();
+  const { mayChange } = useSession();
   const tenant = useOneTenant();
   const paged = usePages('GET /api/v1/retained', { filter, tenant }, PER_PAGE, NEVER);
   const search = (values: object) => {
     goTo('retained', { ...values });
     paged.reload();
   };
-  const deletion = (action: string, matching: string) => (
-    <RetainedDeletion action={action} filter={matching} onDeleted={paged.reload} />
-  );
+  const [typed, setTyped] = useState(filter);
+  useLayoutEffect(() => setTyped(filter), [filter]);
   const link = ({ topic }: { readonly topic: string }) => (
     <Link to="topics" params={{ topic }}>
       <Name text={topic} />
@@ -34,11 +37,23 @@ export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
         title="Retained messages"
         about="The last retained message of each topic, which new subscribers get at once."
       >
-        {mayChange && paged.data?.items[0] && deletion('Delete all that match', filter)}
+        {mayChange && typed !== '' && paged.data?.items[0] && (
+          <RetainedDeletion
+            action="Delete all that match"
+            filter={typed}
+            onDeleted={() => search({ filter: typed })}
+          />
+        )}
       </Heading>
       <Card>
         <Form action="Search" onSubmit={search}>
-          <Input label="Topic filter" name="filter" value={filter} required />
+          <Input
+            label="Topic filter"
+            name="filter"
+            value={filter}
+            onInput={text => setTyped(text.trim())}
+            required
+          />
         </Form>
         <PagedTable
           paged={paged}
@@ -54,7 +69,12 @@ export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
             },
             { title: 'QoS', cell: ({ qos }) => String(qos), isNumber: true, isOptional: true },
             { title: 'Published', cell: ({ publishedAtMs }) => <When atMs={publishedAtMs} /> },
-            mayChange && { title: '', cell: ({ topic }) => deletion('Delete', topic) },
+            mayChange && {
+              title: '',
+              cell: ({ topic }) => (
+                <RetainedDeletion action="Delete" filter={topic} onDeleted={paged.reload} />
+              ),
+            },
           ]}
           empty={
             <Empty title="No retained message matches">
@@ -63,22 +83,27 @@ export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
             </Empty>
           }
         />
-        {/^[#+]/.test(filter) && (
-          <p class="muted">
-            This filter leaves out the topics that begin with <code>$</code>
-            {tenant === DEFAULT_TENANT && caller.tenant === undefined && (
-              <>
-                , such as{' '}
-                <Link to="retained" params={{ filter: '$SYS/#' }}>
-                  $SYS/#
-                </Link>
-              </>
-            )}
-            .
-          </p>
-        )}
+        {/^[#+]/.test(filter) && <HiddenTopics />}
       </Card>
     </>
+  );
+}
+
+function HiddenTopics(): VNode {
+  const { caller } = useSession();
+  return (
+    <p class="muted">
+      This filter leaves out the topics that begin with <code>$</code>
+      {useOneTenant() === DEFAULT_TENANT && caller.tenant === undefined && (
+        <>
+          , such as{' '}
+          <Link to="retained" params={{ filter: '$SYS/#' }}>
+            $SYS/#
+          </Link>
+        </>
+      )}
+      .
+    </p>
   );
 }
 
@@ -94,11 +119,49 @@ export function RetainedDeletion(props: {
     onDeleted();
     return `Deleted ${plural(deleted, 'retained message')} of the tenant ${tenant}.`;
   };
+  const count = async (signal: AbortSignal) => {
+    const examples: string[] = [];
+    const messages = await countItems(async page => {
+      const found = await read(
+        'GET /api/v1/retained',
+        { ...page, filter, tenant, payloadBytesMax: 0 },
+        signal,
+      );
+      examples.push(...found.items.slice(0, EXAMPLES_MAX - examples.length).map(({ topic }) => topic));
+      return found;
+    });
+    return { messages, examples };
+  };
   return (
-    <Dialog action={action} title="Delete for good?" tenant={tenant} onSubmit={remove} isDangerous>
-      <p>
-        Every retained message that matches <Name text={filter} /> is deleted. Subscribers are not told.
-      </p>
-    </Dialog>
+    <Deletion
+      action={action}
+      title={
+        <>
+          Delete <Name text={filter} /> for good?
+        </>
+      }
+      tenant={tenant}
+      target={filter}
+      count={count}
+      onSubmit={remove}
+    >
+      {({ messages, examples }) => (
+        <>
+          <p>
+            This deletes <strong>{plural(messages, 'retained message')}</strong>. Subscribers are not told.
+          </p>
+          <div>
+            {examples.map(topic => (
+              <div key={topic}>
+                <Name text={topic} />
+              </div>
+            ))}
+            {messages > examples.length && (
+              <div class="muted">and {plural(messages - examples.length, 'other')}</div>
+            )}
+          </div>
+        </>
+      )}
+    </Deletion>
   );
 }

@@ -1,15 +1,17 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import type { InputOf, ResultOf } from '../../api/calls.js';
+import { countItems } from '../../api/calls.js';
 import { unitOf } from '../../base/units.js';
 import { SECTIONS, SETTINGS, type Section } from '../../tenants/settings.js';
 import { RESOURCES } from '../../tenants/tenants.js';
 import { useLoad } from '../loading.js';
 import { goTo } from '../location.js';
-import { call } from '../requests.js';
+import { call, read } from '../requests.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { count, plural, size } from '../values/format.js';
 import { LABELS, parseSetting, settingText } from '../values/settings.js';
+import { Deletion } from '../widgets/deletion.js';
 import { Labelled } from '../widgets/field.js';
 import { Dialog, Form, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, Heading, Link, Name } from '../widgets/layout.js';
@@ -74,6 +76,9 @@ export function TenantPage({ params }: PageProps): VNode {
 function Actions({ row: { name, state, usage }, change }: TenantProps): VNode {
   const suspend = (suspended: boolean) =>
     change({ suspended }).then(() => `The tenant ${name} is ${suspended ? 'suspended' : 'active again'}.`);
+  const countUsers = async (signal: AbortSignal) => ({
+    users: await countItems(page => read('GET /api/v1/users', { ...page, tenant: name }, signal)),
+  });
   const remove = async () => {
     const { deleted } = await call('DELETE /api/v1/tenants/:name', { name });
     goTo('tenants');
@@ -93,19 +98,22 @@ function Actions({ row: { name, state, usage }, change }: TenantProps): VNode {
         </Dialog>
       )}
       {state === 'suspended' && <Form action="Resume" onSubmit={() => suspend(false)} />}
-      <Dialog
+      <Deletion
         action="Delete"
         title="Delete this tenant with all its data?"
         tenant={name}
+        target={name}
+        count={countUsers}
         onSubmit={remove}
-        isDangerous
       >
-        <p>
-          It loses {plural(usage.persistentSessions, 'stored session')},{' '}
-          {plural(usage.retainedMessages, 'retained message')}, and its users, rules, bans and API keys. This
-          cannot be undone.
-        </p>
-      </Dialog>
+        {({ users }) => (
+          <p>
+            It loses {plural(usage.persistentSessions, 'stored session')},{' '}
+            {plural(usage.retainedMessages, 'retained message')}, {plural(users, 'user')}, and its rules, bans
+            and API keys. This cannot be undone.
+          </p>
+        )}
+      </Deletion>
     </>
   );
 }

@@ -50,7 +50,9 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
   const retainedCard = retained.error?.status !== 404 && (retained.data || retained.error) && (
     <Card
       title="Retained message"
-      aside={mayChange && <RetainedDeletion action="Delete" filter={topic} onDeleted={changed} />}
+      aside={
+        mayChange && retained.data && <RetainedDeletion action="Delete" filter={topic} onDeleted={changed} />
+      }
     >
       <Await loaded={retained}>{message => <Message message={message} decoded={decoded.data} />}</Await>
     </Card>

@@ -25,6 +25,8 @@ interface FormProps {
   readonly onTest?: (values: Values) => Promise<ComponentChildren>;
   /** The field at fault if the node finds the request invalid, and names no field. */
   readonly mainField?: string;
+  /** True while the form cannot be submitted yet. */
+  readonly isWaiting?: boolean;
   readonly isStacked?: boolean;
   readonly isDangerous?: boolean | undefined;
   readonly children?: ComponentChildren;
@@ -77,7 +79,7 @@ function useForm(props: FormProps) {
   };
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
-    if (state.isBusy) return;
+    if (state.isBusy || props.isWaiting) return;
     const names = fieldNamesOf(form.current!);
     const { values, errors } = readForm(form.current!, questioned);
     const isTest = event.submitter?.dataset.test !== undefined;
@@ -116,7 +118,11 @@ export function Form(props: FormProps): VNode {
             Test
           </button>
         )}
-        <button type="submit" class={props.isDangerous || state.warning ? 'danger' : 'primary'}>
+        <button
+          type="submit"
+          aria-disabled={props.isWaiting}
+          class={props.isDangerous || state.warning ? 'danger' : 'primary'}
+        >
           {state.warning ? (props.warnedAction ?? 'Replace') : props.action}
         </button>
         {props.buttons}
@@ -140,9 +146,18 @@ interface InputProps extends TextProps {
   readonly type?: 'password' | undefined;
   readonly autocomplete?: 'new-password' | 'off';
   readonly class?: string;
+  readonly onInput?: (text: string) => void;
 }
 
-export function Input({ value, type, placeholder, required, autocomplete, ...field }: InputProps): VNode {
+export function Input({
+  value,
+  type,
+  placeholder,
+  required,
+  autocomplete,
+  onInput,
+  ...field
+}: InputProps): VNode {
   return (
     <Labelled class="grow" blanks={type === 'password' ? 'ask' : 'trim'} {...field}>
       {control => (
@@ -154,6 +169,7 @@ export function Input({ value, type, placeholder, required, autocomplete, ...fie
           placeholder={placeholder}
           required={required}
           autocomplete={autocomplete}
+          onInput={event => onInput?.(event.currentTarget.value)}
           spellcheck={false}
           autocapitalize="off"
         />
@@ -252,14 +268,25 @@ interface DialogProps extends Omit<FormProps, 'isStacked' | 'buttons'> {
   readonly opener?: string;
   readonly isPrimary?: boolean;
   readonly isWide?: boolean;
+  readonly onToggle?: (isOpen: boolean) => void;
 }
 
 /** Renders a button that opens a form in a dialog. The form is empty again each time. */
-export function Dialog({ title, tenant, opener, isPrimary, isWide, children, ...form }: DialogProps): VNode {
+export function Dialog({
+  title,
+  tenant,
+  opener,
+  isPrimary,
+  isWide,
+  onToggle,
+  children,
+  ...form
+}: DialogProps): VNode {
   const [isOpen, setOpen] = useState(false);
   const dialog = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   useEffect(() => dialog.current?.showModal(), [isOpen]);
+  useLayoutEffect(() => onToggle?.(isOpen), [isOpen]);
   const close = () => dialog.current?.close();
   const submit = async (values: Values) => {
     const confirmation = await form.onSubmit(values);

@@ -1,0 +1,104 @@
+/** The dry runs of the commands that delete, and the rules that an operator types. */
+import type { Command } from 'commander';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { commandLine } from '../../src/cli/command-line.js';
+import { runInProcess } from '../cli/in-process.js';
+import { ApiClient } from './api-client.js';
+import { freePort, useBroker } from './broker.js';
+import { connect } from './client/client.js';
+import { eventually } from './deadline.js';
+
+const broker = useBroker({ set: { 'threads.mqtt': 1, 'admin.port': 0 } });
+const api = new ApiClient(broker);
+
+async function run(line: string, ...more: string[]) {
+  const node = line.startsWith('passwd')
+    ? []
+    : ['--set', `node.dataDir=${broker.settings()['node.dataDir']}`];
+  const outcome = await runInProcess([...line.split(' '), ...more, ...node], broker.dataDir, 'secret\n');
+  expect(outcome.code, `${line}: ${outcome.stderr}`).toBe(0);
+  return outcome;
+}
+
+describe('--dry-run', () => {
+  beforeAll(async () => {
+    const device = await connect(broker, { version: 4, clientId: 'lamp', clean: false });
+    await device.subscribe('jobs/#', { qos: 1 });
+    await device.disconnect();
+    const topics = ['plant', ...Array.from({ length: 600 }, (_, at) => `test/${at}`)];
+    const messages = topics.map(topic => ({ topic, payload: 'x', qos: 1, retain: true }));
+    await api.send('POST /api/v1/publish/bulk', { messages });
+    await run('acl set --user acme/bob', 'deny all a', 'allow all b');
+    for (const line of [
+      'queues set crew jobs/#',
+      'publish jobs/1 x --qos 1',
+      'publish $delayed/3600/later x --qos 1',
+      `bridges set far url=mqtt://127.0.0.1:${await freePort()} --topic far`,
+      'tenants set acme',
+      'users set acme/bob --stdin',
+      'keys create backend',
+      'ban add address 203.0.113.0/24',
+      'chains set rights rules',
+      'passwd passwords ann --stdin',
+    ])
+      await run(line);
+  });
+  afterAll(async () => {
+    for (const line of ['queues delete crew', 'bridges delete far']) await run(line);
+  });
+
+  it.each([
+    ['retained delete test/# --yes', '600 retained messages'],
+    ['delayed delete --filter #', '1 delayed message'],
+    ['queues delete crew', '1 queue, 1 job, 0 dead letters'],
+    ['bridges delete far', '1 bridge, 0 messages'],
+    ['clients kick lamp --end-session', '1 session, 1 subscription, 1 queued message'],
+    ['tenants delete acme --yes', '1 tenant, 0 stored sessions, 0 retained messages, 1 user'],
+    ['users delete acme/bob', '1 user'],
+    ['users delete bob', '0 users'],
+    ['acl delete --user acme/bob', '2 rules'],
+    ['acl delete --tenant acme', '0 rules'],
+    ['keys delete backend', '1 key'],
+    ['ban remove address 203.0.113.0/24', '1 ban'],
+    ['ban remove address 203.0.113.0/24 --tenant acme', '0 bans'],
+    ['chains delete rights --yes', '1 chain'],
+    ['passwd passwords ann --delete', '1 user'],
+  ])('of "%s" counts %s, and leaves them for a second run', async (line, counts) => {
+    for (const _ of ['first', 'second'])
+      expect((await run(line, '--dry-run')).stdout).toBe(`would delete ${counts}; nothing was changed\n`);
+  });
+
+  it('prints JSON', async () => {
+    const { stdout } = await run('retained delete plant --dry-run --json');
+    expect(JSON.parse(stdout)).toEqual({ wouldDelete: { retainedMessages: 1 } });
+  });
+
+  it('is an option of every command that deletes', () => {
+    const below = (parent: Command): Command[] => parent.commands.flatMap(one => [one, ...below(one)]);
+    const lacking = below(commandLine()).filter(
+      one => /^(delete|remove)$/.test(one.name()) && !one.options.some(({ long }) => long === '--dry-run'),
+    );
+    expect(lacking.map(one => one.parent!.name())).toEqual([]);
+  });
+});
+
+describe('a typed rule', () => {
+  beforeAll(async () => void (await run('chains set rights rules')));
+
+  it('denies by its condition', async () => {
+    await run('acl set --client panel', 'deny publish retain=true cmd/#\r', 'allow all #');
+    const panel = await connect(broker, { version: 5, clientId: 'panel' });
+    const publish = (retain: boolean) => panel.publish('cmd/door', 'open', { qos: 1, retain });
+    await eventually(async () => expect([await publish(false), await publish(true)]).toEqual([0x10, 0x87]));
+  });
+
+  it('that looks mistyped is stored, and reported until it is corrected', async () => {
+    const warning = /the client pump .*"cmd\/\*" is taken literally/;
+    const findings = async () => JSON.stringify((await api.send('GET /api/v1/status')).body.findings);
+    expect((await run('acl set --client pump', 'deny all cmd/*')).stderr).toMatch(warning);
+    expect((await run('acl list')).stderr).toMatch(warning);
+    expect(await findings()).toContain('may deny nothing, for the client pump');
+    expect((await run('acl set --client pump', 'deny all cmd/#')).stderr).toBe('');
+    expect(await findings()).not.toContain('pump');
+  });
+});

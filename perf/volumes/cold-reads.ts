@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { discardCheckStamp } from '../../src/kv/io/check-stamp.js';
+import { cpuSecondsOf } from '../process-usage.js';
 import { LightClient } from './light-client.js';
 import { States, untilZero } from './states.js';
 import { VOLUMES, type VolumeName } from './volume.js';
@@ -13,7 +14,7 @@ import type { Result } from './writes.js';
 const MIB = 2 ** 20;
 const PAYLOAD_BYTES = 500;
 /** A device takes about this much of the file, with its retained state and the copy of it in the backlog. */
-const DEVICE_BYTES = 1500;
+const DEVICE_BYTES = 1700;
 const SETTINGS = ['limits.queueMessagesMax=10000000', 'limits.queueBytesMax=16GiB'];
 
 type Step = (nodes: VolumeNodes, devices: number) => Promise<unknown>;
@@ -44,20 +45,22 @@ export const COLD_ROWS: Readonly<Record<string, Step>> = {
 export interface ColdOptions {
   readonly names: readonly string[];
   readonly mib: number;
+  readonly cacheMib: number;
   readonly volume: VolumeName;
   readonly settings: readonly string[];
 }
 
 export function playColdReads(
-  { names, mib, volume, settings }: ColdOptions,
+  options: ColdOptions,
   root: string,
   report: (name: string, result: Result) => void,
 ): Promise<void> {
+  const { names, mib, settings } = options;
   return VolumeNodes.with(names.includes('cold-copy') ? 3 : 1, [...SETTINGS, ...settings], async nodes => {
     const devices = Math.ceil((mib * MIB) / DEVICE_BYTES);
     for (const node of nodes.all) node.root = root;
     await fill(nodes, devices);
-    for (const name of names) report(name, await measure(nodes, name, devices, volume));
+    for (const name of names) report(name, await measure(nodes, name, devices, options));
   });
 }
 
@@ -73,30 +76,35 @@ async function fill(nodes: VolumeNodes, devices: number): Promise<void> {
   states.disconnect();
 }
 
+/** Leaves the first node as a reboot does. */
+async function shutDown(nodes: VolumeNodes): Promise<void> {
+  await nodes.stopAll();
+  for (const file of nodes.dataFiles()) {
+    discardCheckStamp(path.dirname(file));
+    execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
+  }
+}
+
 async function measure(
   nodes: VolumeNodes,
   name: string,
   devices: number,
-  volume: VolumeName,
+  options: ColdOptions,
 ): Promise<Result> {
-  const isStart = name === 'cold-start';
-  // The kernel keeps the pages that a process has mapped, so each row needs a new process.
-  nodes.reset('local');
-  await nodes.stopAll();
-  if (!isStart) await nodes.start(0);
-  const endBystander = isStart ? undefined : await startBystander(nodes.ports[0]!);
-  for (const file of nodes.dataFiles()) {
-    if (isStart) discardCheckStamp(path.dirname(file));
-    execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
-  }
-  nodes.reset(volume);
+  const [node, volume, isStart] = [nodes.all[0]!, nodes.volumes[0]!, name === 'cold-start'];
+  if (isStart) await shutDown(nodes);
+  const endBystander = isStart ? undefined : await startBystander(node.port);
+  const cpuBefore = isStart ? 0 : cpuSecondsOf(node.pid);
+  nodes.reset(options.volume);
+  volume.reset(options.volume, options.cacheMib * MIB);
   const [beganMs, fileBytes] = [performance.now(), nodes.dataBytes()];
   await COLD_ROWS[name]!(nodes, devices);
-  const { reads, readBytes } = nodes.volumes[0]!.usage();
+  const { reads, readBytes } = volume.usage();
   const cells = {
     'file MiB': fileBytes / MIB,
-    'in order s': fileBytes / VOLUMES[volume].bytesPerSecond,
+    'in order s': fileBytes / VOLUMES[options.volume].bytesPerSecond,
     seconds: (performance.now() - beganMs) / 1000,
+    'CPU s': cpuSecondsOf(node.pid) - cpuBefore,
     reads,
     'read MiB': readBytes / MIB,
     'other p99 ms': endBystander?.() ?? Number.NaN,

@@ -5,6 +5,7 @@
  * - Writes are charged at their flush. Adjacent dirty pages of a file are one operation, up to 256 KiB.
  * - Reads are charged as the kernel counts them for the thread, so the page cache is free and read-ahead is not. A thread
  *   that has read through a memory map waits when it next looks at a clock.
+ * - The data files leave the page cache whenever the process has read as much as the cache may hold.
  * - The volume saves up credit for one second. The file system's own journal costs nothing.
  */
 #define _GNU_SOURCE
@@ -27,6 +28,7 @@
   if (!real) real = dlsym(RTLD_NEXT, #name)
 
 enum { FILES_MAX = 1 << 17, SECTOR_BYTES = 512, PAGE_BYTES = 4096, OPERATION_BYTES = 256 * 1024 };
+static const char DATA_FILE[] = "/data.mdb";
 static const double CREDIT_SECONDS = 1;
 /* A thread asks the kernel for its page faults at most this often. */
 static const double FAULTS_SECONDS = 0.0005;
@@ -38,7 +40,7 @@ static struct file {
 } files[FILES_MAX];
 
 static struct {
-  double iops, bytes_per_second, flush_seconds;
+  double iops, bytes_per_second, flush_seconds, cache_bytes, cache_free_bytes;
   double writes, written_bytes, data_file_bytes, reads, read_bytes;
 } *state;
 
@@ -81,7 +83,7 @@ static struct file *file_of(int fd) {
     char link[40], path[4096] = "";
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     int is_below = readlink(link, path, sizeof path - 1) > 0 && !strncmp(path, folder, strlen(folder));
-    file->is_data_file = strstr(path, "/data.mdb") != 0;
+    file->is_data_file = strstr(path, DATA_FILE) != 0;
     file->kind = !is_below ? ELSEWHERE : fcntl(fd, F_GETFL) & O_DSYNC ? SYNCHRONOUS : CACHED;
   }
   return file->kind == ELSEWHERE ? 0 : file;
@@ -113,6 +115,17 @@ static void charge_flush(struct file *file, double began) {
   sleep_until(due);
 }
 
+/* The kernel keeps a page for as long as it is mapped. */
+static void empty_cache(void) {
+  FILE *maps = fopen("/proc/self/maps", "r");
+  char line[4096], *start, *end;
+  while (fgets(line, sizeof line, maps))
+    if (strstr(line, DATA_FILE) && sscanf(line, "%p-%p", &start, &end) == 2) madvise(start, end - start, MADV_DONTNEED);
+  fclose(maps);
+  for (int fd = 0; fd < FILES_MAX; fd++)
+    if (files[fd].is_data_file) posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
+}
+
 /* Charges what the thread has read from a disk since the last call. A read takes half as long as a flush. */
 static void charge_reads(double began) {
   static __thread struct rusage last;
@@ -121,11 +134,16 @@ static void charge_reads(double began) {
   double bytes = (double)(usage.ru_inblock - last.ru_inblock) * SECTOR_BYTES;
   double waits = fmax(1, usage.ru_majflt - last.ru_majflt);
   last = usage;
+  if (state->cache_free_bytes < 0) {
+    state->cache_free_bytes = state->cache_bytes;
+    empty_cache();
+  }
   if (bytes <= 0) return;
   double operations = fmax(waits, ceil(bytes / OPERATION_BYTES));
   pthread_mutex_lock(&lock);
   state->reads += operations;
   state->read_bytes += bytes;
+  state->cache_free_bytes -= bytes;
   double due = charge(began, operations, bytes, waits * state->flush_seconds / 2);
   pthread_mutex_unlock(&lock);
   sleep_until(due);

@@ -17,9 +17,9 @@ export const VOLUMES = {
 } as const;
 export type VolumeName = keyof typeof VOLUMES;
 
-/** The state of volume.c has three limits, and then these counters. `dataFileBytes` is a part of `writtenBytes`. */
+/** The state of volume.c has five numbers for its limits, and then these counters. `dataFileBytes` is a part of `writtenBytes`. */
 const COUNTERS = ['writes', 'writtenBytes', 'dataFileBytes', 'reads', 'readBytes'] as const;
-const LIMITS = 3;
+const LIMITS = 5;
 export type Usage = Readonly<Record<(typeof COUNTERS)[number], number>>;
 
 export class Volume {
@@ -41,10 +41,11 @@ export class Volume {
     this.reset('local');
   }
 
-  /** Sets the limits, and counts from zero. */
-  reset(name: VolumeName): void {
+  /** Sets the limits, and counts from zero. With `cacheBytes`, a running node's page cache is emptied and bounded. */
+  reset(name: VolumeName, cacheBytes?: number): void {
     const { iops, bytesPerSecond, flushMs } = VOLUMES[name];
-    const state = Float64Array.of(iops, bytesPerSecond, flushMs / 1000, ...COUNTERS.map(() => 0));
+    const cache = cacheBytes === undefined ? [0, Number.POSITIVE_INFINITY] : [cacheBytes, -1];
+    const state = Float64Array.of(iops, bytesPerSecond, flushMs / 1000, ...cache, ...COUNTERS.map(() => 0));
     writeFileSync(this.stateFile, state, { flag: 'r+' });
   }
 

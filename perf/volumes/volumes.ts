@@ -56,6 +56,7 @@ interface Options extends Duration {
   readonly rate?: number;
   readonly bytes?: number;
   readonly mib: number;
+  readonly cacheMib?: number;
   readonly set: readonly string[];
 }
 
@@ -79,6 +80,11 @@ function parse(args: readonly string[]): Options {
     .option('--rate <n>', 'replaces the offered states a second', positive)
     .option('--bytes <n>', 'replaces the 200 bytes of a state; at least 8', positive)
     .option('--mib <n>', 'the approximate size of the data file in the cold rows', positive, 1024)
+    .option(
+      '--cache-mib <n>',
+      'the cold rows lose their page cache whenever they have read this much',
+      positive,
+    )
     .option('--set <key=value...>', 'settings of the nodes', [])
     .addHelpText('after', LEGEND)
     .parse(args, { from: 'user' })
@@ -94,7 +100,7 @@ function print(name: string, root: string, { cells, remarks }: Result): void {
 
 export async function measureVolumes(args: readonly string[]): Promise<void> {
   const options = parse(args);
-  const { only, mib, set, upgradeFrom = options.with } = options;
+  const { only, mib, cacheMib = Number.POSITIVE_INFINITY, set, upgradeFrom = options.with } = options;
   const roots = options.with === undefined ? [ROOT] : [ROOT, options.with];
   process.stdout.write(`${machineLine(describeMachine())}\n`);
   for (const [name, usual] of Object.entries(WRITE_ROWS).filter(([name]) => only.includes(name))) {
@@ -113,6 +119,6 @@ export async function measureVolumes(args: readonly string[]): Promise<void> {
   }
   const names = Object.keys(COLD_ROWS).filter(name => only.includes(name));
   if (names.length === 0) return;
-  const cold = { names, mib, volume: options.volume ?? '3000', settings: set };
+  const cold = { names, mib, cacheMib, volume: options.volume ?? '3000', settings: set };
   for (const root of roots) await playColdReads(cold, root, (name, result) => print(name, root, result));
 }

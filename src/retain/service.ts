@@ -24,6 +24,7 @@ import {
 } from '../kv/coprocessor/placements.js';
 import type { SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
+import { beginScanStep } from '../kv/engine/scan-time.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
 import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
@@ -266,7 +267,8 @@ export class RetainService implements RangeProposerOwner {
   /** Takes a step in each range that is being counted. Returns true if any needs another. */
   private countSome(): boolean {
     const { coprocessors } = this.proposer;
-    for (const { tenants } of coprocessors) tenants.step(this.options.engine);
+    const hasTime = beginScanStep(this.options.clock);
+    for (const { tenants } of coprocessors) tenants.step(this.options.engine, hasTime);
     return coprocessors.some(({ tenants }) => !tenants.isComplete);
   }
 

@@ -37,7 +37,7 @@ export class TenantTotals {
   }
 
   /** Counts the next entries. Call it outside transactions. */
-  step(reader: KvReader): void {
+  step(reader: KvReader, hasTime = () => true): void {
     if (this.rest === undefined) return;
     const { start, end } = this.rest;
     let left = STEP_ENTRIES;
@@ -45,6 +45,7 @@ export class TenantTotals {
     reader.scan(start, end, (key, value) => {
       if (left-- === 0) this.rest = { start: copyOf(key), end };
       else if (key[kindAt(key)] === KIND_TOPIC) this.count(tenantOf(key), key, value);
+      if (left > 0 && !hasTime()) left = 0;
       return left >= 0;
     });
   }

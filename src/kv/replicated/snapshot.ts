@@ -3,6 +3,7 @@ import type { Env } from '../../base/env.js';
 import { VarintReader, VarintWriter } from '../../base/varint.js';
 import { crc32c } from '../engine/crc32c.js';
 import type { EngineSnapshot, SnapshotEngine } from '../engine/engine.js';
+import { beginScanStep } from '../engine/scan-time.js';
 import { copyOf } from '../keys.js';
 import type { StoreParts, ValueEncoder } from '../kv.js';
 import type { ReplicaId } from '../raft/configuration.js';
@@ -45,7 +46,7 @@ export const SNAPSHOT_LIMITS: SnapshotLimits = {
 /** The window shrinks to this size while a chunk takes longer than `SLOW_MS`, because heartbeats wait behind it. */
 const SLOW_WINDOW_CHUNKS = 8;
 const SLOW_MS = 250;
-/** A turn sends this many chunks, unless the traffic asks for more. The store serves requests in between. */
+/** A turn sends at most this many chunks, unless the traffic asks for more. The store serves requests in between. */
 const TURN_CHUNKS = 2;
 /** The growth of the sender's data file ends no transfer while the disk has this much free space. */
 const FREE_BYTES_AMPLE = 256 * 1024 * 1024;
@@ -134,7 +135,8 @@ interface Transfer {
   spanAt: number;
   /** The first key that has not been sent yet. */
   next: Uint8Array;
-  head: Uint8Array | undefined;
+  /** The records of the next chunk, which a slow disk delivers over several turns. */
+  readonly records: ByteWriter;
   /** The unacknowledged chunks, starting at number `acked`. */
   readonly window: { readonly frame: VarintWriter; readonly sentMs: number }[];
   /** The buffers of acknowledged chunks, for the next ones. They live too long for a minor collection to free them. */
@@ -165,9 +167,8 @@ export class SnapshotSender {
   private readonly limits: SnapshotLimits;
   private readonly parts: StoreParts;
   private transfers: Transfer[] = [];
-  /** The sender owns these two buffers. They hold one chunk, until it has been copied into its frame. */
+  /** This buffer holds one chunk, until it has been copied into its frame. */
   private readonly body = new VarintWriter(4096);
-  private readonly records = new ByteWriter(4096);
 
   constructor(
     engine: SnapshotEngine,
@@ -211,8 +212,8 @@ export class SnapshotSender {
     }
     const index = log.applied;
     const meta = { index, term: log.term(index)!, configuration: log.configurationAt(index) };
-    const head = new ByteWriter(512);
-    writeSnapshotHead(head, { meta, descriptor });
+    const records = new ByteWriter(4096);
+    writeSnapshotHead(records, { meta, descriptor });
     const spans = stateSpans(descriptor);
     const transfer: Transfer = {
       replica,
@@ -229,7 +230,7 @@ export class SnapshotSender {
       window: [],
       spare: [],
       id: randomU53(this.env.random) || 1,
-      head: head.copy(),
+      records,
       acked: 0,
       isRead: false,
       logBytes: 0,
@@ -271,8 +272,12 @@ export class SnapshotSender {
       const logBytes = transfer.replica.log.bytesAfter(transfer.index);
       const share = (COPY_SHARE * (logBytes - transfer.logBytes)) / this.limits.chunkBytesMax;
       transfer.logBytes = logBytes;
-      for (let left = Math.max(TURN_CHUNKS, share); left > 0 && this.maySend(transfer); left--)
+      const hasTime = beginScanStep(this.env.clock);
+      for (let sent = 0; sent < Math.max(TURN_CHUNKS, share) && this.maySend(transfer); sent++) {
+        const dueBytes = transfer.records.length + (share - sent) * this.limits.chunkBytesMax;
+        if (!this.read(transfer, () => transfer.records.length <= dueBytes || hasTime())) break;
         this.sendNext(transfer);
+      }
     }
   }
 
@@ -346,10 +351,10 @@ export class SnapshotSender {
   }
 
   private sendNext(transfer: Transfer): void {
-    const bytes = this.read(transfer);
+    const bytes = transfer.records.view();
     if (transfer.isRead) transfer.snapshot.close();
     const frame = this.frameOf(transfer, transfer.isRead ? PART.LAST : PART.MORE, bytes);
-    this.records.reset();
+    transfer.records.reset();
     transfer.window.push({ frame, sentMs: this.env.clock.monotonicMs() });
     this.frames.send(transfer.store, frame.view());
   }
@@ -372,17 +377,15 @@ export class SnapshotSender {
     return frame;
   }
 
-  /** Reads the records of the next chunk. They are valid until the next call. */
-  private read(transfer: Transfer): Uint8Array {
-    const records = this.records.reset();
-    if (transfer.head !== undefined) records.raw(transfer.head);
-    transfer.head = undefined;
+  /** Adds records to the next chunk while `goesOn` allows it, and returns true if the chunk is complete. */
+  private read(transfer: Transfer, goesOn: () => boolean): boolean {
+    const { records } = transfer;
     const { chunkBytesMax } = this.limits;
     while (records.length < chunkBytesMax) {
       const span = transfer.spans[transfer.spanAt]!;
       let isCut = false;
       transfer.snapshot.scan(transfer.next, span.end, (key, value) => {
-        if (records.length >= chunkBytesMax) {
+        if (records.length >= chunkBytesMax || !goesOn()) {
           transfer.next = copyOf(key);
           isCut = true;
           return false;
@@ -390,15 +393,15 @@ export class SnapshotSender {
         records.blob(key).blob(transfer.encode?.(key, value) ?? value);
         return true;
       });
-      if (isCut) return records.view();
+      if (isCut) return records.length >= chunkBytesMax;
       transfer.spanAt++;
       if (transfer.spanAt === transfer.spans.length) {
         transfer.isRead = true;
-        return records.view();
+        return true;
       }
       transfer.next = transfer.spans[transfer.spanAt]!.start;
     }
-    return records.view();
+    return true;
   }
 }
 

@@ -216,6 +216,7 @@ export class StateExport implements Closable {
       notes: this.notes,
       omitsLimits,
       expiryLimits: ranges.expiryLimits,
+      clock: this.clock,
     };
     return recordsOf(new StoredState(snapshot, CURRENT_LAYOUT, part), service, this.request.leaving);
   }

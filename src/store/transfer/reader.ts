@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
+import type { Clock } from '../../base/env.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { Message, readMessage } from '../../contract/message.js';
 import { entryBytes } from '../../contract/queue-entry.js';
@@ -21,6 +22,7 @@ import type { FrozenTails } from '../../inbox/state/journal.js';
 import { SessionRecord } from '../../inbox/state/session-record.js';
 import type { FrozenTail } from '../../inbox/state/tail.js';
 import type { KvReader } from '../../kv/engine/engine.js';
+import { beginScanStep } from '../../kv/engine/scan-time.js';
 import {
   compareKeys,
   copyOf,
@@ -86,6 +88,8 @@ export interface StatePart {
   /** True during an upgrade, so that release 0.4.0 can still restore the backup. */
   readonly omitsLimits?: boolean;
   readonly expiryLimits?: ExpiryLimits;
+  /** With a clock, each read is also bounded in time. */
+  readonly clock?: Pick<Clock, 'monotonicMs'>;
 }
 
 /**
@@ -166,13 +170,18 @@ export class StoredState {
   private *entries(start: Uint8Array, end: Uint8Array): Generator<Entry> {
     for (let from = start; ; ) {
       const page = this.page.reset();
-      this.engine.scan(from, end, (key, value) => page.blob(key).blob(value).length < PAGE_BYTES);
+      const hasTime = this.part?.clock && beginScanStep(this.part.clock);
+      let isLast = true;
+      this.engine.scan(from, end, (key, value) => {
+        isLast = page.blob(key).blob(value).length < PAGE_BYTES && hasTime?.() !== false;
+        return isLast;
+      });
       const copy = new ByteReader(page.take());
       while (copy.remaining > 0) {
         from = copy.blob();
         yield [from, copy.blob()];
       }
-      if (copy.end < PAGE_BYTES) return;
+      if (isLast) return;
       from = Buffer.concat([from, Uint8Array.of(0)]);
     }
   }

@@ -84,6 +84,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps dropping messages."
           description: '"shoalmq status" names the reasons, the clients and the remedies.'
+      - alert: ShoalmqDiskSaturated
+        expr: max by (job, instance) (shoalmq_alarms{name="disk-load"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is the limit, so publishers and persistent clients wait."
+          description: Give its volume more IOPS or throughput, or retain and queue fewer messages.
       - alert: ShoalmqClientsRefused
         expr: max by (job, instance) (shoalmq_alarms{name="connections"}) == 1
         for: 5m

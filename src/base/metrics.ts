@@ -334,6 +334,10 @@ export const COMMIT_SECONDS = histogram(
   20,
 );
 export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was on disk.', 1e-5, 20);
+export const SLOW_FLUSH_SECONDS = counter(
+  'slow_flush_seconds_total',
+  'Time in flushes of 40 ms or more; a rate above 0.5 means that the disk is the limit.',
+);
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');
 export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file.');
@@ -466,6 +470,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'auth-servers',
     'webhook',
     'fleet',
+    'disk-load',
   ],
 });
 

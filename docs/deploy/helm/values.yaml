@@ -44,7 +44,9 @@ groups:
     config: {}
     storage:
       size: 10Gi # docs/install.md says how to grow it
-      className: "" # the cluster's default
+      # "" is the cluster's default class, which may have only 500 IOPS, as on AKS. Choose one with 3,000 or more, such as gp3,
+      # for over 100,000 devices or 3,000 retained messages a second (docs/sizing.md#volumes).
+      className: ""
     # Threads are planned for the CPU limit, or else for the request.
     resources:
       requests: { cpu: "1", memory: 1Gi }

@@ -9,7 +9,7 @@ export interface DelaySample {
 }
 
 /** A delay is slow if it is at least this long, and `SLOW_FACTOR` times that of the other voters. */
-const SLOW_FLUSH_MS = 40;
+export const SLOW_FLUSH_MS = 40;
 const SLOW_STALL_MS = 150;
 const SLOW_FACTOR = 5;
 /** A store becomes slow after this many more slow samples than fast ones. It recovers after up to `SCORE_MAX` fast ones. */

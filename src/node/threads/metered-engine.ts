@@ -5,10 +5,12 @@ import {
   COMMITS,
   type CounterBlock,
   FLUSH_SECONDS,
+  SLOW_FLUSH_SECONDS,
   STORE_FAILURES,
   STORE_FILE_BYTES,
   STORE_UNUSED_BYTES,
 } from '../../base/metrics.js';
+import { SLOW_FLUSH_MS } from '../../kv/balance/slowness.js';
 import type {
   EngineSnapshot,
   EntryVisitor,
@@ -98,6 +100,7 @@ export class MeteredEngine implements SnapshotEngine {
     this.flushes++;
     this.flushMs += ms;
     this.counters.observe(FLUSH_SECONDS, ms / 1000);
+    if (ms >= SLOW_FLUSH_MS) this.counters.values[SLOW_FLUSH_SECONDS]! += ms / 1000;
   }
 
   snapshot(options?: SnapshotOptions): EngineSnapshot {

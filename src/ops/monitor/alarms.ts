@@ -5,6 +5,7 @@ import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
+import { DiskLoad } from './disk-load-alarm.js';
 import { type DropCounts, RecentLosses } from './drop-alarms.js';
 import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
@@ -15,6 +16,8 @@ import type { Alarm } from './reports.js';
 export interface Readings {
   /** Undefined if the node stores nothing on disk. */
   readonly disk: DiskReading | undefined;
+  /** The time that each thread has spent in slow flushes since its start. */
+  readonly slowFlushSeconds?: readonly number[];
   /** The process's own memory, and the heap of each thread. */
   readonly memory: readonly MemoryReading[];
   /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
@@ -85,6 +88,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   'auth-servers': 0,
   webhook: 0,
   fleet: 60_000,
+  'disk-load': 30_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -115,6 +119,7 @@ export class Alarms {
   private refusals = 0;
   private wasShortOfMemory = false;
   private readonly losses = new RecentLosses();
+  private readonly diskLoad = new DiskLoad();
   private readonly fleet = new FleetEstimate();
   /** The limits or reasons that the log has named since each of these alarms was raised. */
   private readonly loggedCauses = {
@@ -160,6 +165,7 @@ export class Alarms {
 
   update({
     disk,
+    slowFlushSeconds = [],
     memory,
     memoryPressure,
     sharedMemory,
@@ -178,6 +184,7 @@ export class Alarms {
     connectionsFitting,
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
+    this.set('disk-load', this.diskLoad.update(slowFlushSeconds, this.env.clock.monotonicMs()));
     this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);

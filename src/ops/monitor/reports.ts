@@ -84,7 +84,8 @@ export interface Alarm {
     | 'definitions'
     | 'auth-servers'
     | 'webhook'
-    | 'fleet';
+    | 'fleet'
+    | 'disk-load';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

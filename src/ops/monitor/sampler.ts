@@ -25,6 +25,7 @@ import {
   RETAINED,
   RETAINED_SYS,
   SESSIONS,
+  SLOW_FLUSH_SECONDS,
   STORE_FILE_BYTES,
   STORE_FULL,
   STORE_UNUSED_BYTES,
@@ -117,6 +118,7 @@ export class Sampler {
     const limitBytes = threads.block.values[MEMORY_LIMIT_BYTES]!;
     alarms.update({
       disk,
+      slowFlushSeconds: threads.all.map(({ block }) => block.values[SLOW_FLUSH_SECONDS]!),
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
       sharedMemory: node.sharedMemory(),

@@ -1,0 +1,58 @@
+import { performance } from 'node:perf_hooks';
+import { expect, it, vi } from 'vitest';
+import { CounterBlock, SLOW_FLUSH_SECONDS } from '../../../src/base/metrics.js';
+import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
+import { Alarms } from '../../../src/ops/monitor/alarms.js';
+import { alarmFields } from '../../../src/ops/monitor/merge.js';
+
+const nothing = () => undefined;
+
+/** A node with an idle store and a busy one. `run` returns its alarms, by the fields in which other nodes get them. */
+function watch() {
+  let [nowMs, nextFlushMs] = [0, 0];
+  vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
+  const clock = { wallMs: () => nowMs, monotonicMs: () => nowMs };
+  const alarms = new Alarms('a', { clock, log: { warn: nothing, info: nothing } } as never);
+  const write = (work: () => void, durable: () => void) => {
+    work();
+    nowMs += nextFlushMs;
+    durable();
+  };
+  const block = new CounterBlock();
+  const engine = new MeteredEngine({ write } as never, block);
+  const well = {
+    hasQuorum: true,
+    memory: [],
+    memoryPressure: 0,
+    nearlyFullLimits: [],
+    drops: {},
+    certificates: [],
+    fileFaults: [],
+  };
+  return (seconds: number, flushesPerSecond: number, flushMs: number) => {
+    nextFlushMs = flushMs;
+    for (let second = 0; second < seconds; second++) {
+      for (let at = 0; at < flushesPerSecond; at++) engine.write(nothing, nothing);
+      nowMs += 1000 - flushesPerSecond * flushMs;
+      alarms.update({ ...well, slowFlushSeconds: [0, block.values[SLOW_FLUSH_SECONDS]] } as never);
+    }
+    return alarmFields(alarms.list);
+  };
+}
+
+it.each([
+  ['short flushes all of the time', 30, 100, 10],
+  ['a slow flush in each second', 30, 1, 300],
+  ['a burst of five seconds', 5, 2, 500],
+])('a disk with %s is not saturated', (_, ...load) => {
+  expect(watch()(...load)).toEqual(alarmFields([]));
+});
+
+it('a saturated disk raises an alarm that no release takes for a fault, until the load has gone', () => {
+  const run = watch();
+  expect(run(20, 9, 100)).toMatchObject({
+    alarms: [],
+    mildAlarms: [{ name: 'disk-load', what: expect.stringContaining('90 %') }],
+  });
+  expect(run(40, 100, 1)).toEqual(alarmFields([]));
+});

@@ -556,6 +556,7 @@ class Node {
   private async stop(): Promise<void> {
     this.control.features.notify('stop');
     const { timeoutMs, publishWills } = this.config.shutdown;
+    const endMs = performance.now() + timeoutMs;
     await stopServing({
       stop: { atMs: Math.floor(this.time.tell().nowMs), defersWills: publishWills !== true },
       timeoutMs,
@@ -565,17 +566,18 @@ class Node {
       log: this.log,
       hasQuorum: () => this.noQuorumReason === undefined,
     });
-    await this.abort();
+    await this.abort(undefined, endMs);
   }
 
   /** Ends all threads, mqtt threads first, and closes everything. `cause` is the error that prevented the start. */
-  async abort(cause?: unknown): Promise<void> {
+  async abort(cause?: unknown, endMs = performance.now() + this.config.shutdown.timeoutMs): Promise<void> {
     this.cause = cause;
     this.stopping ??= Promise.resolve();
     const { timeoutMs } = this.config.shutdown;
     await Promise.all(this.threadsOf('mqtt').map(thread => thread.stop(timeoutMs)));
     this.control.groups.close();
-    await Promise.all(this.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs)));
+    const leftMs = endMs - performance.now();
+    await Promise.all(this.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs, leftMs)));
     await Promise.all(this.pools.map(pool => pool.destroy()));
     await this.scope.close();
     this.watchdog.close();

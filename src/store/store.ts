@@ -36,7 +36,7 @@ import { firstRange } from '../kv/replicated/descriptor.js';
 import type { StoreSender } from '../kv/replicated/frames.js';
 import { randomU53 } from '../kv/replicated/identity.js';
 import { RaftStore } from '../kv/replicated/raft-store.js';
-import { RANGE_VERSION, SEGMENTS_VERSION } from '../kv/replicated/records.js';
+import { RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { RetainLimits } from '../retain/commands.js';
@@ -208,6 +208,8 @@ export class StoreRanges {
     ];
     this.retain.proposer = retained;
     this.survey = new Survey(this);
+    // A fleet returns within the first second, so the engine must know its formats at once.
+    engine.second?.(this.highestVersion);
     if (options.isLone && !options.isExtra) this.bootstrapAll();
   }
 
@@ -449,10 +451,13 @@ export class StoreRanges {
     return Math.min(RANGE_VERSION, ...versions);
   }
 
+  private get highestVersion(): number {
+    return Math.max(0, ...Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? 0));
+  }
+
   /** Runs the periodic work of the services. Call it once a second. */
   second(): void {
-    const versions = Array.from(this.raft.replicas, ({ descriptor }) => descriptor?.version ?? 0);
-    this.options.engine.second?.(versions.some(version => version >= SEGMENTS_VERSION));
+    this.options.engine.second?.(this.highestVersion);
     this.convert();
     this.journal.second();
     this.inbox.second();

@@ -15,9 +15,11 @@ import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import {
   decodePointer,
   decodeValue,
+  encodeFragments,
   encodePointer,
   encodeRecord,
   encodeValue,
+  FragmentJoiner,
   type Pointer,
   readLog,
 } from '../../src/kv/engine/redo-record.js';
@@ -95,6 +97,26 @@ golden.format<Format>('format of a database whose redo log has segments', format
   logId: LOG_ID,
   start: { segment: 7, position: 8192 },
 });
+
+golden.format<Format>('format of a database whose redo log is stepped', formats, {
+  version: FORMAT_WITH_JOURNAL,
+  logId: LOG_ID,
+  start: { segment: 7, position: 8192, commit: 11 },
+  closed: [{ segment: 4, position: 4096, commit: 9, count: 5 }],
+});
+
+golden.format<Uint8Array>(
+  'fragment of a write in the redo log',
+  {
+    write: changes => {
+      const writer = new ByteWriter();
+      encodeFragments(writer, { id: LOG_ID, commit: 5, number: 3, flushed: 4 }, changes, 0, 4096);
+      return writer.view();
+    },
+    read: bytes => new FragmentJoiner().add(readLog(bytes, LOG_ID, 5).records[0]!),
+  },
+  utf8('changes'),
+);
 
 const POINTER: Pointer = { segment: 7, position: 4100, length: 5, commit: 6 };
 golden.format<Pointer>(

@@ -3,7 +3,8 @@ import { expect, it } from 'vitest';
 import type { KvReader, KvWriter } from '../../src/kv/engine/engine.js';
 import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { WriteBuffer } from '../../src/kv/engine/write-buffer.js';
-import { cases } from '../seed.js';
+import { entriesIn } from '../../src/kv/kv.js';
+import { cases, randomFor } from '../seed.js';
 
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];
 
@@ -51,4 +52,62 @@ it('a write buffer reads like an engine with its changes, also after an undo, a 
     expect(answersOf(below)).toEqual(expected);
   });
   fc.assert(property, { numRuns: cases(150) });
+});
+
+const numbered = (number: number) => Buffer.of(97, number >> 8, number);
+
+it('two large buffers and their snapshots read like an engine, while runs of keys come and go', {
+  tags: ['slow'],
+}, () => {
+  const random = randomFor('large write buffers');
+  const KEYS = 3000;
+  const stored = Array.from({ length: KEYS / 2 }, (): Change => [numbered(random.below(KEYS)), Buffer.of(0)]);
+  const [file, model] = [engineWith(stored), engineWith(stored)];
+  const read = (reader: KvReader, start = 0, end = 2 * KEYS, count = 2 * KEYS, reverse = false) => {
+    const found: string[] = [];
+    const visit = (key: Uint8Array, value: Uint8Array) => found.push(`${key.join()}=${value[0]}`) < count;
+    reader.scan(numbered(start), numbered(end), visit, reverse);
+    return `${reader.get(numbered(start))?.[0]} ${found}`;
+  };
+  let buffer = new WriteBuffer(file, 16);
+  let snapshot: [KvReader, string] | undefined;
+  const rounds = cases(600);
+  for (let round = 0; round < rounds; round++) {
+    if (round === rounds >> 2) snapshot = [buffer.snapshot(file), read(model)];
+    if (round === rounds >> 1) buffer = new WriteBuffer(buffer, 16);
+    const [first, stride] = [random.below(KEYS), random.pick([1, 1, 2])];
+    const value = random.chance(0.5) ? null : Buffer.of(round);
+    const length = random.pick([1, 1, 5, 40, value === null ? 700 : 100]);
+    const run = Array.from({ length }, (_, at): Change => [numbered(first + stride * at), value]);
+    apply(buffer, run);
+    model.writeUnflushed(writer => apply(writer, run));
+    for (let left = 4; left > 0; left--) {
+      const start = random.below(KEYS);
+      const query = [
+        start,
+        start + random.below(KEYS / 2),
+        random.pick([1, 20, KEYS]),
+        random.chance(0.5),
+      ] as const;
+      expect(read(buffer, ...query)).toBe(read(model, ...query));
+    }
+  }
+  const frozen = buffer.below as WriteBuffer;
+  frozen.truncate(0);
+  apply(frozen, stored);
+  expect(read(snapshot![0])).toBe(snapshot![1]);
+});
+
+it('scans do not pass over the same removed entries again and again', () => {
+  const file = engineWith(Array.from({ length: 1500 }, (_, at) => [numbered(at), Buffer.of(1)]));
+  let visits = 0;
+  const below: KvReader = {
+    get: key => file.get(key),
+    scan: (start, end, visit) => file.scan(start, end, (key, value) => ++visits > 0 && visit(key, value)),
+  };
+  const buffer = new WriteBuffer(below, 16);
+  const all = { start: numbered(0), end: numbered(1500) };
+  for (let left = 1500; left > 0; left--) buffer.remove(entriesIn(buffer, all, 1)[0]![0]);
+  expect(entriesIn(buffer, all)).toEqual([]);
+  expect(visits).toBeLessThan(4 * 1500);
 });

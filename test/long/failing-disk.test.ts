@@ -4,6 +4,7 @@ import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../src/kv/replicated/records.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
 import { withSmallSegments } from './power/small-segments.js';
 
@@ -11,7 +12,8 @@ const ENGINE = 'src/kv/io/lmdb-engine';
 
 /**
  * Creates a database and opens it twice, with one failure. Then it opens it on a sound disk. It prints each outcome. A busy
- * database also gets so many values of a journal that its log fills one segment and begins another.
+ * database also gets so many values of a journal that its log fills one segment and begins another. A fleet adds
+ * scattered keys, which are written back in steps.
  */
 const SCRIPT = `
   const [module, root, errno, load] = process.argv.slice(1);
@@ -24,13 +26,15 @@ const SCRIPT = `
     let code = 'none';
     delete process.env.HAS_FAILED;
     process.env.FAILING_DISK = [number, errno, root].join(' ');
-    for (const keys of [load === 'busy' ? JOURNAL : 'ab', 'cd']) {
+    for (const keys of [load === 'quiet' ? 'ab' : JOURNAL, 'cd']) {
       let engine;
       try {
         engine = new LmdbEngine({ path, durability: 'flush' });
         for (const key of keys) {
-          engine.write(to => to.put(Buffer.from(key), Buffer.alloc(sizeOf(key))), () => acknowledged.push(key));
-          engine.second(true);
+          const all = [key, ...Array.from({ length: load === 'fleet' ? 12 : 0 }, (_, at) => at + key)];
+          const work = to => all.forEach(one => to.put(Buffer.from(one), Buffer.alloc(sizeOf(one))));
+          engine.write(work, () => acknowledged.push(...all));
+          engine.second(load === 'fleet' ? ${WRITE_BACK_VERSION} : ${SEGMENTS_VERSION});
         }
         await engine.close();
       } catch (error) {
@@ -67,6 +71,8 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))('an operation that fails once
     ['ENOSPC', 'quiet', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
     ['EIO', 'busy', ['SHOAL_STORAGE_IO']],
     ['ENOSPC', 'busy', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
+    ['EIO', 'fleet', ['SHOAL_STORAGE_IO']],
+    ['ENOSPC', 'fleet', ['SHOAL_STORAGE_IO', 'SHOAL_STORAGE_FULL']],
   ] as const)(
     'with %s in a %s database is never called damage, and loses nothing',
     async (name, load, codes) => {
@@ -81,7 +87,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))('an operation that fails once
           },
         );
       const output =
-        load === 'busy' ? await withSmallSegments(ENGINE, [], run) : run(resolve(`dist/${ENGINE}.js`));
+        load !== 'quiet' ? await withSmallSegments(ENGINE, [], run) : run(resolve(`dist/${ENGINE}.js`));
       const outcomes = output
         .trim()
         .split('\n')

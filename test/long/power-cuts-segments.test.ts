@@ -1,6 +1,6 @@
 /**
- * Cuts the power of an engine whose log has segments, while it creates, fills, reuses and deletes them. After each cut, the
- * database must be exactly as some write has left it.
+ * Cuts the power of an engine whose log has segments, while it creates, fills, reuses and deletes them, and while it
+ * writes a buffer back in steps. After each cut, the database must be exactly as some write has left it.
  */
 import { spawnSync } from 'node:child_process';
 import { basename, join } from 'node:path';
@@ -9,6 +9,7 @@ import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { logFilesIn } from '../../src/kv/io/redo-log.js';
 import { latin1 } from '../../src/kv/keys.js';
 import { entriesIn } from '../../src/kv/kv.js';
+import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../src/kv/replicated/records.js';
 import { SMOKE } from '../e2e/tiers.js';
 import { HUNG_MS } from '../hung.js';
 import { lacksProc, lacksProgram } from '../requirements.js';
@@ -22,24 +23,45 @@ import { engineEdit, withSmallSegments } from './power/small-segments.js';
 const RUNS = 3;
 const ALL = { start: Buffer.of(0x10), end: Buffer.of(0xff) };
 
-const FAULTS = {
-  'a commit does not flush its segment': engineEdit('this.timed(() => log!.flush());', ''),
-  'a full segment is not flushed': engineEdit(
-    'this.timed(() => log.flush()); segments.copy',
-    'segments.copy',
-  ),
-  'a segment is reused with its values': engineEdit('segments.copyValues(next, this.transaction());', ''),
-  'a segment is deleted with its values': engineEdit(
-    '() => this.commitValuesOf(older)',
-    '() => this.commit()',
-  ),
-};
+const FAULTS = [
+  [
+    'a commit does not flush its segment',
+    SEGMENTS_VERSION,
+    engineEdit('this.flush(); this.commitAll', 'this.commitAll'),
+  ],
+  ['a full segment is not flushed', SEGMENTS_VERSION, engineEdit('this.flush(); if (buffer', 'if (buffer')],
+  [
+    'a segment is reused with its values',
+    SEGMENTS_VERSION,
+    engineEdit('if (freed) segments.copy', 'if (false) segments.copy'),
+  ],
+  [
+    'a segment is deleted with its values',
+    SEGMENTS_VERSION,
+    engineEdit('() => this.commitValuesOf(older)', '() => this.commit()'),
+  ],
+  [
+    'an extent is closed without a flush',
+    WRITE_BACK_VERSION,
+    engineEdit('this.flush(); if (buffer', 'if (buffer'),
+  ],
+  [
+    'the first step drops the extents',
+    WRITE_BACK_VERSION,
+    engineEdit('isLast ? this.frozenExtents : 0', 'this.frozenExtents'),
+  ],
+  [
+    'the last step drops newer extents',
+    WRITE_BACK_VERSION,
+    engineEdit('isLast ? this.frozenExtents', 'isLast ? Infinity'),
+  ],
+] as const;
 
 const recordings: Recording[] = [];
 const changes: ReturnType<typeof changesOf>[] = [];
 
 /** Records a process that is killed in each run, and stops in order after the last one. */
-async function record(durability: string, ...faults: Edit[]): Promise<DiskEvent[]> {
+async function record(durability: string, version: number, ...faults: Edit[]): Promise<DiskEvent[]> {
   const random = randomFor(`kills of a busy store with ${durability}`);
   const recording = new Recording();
   recordings.push(recording);
@@ -48,7 +70,7 @@ async function record(durability: string, ...faults: Edit[]): Promise<DiskEvent[
       const isKilled = run < RUNS && faults.length === 0;
       const env = { ...recording.env, RECORDER_EVENTS: `${isKilled ? 900 + random.below(300) : -1}` };
       const acknowledged = run === 1 ? 0 : recording.events().filter(({ kind }) => kind === 'puback').length;
-      const words = [script, join(recording.root, 'db'), durability, `${acknowledged}`];
+      const words = [script, join(recording.root, 'db'), durability, `${version}`, `${acknowledged}`];
       const { signal, stderr } = spawnSync(process.execPath, [...words, isKilled ? '1000' : '120'], { env });
       if (faults.length === 0) expect([signal, `${stderr}`]).toEqual([isKilled ? 'SIGKILL' : null, '']);
     }
@@ -90,6 +112,7 @@ async function writesIn(path: string): Promise<number> {
     const [entries, state] = [entriesIn(engine, ALL), stateAfter(writes)];
     const wrong = entries.filter(([key, value]) => !state.get(latin1(key))?.equals(value));
     expect([entries.length, wrong.length], 'entries, and wrong ones').toEqual([state.size, 0]);
+    await engine.close();
     expect(logFilesIn(path)).toEqual([]);
     return writes;
   } finally {
@@ -126,7 +149,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
     });
 
     it('has all that was acknowledged, at each step of a write, a commit and a replay', SMOKE, async () => {
-      const events = await record('flush');
+      const events = await record('flush', SEGMENTS_VERSION);
       expect([...momentsOf(events).keys()]).toEqual(
         expect.arrayContaining([
           'serving: create redo.N, write redo.N',
@@ -142,12 +165,29 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       expect(await lossOf(events, cases(100))).toBe(0);
     });
 
-    it('lacks only its newest writes with durability async', async () => {
-      expect(await lossOf(await record('async'), cases(100))).toBeGreaterThan(0);
+    it('has all that was acknowledged, at each step of a write-back', SMOKE, async () => {
+      const events = await record('flush', WRITE_BACK_VERSION);
+      expect([...momentsOf(events).keys()]).toEqual(
+        expect.arrayContaining([
+          'serving: puback, write data.mdb',
+          'serving: flush data.mdb, synced write data.mdb',
+          'replaying: create redo.N, write redo.N',
+        ]),
+      );
+      expect(await lossOf(events, cases(100))).toBe(0);
     });
 
-    it.each(Object.entries(FAULTS))('is found damaged if %s', async (_, fault) => {
-      await expect(lossOf(await record('flush', fault), 600)).rejects.toThrow(/wrong ones|db\/redo\.\d+: /);
+    it.each([SEGMENTS_VERSION, WRITE_BACK_VERSION])(
+      'lacks only its newest writes with durability async, at range version %i',
+      async version => {
+        expect(await lossOf(await record('async', version), cases(100))).toBeGreaterThan(0);
+      },
+    );
+
+    it.each(FAULTS)('is found damaged if %s', async (_, version, fault) => {
+      await expect(lossOf(await record('flush', version, fault), 600)).rejects.toThrow(
+        /wrong ones|db\/redo\.\w+: /,
+      );
     });
   },
 );

@@ -71,9 +71,13 @@ export interface SnapshotEngine extends Engine {
   fileSizes?(): FileSizes;
   /**
    * Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO.
-   * `allowsSegments` permits files that releases before SEGMENTS_VERSION cannot read after a crash.
+   * `rangeVersion` is the highest among the store's ranges, and permits files that only releases with it can read.
    */
-  second?(allowsSegments: boolean): void;
+  second?(rangeVersion: number): void;
+  /** True while changes arrive faster than the disk takes them. The owner should add few, and each write catches up a little. */
+  readonly isBehind?: boolean;
+  /** Once `performance.now()` has passed `dueMs`, the engine may leave the rest of its work to the next start. */
+  close(dueMs?: number): void | Promise<void>;
 }
 
 export const KEY_BYTES_MAX = 256 * 1024;

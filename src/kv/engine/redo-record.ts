@@ -11,17 +11,21 @@
  * changes can be, because no key is empty. The changes that refer to a value follow its pieces, so a replay, which ends at
  * the first gap, never has a pointer without its value.
  *
+ * In a stepped log (io/logged-file.ts), the changes of a large write are cut into fragments, which may continue in the next
+ * segment. Their body is `u32 0xffffffff, u32 length of all, u32 offset, bytes`. A write counts only with all its fragments.
+ *
  * Each block of a new file begins with the id too, so the id occurs at short intervals in every log, and a long stretch
  * without it has been erased. Such a log ends with the id twice; one of release 0.5.0 is filled with zeros instead.
  */
-import { ByteReader, ByteWriter, bufferOf, u32At } from '../../base/bytes.js';
+import { ByteReader, ByteWriter, bufferOf, NO_BYTES, u32At } from '../../base/bytes.js';
 import { crc32 } from './crc32.js';
 import { crc32c } from './crc32c.js';
 
 export const LOG_ID_BYTES = 8;
 export const RECORD_HEAD_BYTES = 32;
+export const RECORD_BYTES_MAX = 64 * 1024; // @tiny 1024 8192
 /**
- * A record has at most 64 KiB. A power cut may remove the ids of a few records in a row, by keeping only some of their
+ * A power cut may remove the ids of a few records in a row, by keeping only some of their
  * blocks, but hardly those of eight of the largest.
  */
 const ERASED_BYTES = 512 * 1024;
@@ -29,6 +33,8 @@ const CHECKED_AT = LOG_ID_BYTES + 4;
 /** The pieces of a value are short, so that a torn write of a large value leaves many ids. */
 const PIECE_BYTES = 16 * 1024;
 const PIECE_HEAD_BYTES = RECORD_HEAD_BYTES + 4;
+const FRAGMENT = 0xffff_ffff;
+const FRAGMENT_HEAD_BYTES = 12;
 /** A pointer is `8 bytes id, u32 segment, u32 position, u32 length, u53 commit`. */
 export const POINTER_BYTES = LOG_ID_BYTES + 20;
 
@@ -76,6 +82,53 @@ export function encodeValue(writer: ByteWriter, head: RecordHead, value: Uint8Ar
     writeChecksum(writer, at);
   }
   return count;
+}
+
+/**
+ * Writes the fragments of `changes` from `start` on in place of the writer's content, as far as they fit into `bytesMax`. Returns
+ * their number, and the offset behind them.
+ */
+export function encodeFragments(
+  writer: ByteWriter,
+  head: RecordHead,
+  changes: Uint8Array,
+  start: number,
+  bytesMax: number,
+): { count: number; end: number } {
+  let [count, offset] = [0, start];
+  writer.reset();
+  while (offset < changes.length) {
+    const [at, end] = [writer.length, Math.min(offset + PIECE_BYTES, changes.length)];
+    const bodyBytes = FRAGMENT_HEAD_BYTES + end - offset;
+    if (at + RECORD_HEAD_BYTES + bodyBytes > bytesMax) break;
+    writeHead(writer, head, head.number + count++).u32(bodyBytes);
+    writer.u32(FRAGMENT).u32(changes.length).u32(offset).raw(changes, offset, end);
+    writeChecksum(writer, at);
+    offset = end;
+  }
+  return { count, end: offset };
+}
+
+/** Joins the fragments among the records of a log, and drops the writes that lack one. */
+export class FragmentJoiner {
+  private readonly joined = new ByteWriter();
+  private totalBytes = 0;
+  private previous: RecordHead | undefined;
+
+  /** Returns the changes that a record completes, if any. They are valid until the next call. */
+  add(record: RedoRecord): Uint8Array {
+    const { joined, previous } = this;
+    const { changes, commit, number } = record;
+    this.previous = record;
+    if (u32At(changes, 0) !== FRAGMENT) return changes;
+    const [totalBytes, offset] = [u32At(changes, 4), u32At(changes, 8)];
+    const isNext = number === (commit === previous?.commit ? previous.number + 1 : 0);
+    if (offset === 0 || !isNext || totalBytes !== this.totalBytes) joined.reset();
+    this.totalBytes = totalBytes;
+    if (offset !== joined.length) return NO_BYTES;
+    joined.raw(changes, FRAGMENT_HEAD_BYTES, changes.length);
+    return joined.length === totalBytes ? joined.view() : NO_BYTES;
+  }
 }
 
 function writeHead(writer: ByteWriter, head: RecordHead, number: number): ByteWriter {
@@ -139,6 +192,8 @@ function* intactRecords(file: Buffer, id: Uint8Array): Generator<RedoRecord> {
 export interface LogContents {
   /** The records with changes to replay, in order. They have gaps only if the log is damaged. */
   readonly records: readonly RedoRecord[];
+  /** The number of those records, and of the pieces of values between them. */
+  readonly count: number;
   /** The position behind all that a replay needs. */
   readonly end: number;
   /** Says what is wrong, if the log may lack a record that was flushed. */
@@ -147,22 +202,30 @@ export interface LogContents {
 
 /**
  * Finds the records that follow `commit`, which begin at the position `start`. A power cut keeps any of the unflushed
- * records, so the log ends at the first gap. A gap is damage only if a later record says that it had been flushed.
+ * records, so the log ends at the first gap. A gap is damage only if a later record says that it had been flushed,
+ * or if it lies within the `count` records of a closed extent.
  */
-export function readLog(file: Buffer, id: Uint8Array, commit: number, start = 0): LogContents {
+export function readLog(
+  file: Buffer,
+  id: Uint8Array,
+  commit: number,
+  start = 0,
+  count?: number,
+): LogContents {
   const all = [...intactRecords(file, id)];
   const current = all.filter(record => record.commit === commit);
-  const flushed = current.at(-1)?.flushed ?? 0;
+  const flushed = count ?? current.at(-1)?.flushed ?? 0;
   const missing = flushed - current.filter(({ number }) => number < flushed).length;
   const kept = current.filter(({ number }, at) => number <= at + missing);
   const [records, end] = [kept.filter(record => !isPiece(record.changes)), kept.at(-1)?.end ?? start];
+  const found = { records, count: kept.length, end };
   if (!file.subarray(-LOG_ID_BYTES).equals(id))
-    return { records, end, damage: 'it is missing, cut short, or belongs to another database' };
+    return { ...found, damage: 'it is missing, cut short, or belongs to another database' };
   if (all.some(record => record.commit > commit))
-    return { records, end, damage: 'it is newer than the data file' };
-  if (missing > 0) return { records, end, damage: `it lacks ${missing} of ${flushed} flushed records` };
-  const isErased = isErasedAt(file, id, end);
-  return { records, end, damage: isErased ? 'the part behind its last intact record is erased' : undefined };
+    return { ...found, damage: 'it is newer than the data file' };
+  if (missing > 0) return { ...found, damage: `it lacks ${missing} of ${flushed} flushed records` };
+  const isErased = count === undefined && isErasedAt(file, id, end);
+  return { ...found, damage: isErased ? 'the part behind its last intact record is erased' : undefined };
 }
 
 function isErasedAt(file: Buffer, id: Uint8Array, position: number): boolean {

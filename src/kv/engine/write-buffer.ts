@@ -1,32 +1,47 @@
 import { ByteReader, ByteWriter, u32At } from '../../base/bytes.js';
+import { ChangeIndex } from './change-index.js';
 import type { EntryVisitor, KvReader, KvWriter } from './engine.js';
 
 /** A change is `u32 key length, key, u32 value length, value`. A removal has this length, and no value. */
 const REMOVED = 0xffff_ffff;
 export const CHANGE_HEAD_BYTES = 8;
-/** Passing over an entry in a scan costs about as much as reading this many bytes. */
-const SKIP_BYTES = 1024;
+/** A scan jumps over a run of removals from this length on, which is worth a new cursor. */
+const JUMP_SLOTS_MIN = 3;
+/** An emptied buffer gives its memory back if that has grown by more than this factor. */
+const KEPT_GROWTH_MAX = 4;
+
+export type ChangeSink = Pick<KvWriter, 'put' | 'remove'>;
 
 /**
  * Holds changes in memory, and shows them on top of the entries of `below`. The changes lie in one buffer in the order
  * in which they were made, so any run of them is the body of a redo record. A sorted index names the newest change of
- * each key. An insertion moves the index, which suits a few thousand keys. The owner bounds both.
+ * each key. The owner bounds both.
+ *
+ * A queue is removed from its front, and each scan of it would pass over all those entries again. Scans therefore join
+ * removals between which `below` has no entry, and later scans jump over them. `below` must thus gain no key that this
+ * buffer lacks.
  */
 export class WriteBuffer implements KvWriter {
-  /** The number of keys that have changed. */
-  keys = 0;
-  /** The work that scans have spent on entries that are removed here. */
-  skippedBytes = 0;
-  private readonly below: KvReader;
-  private readonly changes: ByteWriter;
-  private index = new Int32Array(256);
-  /** The number of leading bytes that the last comparison found equal. */
-  private equalBytes = 0;
+  below: KvReader;
+  index: ChangeIndex;
+  /** The size of the newest change of each key. */
+  liveBytes = 0;
+  private changes: ByteWriter;
+  /** True if a snapshot may still read `changes`. */
+  private isShared = false;
+  private readonly capacityBytes: number;
   private readonly reader = new ByteReader();
 
   constructor(below: KvReader, capacityBytes: number) {
     this.below = below;
+    this.capacityBytes = capacityBytes;
     this.changes = new ByteWriter(capacityBytes);
+    this.index = new ChangeIndex(this.changes);
+  }
+
+  /** The number of keys that have changed. */
+  get keys(): number {
+    return this.index.size;
   }
 
   /** The size of all changes, including those that later ones have replaced. */
@@ -35,32 +50,53 @@ export class WriteBuffer implements KvWriter {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    const slot = this.search(key, 0, key.length);
+    const slot = this.index.search(key, 0, key.length);
     return slot < 0 ? this.below.get(key) : this.valueAt(slot);
   }
 
   scan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse = false): void {
-    const low = this.lowerBound(start);
-    const high = this.lowerBound(end);
-    if (low >= high) return this.below.scan(start, end, visit, reverse);
-    const step = reverse ? -1 : 1;
-    const stop = reverse ? low - 1 : high;
-    let slot = reverse ? high - 1 : low;
+    const { index, below } = this;
+    const low = index.lowerBound(start);
+    const high = index.lowerBound(end);
+    if (low >= high) return below.scan(start, end, visit, reverse);
+    let slot = reverse ? index.previous(high) : low;
+    /** The slot of the last entry that the scan has passed, if that is a removal. */
+    let removal = -1;
     let more = true;
-    const merge: EntryVisitor = (key, value) => {
-      while (more && slot !== stop) {
-        const order = step * this.compare(slot, key, 0, key.length);
-        if (order > 0) break;
-        if (order === 0 && this.valueAt(slot) === undefined) this.skippedBytes += SKIP_BYTES + value.length;
-        more = this.visitAt(slot, visit);
-        slot += step;
-        if (order === 0) return more;
+    let hasJumped = false;
+    const pass = (): void => {
+      const value = this.valueAt(slot);
+      if (value === undefined) {
+        if (removal >= 0) index.join(Math.max(slot, removal));
+        const last = reverse ? index.firstOfRun(slot) : index.lastOfRun(slot);
+        hasJumped = Math.abs(last - slot) >= JUMP_SLOTS_MIN;
+        if (hasJumped) slot = last;
+        more = slot >= low && slot < high;
       }
-      more &&= visit(key, value);
+      // The visitor gets copies, as it does from the engines, so that it cannot alter a logged change.
+      else more = visit(Buffer.from(this.keyAt(slot)), Buffer.from(value));
+      removal = value === undefined ? slot : -1;
+      slot = reverse ? index.previous(slot) : index.next(slot);
+    };
+    const merge: EntryVisitor = (key, value) => {
+      while (slot >= low && slot < high) {
+        const order = index.compare(slot, key, 0, key.length);
+        if (reverse ? order < 0 : order > 0) break;
+        pass();
+        if (order === 0 || !more || hasJumped) return more && !hasJumped;
+      }
+      removal = -1;
+      more = visit(key, value);
       return more;
     };
-    this.below.scan(start, end, merge, reverse);
-    for (; more && slot !== stop; slot += step) more = this.visitAt(slot, visit);
+    below.scan(start, end, merge, reverse);
+    while (more && hasJumped) {
+      hasJumped = false;
+      const key = this.keyAt(removal);
+      if (reverse) below.scan(start, key, merge, true);
+      else below.scan(Buffer.concat([key], key.length + 1), end, merge);
+    }
+    while (more && slot >= low && slot < high) pass();
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
@@ -75,6 +111,11 @@ export class WriteBuffer implements KvWriter {
     this.indexFrom(at);
   }
 
+  /** Grows the memory to `bytes` at once, which wastes less than doubling does. */
+  reserve(bytes: number): void {
+    this.changes.reserve(bytes - this.bytes);
+  }
+
   /** Returns a view of the changes that were made since the buffer had the size `bytes`. */
   since(bytes: number): Uint8Array {
     return this.changes.bytes.subarray(bytes, this.bytes);
@@ -87,96 +128,61 @@ export class WriteBuffer implements KvWriter {
     this.indexFrom(at);
   }
 
-  /** Undoes the changes that were made since the buffer had the size `bytes`. */
+  /** Undoes the changes that were made since the buffer had the size `bytes`. Unless that is 0, no snapshot may have them. */
   truncate(bytes: number): void {
+    if (bytes === this.bytes) return;
+    if (bytes === 0 && (this.isShared || this.changes.bytes.length > KEPT_GROWTH_MAX * this.capacityBytes)) {
+      this.changes = new ByteWriter(this.capacityBytes);
+      this.isShared = false;
+    }
     this.changes.length = bytes;
-    this.keys = this.skippedBytes = 0;
+    this.index = new ChangeIndex(this.changes);
+    this.liveBytes = 0;
     this.indexFrom(0);
   }
 
-  /** Writes the newest change of each key, in key order. */
-  applyTo(writer: Pick<KvWriter, 'put' | 'remove'>): void {
-    for (let slot = 0; slot < this.keys; slot++) {
+  /** Returns the present changes on top of a snapshot of `below`. Only the index is copied. */
+  snapshot(below: KvReader): KvReader {
+    const snapshot = new WriteBuffer(below, 0);
+    snapshot.changes = this.changes;
+    snapshot.index = this.index.copy();
+    this.isShared = true;
+    return snapshot;
+  }
+
+  /** Writes the newest change of each key between two slots of the index, in key order. */
+  applyTo(writer: ChangeSink, start = 0, end = this.index.end): void {
+    for (let slot = start; slot < end; slot = this.index.next(slot)) {
       const value = this.valueAt(slot);
       if (value === undefined) writer.remove(this.keyAt(slot));
       else writer.put(this.keyAt(slot), value);
     }
   }
 
-  private indexFrom(start: number): void {
-    const { bytes, length } = this.changes;
-    for (let at = start; at < length; ) {
-      const keyEnd = at + 4 + u32At(bytes, at);
-      const found = this.search(bytes, at + 4, keyEnd);
-      const slot = found < 0 ? this.insertSlot(~found) : found;
-      this.index[slot] = at;
-      const valueBytes = u32At(bytes, keyEnd);
-      at = keyEnd + 4 + (valueBytes === REMOVED ? 0 : valueBytes);
-    }
-  }
-
-  private insertSlot(slot: number): number {
-    if (this.keys === this.index.length) {
-      const grown = new Int32Array(2 * this.keys);
-      grown.set(this.index);
-      this.index = grown;
-    }
-    this.index.copyWithin(slot + 1, slot, this.keys++);
-    return slot;
-  }
-
-  /** Returns the slot of a key, or the complement of the slot at which it belongs. */
-  private search(key: Uint8Array, start: number, end: number): number {
-    let low = 0;
-    // Keys have long common prefixes. The bytes that the key shares with both bounds need no further comparison.
-    let lowBytes = 0;
-    let highBytes = 0;
-    for (let high = this.keys; low < high; ) {
-      // Keys often ascend, so the last one comes first.
-      const middle = high === this.keys ? high - 1 : (low + high) >>> 1;
-      const order = this.compare(middle, key, start, end, Math.min(lowBytes, highBytes));
-      if (order === 0) return middle;
-      if (order < 0) {
-        low = middle + 1;
-        lowBytes = this.equalBytes;
-      } else {
-        high = middle;
-        highBytes = this.equalBytes;
-      }
-    }
-    return ~low;
-  }
-
-  private lowerBound(key: Uint8Array): number {
-    const slot = this.search(key, 0, key.length);
-    return slot < 0 ? ~slot : slot;
-  }
-
-  private compare(slot: number, key: Uint8Array, start: number, end: number, knownBytes = 0): number {
+  /** Returns the size of the change that begins at `position`. */
+  sizeAt(position: number): number {
     const { bytes } = this.changes;
-    const at = this.index[slot]! + 4;
-    const length = u32At(bytes, at - 4) | 0;
-    const shared = Math.min(length, end - start);
-    let i = knownBytes;
-    while (i < shared && bytes[at + i] === key[start + i]) i++;
-    this.equalBytes = i;
-    return i < shared ? bytes[at + i]! - key[start + i]! : length - (end - start);
+    const keyBytes = u32At(bytes, position);
+    const valueBytes = u32At(bytes, position + 4 + keyBytes);
+    return CHANGE_HEAD_BYTES + keyBytes + (valueBytes === REMOVED ? 0 : valueBytes);
+  }
+
+  private indexFrom(start: number): void {
+    this.liveBytes += this.bytes - start;
+    for (let at = start; at < this.bytes; at += this.sizeAt(at)) {
+      const replaced = this.index.set(at);
+      if (replaced >= 0) this.liveBytes -= this.sizeAt(replaced);
+    }
   }
 
   private keyAt(slot: number): Uint8Array {
-    return this.reader.over(this.changes.bytes, this.index[slot]!).blob();
+    return this.reader.over(this.changes.bytes, this.index.positionAt(slot)).blob();
   }
 
   private valueAt(slot: number): Uint8Array | undefined {
-    const reader = this.reader.over(this.changes.bytes, this.index[slot]!);
+    const reader = this.reader.over(this.changes.bytes, this.index.positionAt(slot));
     reader.skip(reader.u32());
     const length = reader.u32();
     return length === REMOVED ? undefined : reader.raw(length);
-  }
-
-  /** The visitor gets copies, as it does from the engines, so that it cannot alter a logged change. */
-  private visitAt(slot: number, visit: EntryVisitor): boolean {
-    const value = this.valueAt(slot);
-    return value === undefined || visit(Buffer.from(this.keyAt(slot)), Buffer.from(value));
   }
 }

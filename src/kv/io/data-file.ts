@@ -357,6 +357,10 @@ const MDB_BAD_TXN = -30782;
 const DISK_FULL_BYTES = 16 * 1024 * 1024;
 /** The initial size of the memory map, which grows automatically. */
 const MAP_BYTES = 256 * 1024 * 1024;
+/** A volume counts a page of this size as one operation, and it gathers four times the changes of the system's usual page. */
+const PAGE_BYTES = 16 * 1024; // @tiny 4096
+/** A smaller disk soon has no room for large buffers, so its file gets the system's pages, which make each commit cheaper. */
+const LARGE_PAGES_DISK_BYTES_MIN = 1024 * 1024 * 1024;
 
 /** The package reads this option, but its types do not declare it. */
 const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
@@ -376,7 +380,7 @@ const VALUE_CODEC = {
   },
 };
 
-function openDatabase(path: string): Database {
+function openDatabase(path: string, newFile?: { readonly pageSize: number }): Database {
   return open<Uint8Array | ScannedRecord, Uint8Array>({
     path,
     noSubdir: false,
@@ -386,6 +390,7 @@ function openDatabase(path: string): Database {
     mapSize: MAP_BYTES,
     maxDbs: 1,
     ...UNDECLARED_OPTIONS,
+    ...newFile,
   });
 }
 
@@ -400,8 +405,9 @@ function createDataFile(path: string): void {
   rmSync(work, { recursive: true, force: true });
   mkdirSync(work, PRIVATE_FOLDER);
   try {
+    const pages = freeBytesOf(path) < LARGE_PAGES_DISK_BYTES_MIN ? undefined : { pageSize: PAGE_BYTES };
     // A database without pending writes is closed within the call.
-    void withLockFile(file, openDatabase).close();
+    void withLockFile(file, folder => openDatabase(folder, pages)).close();
     syncFile(file);
     renameSync(file, join(path, DATA_FILE));
   } finally {

@@ -6,6 +6,7 @@ import { copyOf, recordSpan } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import { RECORD } from '../replicated/records.js';
 import { isPresent } from './disk.js';
+import type { Extent } from './format.js';
 import { logFileOf, RedoLog } from './redo-log.js';
 
 /** The keys of the queue journal and of the Raft logs, which are adjacent. Their values are appended and soon deleted. */
@@ -25,9 +26,9 @@ interface Segment {
  * newest segment, and its key holds only a pointer (engine/redo-record.ts). The value is usually deleted before its segment
  * is needed again, so it never reaches the data file.
  *
- * Invariants, which the engine keeps (lmdb-engine.ts)
+ * Invariants, which logged-file.ts keeps
  * - A segment is flushed before a commit, because the commit may hold pointers into it.
- * - A segment is overwritten or deleted only after a commit in which no key points into it.
+ * - A segment is overwritten or deleted only after a commit in which no key points into it, and no replay reads it.
  * - The format record names a segment for as long as any key holds a pointer.
  *
  * The readers and writers that the methods take show pointers as they are stored.
@@ -53,14 +54,24 @@ export class LogSegments {
     return false;
   }
 
-  /** Makes a file the newest segment. No key may point into it yet, unless `findKeys` follows. */
-  add(log: RedoLog): void {
-    this.segments.delete(log.segment);
-    this.segments.set(log.segment, { log, keys: [] });
+  /** Creates a file with an unused number, or returns undefined if the system refuses. */
+  create(bytes: number): RedoLog | undefined {
+    let segment = 1;
+    while (this.segments.has(segment)) segment++;
+    return RedoLog.create(this.folder, bytes, this.id, segment);
   }
 
-  /** Finds the pointers that a crash has left, and opens their files. Throws SHOAL_STORAGE_CORRUPT if one is missing. */
-  findKeys(reader: KvReader): void {
+  /** Makes a file the newest segment. No key may point into it yet. */
+  add(log: RedoLog): this {
+    this.segments.delete(log.segment);
+    this.segments.set(log.segment, { log, keys: [] });
+    return this;
+  }
+
+  /** Opens the files that a replay reads or a key points into. Throws SHOAL_STORAGE_CORRUPT if one is missing. */
+  recover(closed: readonly Extent[], newest: RedoLog, reader: KvReader): void {
+    this.add(newest);
+    for (const { segment } of closed) this.open(segment);
     reader.scan(SHORT_LIVED.start, SHORT_LIVED.end, (key, stored) => {
       const pointer = decodePointer(this.id, stored);
       if (pointer !== undefined) this.open(pointer.segment).keys.push(copyOf(key));
@@ -105,9 +116,9 @@ export class LogSegments {
     return this.logs.sort((one, other) => counts.get(one)! - counts.get(other)!);
   }
 
-  /** Replaces each pointer into a segment with its value. */
-  copyValues(log: RedoLog, writer: KvWriter): void {
-    for (const key of this.keysIn(log, writer)) writer.put(key, this.resolve(writer.get(key)!));
+  /** Replaces each pointer into a segment that `reader` shows with its value. */
+  copyValues(log: RedoLog, reader: KvReader, writer: KvWriter): void {
+    for (const key of this.keysIn(log, reader)) writer.put(key, this.resolve(reader.get(key)!));
   }
 
   delete(log: RedoLog): void {

@@ -6,6 +6,7 @@ import {
   ftruncateSync,
   openSync,
   readdirSync,
+  readFileSync,
   readSync,
   rmSync,
   statSync,
@@ -14,11 +15,12 @@ import {
 import { join } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
-import { syncDirectory } from '../../base/io/durable-file.js';
+import { syncDirectory, writeDurablySync } from '../../base/io/durable-file.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import {
   decodeValue,
   encodedBytesOf,
+  encodeFragments,
   encodeRecord,
   encodeValue,
   LOG_ID_BYTES,
@@ -27,11 +29,14 @@ import {
   type RecordHead,
 } from '../engine/redo-record.js';
 import { diskError, isOutOfSpace, isPresent } from './disk.js';
+import type { Extent } from './format.js';
 
 /** A disk may tear a block of this size while it writes any part of it. */
 const BLOCK_BYTES = 4096;
 /** Holds the records that are being written. All files of a thread share it. */
 const RECORDS = new ByteWriter(BLOCK_BYTES);
+/** One system call writes at most so many bytes of fragments, so that RECORDS stays small. */
+const FRAGMENTS_BYTES_MAX = 256 * 1024;
 const ZEROS = Buffer.alloc(BLOCK_BYTES);
 
 /** Names a file of the log. The number 0 stands for a log without segments. */
@@ -39,7 +44,7 @@ export function logFileOf(segment = 0): string {
   return segment === 0 ? 'redo.log' : `redo.${segment}`;
 }
 
-/** Returns the paths of the log's files in the folder of a database. An orderly stop leaves none. */
+/** Returns the paths of the log's files in the folder of a database. */
 export function logFilesIn(folder: string): string[] {
   try {
     const names = isPresent(folder) ? readdirSync(folder).sort() : [];
@@ -62,7 +67,8 @@ export class RedoLog implements RecordHead {
   commit = 0;
   number = 0;
   flushed = 0;
-  /** The position of the next record. */
+  /** The positions of the first record after `commit`, and of the next one. */
+  start = 0;
   position = 0;
   /** True once a write or a flush has failed, or a value could not be read. */
   isBroken = false;
@@ -109,11 +115,18 @@ export class RedoLog implements RecordHead {
    * Opens the log that a crash has left, whose last record ends at `end`. It takes no records, because unflushed ones
    * may lie behind that position, and would seem to follow the new ones.
    */
-  static reopen(folder: string, id: Uint8Array, segment: number, end: number): RedoLog {
+  static reopen(
+    folder: string,
+    id: Uint8Array,
+    { segment, position, commit, count }: Extent,
+    end: number,
+  ): RedoLog {
+    if (segment > 0) rewrite(join(folder, logFileOf(segment)));
     const log = new RedoLog(folder, id, segment, 'r+');
+    log.restart(commit, position);
     log.position = end;
-    // The values that a killed process has left may be in the page cache only, so the next `flush` must not be skipped.
-    log.number = 1;
+    // The records that a killed process has left may be in the page cache only, so they count as unflushed.
+    log.number = count;
     return log;
   }
 
@@ -126,10 +139,19 @@ export class RedoLog implements RecordHead {
     return this.limit > 0;
   }
 
+  /** True if the file can become the newest segment again. */
+  get isReusable(): boolean {
+    return this.segment > 0 && this.takesRecords;
+  }
+
+  get extent(): Extent {
+    return { segment: this.segment, position: this.start, commit: this.commit, count: this.number };
+  }
+
   /** True if another program, such as one that rotates `*.log`, has deleted, renamed or emptied the file. */
   get isLost(): boolean {
     const named = statSync(this.path, { throwIfNoEntry: false });
-    return named?.ino !== fstatSync(this.fd).ino || named.size < this.limit;
+    return named?.ino !== fstatSync(this.fd).ino || named.size < Math.max(this.limit, BLOCK_BYTES);
   }
 
   /** The unused part of the file, which is the most that the next record can hold. */
@@ -140,7 +162,7 @@ export class RedoLog implements RecordHead {
   /** Begins anew at `position` after a flushed commit of the database. */
   restart(commit: number, position: number): void {
     this.commit = commit;
-    this.position = position;
+    this.start = this.position = position;
     this.number = this.flushed = 0;
   }
 
@@ -148,6 +170,16 @@ export class RedoLog implements RecordHead {
   append(changes: Uint8Array): boolean {
     encodeRecord(RECORDS, this, changes);
     return this.appendRecords(1);
+  }
+
+  /** Appends `changes` from `start` on as far as there is space, and returns the offset of the rest. */
+  appendFragments(changes: Uint8Array, start: number): number {
+    for (let done = start; ; ) {
+      const bytesMax = Math.min(FRAGMENTS_BYTES_MAX, this.freeBytes);
+      const { count, end } = encodeFragments(RECORDS, this, changes, done, bytesMax);
+      if (count === 0 || !this.appendRecords(count)) return done;
+      done = end;
+    }
   }
 
   /** Appends a value without a flush. Returns undefined if there is no space. */
@@ -242,6 +274,18 @@ export class RedoLog implements RecordHead {
   delete(): void {
     this.close();
     rmSync(this.path, { force: true });
+  }
+}
+
+/**
+ * Replaces a file with a copy, if there is space. After a failed flush, the kernel has its content in memory only, and reports
+ * the next flush as a success.
+ */
+function rewrite(path: string): void {
+  try {
+    writeDurablySync(path, readFileSync(path));
+  } catch (cause) {
+    if (!isOutOfSpace(cause)) throw diskError(`cannot rewrite ${path}`, cause);
   }
 }
 

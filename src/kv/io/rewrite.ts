@@ -6,7 +6,7 @@ import { NO_BYTES } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory } from '../../base/io/durable-file.js';
 import type { OnProgress } from '../../base/progress.js';
-import { decodePointer, LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
+import { decodePointer, FragmentJoiner, LOG_ID_BYTES, readLog } from '../engine/redo-record.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import { copyOf } from '../keys.js';
 import { DATA_FILE, DataFile } from './data-file.js';
@@ -14,8 +14,9 @@ import { readIntactBlocks } from './disk.js';
 import { decodeFormat, encodeFormat, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { checkLmdbFile, type Damage } from './lmdb-check.js';
 import { LmdbEngine } from './lmdb-engine.js';
+import { type LogSource, replayLog } from './log-replay.js';
 import { LogSegments, SHORT_LIVED } from './log-segments.js';
-import { logFileOf, logFilesIn } from './redo-log.js';
+import { logFilesIn } from './redo-log.js';
 
 /** A transaction is committed at this size, because its pages are in memory. */
 const TRANSACTION_BYTES = 8 * 1024 * 1024;
@@ -63,14 +64,14 @@ export function salvageDatabase(
   return create(target, copy => {
     const commit = checkLmdbFile(join(path, DATA_FILE), { record: putInSteps(copy), damaged }, onProgress);
     if (commit === 0) damaged({ what: 'its data file is missing or empty' });
-    const logId = replayLog(path, commit, copy, damaged);
+    const logId = salvageLog(path, commit, copy, damaged);
     if (logId !== undefined) copyValues(path, logId, copy, damaged);
     copy.put(KEY_FORMAT, encodeFormat({ version: FORMAT_WITH_JOURNAL }));
   });
 }
 
-/** Applies the intact records of the log that follow `commit`, and returns the log's id if there is one. */
-function replayLog(
+/** Applies the intact records of the log that the commit `commit` lacks, and returns the log's id if there is one. */
+function salvageLog(
   path: string,
   commit: number,
   copy: DataFile,
@@ -79,19 +80,38 @@ function replayLog(
   const record = copy.get(KEY_FORMAT);
   const format = record && decodeFormat(record, path);
   if (format !== undefined && format.logId === undefined) return undefined;
-  // If the format record is lost, the log's own id is believed. Only one of its files has records that follow the commit.
-  const files = format ? [join(path, logFileOf(format.start?.segment))] : logFilesIn(path);
-  let logId = format?.logId;
-  for (const file of files) {
-    const name = basename(file);
-    const log = readIntactBlocks(file, what => damaged({ what: `${name}: ${what}` })) ?? NO_BYTES;
+  const source: LogSource = {
+    read: name => readIntactBlocks(join(path, name), what => damaged({ what: `${name}: ${what}` })),
+    damaged: (name, damage) =>
+      damaged({ what: `writes of its last minutes are lost with ${name}: ${damage}` }),
+  };
+  const buffer = new WriteBuffer(copy, 0);
+  if (format !== undefined) replayLog(format, commit, source, buffer);
+  const logId = format?.logId ?? replayUnnamedLog(path, commit, source, buffer);
+  buffer.applyTo({ put: putInSteps(copy), remove: key => copy.remove(key) });
+  return logId;
+}
+
+/**
+ * Replays a log whose format record is lost, and returns the id that its files state. Only the records that follow the last commit
+ * are known to be newer than the data file.
+ */
+function replayUnnamedLog(
+  path: string,
+  commit: number,
+  source: LogSource,
+  buffer: WriteBuffer,
+): Uint8Array | undefined {
+  const names = logFilesIn(path).map(file => basename(file));
+  if (names.length > 1) source.damaged('its format record', 'it named the segments that the data file lacks');
+  let logId: Uint8Array | undefined;
+  for (const name of names) {
+    const log = source.read(name) ?? NO_BYTES;
     logId ??= copyOf(log.subarray(-LOG_ID_BYTES));
-    const { records, damage } = readLog(log, logId, commit, format?.start?.position);
-    if (damage !== undefined)
-      damaged({ what: `writes of its last minutes are lost with ${name}: ${damage}` });
-    const buffer = new WriteBuffer(copy, 0);
-    for (const { changes } of records) buffer.replay(changes);
-    buffer.applyTo(copy);
+    const { records, damage } = readLog(log, logId, commit);
+    if (damage !== undefined) source.damaged(name, damage);
+    const joiner = new FragmentJoiner();
+    for (const record of records) buffer.replay(joiner.add(record));
   }
   return logId;
 }

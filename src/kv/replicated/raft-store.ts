@@ -194,8 +194,8 @@ export class RaftStore implements ReplicaHost {
 
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
-    const hasGarbage = !this.table.garbage.isEmpty && !this.isClosing;
-    return this.history.isDue || hasGarbage || this.parts.journal?.hasWork === true;
+    const hasUpkeep = (!this.table.garbage.isEmpty || this.engine.isBehind === true) && !this.isClosing;
+    return this.history.isDue || hasUpkeep || this.parts.journal?.hasWork === true;
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */

@@ -86,5 +86,7 @@ export const EXPIRY_LIMIT_VERSION = 12;
 export const QOS0_VERSION = 12;
 /** No older release can open a store with a range of this version, so its redo log may have segments (io/log-segments.ts). */
 export const SEGMENTS_VERSION = 12;
+/** Likewise, its redo log may be stepped (io/logged-file.ts). */
+export const WRITE_BACK_VERSION = 14;
 /** The lowest version at which a range is served. An older range is converted first (balance/conversion.ts). */
 export const RANGE_VERSION_MIN = 7;

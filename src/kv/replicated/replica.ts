@@ -250,8 +250,12 @@ export class Replica {
   /** Collects the Raft machine's pending work, and returns false if the replica has nothing to do. */
   take(): boolean {
     if (this.host.isClosing && (this.install !== undefined || this.lag.isFar)) return false;
-    this.raft.isHeldBack = this.state === undefined || this.queue.length > 0;
+    // Publishers wait for their entries to be applied, so this slows them down, while Raft's messages keep flowing.
+    const awaitsDisk = this.host.engine.isBehind === true && !this.host.isClosing;
+    if (awaitsDisk) this.raft.applyBytesMax = APPLY_BYTES_MIN;
+    this.raft.isHeldBack = this.state === undefined || this.queue.length > 0 || awaitsDisk;
     this.ready = this.raft.ready();
+    if (awaitsDisk) return true;
     // A learner forgets a silent leader without any work. If that went unreported, so would the leader's return.
     return this.ready !== undefined || this.hasBacklog || this.reportedLeader !== this.raft.leader;
   }

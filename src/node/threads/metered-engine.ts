@@ -37,6 +37,10 @@ export class MeteredEngine implements SnapshotEngine {
     if (engine.fileSizes) this.fileSizes = engine.fileSizes.bind(engine);
   }
 
+  get isBehind(): boolean {
+    return this.engine.isBehind === true;
+  }
+
   get(key: Uint8Array): Uint8Array | undefined {
     return this.engine.get(key);
   }
@@ -46,13 +50,15 @@ export class MeteredEngine implements SnapshotEngine {
   }
 
   write(work: (writer: KvWriter) => void, durable: () => void): void {
-    const startedMs = performance.now();
-    let workedMs = startedMs;
+    const { waitedMs = 0 } = this.engine;
+    let [startedMs, workedMs] = [0, 0];
     let isDurable = false;
     const { counters } = this;
     try {
       this.engine.write(
         writer => {
+          this.observeWaitSince(waitedMs);
+          startedMs = performance.now();
           work(writer);
           workedMs = performance.now();
         },
@@ -81,10 +87,10 @@ export class MeteredEngine implements SnapshotEngine {
     }
   }
 
-  second(allowsSegments: boolean): void {
+  second(rangeVersion: number): void {
     const { engine, counters } = this;
     const { waitedMs = 0 } = engine;
-    engine.second?.(allowsSegments);
+    engine.second?.(rangeVersion);
     this.observeWaitSince(waitedMs);
     const sizes = engine.fileSizes?.();
     counters.values[STORE_FILE_BYTES] = sizes?.fileBytes ?? 0;
@@ -107,7 +113,7 @@ export class MeteredEngine implements SnapshotEngine {
     return this.engine.snapshot(options);
   }
 
-  close(): void | Promise<void> {
-    return this.engine.close();
+  close(dueMs?: number): void | Promise<void> {
+    return this.engine.close(dueMs);
   }
 }

@@ -18,6 +18,7 @@ export const CREATED_MARKER = 'ranges-made';
 /** Opens the engine of a store thread. LMDB is loaded only for disk storage. Throws the errors of LmdbEngine. */
 export async function openEngine(
   { storage: { kind, durability }, node: { dataDir } }: Config,
+  memoryBytes?: number,
   onChecked?: OnProgress,
 ): Promise<SnapshotEngine> {
   if (kind === 'memory') return new MemoryEngine();
@@ -34,6 +35,7 @@ export async function openEngine(
     durability,
     mustExist: wasCreated,
     onChecked,
+    memoryBytes,
     stampedBytesMin: STAMPED_BYTES_MIN,
   });
   if (!wasCreated) writeDurablySync(marker, '');

@@ -65,7 +65,8 @@ export type StoreControl =
   /** A thread died and has no successor yet. */
   | { readonly kind: 'peer-removed'; readonly peer: number }
   /** Commit the pending requests, close the database and end the task. */
-  | { readonly kind: 'stop' };
+  /** `leftMs` is the time until the process kills itself. */
+  | { readonly kind: 'stop'; readonly leftMs?: number };
 
 /** Gives a store thread the limits of a reload. */
 export interface LimitsControl {

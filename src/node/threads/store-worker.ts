@@ -87,14 +87,20 @@ export async function runStoreWorker(input: StoreWorkerInput): Promise<void> {
       () => clock.monotonicMs(),
       checked => log.info({ checked }, 'the store checks its data file'),
     );
-    const engine = scope.own(await openEngine(input.config, onChecked));
+    const engine = await openEngine(input.config, memoryOfStore(input), onChecked);
+    let closeDueMs = 0;
+    scope.own({ close: () => engine.close(closeDueMs) });
     const worker = new StoreWorker(input, scope, engine, linkPort);
     if (input.config.storage.kind === 'disk') await worker.startMigration();
-    await worker.stopped;
+    closeDueMs = await worker.stopped;
     hasFailed = false;
   } finally {
     await scope.close();
   }
+}
+
+function memoryOfStore({ config, stores = 1 }: StoreWorkerInput): number {
+  return usableMemoryBytesOf(config.node.memoryBytesMax) / stores;
 }
 
 const TICK_MS = 100;
@@ -106,7 +112,8 @@ const MAIN = 0;
 const OPENING_TURNS_MAX = 16;
 
 class StoreWorker {
-  readonly stopped: Promise<void>;
+  /** Resolves to the time by which the engine should be closed. */
+  readonly stopped: Promise<number>;
   private readonly port: MessagePort;
   private readonly time: SteadyClock;
   private readonly env: Env;
@@ -133,7 +140,7 @@ class StoreWorker {
   private requests = 0;
   private isLeaving = false;
   private failed = false;
-  private stop: () => void = () => undefined;
+  private stop: (closeDueMs: number) => void = () => undefined;
   private fail: (error: unknown) => void = () => undefined;
 
   /** `scope` owns everything that the worker opens. */
@@ -276,7 +283,6 @@ class StoreWorker {
     const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
-    const memoryBytes = usableMemoryBytesOf(input.config.node.memoryBytesMax);
     const reportEvent = sessionEndReporter(input.config, () => time.nowMs(), this.main);
     const sendFrame = this.siblings?.frame ?? wire?.frame ?? kv.frame;
     return new StoreRanges({
@@ -324,7 +330,7 @@ class StoreWorker {
         this.expired.onEnded(session, end, limitSeconds, env.clock.monotonicMs());
       },
       tuning: {
-        journalLimits: journalLimitsFor(memoryBytes / (input.stores ?? 1)),
+        journalLimits: journalLimitsFor(memoryOfStore(input)),
         commitDelayMs: storage.kind === 'disk' && storage.durability === 'flush' ? storage.commitDelayMs : 0,
       },
     });
@@ -487,10 +493,11 @@ class StoreWorker {
       return;
     }
     if (control.kind === 'stop') {
+      const closeDueMs = performance.now() + CLOSE_SHARE * (control.leftMs ?? Number.POSITIVE_INFINITY);
       this.kv.close();
       this.finish();
       this.mesh.flush();
-      this.stop();
+      this.stop(closeDueMs);
       return;
     }
     try {
@@ -517,5 +524,7 @@ class StoreWorker {
   }
 }
 
+/** A store takes this share of the time that a stop has left, because its last commit may be slow. */
+const CLOSE_SHARE = 1 / 2;
 const FINISHING_TURNS_MAX = 10_000;
 const NO_PEERS = { peers: () => [], request: () => undefined, respond: () => undefined };

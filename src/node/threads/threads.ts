@@ -119,8 +119,8 @@ export class Thread implements WorkerThread {
   }
 
   /** Stops the thread. If it has not ended within `timeoutMs`, it is terminated and an error is logged. */
-  async stop(timeoutMs: number): Promise<void> {
-    this.send({ kind: 'stop' });
+  async stop(timeoutMs: number, leftMs = timeoutMs): Promise<void> {
+    this.send({ kind: 'stop', leftMs });
     const ended = this.ended.catch(() => undefined);
     if (!(await isDoneWithin(ended, timeoutMs))) {
       this.log.error({ thread: this.name, timeoutMs }, 'a thread does not stop in time and is ended');

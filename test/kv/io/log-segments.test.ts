@@ -13,7 +13,7 @@ import { SHORT_LIVED } from '../../../src/kv/io/log-segments.js';
 import { salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { RECORD } from '../../../src/kv/replicated/records.js';
+import { RECORD, SEGMENTS_VERSION } from '../../../src/kv/replicated/records.js';
 import { lacks } from '../../requirements.js';
 
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
@@ -68,7 +68,7 @@ function append(engine: LmdbEngine, first: number, last = first, kept = last): L
 /** Opens an engine whose log has a segment. The value 1 is in its data file. */
 function openBusy(): LmdbEngine {
   const engine = append(open(), 1);
-  engine.second(true);
+  engine.second(SEGMENTS_VERSION);
   return engine;
 }
 
@@ -92,10 +92,10 @@ async function salvage(): Promise<{ saved: number[]; lost: unknown[] }> {
 describe('the segments of a redo log', () => {
   it('begin only in a busy second in which they are allowed', () => {
     const engine = append(open(), 1);
-    engine.second(false);
-    engine.second(true);
+    engine.second(SEGMENTS_VERSION - 1);
+    engine.second(SEGMENTS_VERSION);
     expect(filesOf()).toEqual(['redo.log']);
-    append(engine, 2).second(true);
+    append(engine, 2).second(SEGMENTS_VERSION);
     expect(filesOf()).toEqual(['redo.1']);
   });
 
@@ -157,7 +157,7 @@ describe('the segments of a redo log', () => {
       );
     expect(write).toThrow(expect.objectContaining({ code: 'SHOAL_STORAGE_IO' }));
     expect(write).toThrow('not used again');
-    engine.second(true);
+    engine.second(SEGMENTS_VERSION);
     await engine.close();
     expect(flush).toHaveBeenCalledTimes(1);
     expect(numbersIn(open()).slice(0, 2)).toEqual([1, 2]);
@@ -166,7 +166,7 @@ describe('the segments of a redo log', () => {
   it('are committed within a second when another program has deleted one', LONG, () => {
     const engine = append(openBusy(), 2, 16);
     fs.rmSync(join(root, 'live/redo.1'));
-    engine.second(true);
+    engine.second(SEGMENTS_VERSION);
     kill();
     expect(numbersIn(open('killed'))).toEqual(numbers(1, 16));
   });
@@ -208,7 +208,7 @@ describe('the segments of a redo log', () => {
     const engine = append(openBusy(), 2, 28);
     kill();
     execFileSync('fallocate', ['-l', `${freeBytesOf(root)}`, join(root, 'filler')]);
-    engine.second(true);
+    engine.second(SEGMENTS_VERSION);
     const restarted = open('killed');
     for (const one of [engine, restarted]) expect(numbersIn(one)).toEqual(numbers(1, 28));
     expect([filesOf().length, filesOf('killed').length]).toEqual([2, 2]);
@@ -216,10 +216,10 @@ describe('the segments of a redo log', () => {
     engine.writeUnflushed(writer => {
       for (const number of numbers(2, 15)) writer.remove(keyOf(number));
     });
-    engine.second(true);
+    engine.second(SEGMENTS_VERSION);
     expect([filesOf(), numbersIn(engine)]).toEqual([[], [1, ...numbers(16, 28)]]);
     fs.rmSync(join(root, 'filler'));
-    restarted.second(true);
+    restarted.second(SEGMENTS_VERSION);
     expect([filesOf('killed'), numbersIn(restarted)]).toEqual([[], numbers(1, 28)]);
   });
 });

@@ -9,7 +9,7 @@ import { freeBytesOf } from '../../../src/kv/io/disk.js';
 import { KEY_FORMAT } from '../../../src/kv/io/format.js';
 import { checkLmdbFile } from '../../../src/kv/io/lmdb-check.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
-import { entriesIn, isEmpty } from '../../../src/kv/kv.js';
+import { entriesIn } from '../../../src/kv/kv.js';
 import { lacks } from '../../requirements.js';
 
 const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };
@@ -138,16 +138,6 @@ describe('the redo log of an engine', () => {
     put(put(engine, 'b'), 'c');
     kill();
     expect(keysOf(open('killed'))).toEqual(['a', 'b', 'c']);
-  });
-
-  it('is committed before scans pass over the same removed entries again and again', () => {
-    const engine = open();
-    const keys = Array.from({ length: 100 }, (_, at) => Buffer.from(`k${100 + at}`));
-    for (const key of keys) engine.writeUnflushed(writer => writer.put(key, key));
-    put(engine, 'large', 200_000);
-    const before = commits();
-    for (const key of keys) engine.writeUnflushed(writer => isEmpty(writer, ALL) || writer.remove(key));
-    expect(commits()).toBeGreaterThan(before);
   });
 
   it('has room for its commit on a disk that fills up suddenly, also at the next start', ({ skip }) => {

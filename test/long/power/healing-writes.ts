@@ -3,6 +3,7 @@
  * PUBACK to its standard output, which is a socket, so that recorder.c notes the moment.
  */
 import { writeSync } from 'node:fs';
+import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
 import { delay } from '../../kv/replicated/delays.js';
 import { contentOf, keyOf, LEAVES_AT, openCluster, RANGE, RETURNS_AT } from './healing-cluster.js';
 
@@ -18,6 +19,6 @@ for (let number = 0; replica.appliedIndex < RETURNS_AT + 5; number++) {
   if (number === RETURNS_AT) cluster.cuts.clear();
   cluster.put(RANGE, keyOf(number), contentOf(number));
   writeSync(1, Buffer.of(0x40, 2, 0, 1));
-  if (number % 13 === 0) for (const { engine } of cluster.hosts) engine.second!(true);
+  if (number % 13 === 0) for (const { engine } of cluster.hosts) engine.second!(RANGE_VERSION);
 }
 process.exit(0);

@@ -1,0 +1,271 @@
+import { performance } from 'node:perf_hooks';
+import { encodedBytesOf, POINTER_BYTES, RECORD_BYTES_MAX } from '../engine/redo-record.js';
+import { fitsOneStep, isDense } from '../engine/write-back.js';
+import { CHANGE_HEAD_BYTES } from '../engine/write-buffer.js';
+import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../replicated/records.js';
+import { freeBytesOf } from './disk.js';
+import { LOG_BYTES, type LoggedFile, SMALL_BUFFER_BYTES } from './logged-file.js';
+
+const MIB = 1024 * 1024;
+
+/** A buffer is full at this size, at this share of the store's memory, with so many segments, or at this age. */
+const BUFFER_BYTES_MAX = 32 * 1024 * 1024; // @tiny 16384 131072
+const MEMORY_SHARE = 1 / 64;
+const BUFFER_SEGMENTS = 6; // @tiny 1 2
+const BUFFER_SECONDS = 300;
+/** A second with fewer changes counts many times, so that a quiet store soon frees its memory and stops quickly. */
+const QUIET_BYTES = 1024;
+const QUIET_WEIGHT = 30;
+
+/** A write-back that lags by the first share of a buffer slows the store, and by the second it stops all writes. */
+const SLOWING_LAG = 1 / 8;
+const STOPPING_LAG = 1 / 4;
+/** The two buffers together take at most this many times the size of a full one. */
+const FILL_MAX = 2 * (1 + STOPPING_LAG);
+/** No further step begins after this time, so that writes and Raft's messages get their turn. */
+const STEPS_MS = 25;
+
+/** A write of this size is committed if that is cheap, and is then written only once. */
+const BULK_BYTES = 256 * 1024; // @tiny 2048 16384
+/** A larger write is committed in any case. */
+const WRITE_BYTES_MAX = 32 * MIB;
+/** A commit dirties about this many pages besides those of its keys: the upper levels and the free list. */
+const COMMIT_PAGES = 32;
+/** A write-back needs so many spare pages, because LMDB reuses those of a step only two commits later. */
+const STEP_PAGES = 768;
+
+/** The log gets segments once a second has brought so many bytes of values that could stay in them. */
+const BUSY_BYTES = 512 * 1024; // @tiny 1 4096
+/** The next segment takes over when less than this share of a segment is left, or too little for a write like the last. */
+const SEGMENT_FREE_SHARE = 1 / 8;
+const LOG_RETRY_SECONDS = 60;
+
+/** The free disk space that each of these needs. Large buffers give way first, so that the segments can end quickly. */
+const DISK_BYTES_MIN = {
+  log: 64 * MIB,
+  segments: 256 * MIB,
+  largeBuffers: 320 * MIB,
+  reserve: 448 * MIB,
+  firstSegment: 512 * MIB,
+};
+
+/**
+ * Decides when the changes of a `LoggedFile` reach its data file. No decision affects what survives a crash.
+ *
+ * A commit flushes twice, and writes a page for each scattered key. A buffer is therefore committed at once only if that is
+ * *cheap*: it fits into one step, and dirties no more than the log has taken. That holds for an idle store, for a few busy keys
+ * and for long queues. Any other buffer grows until it is full, and is written back at the pace at which the next one fills.
+ * Below WRITE_BACK_VERSION, and on a nearly full disk, the buffer stays small instead, whatever its commits cost.
+ *
+ * The unused part of the log and the reserve have room for the buffered changes, and are given back if the disk fills up
+ * suddenly. While space is short there is no log, and every write is committed.
+ */
+export class WritePolicy {
+  private readonly data: LoggedFile;
+  private readonly pageBytes: number;
+  private readonly bufferBytesMax: number;
+  private allowsSteps = false;
+  /** The free space as of the last second, without the growth of the reserve since. */
+  private diskBytes: number;
+  /** The write-back is complete when the next buffer has this fill. */
+  private dueFill = 1;
+  /** True if the write-back would gain nothing by waiting. */
+  private isEager = false;
+  /** The size of this second's changes, and of its values that could stay in segments. */
+  private changedBytes = 0;
+  private shortLivedBytes = 0;
+  /** The size of such values in the running or the last write. */
+  private writeValueBytes = 0;
+  /** The time until a write tries again to start a log. */
+  private logPauseSeconds = 0;
+
+  constructor(data: LoggedFile, memoryBytes = Number.POSITIVE_INFINITY) {
+    this.data = data;
+    this.pageBytes = data.file.sizes().pageBytes;
+    this.diskBytes = freeBytesOf(data.path);
+    const shareBytes = Math.max(SMALL_BUFFER_BYTES, MEMORY_SHARE * memoryBytes);
+    this.bufferBytesMax = Math.min(BUFFER_BYTES_MAX, shareBytes);
+  }
+
+  /** Writes a replayed buffer back while the store serves. If it is small, or leaves no room for a second one, the log ends. */
+  afterReplay(): void {
+    const { data } = this;
+    const hasRoom = this.fill < FILL_MAX - SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.largeBuffers;
+    if (data.isStepped && hasRoom && !fitsOneStep(data.buffer)) this.nextSegment('freeze');
+    else data.endLog();
+  }
+
+  // -- Writes --------------------------------------------------------------------------------------------------
+
+  beforeWrite(): void {
+    const { data } = this;
+    if (data.log === undefined && this.logPauseSeconds === 0) {
+      this.logPauseSeconds = LOG_RETRY_SECONDS;
+      if (freeBytesOf(data.path) >= DISK_BYTES_MIN.log + 2 * LOG_BYTES) data.startLog();
+    }
+    this.takeDueSteps();
+    if (data.segments !== undefined && data.log!.takesRecords) this.makeRoom();
+    this.writeValueBytes = 0;
+  }
+
+  /** Returns true if the buffer takes a change. Otherwise the rest of the write goes to LMDB. */
+  buffers(changeBytes: number): boolean {
+    const { log, file, unloggedBytes } = this.data;
+    if (log?.takesRecords !== true || file.isWriting) return false;
+    if (!this.mayStep) return this.staysSmall(CHANGE_HEAD_BYTES + changeBytes);
+    if (changeBytes >= 4 * BULK_BYTES && this.isCheap(changeBytes)) return false;
+    return unloggedBytes + changeBytes <= WRITE_BYTES_MAX;
+  }
+
+  /** Counts a short-lived value, and returns true if the newest segment takes it. */
+  keepsInSegment(keyBytes: number, valueBytes: number): boolean {
+    const { segments, log, isStepped } = this.data;
+    this.shortLivedBytes += valueBytes;
+    this.writeValueBytes += valueBytes;
+    if (segments === undefined || log === undefined) return false;
+    const otherBytes = isStepped ? 0 : this.logBytesFor(CHANGE_HEAD_BYTES + keyBytes + POINTER_BYTES);
+    return encodedBytesOf(valueBytes) + otherBytes <= log.freeBytes;
+  }
+
+  /** Logs or commits the changes of the running write. */
+  store(flushes: boolean): void {
+    const { data } = this;
+    const { buffer, loggedBytes, unloggedBytes } = data;
+    this.changedBytes += unloggedBytes;
+    if (data.file.isWriting) return data.commit();
+    if (data.isStepped) {
+      const hasGrown =
+        Math.floor(buffer.bytes / SMALL_BUFFER_BYTES) > Math.floor(loggedBytes / SMALL_BUFFER_BYTES);
+      if ((hasGrown || unloggedBytes >= BULK_BYTES) && this.isCheap()) return data.commit();
+      if (hasGrown) buffer.reserve(Math.ceil((1 + STOPPING_LAG) * this.bufferBytesMax));
+    } else if (unloggedBytes > 0 && !this.staysSmall(0)) {
+      if (!this.allowsSteps || this.isCheap() || !data.nextSegment('keep')) return data.commit();
+    }
+    data.append(flushes);
+  }
+
+  private get mayStep(): boolean {
+    return this.allowsSteps || this.data.isStepped;
+  }
+
+  /** Returns true if a log that is not stepped can take the running write with `moreBytes`. */
+  private staysSmall(moreBytes: number): boolean {
+    const { buffer, log, unloggedBytes } = this.data;
+    return (
+      unloggedBytes + moreBytes <= RECORD_BYTES_MAX &&
+      buffer.bytes + moreBytes <= SMALL_BUFFER_BYTES &&
+      this.logBytesFor(moreBytes) <= log!.freeBytes
+    );
+  }
+
+  /** Returns the space for the record of the running write, and for a commit of the whole buffer. */
+  private logBytesFor(moreBytes: number): number {
+    const { buffer, unloggedBytes } = this.data;
+    return unloggedBytes + buffer.bytes + 2 * moreBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
+  }
+
+  private isCheap(moreBytes = 0): boolean {
+    const { buffer, writeBack, bufferLogBytes, unloggedBytes } = this.data;
+    const pages = (bufferLogBytes + unloggedBytes + moreBytes) / this.pageBytes;
+    return writeBack === undefined && fitsOneStep(buffer, unloggedBytes) && isDense(buffer, pages);
+  }
+
+  // -- Between writes ------------------------------------------------------------------------------------------
+
+  second(rangeVersion: number): void {
+    const { data } = this;
+    const { log, segments, buffer, writeBack } = data;
+    const [isBusy, isQuiet] = [this.shortLivedBytes >= BUSY_BYTES, this.changedBytes < QUIET_BYTES];
+    this.shortLivedBytes = this.changedBytes = 0;
+    this.diskBytes = freeBytesOf(data.path);
+    const hasSpace = this.diskBytes >= DISK_BYTES_MIN.firstSegment;
+    this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
+    if (this.logPauseSeconds > 0) this.logPauseSeconds--;
+    if (log === undefined) return;
+    data.flush();
+    const isShort = !log.takesRecords || this.diskBytes < DISK_BYTES_MIN[segments ? 'segments' : 'log'];
+    if (isShort || data.logs.some(one => one.isLost)) return data.endLog();
+    const isLarge = data.isStepped && (writeBack !== undefined || !fitsOneStep(buffer));
+    if (isLarge && this.lacksSpace) data.bufferSeconds = BUFFER_SECONDS;
+    else if (isLarge || buffer.bytes > 0) data.bufferSeconds += isLarge && isQuiet ? QUIET_WEIGHT : 1;
+    if (writeBack !== undefined) this.takeDueSteps();
+    else if (data.bufferSeconds >= BUFFER_SECONDS) {
+      if (isLarge) this.nextSegment('freeze');
+      else if (!data.attempt(() => data.commit())) data.endLog();
+    } else if (isBusy && !segments && hasSpace && rangeVersion >= SEGMENTS_VERSION) this.nextSegment();
+  }
+
+  /** True if changes arrive faster than the disk takes them. */
+  get isBehind(): boolean {
+    return this.lag > SLOWING_LAG;
+  }
+
+  /** The space that the buffered changes may need in the data file, whose pages are at least half full. */
+  get pendingBytes(): number {
+    const { buffer, writeBack } = this.data;
+    return 2 * (buffer.liveBytes + (writeBack?.buffer.liveBytes ?? 0));
+  }
+
+  /** The share by which the buffer is full, in memory or in the log. */
+  private get fill(): number {
+    const { buffer, bufferLogBytes } = this.data;
+    return Math.max(buffer.bytes / this.bufferBytesMax, bufferLogBytes / (BUFFER_SEGMENTS * LOG_BYTES));
+  }
+
+  private get lag(): number {
+    const { writeBack, log } = this.data;
+    return writeBack && log!.takesRecords ? this.fill / this.dueFill - writeBack.progress : 0;
+  }
+
+  private takeDueSteps(): void {
+    const { data } = this;
+    if (data.writeBack === undefined || !data.log!.takesRecords) return;
+    const untilMs = performance.now() + STEPS_MS;
+    for (let isFirst = true; data.writeBack !== undefined; isFirst = false) {
+      const { lag } = this;
+      const isDue = this.isEager || lag > 0 || data.bufferSeconds / BUFFER_SECONDS > data.writeBack.progress;
+      if (!isDue || !(isFirst || lag > STOPPING_LAG || performance.now() < untilMs)) return;
+      if (!data.step()) return data.endLog();
+    }
+  }
+
+  /** Replaces a full segment or a full buffer, and lets the reserve follow the buffers. */
+  private makeRoom(): void {
+    const { log, isStepped, writeBack, reserve } = this.data;
+    const writeBytes = Math.min(1.5 * this.writeValueBytes, LOG_BYTES / 3) + COMMIT_PAGES * this.pageBytes;
+    const isSegmentFull = log!.freeBytes < Math.max(SEGMENT_FREE_SHARE * LOG_BYTES, writeBytes);
+    if (isSegmentFull || (isStepped && writeBack === undefined && this.fill >= 1)) return this.nextSegment();
+    const { bytes } = reserve;
+    if (!isStepped || this.diskBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;
+    this.diskBytes = reserve.growTowards(this.reserveBytes) ? this.diskBytes - (reserve.bytes - bytes) : 0;
+  }
+
+  private get reserveBytes(): number {
+    const { buffer, writeBack, log } = this.data;
+    const keys = buffer.keys + (writeBack?.buffer.keys ?? 0);
+    return this.pendingBytes + (Math.min(keys, STEP_PAGES) + COMMIT_PAGES) * this.pageBytes - log!.freeBytes;
+  }
+
+  private get lacksSpace(): boolean {
+    const hasReserve = this.data.reserve.bytes >= this.reserveBytes;
+    return this.diskBytes < DISK_BYTES_MIN[hasReserve ? 'largeBuffers' : 'reserve'];
+  }
+
+  private nextSegment(action = this.actionAtNextSegment()): void {
+    if (action === 'freeze') {
+      this.dueFill = Math.min(1, Math.max(SLOWING_LAG, FILL_MAX - this.fill) / (1 + STOPPING_LAG));
+      this.isEager = this.fillsItsPages;
+    }
+    if (!this.data.nextSegment(action)) this.data.endLog();
+  }
+
+  private actionAtNextSegment(): 'commit' | 'keep' | 'freeze' {
+    if (!this.mayStep || this.isCheap()) return 'commit';
+    return this.data.writeBack === undefined && (this.fill >= 1 || this.fillsItsPages) ? 'freeze' : 'keep';
+  }
+
+  private get fillsItsPages(): boolean {
+    const { buffer } = this.data;
+    return isDense(buffer, buffer.liveBytes / this.pageBytes);
+  }
+}

@@ -1,0 +1,220 @@
+import { execFileSync, spawnSync } from 'node:child_process';
+import fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
+import { DataFile } from '../../../src/kv/io/data-file.js';
+import { freeBytesOf } from '../../../src/kv/io/disk.js';
+import { KEY_FORMAT } from '../../../src/kv/io/format.js';
+import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
+import { compactDatabase, salvageDatabase } from '../../../src/kv/io/rewrite.js';
+import { latin1 } from '../../../src/kv/keys.js';
+import { entriesIn } from '../../../src/kv/kv.js';
+import { WRITE_BACK_VERSION } from '../../../src/kv/replicated/records.js';
+import { lacks } from '../../requirements.js';
+
+const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };
+const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
+const LONG = { tags: ['long'] };
+/** A store with this memory has buffers of 2 MiB, which hold twenty writes of `report`. */
+const MEMORY_BYTES = 128 * 2 ** 20;
+
+let root = '';
+let isMounted = false;
+let reports = 0;
+const states = new Map<string, string>();
+const engines: LmdbEngine[] = [];
+
+beforeEach(() => {
+  root = fs.mkdtempSync(join(tmpdir(), 'shoal-write-back-'));
+  reports = 0;
+  states.clear();
+});
+afterEach(async () => {
+  vi.restoreAllMocks();
+  for (const engine of engines.splice(0)) await engine.close(0);
+  if (isMounted) execFileSync('umount', ['-l', root]);
+  isMounted = false;
+  fs.rmSync(root, { recursive: true });
+});
+
+function open(name = 'live', options: Partial<LmdbOptions> = {}, version = WRITE_BACK_VERSION): LmdbEngine {
+  const engine = new LmdbEngine({
+    path: join(root, name),
+    durability: 'flush',
+    memoryBytes: MEMORY_BYTES,
+    ...options,
+  });
+  engine.second(version);
+  engines.push(engine);
+  return engine;
+}
+
+/** Makes writes in each of which some devices of a fleet replace their states, in scattered order. */
+function report(engine: LmdbEngine, writes: number, devices = 100, fleet = 5000): LmdbEngine {
+  const work = (writer: KvWriter) => {
+    for (let left = devices; left > 0; left--) {
+      const [key, state] = [`device/${(++reports * 7919) % fleet}/state`, `<${reports}>`.padEnd(1024)];
+      writer.put(Buffer.from(key), Buffer.from(state));
+      states.set(key, state);
+    }
+  };
+  for (let left = writes; left > 0; left--) engine.write(work, () => undefined);
+  return engine;
+}
+
+/** Opens an engine in the middle of its first write-back. */
+const openMidway = () => report(open(), 30);
+const logOf = (name = 'live') => fs.readdirSync(join(root, name)).filter(file => file.startsWith('redo'));
+/** Copies the open database to `killed`, as a kill would leave it. */
+const kill = () => fs.cpSync(join(root, 'live'), join(root, 'killed'), { recursive: true });
+
+function expectStates(reader: KvReader, expected = states): void {
+  const entries = entriesIn(reader, ALL);
+  const wrong = entries.filter(([key, value]) => expected.get(latin1(key)) !== latin1(value));
+  expect([entries.length, wrong.length], 'entries, and wrong ones').toEqual([expected.size, 0]);
+}
+
+/** Reads a data file without its log. Release 0.9.0 refuses all formats above 5. */
+async function dataFileOf(name: string): Promise<{ format: number; keys: number }> {
+  const file = new DataFile(join(root, name), true);
+  const found = { format: file.get(KEY_FORMAT)![4]!, keys: entriesIn(file, ALL).length };
+  await file.close();
+  return found;
+}
+
+async function salvage(): Promise<string[]> {
+  const lost: string[] = [];
+  await salvageDatabase(join(root, 'killed'), join(root, 'saved'), ({ what }) => lost.push(what));
+  return lost;
+}
+
+describe('a write-back', () => {
+  it('leaves a part of the changes in the data file, and shows all of them to each reader', async () => {
+    const engine = openMidway();
+    kill();
+    const { format, keys } = await dataFileOf('killed');
+    expect([format, keys > 0, keys < 2000]).toEqual([6, true, true]);
+    expect(await salvage()).toEqual([]);
+    for (const reader of [engine, open('killed', { isReadOnly: true }), open('saved')]) expectStates(reader);
+    const [snapshot, before] = [engine.snapshot(), new Map(states)];
+    expectStates(report(engine, 40));
+    expectStates(snapshot, before);
+    snapshot.close();
+    await engine.close();
+    expect([logOf(), await dataFileOf('live')]).toEqual([[], { format: 2, keys: states.size }]);
+  });
+
+  it('waits for its range version, so that the last release opens the files of a crash', async () => {
+    report(open('live', {}, WRITE_BACK_VERSION - 1), 30, 50);
+    kill();
+    expect([logOf(), (await dataFileOf('killed')).format]).toEqual([['redo.log'], 4]);
+  });
+
+  it('takes one step for a write on a slow disk, and says that it is behind', () => {
+    const engine = report(open(), 21);
+    let nowMs = 0;
+    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 500));
+    const [commit, put] = [vi.spyOn(DataFile.prototype, 'commit'), vi.spyOn(DataFile.prototype, 'put')];
+    expect(report(engine, 1, 600).isBehind).toBe(true);
+    let writes = 1;
+    for (; engine.isBehind; writes++) report(engine, 1, 0);
+    expect(commit).toHaveBeenCalledTimes(writes);
+    expect(put.mock.calls.length).toBeLessThanOrEqual(256 * writes);
+  });
+
+  it('bounds the log, also for an owner that does not slow down', LONG, () => {
+    let nowMs = 0;
+    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 500));
+    expectStates(report(open(), 60, 1000));
+    expect(logOf().length).toBeLessThanOrEqual(4);
+  });
+
+  it('is left to the next start if a stop has no time, and goes on while the store serves', async () => {
+    await openMidway().close(0);
+    const { keys } = await dataFileOf('live');
+    await open().close(0);
+    expect((await dataFileOf('live')).keys).toBeLessThan(keys + 300);
+    const engine = report(open(), 25);
+    expectStates(engine);
+    await engine.close(0);
+    await compactDatabase(join(root, 'live'));
+    expect(logOf()).toEqual([]);
+    expectStates(open());
+  });
+
+  it('bounds the replay of a store that keeps crashing', LONG, async () => {
+    for (let starts = 0; starts < 30; starts++) {
+      await report(open(), 3).close(0);
+      expect(logOf().length).toBeLessThan(20);
+    }
+    expectStates(open());
+  });
+
+  it('is finished by a quiet store', async () => {
+    const engine = openMidway();
+    for (let seconds = 0; seconds < 40; seconds++) engine.second(WRITE_BACK_VERSION);
+    kill();
+    expect((await dataFileOf('killed')).keys).toBe(states.size);
+  });
+
+  it('logs a write that is larger than a segment, and forgets one that has failed', LONG, () => {
+    const engine = openMidway();
+    const fail = (writer: KvWriter) => {
+      for (const key of states.keys()) writer.remove(Buffer.from(key));
+      throw new Error('on purpose');
+    };
+    expect(() => engine.writeUnflushed(fail)).toThrow('on purpose');
+    expectStates(engine);
+    report(engine, 1, 20_000, 50_000);
+    kill();
+    expectStates(open('killed'));
+  });
+
+  it('is finished within a second when another program has deleted a file of the log', () => {
+    const engine = openMidway();
+    fs.rmSync(join(root, 'live/redo.1'));
+    engine.second(WRITE_BACK_VERSION);
+    kill();
+    expectStates(open('killed'));
+  });
+
+  it('makes a missing segment an error, which salvage names', LONG, async () => {
+    openMidway();
+    kill();
+    fs.rmSync(join(root, 'killed/redo.1'));
+    expect(() => open('killed')).toThrow(CORRUPT);
+    expect(await salvage()).toEqual([expect.stringContaining('lost with redo.1')]);
+  });
+
+  it('makes damage to the last record of a closed extent an error, and salvage saves the other writes', async () => {
+    openMidway();
+    kill();
+    const bytes = fs.readFileSync(join(root, 'killed/redo.1'));
+    bytes[bytes.lastIndexOf('/state')]! ^= 1;
+    fs.writeFileSync(join(root, 'killed/redo.1'), bytes);
+    expect(() => open('killed')).toThrow(CORRUPT);
+    expect(await salvage()).toEqual([expect.stringContaining('redo.1: it lacks 1 of')]);
+    expect(entriesIn(open('saved'), ALL).length).toBeGreaterThanOrEqual(states.size - 100);
+  });
+
+  it(
+    'has room for full buffers on a disk that fills up suddenly, also at the next start',
+    LONG,
+    ({ skip }) => {
+      isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=1100m', 'tmpfs', root]).status === 0;
+      if (lacks(isMounted ? undefined : 'only root can mount a small disk')) skip();
+      const fill = (name: string) =>
+        execFileSync('fallocate', ['-l', `${freeBytesOf(root)}`, join(root, name)]);
+      const engine = report(open('live', { memoryBytes: 2 ** 32 }), 80, 500, 100_000);
+      kill();
+      fill('first');
+      engine.second(WRITE_BACK_VERSION);
+      fill('second');
+      for (const reader of [engine, open('killed')]) expectStates(reader);
+      expect([logOf(), logOf('killed')]).toEqual([[], []]);
+    },
+  );
+});

@@ -14,6 +14,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { writeRetain } from '../../src/contract/retain.js';
 import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
+import { DataFile } from '../../src/kv/io/data-file.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { FileJournal } from '../../src/records/io/journal.js';
 import { attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
@@ -27,7 +28,9 @@ const DATA = join(root, 'data/ranges/data.mdb');
 const LOG = join(root, 'data/ranges/redo.log');
 const RECORDS = join(root, 'data/records.jsonl');
 const VERSION = join(root, 'data/version');
-const PAGE_BYTES = 4096;
+const BLOCK_BYTES = 4096;
+/** The size of the data file's pages, which depends on the disk. */
+let pageBytes = 0;
 /** The ledger has each stored payload by the mark with which it begins. */
 const ledger = new Map<string, string>();
 /** This payload was stored and then replaced, so it must never come back. */
@@ -65,6 +68,9 @@ beforeAll(async () => {
   writeFileSync(join(root, 'live/version'), `${STORAGE_VERSION}\n`);
   cpSync(join(root, 'live'), join(root, 'killed'), { recursive: true });
   await engine.close();
+  const file = new DataFile(join(root, 'live/ranges'), true);
+  ({ pageBytes } = file.sizes());
+  await file.close();
 });
 beforeEach(() => cpSync(join(root, 'killed'), join(root, 'data'), { recursive: true }));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -120,7 +126,7 @@ describe('shoalmq storage salvage', () => {
     ['the second header', 1, 2],
     ['both headers', 0, 2],
   ])('finds the last commit without %s', async (_, from, to) => {
-    alter(DATA, bytes => bytes.fill(0, from * PAGE_BYTES, to * PAGE_BYTES));
+    alter(DATA, bytes => bytes.fill(0, from * pageBytes, to * pageBytes));
     expect(await salvage()).toEqual({ stdout: expect.stringContaining('it has no header'), lost: [] });
   });
 
@@ -168,11 +174,11 @@ describe('shoalmq storage salvage', () => {
 /** Damages a file at a place that is in use, and returns the kind of the damage. */
 function damage(file: string, random: SeededRandom): string {
   const bytes = readFileSync(file);
-  const blocks = Array.from({ length: Math.ceil(bytes.length / PAGE_BYTES) }, (_, at) => at * PAGE_BYTES);
+  const blocks = Array.from({ length: Math.ceil(bytes.length / BLOCK_BYTES) }, (_, at) => at * BLOCK_BYTES);
   const used =
-    file === DATA ? blocks.filter(at => bytes.readUInt32LE(at) * PAGE_BYTES === at) : blocks.slice(0, 6);
+    file === DATA ? blocks.filter(at => bytes.readUInt32LE(at) * BLOCK_BYTES === at) : blocks.slice(0, 6);
   const at = random.pick(used);
-  const within = Math.min(bytes.length - at, random.pick([30, 170, PAGE_BYTES]));
+  const within = Math.min(bytes.length - at, random.pick([30, 170, BLOCK_BYTES]));
   const kind = random.pick([
     'a flipped bit',
     'a flipped bit',
@@ -180,7 +186,7 @@ function damage(file: string, random: SeededRandom): string {
     'an erased megabyte',
     'a cut',
   ]);
-  const erasedEnd = Math.min(bytes.length, at + (kind === 'an erased block' ? PAGE_BYTES : 2 ** 20));
+  const erasedEnd = Math.min(bytes.length, at + (kind === 'an erased block' ? BLOCK_BYTES : 2 ** 20));
   if (kind === 'a flipped bit') bytes[at + random.below(within)]! ^= 1 << random.below(8);
   else if (kind !== 'a cut') bytes.fill(random.pick([0, 255]), at, erasedEnd);
   writeFileSync(file, kind === 'a cut' ? bytes.subarray(0, at + random.below(within)) : bytes);

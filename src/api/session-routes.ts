@@ -115,12 +115,19 @@ export function signOnRoutes(signOn: SignOn) {
       ...access,
       method: 'POST',
       summary: 'Begin single sign-on',
+      query: z.object({
+        prompt: z
+          .enum(['login'])
+          .optional()
+          .describe('Lets the provider ask for a login although it has a session.'),
+      }),
       bodyBytesMax: LOGIN_BYTES_MAX,
       response: z.object({
         flow: z.string().describe('A secret that the browser keeps until it returns.'),
         url: z.string().describe("The provider's login page."),
       }),
-      handle: ({ headers, address }) => (isFromOtherSite(headers) ? OTHER_SITE : signOn.begin(address)),
+      handle: ({ headers, address, query }) =>
+        isFromOtherSite(headers) ? OTHER_SITE : signOn.begin(address, query.prompt),
     }),
   ];
 }

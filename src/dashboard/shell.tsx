@@ -6,6 +6,7 @@ import { linkTo, usePlace } from './location.js';
 import { MENU, type MenuEntry } from './menu.js';
 import { logOut } from './requests.js';
 import { SessionContext, seesCluster, useSession } from './session.js';
+import { forgetAccount } from './sign-on.js';
 import { HealthBadge } from './widgets/health.js';
 import { Empty, Link } from './widgets/layout.js';
 import { TenantChoice } from './widgets/tenant-choice.js';
@@ -94,7 +95,7 @@ function Sidebar({ current }: { readonly current: MenuEntry | undefined }): VNod
         </p>
         <div class="row">
           <ThemeButton />
-          <button type="button" class="small" onClick={logOut}>
+          <button type="button" class="small" onClick={() => logOut().then(forgetAccount)}>
             Log out
           </button>
         </div>

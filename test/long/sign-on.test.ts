@@ -144,6 +144,16 @@ describe.skipIf(lacksProgram('chromium', 'nginx', 'openssl'))('single sign-on', 
     expect(await errorOf(await logIn(other, 'nobody'))).toContain('access_denied');
   });
 
+  it('lets a person choose another account after a refusal and after a logout', async () => {
+    const page = await open(`${(await setUp()).url}#sign-on`);
+    expect(await errorOf(await logIn(page, 'sam'))).toContain('no rights');
+    await begin(page);
+    expect(await accountOf(await logIn(page, 'vera'))).toContain('vera');
+    await page.getByRole('button', { name: 'Log out' }).click();
+    await begin(page);
+    expect(await accountOf(await logIn(page, 'ada'))).toContain('ada');
+  });
+
   it('goes through an outage of the provider, restarts and reloads', async () => {
     const { url, provider, broker, configWith } = await setUp();
     const ada = await signOn(url, 'ada');

@@ -13,13 +13,13 @@
  */
 import type { Env } from '../../base/env.js';
 import type { OidcSettings } from '../../config/oidc.js';
-import { clean } from '../../control/finding.js';
 import { ok, type Response, refusal } from '../../control/response.js';
 import { hashOf, newSecret } from '../../ops/access/secrets.js';
 import { ExpiringMap } from '../expiring-map.js';
-import { type Claims, missingClaims, nameOf, rightsOf } from '../sign-on-rules.js';
+import { type Claims, comparedValues, missingClaims, nameOf, rightsOf } from '../sign-on-rules.js';
 import type { Denial, Login } from './gate.js';
 import type { IdentityProvider } from './identity-provider.js';
+import { reasonOf } from './provider-failure.js';
 
 export const FLOW_SECONDS = 10 * 60;
 /** The provider's description and the client's secret are read again after this time. */
@@ -31,7 +31,6 @@ const FINISHED_MAX = 10_000;
 /** Strangers can cause failures, so each reason is logged once a minute, and only so many are. */
 const LOGGED_MAX = 20;
 const LOG_WINDOW_MS = 60_000;
-const REASON_LENGTH_MAX = 300;
 
 const OFF = refusal(404, 'single sign-on is not set up on this node; admin.oidc.issuer switches it on');
 
@@ -60,10 +59,12 @@ export class SignOn {
   }
 
   /** Returns the secret of a new flow, and the address of the provider's login page. */
-  async begin(address: string): Promise<Response<{ flow: string; url: string }>> {
+  async begin(address: string, prompt?: 'login'): Promise<Response<{ flow: string; url: string }>> {
     if (this.publicUrl === undefined) return OFF;
     const flow = `${Math.floor(this.env.clock.wallMs())}.${newSecret()}`;
-    return this.withProvider(address, async provider => ok({ flow, url: await provider.loginUrl(flow) }));
+    return this.withProvider(address, async provider =>
+      ok({ flow, url: await provider.loginUrl(flow, prompt) }),
+    );
   }
 
   /** Ends a flow with the query that the provider has given to the browser. */
@@ -92,7 +93,11 @@ export class SignOn {
     const person = { issuer: settings.issuer!, subject: String(claims.sub) };
     const rights = rightsOf(settings.rules, claims);
     if (typeof rights === 'string') {
-      const details = { why: rights, missingClaims: missingClaims(settings.rules, claims) };
+      const details = {
+        why: rights,
+        missingClaims: missingClaims(settings.rules, claims),
+        claims: comparedValues(settings.rules, claims),
+      };
       log.info({ audit: true, caller: name, ...person, address, status: 403, ...details }, 'audit: Log in');
       return refusal(403, `you are signed on as ${name}, but have no rights here: ${rights}`);
     }
@@ -144,23 +149,4 @@ async function discover(settings: OidcSettings): Promise<IdentityProvider> {
 
 function versionOf(settings: OidcSettings): string {
   return hashOf(JSON.stringify(settings));
-}
-
-/** The fields that the errors of the library, of OAuth and of sockets may have. */
-interface Failure extends Error {
-  readonly error?: string;
-  readonly error_description?: string;
-  readonly status?: number;
-  readonly code?: string;
-}
-
-/** Describes the innermost error. Its other fields stay out, because they may hold tokens. */
-function reasonOf(thrown: unknown): string {
-  let failure = thrown as Failure;
-  // The message of a syntax error quotes the response.
-  while (failure.cause instanceof Error && !(failure.cause instanceof SyntaxError)) failure = failure.cause;
-  const status = failure.status ?? (failure.cause as Failure | undefined)?.status;
-  const detail = failure.error_description ?? (status && `HTTP status ${status}`);
-  const what = failure.error || failure.message || failure.code;
-  return clean(detail ? `${what} (${detail})` : String(what)).slice(0, REASON_LENGTH_MAX);
 }

@@ -1,7 +1,7 @@
 /** Signs on at a provider that checks nothing and says what a test wants, so that only the node can refuse. */
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:http';
+import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -28,15 +28,22 @@ const RULES = [
 const [own, foreign] = [await generateKeyPair('ES256'), await generateKeyPair('ES256')];
 const server = createServer((request, response) => {
   authorizations[request.url!] = request.headers.authorization;
-  response.writeHead(200, { 'Content-Type': 'application/json', Connection: 'close' });
-  response.end(JSON.stringify(responses[request.url!]));
+  const isRefused = refuses(request);
+  response.writeHead(isRefused ? 401 : 200, { 'Content-Type': 'application/json', Connection: 'close' });
+  response.end(JSON.stringify(isRefused ? { error: 'invalid_client' } : responses[request.url!]));
 });
 const authorizations: Record<string, string | undefined> = {};
 const env = {
   clock: { wallMs: () => nowMs, monotonicMs: () => nowMs },
-  log: { ...SILENT, warn: (fields: object) => void warnings.push(fields) },
+  log: {
+    ...SILENT,
+    info: (fields: object) => void (audited = fields),
+    warn: (fields: object) => void warnings.push(fields),
+  },
 };
 let responses: Record<string, object>;
+let refuses: (request: IncomingMessage) => boolean;
+let audited: object;
 let folder: string;
 let issuer: string;
 let nowMs: number;
@@ -73,6 +80,7 @@ beforeEach(async () => {
   writeFileSync(join(folder, 'secret'), 'sesame\n');
   [nowMs, warnings, settings] = [1_000_000, [], load()];
   signOn = new SignOn(env, () => settings);
+  refuses = () => false;
   responses = {
     [DESCRIPTION]: {
       issuer,
@@ -116,6 +124,7 @@ const refused = (status: number, words: string) => ({
 describe('the rules', () => {
   it.each([
     [ADMIN, 'administrator', undefined],
+    [{ groups: { admins: { 271: 'example.com' } } }, 'administrator', undefined],
     [{ groups: 'admins' }, 'administrator', undefined],
     [{ groups: ['admins', 'customers'], company: ['bolt'] }, 'viewer', 'bolt'],
     [{ access: { 'my.app': { roles: ['support'] } } }, 'viewer', 'acme'],
@@ -129,6 +138,7 @@ describe('the rules', () => {
   it.each([
     {},
     { groups: 'not-admins' },
+    { groups: { admins: false } },
     { groups: ['Admins', ['admins'], { admins: true }] },
     { email: 'pat@example.com' },
     { email: 'pat@example.com', email_verified: 'false' },
@@ -138,6 +148,37 @@ describe('the rules', () => {
     })),
   ])('refuse %j', async claims => {
     expect(await loginWith(claims)).toMatchObject(refused(403, 'no rights'));
+  });
+
+  it.each([{ _claim_names: { groups: 'src1' } }, { hasgroups: true }])(
+    'grant no more with %j than the groups might',
+    async withheld => {
+      const byRole = { claim: 'roles', value: 'staff', role: 'viewer', allTenants: true };
+      settings = load({ rules: [RULES[0], byRole] });
+      const claims = { roles: ['staff'], ...withheld };
+      responses['/me'] = { sub: 'p1', _claim_names: { other: 'src2' } };
+      expect(await loginWith(claims)).toMatchObject(refused(403, 'withholds the claim groups'));
+      expect(await loginWith({ roles: ['staff'] })).toMatchObject({ kind: 'person' });
+      settings = load({ rules: [RULES[1], byRole] });
+      expect(await loginWith(claims)).toMatchObject({ caller: { role: 'viewer' } });
+    },
+  );
+
+  it('need UserInfo only for the claims up to the matching rule', async () => {
+    refuses = ({ url }) => url === '/me';
+    expect(await loginWith(ADMIN)).toMatchObject({ caller: { role: 'administrator' } });
+    expect(await loginWith({ groups: ['customers'] })).toMatchObject(
+      refused(401, 'lacks company, and the UserInfo'),
+    );
+    expect(await loginWith({ 'access.my.app.roles': 'support' })).toMatchObject(
+      refused(401, 'lacks groups,'),
+    );
+  });
+
+  it('show the audit of a refusal what they have compared, and no other claim', async () => {
+    settings = load({ rules: [RULES[1]] });
+    await loginWith({ groups: ['/admins'], birthdate: '2000-01-01' });
+    expect(audited).toHaveProperty('claims', { groups: ['/admins'] });
   });
 
   it('do not decide whether the audit gets a name from UserInfo', async () => {
@@ -206,6 +247,25 @@ describe('the provider', () => {
     responses[DESCRIPTION] = { padding: 'x'.repeat(2 ** 20) };
     const results = await Promise.all(Array.from({ length: WAITING_MAX + 1 }, () => signOn.begin(HERE)));
     expect(results.slice(-2)).toMatchObject([refused(503, 'exceeds'), refused(429, 'too many')]);
+  });
+
+  it('gets the secret in the way for which it has registered the client', async () => {
+    Object.assign(responses[DESCRIPTION]!, {
+      token_endpoint_auth_methods_supported: ['client_secret_basic', 'client_secret_post'],
+    });
+    for (const wantsHeader of [true, false]) {
+      refuses = ({ url, headers }) => url === '/token' && 'authorization' in headers !== wantsHeader;
+      expect(await (await begin(ADMIN, foreign)).finish()).toMatchObject(refused(401, 'signature'));
+      expect(await loginWith(ADMIN)).toMatchObject({ kind: 'person' });
+    }
+    refuses = ({ url }) => url === '/token';
+    expect(await loginWith(ADMIN)).toMatchObject(refused(401, 'invalid_client'));
+  });
+
+  it('cannot fill the memory with its tokens', async () => {
+    expect(await loginWith({ ...ADMIN, padding: 'x'.repeat(2 ** 20) })).toMatchObject(
+      refused(401, 'exceeds'),
+    );
   });
 
   it('gets a renewed secret without a reload', async () => {

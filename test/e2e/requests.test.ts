@@ -27,9 +27,14 @@ async function newDevice(options: ConnectOptions = {}) {
   return { device, topic, responseTopic: `${topic}/result` };
 }
 
-function respond(device: TestClient, { properties }: IPublishPacket, payload: string): Promise<number> {
+function respond(
+  device: TestClient,
+  { properties }: IPublishPacket,
+  payload: string,
+  retain = false,
+): Promise<number> {
   const { responseTopic, correlationData } = properties!;
-  return device.publish(responseTopic!, payload, { qos: 1, properties: { correlationData } });
+  return device.publish(responseTopic!, payload, { qos: 1, retain, properties: { correlationData } });
 }
 
 /** Returns whether anything subscribes to a topic. */
@@ -49,12 +54,13 @@ it.each([{}, { responseTopic: 'shared', requireCorrelationData: true }])(
     const requests = [await device.receive(), await device.receive()];
     await respond(device, late, 'late');
     await device.publish(late.properties!.responseTopic!, 'without Correlation Data', { qos: 1 });
-    for (const request of requests.reverse()) await respond(device, request, `for ${request.payload}`);
+    for (const request of requests.reverse())
+      await respond(device, request, `for ${request.payload}`, request === requests[0]);
     expect((await Promise.all(calls)).map(textOf)).toEqual(['for a', 'for b']);
   },
 );
 
-it("a named topic serves one call, which gets no retained message and no other tenant's", async () => {
+it("a named topic serves one call, which gets a new retained message, but no stored one and no other tenant's", async () => {
   const { device, ...topics } = await newDevice({ version: 4 });
   const { responseTopic } = topics;
   await device.publish(responseTopic, 'stored', { qos: 1, retain: true });
@@ -67,8 +73,7 @@ it("a named topic serves one call, which gets no retained message and no other t
     missing: [],
   });
   await api.send('POST /api/v1/publish?tenant=acme', { topic: responseTopic, payload: 'foreign', qos: 1 });
-  await device.publish(responseTopic, 'repeated', { qos: 1, retain: true });
-  for (const payload of ['first', 'second']) device.post(responseTopic, payload);
+  for (const payload of ['first', 'second']) device.post(responseTopic, payload, { retain: true });
   expect(textOf(await call)).toBe('first');
   await device.expectNoMore();
   await eventually(async () => expect(await isHeard(responseTopic)).toBe(false));

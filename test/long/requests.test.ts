@@ -86,7 +86,7 @@ describe.skipIf(lacksProgram('python3'))('three nodes', () => {
     const plan = Array.from({ length: 1_000 }, (_, at) => pairs[at % pairs.length]);
     const calls = plan.map((pair, call) => ask(pair, call, 60));
     const early = Promise.race(calls).then(result => expect.unreachable(`a call has ended early: ${result}`));
-    // Each call is offered a message with its own id, once as a retained one and once in another tenant.
+    // Each call is offered a message with its own id in another tenant.
     const decoys = [];
     for (const _ of plan) {
       const { payload, properties } = await Promise.race([observer.receive(), early]);
@@ -96,11 +96,8 @@ describe.skipIf(lacksProgram('python3'))('three nodes', () => {
         properties: { correlationDataBase64: properties.correlationData.toString('base64') },
       });
     }
-    for (const body of [
-      { tenant: 'acme', messages: decoys },
-      { messages: decoys.map(one => ({ ...one, retain: true })) },
-    ])
-      expect(await new ApiClient(first).status('POST /api/v1/publish/bulk', body)).toBe(200);
+    const body = { tenant: 'acme', messages: decoys };
+    expect(await new ApiClient(first).status('POST /api/v1/publish/bulk', body)).toBe(200);
     await killed.kill9();
     for (const { release } of devices) release();
 

@@ -14,11 +14,6 @@ import {
   SUBSCRIBE_MS_MAX,
 } from './thread-messages.js';
 
-const TAKEN: RequestFailure = {
-  kind: 'conflict',
-  message: `another call waits on this response topic, and could get the same response, so ${NOT_SENT}; use another topic, or a correlation field with a unique value`,
-};
-
 const NOT_SUBSCRIBED: RequestFailure = {
   kind: 'unavailable',
   message: `the node could not subscribe to the response topic in time, so ${NOT_SENT}`,
@@ -55,11 +50,10 @@ export class Exchanges {
   }
 
   async run(request: DeviceRequest): Promise<RequestOutcome> {
-    const { tenant, responseTopic, correlationDataBase64, match } = request;
+    const { tenant, responseTopic, correlationDataBase64 } = request;
     const key = `${tenant}\0${responseTopic}`;
     const topic =
       this.topics.get(key) ?? this.inTurn(() => new ResponseTopic(this.shard, tenant, responseTopic));
-    if (topic.isTaken(match)) return TAKEN;
     const exchange = new TimedExchange(request);
     this.topics.set(key, topic);
     this.byCorrelationData.set(correlationDataBase64, exchange);
@@ -136,6 +130,6 @@ class TimedExchange implements Exchange {
 
 function timedOut({ request: { responseTopic, timeoutSeconds }, ignored }: Exchange): RequestFailure {
   const silence = `no response came on ${quote(responseTopic)} within ${timeoutSeconds} s; ${MAY_HAVE_ARRIVED}`;
-  const others = `. The node ignored ${counted(ignored, 'message')} there, for a retain flag or for a missing or different id`;
+  const others = `. The node ignored ${counted(ignored, 'message')} there, for a missing or different id, or as a repeat`;
   return { kind: 'timed-out', message: ignored === 0 ? silence : silence + others };
 }

@@ -5,6 +5,7 @@
  * | --- | --- |
  * | routes.ts | checks a call, and chooses how its response is recognised |
  * | waiting-calls.ts | the bounds on the calls that wait, and their way to an mqtt thread |
+ * | reservations.ts | refuses a call that could get the response of another, on any node |
  * | exchanges.ts | subscribes, publishes and waits, in the first mqtt thread |
  * | response-topic.ts | the subscriber of one topic, which gives each response to its call |
  *

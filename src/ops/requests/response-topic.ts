@@ -3,6 +3,7 @@ import { bufferOf } from '../../base/bytes.js';
 import { decodeProperties, viewOf } from '../../clients/message-view.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
 import { Message } from '../../contract/message.js';
+import { isReplayId } from '../../contract/will.js';
 import type { Publication } from '../../mqtt/message/publication.js';
 import type { Subscriber } from '../../mqtt/message/subscriber.js';
 import { Subscription } from '../../mqtt/message/subscription.js';
@@ -10,7 +11,7 @@ import type { Tenant } from '../../mqtt/message/tenant.js';
 import { wantsOf } from '../../mqtt/routing/local-routes.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { fieldsOf, idOf } from './json-fields.js';
-import type { DeviceRequest, Match, RequestOutcome } from './thread-messages.js';
+import type { DeviceRequest, RequestOutcome } from './thread-messages.js';
 
 /** One call in the mqtt thread. */
 export interface Exchange {
@@ -61,17 +62,10 @@ export class ResponseTopic implements Subscriber {
     routes.removeSubscription(this.tenant, this.subscription.filter, '', false);
   }
 
-  /** Returns whether the response of a new call could be confused with that of a waiting one. */
-  isTaken(match: Match): boolean {
-    return [...this.exchanges].some(
-      ({ request, state }) => state !== 'ended' && overlap(request.match, match),
-    );
-  }
-
   deliver(publication: Publication): boolean {
     const message = publication.toMessage(new Message());
-    // Bridges and the broker itself repeat retained messages, so even a live one may be old.
-    const answered = message.retain ? undefined : this.exchangeOf(message);
+    // A retained status that the broker repeats after an outage may be older than the request.
+    const answered = isReplayId(publication.deduplicationId) ? undefined : this.exchangeOf(message);
     if (answered === undefined) {
       for (const exchange of this.exchanges) exchange.ignored++;
     } else {
@@ -104,11 +98,6 @@ export class ResponseTopic implements Subscriber {
   readonly hasCapacity = inNoGroup;
   readonly hasSpareCapacity = inNoGroup;
   readonly hasShortQueue = inNoGroup;
-}
-
-function overlap(one: Match, other: Match): boolean {
-  if (one.by === 'field' && other.by === 'field') return one.name === other.name && one.value === other.value;
-  return one.by === 'topic' || other.by === 'topic';
 }
 
 function inNoGroup(): never {

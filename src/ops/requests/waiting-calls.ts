@@ -1,5 +1,7 @@
+import { z } from 'zod';
 import type { FeatureContext } from '../../control/control.js';
 import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import { type Reservation, Reservations } from './reservations.js';
 import {
   CANCEL_REQUEST,
   DEVICE_REQUEST,
@@ -24,6 +26,14 @@ export const NODE_LOAD_MAX: Readonly<Load> = { calls: 2_000, bytes: 64 * MIB };
 /** The mqtt thread ends each call itself. It is given this much longer before it counts as stalled. */
 const GRACE_MS = 2_000;
 
+/** A call waits this long for the objection of another node. */
+const OBJECTION_MS_MAX = 3_000;
+
+const TAKEN: RequestOutcome = {
+  kind: 'conflict',
+  message: `another call waits on this response topic, and could get the same response, so ${NOT_SENT}; use another topic, or a correlation field with a unique value`,
+};
+
 /** Bounds the calls that wait on this node, and passes each to an mqtt thread. */
 export class WaitingCalls {
   /** The number of this node's callers that have got each outcome. */
@@ -35,6 +45,7 @@ export class WaitingCalls {
   private readonly endings = new Set<(outcome: RequestOutcome) => void>();
   /** Reaches a node with the mqtt module, if this one lacks it. */
   private readonly remote: NodeRequest<DeviceRequest, RequestOutcome>;
+  private readonly reservations: Reservations;
   private isStopping = false;
 
   constructor(context: FeatureContext) {
@@ -45,9 +56,22 @@ export class WaitingCalls {
       handle: request => this.withinBounds(request, undefined),
       isOnce: true,
     });
+    const reserve = nodeRequest({
+      request: objectOf<Reservation>(),
+      response: z.object({ objects: z.boolean() }),
+      handle: foreign => ({ objects: this.reservations.objectsTo(foreign) }),
+      deadlineMs: OBJECTION_MS_MAX,
+    });
     const options = { groups: rpc.groups, isResponding: services.mqtt.enabled };
     this.context = context;
-    this.remote = context.nodes.serve('requests', { ask }, options).ask;
+    const requests = context.nodes.serve('requests', { ask, reserve }, options);
+    this.remote = requests.ask;
+    this.reservations = new Reservations(async wanted => {
+      const { responses } = await requests.reserve.requestAll(wanted, {
+        among: ({ id }) => id !== context.nodes.self.id,
+      });
+      return responses.some(({ value }) => value.objects);
+    });
   }
 
   get count(): number {
@@ -101,22 +125,30 @@ export class WaitingCalls {
   /** A call that was passed to another node cannot be cancelled, and keeps its place until it ends there. */
   private async pass(request: DeviceRequest, signal: AbortSignal | undefined): Promise<RequestOutcome> {
     const { threads } = this.context;
+    const { tenant, responseTopic, match, correlationDataBase64: id } = request;
     const deadlineMs = SUBSCRIBE_MS_MAX + request.timeoutSeconds * 1_000 + GRACE_MS;
     const [thread] = threads.mqtt;
     if (thread === undefined) {
-      const result = await this.remote.requestAny(request, { tenant: request.tenant, deadlineMs });
+      const result = await this.remote.requestAny(request, {
+        tenant,
+        deadlineMs: deadlineMs + OBJECTION_MS_MAX,
+      });
       if (result.kind === 'ok') return result.value;
       return unavailable(`no node with the mqtt module has answered (${result.detail}); ${MAY_HAVE_ARRIVED}`);
     }
-    const cancel = () => threads.send(thread, CANCEL_REQUEST, request.correlationDataBase64);
+    const reservation = { id, tenant, responseTopic, match };
+    const cancel = () => threads.send(thread, CANCEL_REQUEST, id);
     signal?.addEventListener('abort', cancel);
     try {
+      if (!(await this.reservations.reserve(reservation))) return TAKEN;
+      if (signal?.aborted || this.isStopping) return { kind: 'cancelled', message: NOT_SENT };
       return await threads.request(thread, DEVICE_REQUEST, request, deadlineMs);
     } catch (error) {
       // A stalled thread must not publish the request when it resumes.
       cancel();
       return unavailable(`${(error as Error).message}; ${MAY_HAVE_ARRIVED}`);
     } finally {
+      this.reservations.release(reservation);
       signal?.removeEventListener('abort', cancel);
     }
   }

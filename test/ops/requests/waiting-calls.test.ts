@@ -11,7 +11,10 @@ function stalledNode() {
     threads: { mqtt: [{}], request: () => death, send: () => undefined },
   } as never);
   const ask = (tenant: string, payloadBase64: string) =>
-    calls.ask({ tenant, message: { payloadBase64 } } as never, new AbortController().signal);
+    calls.ask(
+      { tenant, match: { by: 'correlation-data' }, message: { payloadBase64 } } as never,
+      new AbortController().signal,
+    );
   return { calls, ask, die };
 }
 

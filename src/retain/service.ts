@@ -22,7 +22,7 @@ import {
   isMovedOutInAny,
   type Placements,
 } from '../kv/coprocessor/placements.js';
-import type { SnapshotEngine } from '../kv/engine/engine.js';
+import type { KvReader, SnapshotEngine } from '../kv/engine/engine.js';
 import { MemoryEngine } from '../kv/engine/memory-engine.js';
 import { beginScanStep } from '../kv/engine/scan-time.js';
 import { copyOf, KIND_TOPIC, SERVICE } from '../kv/keys.js';
@@ -44,6 +44,7 @@ import {
 } from './commands.js';
 import { Expiry } from './expiry.js';
 import { RetainCoprocessor } from './retain.js';
+import { isBridgeState, isSys, withBridgeStates } from './sys-topics.js';
 import { topicKey } from './topic-key.js';
 
 interface Lookup {
@@ -55,6 +56,7 @@ interface Lookup {
    * the lookup.
    */
   readonly isEarly: boolean;
+  readonly isNodeLocal: boolean;
   /** True if the write barrier has skipped a store. */
   readonly isPartial?: boolean;
   readonly dueMs: number;
@@ -73,6 +75,7 @@ export interface RetainServiceOptions {
   readonly dueWork: DueWork;
   /** Returns the cluster's time. */
   readonly nowMs: () => number;
+  readonly isInCluster: boolean;
   readonly prefixes?: RetainedPrefixes | undefined;
 }
 
@@ -92,7 +95,7 @@ const LOOKUP_RETRY_MS = 200;
  * lookup reads the local replicas once they hold everything that was published before the lookup arrived
  * (`WriteBarrier`).
  *
- * Topics below `$SYS/` describe this node, so each node keeps its own in memory.
+ * Topics below `$SYS/` describe this node, so each node keeps its own in memory (sys-topics.ts).
  */
 export class RetainService implements RangeProposerOwner {
   /** The proposer is set after construction, because it needs this service as its owner. */
@@ -183,10 +186,16 @@ export class RetainService implements RangeProposerOwner {
     return op === OP.RETAIN_SET || op === OP.RETAIN_LOOKUP;
   }
 
-  /** Returns true if a request concerns `$SYS/`, which each node stores for itself. */
+  /** Returns true if a request concerns a topic that each node stores for itself. */
   isNodeLocal(op: Op, body: ByteReader): boolean {
-    if (op === OP.RETAIN_LOOKUP) return isSys(readLookup(body, 1).filters[0]!);
-    return isSys(this.request.over(body).message.topic);
+    if (op === OP.RETAIN_SET) return this.isOwn(this.request.over(body).message.topic);
+    const { bytes, position, end } = body;
+    if (!isSys(readLookup(body, 1).filters[0]!)) return false;
+    return readLookup(body.over(bytes, position, end)).filters.some(filter => this.isOwn(filter));
+  }
+
+  private isOwn(topicOrFilter: Uint8Array): boolean {
+    return isSys(topicOrFilter) && !(this.options.isInCluster && isBridgeState(topicOrFilter));
   }
 
   /** Handles a request from an mqtt thread. `body` need only be valid during the call. */
@@ -197,9 +206,12 @@ export class RetainService implements RangeProposerOwner {
     }
     const dueMs = this.options.clock.monotonicMs() + TIMINGS.retainedLookupMs;
     const isEarly = this.range === undefined;
-    const lookup = { peer, callId, body: Buffer.from(body.raw(body.remaining)), isEarly, dueMs };
-    const { cursor, filters } = readLookup(this.reader.over(lookup.body), 1);
-    if (isSys(filters[0]!)) this.respond(lookup, this.sys, this.sysEngine);
+    const bytes = Buffer.from(body.raw(body.remaining));
+    const isNodeLocal = this.isNodeLocal(op, this.reader.over(bytes));
+    const lookup = { peer, callId, body: bytes, isEarly, isNodeLocal, dueMs };
+    const { cursor } = readLookup(this.reader.over(bytes), 1);
+    // A node's own topics need no replica. They wait only for the states of bridges among them.
+    if (isNodeLocal && (isEarly || !this.options.isInCluster)) this.respond(lookup);
     else if (cursor.length > 0) this.lookups.push(lookup);
     else
       this.options.writeBarrier.after(outcome =>
@@ -222,7 +234,7 @@ export class RetainService implements RangeProposerOwner {
       writeMessage(beginSet(writer, this.options.limits).text(tenant), message);
       return writer.raw(body.bytes, messageEnd, body.end);
     };
-    if (isSys(message.topic)) {
+    if (this.isOwn(message.topic)) {
       const status = this.setSys(writeSet(new ByteWriter(256), this.options.limits));
       if (status === STATUS.LIMIT) this.setSys(writeClear(new ByteWriter(256)));
       return this.reply(peer, callId, status);
@@ -242,8 +254,11 @@ export class RetainService implements RangeProposerOwner {
         this.refusals.set(peer, (this.refusals.get(peer) ?? new Map()).set(callId, admission));
       writeClear(proposer.begin(peer, callId));
     } else {
+      // A bridge does not wait for its state to be stored, so that its live messages flow without a majority.
+      const waits = !isBridgeState(message.topic);
+      if (!waits) this.reply(peer, callId, STATUS.OK);
       if (admission.clearsFirst) this.submit(writeClear);
-      writeSet(proposer.begin(peer, callId), admission.limits);
+      writeSet(proposer.begin(peer, waits ? callId : 0), admission.limits);
     }
     proposer.end();
   }
@@ -335,10 +350,13 @@ export class RetainService implements RangeProposerOwner {
     return isMovedOutInAny(this.proposer.coprocessors, tenant) ? STATUS.NO_QUORUM : STATUS.OK;
   }
 
-  /** Refuses a command that has timed out. An import step is submitted only once, so it must still be applied. */
+  /** Refuses a command that has timed out. Nobody repeats an import step or a bridge's state, so those must still be applied. */
   timedOut(peer: number, callId: number, command: ByteReader): boolean {
     if (peer !== SELF) this.reply(peer, callId, STATUS.NO_QUORUM);
-    return command.u8() === RETAIN_COMMAND.ADD;
+    const kind = command.u8();
+    if (kind !== RETAIN_COMMAND.SET) return kind === RETAIN_COMMAND.ADD;
+    command.skip(SET_HEAD_BYTES - 1);
+    return isBridgeState(this.request.over(command).message.topic);
   }
 
   /** Refuses a request after a delay, because its tenant is moving or has moved to another store group. */
@@ -375,15 +393,15 @@ export class RetainService implements RangeProposerOwner {
   /** Answers waiting lookups within a time budget. Call it after each turn of the store. */
   turned(): void {
     if (!this.behind) return;
-    const { range, options } = this;
+    const { options } = this;
     const endMs = options.clock.monotonicMs() + LOOKUP_MS_MAX;
     do {
       // A new lookup queues behind the parked ones of its peer, and those of other peers do not delay it.
       const lookup = this.lookups.shift();
-      if (lookup === undefined) this.respond(this.unpark(this.drainedPeer()!), range!, options.engine);
+      if (lookup === undefined) this.respond(this.unpark(this.drainedPeer()!));
       else if (lookup.isEarly) this.reply(lookup.peer, lookup.callId, STATUS.NO_QUORUM);
       else if (this.parked.has(lookup.peer) || options.congested(lookup.peer)) this.park(lookup);
-      else this.respond(lookup, range!, options.engine);
+      else this.respond(lookup);
     } while (this.behind && options.clock.monotonicMs() < endMs);
   }
 
@@ -408,13 +426,16 @@ export class RetainService implements RangeProposerOwner {
     return undefined;
   }
 
-  private respond(
-    { peer, callId, body, isPartial }: Lookup,
-    from: RetainCoprocessor,
-    engine: SnapshotEngine,
-  ): void {
+  private sysReaderFor(lookup: Buffer): KvReader {
+    const { isInCluster, engine } = this.options;
+    if (!isInCluster) return this.sysEngine;
+    return withBridgeStates(this.sysEngine, engine, readLookup(this.reader.over(lookup), 1).tenant);
+  }
+
+  private respond({ peer, callId, body, isPartial, isNodeLocal }: Lookup): void {
     const frame = this.frame.reset().u8(OP.REPLY).u32(callId);
-    from.query(this.reader.over(body), engine, frame);
+    const engine = isNodeLocal ? this.sysReaderFor(body) : this.options.engine;
+    (isNodeLocal ? this.sys : this.range!).query(this.reader.over(body), engine, frame);
     if (isPartial) writePartialMark(frame);
     if (frame.bytes[STATUS_AT] === STATUS.NO_QUORUM) this.refuseLater(peer, callId, LOOKUP_RETRY_MS);
     else this.options.send(peer, frame.bytes, 0, frame.length);
@@ -456,13 +477,3 @@ export class RetainService implements RangeProposerOwner {
 
 /** The offset of the status in a reply frame, after the op code and the call id. */
 const STATUS_AT = 5;
-
-const SYS = Buffer.from('$SYS/');
-
-/**
- * Returns true for a topic or filter below `$SYS/`. No wildcard matches `$SYS`, so a filter matches only such topics or
- * none.
- */
-function isSys(topicOrFilter: Uint8Array): boolean {
-  return Buffer.compare(topicOrFilter.subarray(0, SYS.length), SYS) === 0;
-}

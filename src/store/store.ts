@@ -112,6 +112,7 @@ export interface StoreRangesOptions {
   /** Sends a Raft frame to the store of another node. */
   readonly sendFrame: StoreSender;
   readonly writeBarrierWire: WriteBarrierWire;
+  readonly isInCluster?: boolean;
   /** The writes that this node has forwarded to other nodes' stores. */
   readonly proxiedWrites?: PendingWrites | undefined;
   /** Flushes the outgoing frames. It is called just before the thread waits for the disk. */
@@ -246,6 +247,7 @@ export class StoreRanges {
       dueWork: this.dueWork,
       nowMs: options.nowMs,
       limits: options.limits.retain,
+      isInCluster: options.isInCluster ?? false,
       prefixes: options.retainedPrefixes,
     });
   }

@@ -43,6 +43,15 @@ beforeAll(async () => {
 });
 stopAfterAll(all);
 
+it("a bridge's state is retained for both frontends", async () => {
+  const [site, monitor] = [await client(0), await client(1)];
+  const topic = '$SYS/broker/connection/site/state';
+  await site.publish(topic, '1', { qos: 1, retain: true });
+  await monitor.subscribe('$SYS/broker/connection/#');
+  await monitor.receive({ topic, payload: '1', retain: true });
+  await site.publish(topic, '', { qos: 1, retain: true });
+});
+
 describe('nodes with some of the modules', () => {
   it('open only the ports and files that they need', async () => {
     for (const { broker } of backends) await expect(connect(broker)).rejects.toThrow();

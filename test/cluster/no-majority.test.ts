@@ -1,5 +1,7 @@
 /** Two of the three nodes that store are killed, and start again. */
+
 import { expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
 import { get } from '../e2e/broker.js';
 import { type ConnectOptions, connect, open, type TestClient, unique } from '../e2e/client/client.js';
 import { expectReplicated, storageNodesOf, useCluster } from '../e2e/cluster-host.js';
@@ -28,6 +30,8 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
   await reader.subscribe(`${topic}/live`, { qos: 1 });
   await writer.publish(`${topic}/live`, 'x', { qos: 1 });
   await reader.receive({ payload: 'x' });
+  const state = '$SYS/broker/connection/site/state';
+  expect(await writer.publish(state, '1', { qos: 1, retain: true })).toBeLessThan(0x80);
 
   // MQTT 3.1.1 cannot refuse a message, so its PUBACK is withheld until the majority is back.
   oldWriter.post(`${topic}/queue`, 'withheld', { qos: 1 });
@@ -57,6 +61,9 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
       body: expect.stringContaining('cannot serve stored sessions'),
     });
   });
+  const monitor = await client();
+  await monitor.subscribe('$SYS/broker/version');
+  await monitor.receive({ retain: true });
   await oldWriter.ping();
   expect(oldWriter.unread).toEqual([]);
 
@@ -69,4 +76,8 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
   );
   await reader.subscribe(topic, { qos: 1 });
   await reader.receive({ payload: 'old', retain: true });
+  const api = new ApiClient(killed[0].broker);
+  await eventually(async () =>
+    expect(await api.status(`GET /api/v1/retained/message?topic=${state}`)).toBe(200),
+  );
 });

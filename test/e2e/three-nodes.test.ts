@@ -361,3 +361,54 @@ it('any node lists and adds up the refusals of all', async () => {
   expect(items).toMatchObject([{ kind: 'message', count: 3 }]);
   expect(new Set(items[0].clients.map(({ node }: { node: string }) => node)).size).toBe(3);
 });
+
+it.each([{}, { payload: '{"id":1}', correlationField: 'id' }])(
+  'of three calls with %j that await one response on different nodes, one is sent',
+  async fields => {
+    const [device, topic] = [await client(0, { version: 4 }), unique('plug')];
+    await device.subscribe(topic);
+    const body = { topic, responseTopic: `${topic}/result`, timeoutSeconds: 60, ...fields };
+    const statuses: number[] = [];
+    const ask = async (at: number) =>
+      statuses.push(await new ApiClient(hosts[at]!.broker).status('POST /api/v1/request', body));
+    const answer = async (calls: Promise<unknown>[]) => {
+      await device.receive();
+      device.post(body.responseTopic, '{"id":1}', { retain: true });
+      await Promise.all(calls);
+    };
+    const rivals = [0, 1, 2].map(ask);
+    await eventually(async () => expect(statuses).toEqual([409, 409]));
+    await answer(rivals);
+    await answer([ask(1)]);
+    expect(statuses).toEqual([409, 409, 200, 200]);
+    await device.expectNoMore();
+  },
+);
+
+it('the state of a bridge that changes its node is retained alike on all nodes', async () => {
+  const clientId = unique('site');
+  const topic = `$SYS/broker/connection/${clientId}/state`;
+  const watcher = await client(2);
+  await watcher.subscribe(topic, { qos: 1 });
+  const expectState = async (payload: string) => {
+    await watcher.receive({ payload });
+    for (const at of hosts.keys())
+      for (const filter of [topic, `$SYS/+/+/${clientId}/#`]) {
+        const monitor = await client(at);
+        await monitor.subscribe(filter);
+        await monitor.receive({ topic, payload, retain: true });
+      }
+  };
+  for (const at of [0, 1]) {
+    const will = { topic, payload: Buffer.from('0'), qos: 1, retain: true };
+    const site = await client(at, { version: 4, clientId, will });
+    await site.publish(topic, '1', { qos: 1, retain: true });
+    await expectState('1');
+    site.drop();
+    await expectState('0');
+  }
+  const { items } = (
+    await new ApiClient(hosts[2]!.broker).send('GET /api/v1/retained/children?parent=$SYS/broker')
+  ).body;
+  expect(items.map(({ name }) => name).join(' ')).toMatch(/clients connection .*version/);
+});

@@ -308,6 +308,7 @@ class StoreWorker {
         sendFrame(store, frame);
       },
       writeBarrierWire: wire ?? NO_PEERS,
+      isInCluster: wire !== undefined,
       flush: () => {
         network?.flush();
         this.siblings?.flush();

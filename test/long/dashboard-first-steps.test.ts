@@ -89,14 +89,14 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await page.getByText(`mosquitto_sub -h 127.0.0.1 -p ${ports[2]} -u USER`).waitFor();
     await press('First steps');
     await page.locator('.toast p').waitFor({ state: 'detached' });
-    await linesAfter(1);
+    expect(String(await linesAfter(1))).not.toContain('openssl');
 
     await steps.getByLabel('Name or address').fill('mqtts://localhost:8883');
     await press('Use this name');
     await steps.getByRole('alert').waitFor();
     await steps.getByLabel('Name or address').fill('localhost ');
     await press('Use this name');
-    const [certificate, file, start] = await steps.locator('[open] pre').allTextContents();
+    const [certificate, file, start] = await linesAfter(1);
     await terminal.run(`sh -ec '${certificate}'`);
     writeFileSync(join(terminal.folder, 'shoalmq.yaml'), file);
     broker.kill();

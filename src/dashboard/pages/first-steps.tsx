@@ -144,11 +144,22 @@ function TlsStep({
           required
         />
       </Form>
-      <p>
-        In the folder in which the broker was started, make an authority and a certificate for that name with
-        OpenSSL 3, unless you have a certificate. Run the same lines again within each year to renew it.
-      </p>
-      <Lines text={certificateCommands(host ?? EXAMPLE_HOST)} />
+      {/* Commands with an example's name would renew the certificate for that name, and lock the devices out. */}
+      {host === null ? (
+        <p>Enter the name to get the commands that make or renew a certificate.</p>
+      ) : (
+        <>
+          <p>
+            Unless you have a certificate, run this with OpenSSL 3 in the folder in which the broker was
+            started. Run it again within each year to renew the certificate.{' '}
+            <b>
+              Devices must trust <code>ca.pem</code>
+            </b>
+            , because a renewal replaces <code>host.pem</code>.
+          </p>
+          <Lines text={certificateCommands(host)} />
+        </>
+      )}
       <p>
         Put these lines into <code>shoalmq.yaml</code> in that folder, or merge them into the file that you
         have. They keep the ports without TLS on this machine.

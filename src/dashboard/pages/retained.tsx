@@ -16,6 +16,12 @@ import { PagedTable } from '../widgets/table.js';
 const PER_PAGE = 50;
 const EXAMPLES_MAX = 5;
 
+const topicCell = ({ topic }: { readonly topic: string }) => (
+  <Link to="topics" params={{ topic }}>
+    <Name text={topic} />
+  </Link>
+);
+
 export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
   const { mayChange } = useSession();
   const tenant = useOneTenant();
@@ -26,11 +32,6 @@ export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
   };
   const [typed, setTyped] = useState(filter);
   useLayoutEffect(() => setTyped(filter), [filter]);
-  const link = ({ topic }: { readonly topic: string }) => (
-    <Link to="topics" params={{ topic }}>
-      <Name text={topic} />
-    </Link>
-  );
   return (
     <>
       <Heading
@@ -59,7 +60,7 @@ export function RetainedPage({ params: { filter = '#' } }: PageProps): VNode {
           paged={paged}
           keyOf={({ topic }) => topic}
           columns={[
-            { title: 'Topic', cell: link },
+            { title: 'Topic', cell: topicCell },
             { title: 'Payload', cell: message => <PayloadPreview payload={payloadOf(message)} /> },
             {
               title: 'Size',

@@ -32,6 +32,8 @@ export interface Access {
   readonly authorizer: Authorizer;
   /** The sources that admit clients, each as in `Grant.source`. Hooks that no reload replaces need none. */
   readonly logins?: LoginSources;
+  /** True if a client whose will is denied is admitted without it. */
+  readonly dropsDeniedWills?: boolean;
 }
 
 export interface LoginSources {

@@ -79,6 +79,7 @@ export function authOf({ auth }: Pick<Config, 'auth'>, listener: ListenerSetting
     aclFile: hasRights ? aclFile : auth.aclFile,
     rights: hasRights ? (rights ?? []) : auth.rights,
     widerSubscriptions: widerSubscriptions ?? auth.widerSubscriptions,
+    deniedWills: auth.deniedWills,
   };
 }
 

@@ -116,6 +116,7 @@ export function translate(conf: MosquittoConf, files: AccessFiles, machine: Mach
   problems.push(...obstacles);
   const listeners = conf.listeners.map(listener => withAddress(listener, machine, notes));
   translateListeners(listeners, obstacles.length > 0, files, result);
+  settings.set('auth.deniedWills', 'drop');
   settings.set('limits.sessionExpirySecondsMax', FOREVER_SECONDS);
   for (const [key, value] of Object.entries(WIDER_LIMITS)) settings.set(`limits.${key}`, value);
   for (const [name, [key, convert]] of KEYS) {
@@ -137,11 +138,16 @@ export function translate(conf: MosquittoConf, files: AccessFiles, machine: Mach
     );
   }
   translateBridges(conf.bridges, obstacles.length > 0, result);
-  if (!settings.has('limits.packetBytesMax'))
-    notes.push('packets may have 1 MiB, where mosquitto takes larger ones: see limits.packetBytesMax');
+  if (!settings.has('limits.packetBytesMax')) settings.set('limits.packetBytesMax', packetBytesFor(machine));
   translateQueues(conf.general, machine.memoryBytes, result);
   notes.push(OTHER_DIFFERENCES);
   return result;
+}
+
+/** mosquitto 2.0 takes packets of any size. A node needs about 100 times its largest packet in memory (docs/sizing.md). */
+function packetBytesFor({ memoryBytes }: Machine): number {
+  const mebibytes = Math.max(1, Math.floor(memoryBytes / 100 / 2 ** 20));
+  return Math.min(mebibytes * 2 ** 20, PACKET_BYTES_MAX);
 }
 
 /** A WebSocket listener of mosquitto may name a network interface instead of a host. */

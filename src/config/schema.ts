@@ -444,6 +444,12 @@ export const configSchema = z.strictObject({
         .describe(
           'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
         ),
+      deniedWills: z
+        .enum(['refuse', 'drop'])
+        .default('refuse')
+        .describe(
+          'if a client may not publish its will: refuse the client, or admit it without the will, as mosquitto does',
+        ),
       plugin: file('JavaScript module with an authenticator or authorizer of your own'),
       login: loginSources
         .default([])

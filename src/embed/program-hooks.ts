@@ -54,7 +54,8 @@ export class ProgramHooks implements Embedder {
 
   hooks(configured: Auth): Auth {
     const { login, rights } = configured.hasOwnHook;
-    const over = ({ authenticator, authorizer, logins }: Access): Access => ({
+    const over = ({ authenticator, authorizer, logins, dropsDeniedWills = false }: Access): Access => ({
+      dropsDeniedWills,
       ...(logins && !this.options.authenticate && { logins }),
       authenticator: this.authenticatorOver(authenticator),
       authorizer: this.authorizerOver(authorizer),

@@ -38,6 +38,12 @@ describe('a mosquitto.conf', () => {
     expect(read('').settings).toMatchObject({ 'limits.inflightOutboundMax': 20 });
   });
 
+  it("without a size limit takes the packets that the machine's memory allows, also into queues", () => {
+    const { packetBytesMax, queueBytesMax } = limitsOf('');
+    expect(packetBytesMax).toBe(40 * 2 ** 20);
+    expect(queueBytesMax).toBeGreaterThan(packetBytesMax);
+  });
+
   it('keeps QoS 0 for absent clients, and the births of Sparkplug', () => {
     const plugin = 'plugin /usr/lib/mosquitto_sparkplug_aware.so';
     const { settings, problems } = read(
@@ -116,6 +122,7 @@ describe('a mosquitto.conf', () => {
     expect(settings).toEqual({
       'auth.aclFile': '/etc/mosquitto/acl',
       'auth.anonymous': false,
+      'auth.deniedWills': 'drop',
       'listeners.tls.auth.certificateLogin': 'never',
       'auth.passwordFile': '/etc/mosquitto/my passwords',
       'auth.widerSubscriptions': 'filter',

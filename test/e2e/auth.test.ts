@@ -201,3 +201,29 @@ describe('access control', () => {
     expect(await client.subscribe(['$share/g/home/alice/x', '$share/g/home/bob/x'])).toEqual([0, 0x87]);
   });
 });
+
+describe('auth.deniedWills: drop', () => {
+  const lenient = useBroker({
+    set: {
+      'threads.mqtt': 1,
+      'auth.passwordFile': passwordFile,
+      'auth.aclFile': aclFile,
+      'auth.deniedWills': 'drop',
+    },
+  });
+
+  it('admits a client without its denied will, counts that, and keeps an allowed will', async () => {
+    const reader = await connect(lenient, admin);
+    await reader.subscribe('#', { qos: 1 });
+    for (const clean of [true, false]) {
+      const clientId = unique('plug');
+      for (const topic of ['tele/LWT', '$SYS/reserved', 'log/alice']) {
+        const will = { topic, payload: Buffer.from('gone'), qos: 1, retain: true };
+        (await connect(lenient, { ...alice, version: 4, clientId, clean, will })).drop();
+      }
+      await reader.receive({ topic: 'log/alice' });
+    }
+    await reader.expectNoMore();
+    expect(await lenient.metric('shoalmq_drops_total', /not_authorized/)).toBe(4);
+  });
+});

@@ -24,6 +24,7 @@ export interface AccessSettings {
   readonly certificateLogin?: CertificateLogin;
   readonly aclFile?: string | undefined;
   readonly widerSubscriptions?: 'refuse' | 'filter';
+  readonly deniedWills?: 'refuse' | 'drop';
   readonly plugin?: string | undefined;
   readonly login?: readonly LoginSettings[];
   readonly rights?: readonly RightsSettings[];
@@ -58,7 +59,8 @@ export async function openAccess(
   const authenticator = isAlone
     ? chain[0]!.authenticator
     : new LoginChain(chain.map(source => ({ ...source, tenant: auth.tenant })));
-  return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins }));
+  const dropsDeniedWills = auth.deniedWills === 'drop';
+  return sources.shared(['access', auth], () => ({ authenticator, authorizer, logins, dropsDeniedWills }));
 }
 
 /** The sources that `passwordFile`, `plugin` and `certificateLogin` name come first. */

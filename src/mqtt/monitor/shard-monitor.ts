@@ -196,7 +196,7 @@ export class ShardMonitor implements DropMonitor {
       kind: 'denied',
       topic: topic.toString(),
       reason: 'not_authorized',
-      detail: `the client may no longer publish its ${what}`,
+      detail: `the client may not publish its ${what}`,
     }));
     this.reportDrop(client, topic, 1, 'not_authorized');
   }

@@ -146,8 +146,22 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const topic = delay?.topic ?? name;
     whenDecided(sessions.turns, this.mayPublishWill(topic), isAllowed => {
       if (isAllowed) proceed();
+      else if (isAllowed === false && this.connection.access.versions.hooks.dropsDeniedWills)
+        this.openWithoutWill();
       else this.refuseFor(isAllowed, 'publish', topic, qos, retain);
     });
+  }
+
+  private openWithoutWill(): void {
+    const { identity, packet } = this;
+    if (this.handshake.isOver) return;
+    this.sessions.willRights.countDropped(
+      identity.tenant,
+      identity.clientId,
+      Buffer.from(packet.will!.topic),
+    );
+    this.packet = { ...packet, will: null };
+    this.claimInTurn();
   }
 
   /** Refuses the client because its will is denied, or because its rights cannot be checked now. */

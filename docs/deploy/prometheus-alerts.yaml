@@ -125,6 +125,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use a server of logins, rights or keys."
           description: '"shoalmq status" names the source and the cause. Clients that depend on it are refused.'
+      - alert: ShoalmqAuthServerWarning
+        expr: max by (job, instance) (shoalmq_alarms{name="auth-warnings"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to a server of logins, rights or keys fail."
+          description: '"shoalmq status" names the source and the cause. No good client is known to be refused so far.'
       - alert: ShoalmqWebhookFails
         expr: max by (job, instance) (shoalmq_alarms{name="webhook"}) == 1
         for: 2m

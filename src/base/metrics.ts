@@ -468,6 +468,7 @@ export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 
     'copies',
     'definitions',
     'auth-servers',
+    'auth-warnings',
     'webhook',
     'fleet',
     'disk-load',

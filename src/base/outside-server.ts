@@ -1,35 +1,40 @@
+/** The failure of a request or a probe. */
+export interface Failure {
+  /** It names no secret. */
+  readonly reason: string;
+  /** True if the server could not be reached. A probe shows when that ends. */
+  readonly isUnreachable?: boolean | undefined;
+  /** True if nothing shows that good clients are refused. */
+  readonly isMild?: boolean | undefined;
+}
+
 /** The outcomes of the requests to a server within some time. */
 export interface Outcomes {
   answered: number;
   failed: number;
-  /** The reason of the last failure. It names no secret. */
-  reason?: string | undefined;
+  /** The last severe failure, or else the first mild one. */
+  failure?: Failure | undefined;
 }
+
+/** Tries a server without any effect there, and resolves to its failure if there is one. */
+export type Probe = () => Promise<Failure | undefined>;
 
 /** A server of logins, rights, keys or events, as ops/servers watches it. */
 export class OutsideServer {
-  private readonly contact: () => Promise<unknown>;
+  private readonly contact: Probe;
   private outcomes: Outcomes = { answered: 0, failed: 0 };
-  private probing: Promise<string | undefined> | undefined;
+  private probing: ReturnType<Probe> | undefined;
 
-  /** `contact` tries the server without any effect there, and rejects with the reason of a failure. */
-  constructor(contact: () => Promise<unknown>) {
+  constructor(contact: Probe) {
     this.contact = contact;
   }
 
-  /** Counts a request, which has failed if there is a reason. */
-  count(reason?: string): void {
-    this.outcomes[reason === undefined ? 'answered' : 'failed']++;
-    if (reason !== undefined) this.outcomes.reason = reason;
-  }
-
-  /** Counts a request when it ends. */
-  watch<Response>(request: Promise<Response>): Promise<Response> {
-    request.then(
-      () => this.count(),
-      ({ message }: Error) => this.count(message),
-    );
-    return request;
+  /** Counts a request, which the server has answered unless there is a failure. */
+  count(failure?: Failure): void {
+    const { outcomes } = this;
+    outcomes[failure === undefined ? 'answered' : 'failed']++;
+    if (failure?.isMild) outcomes.failure ??= failure;
+    else if (failure !== undefined) outcomes.failure = failure;
   }
 
   /** Returns the outcomes since the last call. */
@@ -39,16 +44,9 @@ export class OutsideServer {
     return outcomes;
   }
 
-  /**
-   * Resolves to the reason why the server cannot be used, if there is one. Concurrent calls share a probe.
-   */
-  probe(): Promise<string | undefined> {
-    this.probing ??= this.contact()
-      .then(
-        () => undefined,
-        ({ message }: Error) => message,
-      )
-      .finally(() => (this.probing = undefined));
+  /** Concurrent calls share a probe. */
+  probe(): ReturnType<Probe> {
+    this.probing ??= this.contact().finally(() => (this.probing = undefined));
     return this.probing;
   }
 }

@@ -542,6 +542,18 @@ export const configSchema = z.strictObject({
         .prefault({}),
     })
     .prefault({}),
+  servers: z
+    .strictObject({
+      probeSeconds: live(
+        whole(
+          0,
+          0,
+          86_400,
+          'time without a request after which a server of logins, rights, keys or events is probed; 0 probes only after a start, a change or a failure',
+        ),
+      ),
+    })
+    .prefault({}),
   backup: z
     .strictObject({
       ageSecondsMax: live(

@@ -1,10 +1,12 @@
 /** Stored bridges and chains on a lone node. test/long/definitions.test.ts has clusters and the earlier release. */
+
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { HIDDEN } from '../../src/config/redaction.js';
+import { serve } from '../auth/chain/rig.js';
 import { ApiClient } from './api-client.js';
 import { Broker, freePort, runCli } from './broker.js';
 import { connect, cutAllClients } from './client/client.js';
@@ -286,9 +288,18 @@ describe('a stored chain', () => {
       refused: 1,
       failures,
     });
+    const working = { kind: 'http', url: (await serve(() => 204)).url };
+    for (const url of [dead.url, `${dead.url}edited`]) {
+      const { warnings } = await define(broker, 'PUT /chains/rights', { links: [{ ...dead, url }] });
+      expect(warnings.join()).toContain('ECONNREFUSED');
+    }
+    await define(broker, 'PUT /chains/rights', { links: [working] });
+    expect((await broker.api.run('chains', 'set', 'login', JSON.stringify(dead))).code).toBe(0);
+    await define(broker, 'PUT /chains/login', { links: [working] });
+    const admitted = await connect(target, ANN);
     for (const name of ['login', 'rights'])
       await define(broker, `PUT /chains/${name}`, { links: [dead] }, 409);
-    await ann.ping();
+    await admitted.ping();
     expect((await broker.api.run('chains', 'set', 'login', JSON.stringify(dead), '--force')).code).toBe(0);
     expect(await loginCode(target, ANN)).toBe(0x88);
     await eventually(async () => expect(await broker.metric('shoalmq_alarms', /auth-servers/)).toBe(1));

@@ -207,8 +207,29 @@ describe.skipIf(lacksPostgres())('PostgreSQL', () => {
         ],
       ] as const) {
         const [{ server }] = (await startRig({ login: [login] })).auth.servers.values();
-        expect((await server.probe()) ?? '').toMatch(reason);
+        expect((await server.probe())?.reason ?? '').toMatch(reason);
       }
+    });
+
+    it('is probed within connectionsMax, and logs out', async () => {
+      await postgres.query("create user single password 'single' connection limit 1");
+      await postgres.query('create database probed');
+      const url = postgres.settings('').url.replace(/iot$/, 'probed');
+      const keys = { url, username: 'single', password: 'single', caFile: certificates.caFile };
+      const rig = await startRig({ login: [anybody('', { ...keys, connectionsMax: 1 })] });
+      const [{ server }] = rig.auth.servers.values();
+      expect((await rig.login('ann', 'pw')).code).toBe(0);
+      const [failure, { code }] = await Promise.all([server.probe(), rig.login('bob', 'pw')]);
+      expect([failure, code]).toEqual([undefined, 0]);
+      const abandoned = "select 1 from pg_stat_database where datname = 'probed' and sessions_abandoned > 0";
+      expect(await postgres.query(abandoned)).toEqual([]);
+    });
+
+    it('does not fail because of a name that its column cannot hold', async () => {
+      const rig = await startRig({ login: [anybody(`where ${$('clientid')}::uuid is not null`)] });
+      const [{ server }] = rig.auth.servers.values();
+      for (const user of ['admin', 'root', 'test']) expect((await rig.login(user, 'pw')).code).toBe(0x88);
+      expect(server.takeOutcomes()).toEqual({ answered: 3, failed: 0 });
     });
 
     it('takes the tenant from a column, and trusts no name that the query has not seen', async () => {

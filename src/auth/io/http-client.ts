@@ -3,6 +3,7 @@ import https from 'node:https';
 import type { Closable } from '../../base/scope.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import { IDLE_MS, RESPONSE_BYTES_MAX, type RequestLimits, RequestQueue } from './request-queue.js';
+import { ServerError } from './server-failures.js';
 
 export interface HttpRequest {
   readonly method: string;
@@ -17,6 +18,7 @@ export interface HttpResponse {
   readonly text: string;
 }
 
+const NO_CONNECTION = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|E(HOST|NET)UNREACH)$/;
 const DECODER = new TextDecoder();
 
 /** Sends requests to one server over a pool of connections. It follows no redirect. */
@@ -42,9 +44,6 @@ export class HttpClient implements Closable {
 
   /** @throws UnavailableError. */
   send(request: HttpRequest): Promise<HttpResponse> {
-    // Only the code is kept, because a message may quote the request.
-    const describe = (error: unknown) =>
-      `the request has failed with ${(error as NodeJS.ErrnoException).code}`;
     return this.queue.send(deadline => this.attempt(request, deadline), describe);
   }
 
@@ -66,6 +65,15 @@ export class HttpClient implements Closable {
     this.queue.close();
     this.agent.destroy();
   }
+}
+
+/** Only the code is kept, because a message may quote the request. */
+function describe(error: unknown): ServerError {
+  const { code = '' } = error as NodeJS.ErrnoException;
+  return new ServerError(
+    NO_CONNECTION.test(code) ? 'unreachable' : 'outage',
+    `the request has failed with ${code}`,
+  );
 }
 
 async function read(response: http.IncomingMessage): Promise<HttpResponse> {

@@ -5,6 +5,7 @@ import type { Verdict } from '../chain/rights-chain.js';
 import type { ResponseFormat } from '../chain/settings.js';
 import type { HttpResponse } from './http-client.js';
 import { FORM } from './http-template.js';
+import { ServerError } from './server-failures.js';
 
 /**
  * Reads the responses of servers that were written for EMQX, mosquitto-go-auth or RabbitMQ. The format is a setting and
@@ -71,7 +72,7 @@ function hasOkField(text: string): boolean {
 
 /** Tags such as `administrator` may follow `allow`. They concern RabbitMQ's management, and grant nothing here. */
 function rabbitResponse({ status, text }: HttpResponse): Response {
-  if (status !== 200 && status !== 201) throw new UnavailableError(statusText(status));
+  if (status !== 200 && status !== 201) throw statusError(status);
   const verdict = /^\s*(\S*)/.exec(text)![1]!.toLowerCase();
   if (verdict !== 'allow' && verdict !== 'deny') throw otherFormat('begins with neither allow nor deny');
   return { verdict, reason: `the server answers ${verdict}`, fields: {} };
@@ -82,9 +83,13 @@ function rabbitResponse({ status, text }: HttpResponse): Response {
  * server.
  */
 function rejection(status: number): Response {
-  if (status < 400 || status >= 500 || status === 408 || status === 429)
-    throw new UnavailableError(statusText(status));
+  if (status < 400 || status >= 500 || status === 408 || status === 429) throw statusError(status);
   return { verdict: 'pass', reason: statusText(status), fields: {} };
+}
+
+/** A server that stumbles over one client's values answers 400 or 500. */
+function statusError(status: number): ServerError {
+  return new ServerError(status === 400 || status === 500 ? 'unclear' : 'outage', statusText(status));
 }
 
 function statusText(status: number): string {

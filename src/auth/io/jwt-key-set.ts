@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type CryptoKey, createLocalJWKSet, errors, type JWSHeaderParameters } from 'jose';
 import type { Env } from '../../base/env.js';
-import { OutsideServer } from '../../base/outside-server.js';
+import { type Failure, OutsideServer } from '../../base/outside-server.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { JwtSettings } from '../chain/settings.js';
 import type { HttpClient } from './http-client.js';
@@ -25,7 +25,12 @@ type Keys = (header: JWSHeaderParameters) => Promise<CryptoKey>;
  * fails, the copy serves for `jwksStaleSeconds` more.
  */
 export class KeySet {
-  readonly server = new OutsideServer(() => this.download());
+  readonly server = new OutsideServer(() =>
+    this.download().then(
+      () => undefined,
+      error => this.failureOf(error),
+    ),
+  );
   private readonly name: string;
   private readonly client: HttpClient;
   private readonly path: string;
@@ -65,8 +70,7 @@ export class KeySet {
   }
 
   private async find(header: JWSHeaderParameters): Promise<CryptoKey | undefined> {
-    if (this.failure !== undefined && this.msSince(this.fetchedMs) >= this.refreshMs + this.staleMs)
-      return undefined;
+    if (this.failure !== undefined && !this.hasUsableCopy) return undefined;
     try {
       return await this.keys(header);
     } catch (error) {
@@ -87,7 +91,8 @@ export class KeySet {
   private async fetch(): Promise<void> {
     const { name, env } = this;
     try {
-      this.keys = await this.server.watch(this.download());
+      this.keys = await this.download();
+      this.server.count();
       this.fetchedMs = env.clock.monotonicMs();
       if (this.failure !== undefined) env.log.info({ link: name }, 'a key set can be fetched again');
       this.failure = undefined;
@@ -95,6 +100,7 @@ export class KeySet {
       const reason = (error as UnavailableError).message;
       if (this.failure === undefined) env.log.warn({ link: name, reason }, 'a key set cannot be fetched');
       this.failure = reason;
+      this.server.count(this.failureOf(error as UnavailableError));
     }
     this.attemptedMs = env.clock.monotonicMs();
     this.underWay = undefined;
@@ -110,6 +116,15 @@ export class KeySet {
     } catch {
       throw new UnavailableError('the answer is not a key set');
     }
+  }
+
+  private get hasUsableCopy(): boolean {
+    return this.msSince(this.fetchedMs) < this.refreshMs + this.staleMs;
+  }
+
+  /** A probe sends the same request as a login, so it shows the end of any failure. */
+  private failureOf({ message }: UnavailableError): Failure {
+    return { reason: message, isUnreachable: true, isMild: this.hasUsableCopy };
   }
 
   private msSince(timeMs: number): number {

@@ -6,6 +6,7 @@ import { wrongLogin } from '../chain/login-chain.js';
 import { readRules } from '../chain/topic-rules.js';
 import type { Scheme } from '../foreign-hashes.js';
 import { secretOfRow } from '../table-secrets.js';
+import { ServerError } from './server-failures.js';
 
 /** Reads users and rules from the results of queries, in the forms of EMQX and mosquitto-go-auth. */
 
@@ -73,5 +74,8 @@ function goAuthRule({ topic }: Claims): object {
 function requireColumns({ fields }: Rows, columns: readonly string[]): void {
   const missing = columns.find(column => !fields.some(({ name }) => name === column));
   if (missing !== undefined)
-    throw new UnavailableError(`the query returns no column ${missing}; select it, or rename one with AS`);
+    throw new ServerError(
+      'outage',
+      `the query returns no column ${missing}; select it, or rename one with AS`,
+    );
 }

@@ -11,6 +11,7 @@ import { type QueuedRequest, WAITER } from '../semaphore.js';
 import { PasswordVerifier, type VerifierOptions } from './password-verifier.js';
 import { PostgresClient } from './postgres-client.js';
 import { type FoundUser, type Rows, rulesOf, userOf } from './postgres-rows.js';
+import { failureOf } from './server-failures.js';
 import { readAuthorities, readPassword } from './server-files.js';
 import { type SourceServer, serverLogin, serverRights } from './server-sources.js';
 
@@ -122,8 +123,13 @@ async function openServer<Response>(
     placeholders,
     request: async values => read(await client.query(text, placeholders.map(values))),
     async probe() {
-      const fields = await client.columnsOf(text, placeholders.length);
-      if (fields !== undefined) read({ fields, rows: [] });
+      try {
+        const fields = await client.columnsOf(text, placeholders.length);
+        if (fields !== undefined) read({ fields, rows: [] });
+        return undefined;
+      } catch (error) {
+        return failureOf(error as Error);
+      }
     },
     weightOf: response => Math.ceil(JSON.stringify(response).length / ENTRY_LENGTH),
   };

@@ -2,6 +2,7 @@ import type { Closable } from '../../base/scope.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { ServerLimits } from '../chain/settings.js';
 import { Semaphore, type Waiter } from '../semaphore.js';
+import { ServerError } from './server-failures.js';
 
 export type RequestLimits = Pick<ServerLimits, 'timeoutMs' | 'connectionsMax' | 'queueMax'>;
 
@@ -32,27 +33,29 @@ export class RequestQueue implements Closable {
   /**
    * The time-out includes the wait for a free connection. An attempt that outlasts it occupies its connection until it ends.
    *
-   * @throws UnavailableError, which has the text of `describe` for any other error.
+   * @throws UnavailableError, into which `describe` turns any other error.
    */
-  send<Response>(attempt: Attempt<Response>, describe: (error: unknown) => string): Promise<Response> {
-    const { timeoutMs } = this.limits;
+  send<Response>(
+    attempt: Attempt<Response>,
+    describe: (error: unknown) => ServerError,
+    timeoutMs = this.limits.timeoutMs,
+  ): Promise<Response> {
+    const reserveMs = Math.min(this.reserveMs, timeoutMs / 2);
     const waiter: Waiter = { cancel: undefined };
     const deadline = new AbortController();
     return new Promise((resolve, reject) => {
       const expire = () => {
-        reject(new UnavailableError(`the server has not answered within ${timeoutMs} ms`));
+        reject(new ServerError('silent', `the server has not answered within ${timeoutMs} ms`));
         waiter.cancel?.();
         deadline.abort();
       };
       let timer = setTimeout(() => {
-        if (waiter.cancel === undefined && this.reserveMs > 0) timer = setTimeout(expire, this.reserveMs);
+        if (waiter.cancel === undefined && reserveMs > 0) timer = setTimeout(expire, reserveMs);
         else expire();
-      }, timeoutMs - this.reserveMs);
+      }, timeoutMs - reserveMs);
       this.run(attempt, waiter, deadline.signal)
         .finally(() => clearTimeout(timer))
-        .then(resolve, error =>
-          reject(error instanceof UnavailableError ? error : new UnavailableError(describe(error))),
-        );
+        .then(resolve, error => reject(error instanceof UnavailableError ? error : describe(error)));
     });
   }
 
@@ -67,7 +70,7 @@ export class RequestQueue implements Closable {
   ): Promise<Response> {
     const turn = this.turns.enter(waiter);
     if (turn === undefined)
-      throw new UnavailableError(`${this.limits.queueMax} requests wait for the server already`);
+      throw new ServerError('outage', `${this.limits.queueMax} requests wait for the server already`);
     if (await turn)
       try {
         while (!deadline.aborted && !this.isClosed) {
@@ -77,6 +80,6 @@ export class RequestQueue implements Closable {
       } finally {
         this.turns.leave();
       }
-    throw new UnavailableError('the request is given up');
+    throw new ServerError('outage', 'the request is given up');
   }
 }

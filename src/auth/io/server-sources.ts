@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { createHmac, randomBytes } from 'node:crypto';
 import type { Clock } from '../../base/env.js';
-import { OutsideServer } from '../../base/outside-server.js';
+import type { Probe } from '../../base/outside-server.js';
 import {
   type AuthDecision,
   type AuthRequest,
@@ -15,6 +15,7 @@ import { type CacheTerms, ResponseCache } from '../chain/response-cache.js';
 import type { RightsRequest, RightsSource, Verdict } from '../chain/rights-chain.js';
 import type { ServerLimits } from '../chain/settings.js';
 import { ACTION_PLACEHOLDERS, identityValues, requestValues, type Values } from '../chain/template.js';
+import { RequestWatch } from './server-failures.js';
 
 /**
  * The behaviour that all sources to servers share: the cache, the statements about a client, and the result
@@ -25,8 +26,7 @@ export interface SourceServer<Response> extends Pick<CacheTerms<Response>, 'weig
   readonly placeholders: readonly string[];
   /** @throws UnavailableError. */
   request(values: Values): Promise<Response>;
-  /** Tries the server without any effect there, and rejects with the reason of a failure. */
-  readonly probe: () => Promise<unknown>;
+  readonly probe: Probe;
 }
 
 /**
@@ -53,7 +53,7 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
     remainingMsOf: ({ fields }) => (expiryOf(fields) ?? Number.POSITIVE_INFINITY) - clock.wallMs(),
   });
   const secret = randomBytes(32);
-  const outside = new OutsideServer(server.probe);
+  const requests = new RequestWatch(server.probe);
   const authenticator = inOneStep(async request => {
     if (request.authMethod !== undefined) return pass('the client names an authentication method');
     if (request.password && !isUtf8(request.password) && placeholders.includes('password'))
@@ -64,7 +64,9 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
       .update(JSON.stringify(placeholders.map(values)))
       .digest('base64');
     try {
-      const response = await cache.get(key, () => outside.watch(server.request(values)));
+      const response = await cache.get(key, () =>
+        requests.watch(server.request(values), clientOf(values), key),
+      );
       // A user name that the server has not seen is not verified.
       const user = placeholders.includes('username') ? values('username') : '';
       const admit = () => {
@@ -79,7 +81,11 @@ export function serverLogin<Response extends { readonly fields: Claims }>(
       throw error;
     }
   });
-  return { ...authenticator, server: outside };
+  return { ...authenticator, server: requests.server };
+}
+
+function clientOf(values: Values): string {
+  return values('username') || values('clientid');
 }
 
 function admission(
@@ -116,9 +122,9 @@ export function serverRights<Response>(
   const ofClient = placeholders.filter(one => !ACTION_PLACEHOLDERS.includes(one));
   const ofAction = placeholders.filter(one => ACTION_PLACEHOLDERS.includes(one));
   const clientKeys = new WeakMap<Identity, string>();
-  const outside = new OutsideServer(server.probe);
+  const requests = new RequestWatch(server.probe);
   return {
-    server: outside,
+    server: requests.server,
     version: 0,
     check: () => 'ask',
     validUntilMs: () => cache.lastUntilMs,
@@ -131,7 +137,11 @@ export function serverRights<Response>(
       for (const one of ofAction) key += `\0${actionValue(query, one)}`;
       const response = cache.get(key, () => {
         const values = identityValues(identity);
-        return outside.watch(server.request(one => actionValue(query, one) ?? values(one)));
+        return requests.watch(
+          server.request(one => actionValue(query, one) ?? values(one)),
+          clientOf(values),
+          key,
+        );
       });
       return response instanceof Promise
         ? response.then(late => verdictOf(late, query))

@@ -18,6 +18,7 @@ export interface PostgresOptions extends RemoteTls {
 /** The length and the code of a CancelRequest. */
 const CANCEL_REQUEST = [16, 80_877_102];
 const CANCEL_MS_MAX = 5_000;
+const END_MS_MAX = 1_000;
 /** The library's error has no code. */
 const NO_TLS = 'The server does not support SSL connections';
 
@@ -71,6 +72,17 @@ export class PostgresConnection {
     } finally {
       this.isBusy = false;
     }
+  }
+
+  /** Logs out, so that the server logs no reset. It resolves when the server no longer counts the connection. */
+  async end(): Promise<void> {
+    const connection = this.client?.connection;
+    if (!this.isOpen || this.isBusy || this.isClosed || connection!.stream.destroyed) return this.close();
+    this.isClosed = true;
+    const timer = setTimeout(() => this.close(), END_MS_MAX);
+    connection!.end();
+    await new Promise(resolve => connection!.stream.once('close', resolve));
+    clearTimeout(timer);
   }
 
   /**

@@ -58,7 +58,7 @@ export function addChainCommands(program: Command): void {
       .option('--file <file>', 'read a YAML list of further sources, or with - standard input')
       .option('--anonymous', 'also admit clients without a user name');
   withSources(define('set', 'store a chain for the whole cluster'))
-    .option('--force', 'store it although the server of a new source fails')
+    .option('--force', 'store it although a failing source replaces a working one')
     .action(async (name: ChainName, sources: string[], options: Options) => {
       const body = { ...(await chainOf(sources, options)), force: options.force };
       printReport(options, await call(portOf(options), `PUT ${PATH}`, { name, body }), chainText);

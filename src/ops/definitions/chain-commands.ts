@@ -60,7 +60,7 @@ async function tryOn(
   name: ChainName,
   chain: Chain,
   { client, countsSubscriptions }: Omit<ChainTrial, 'chains'> = {},
-): Promise<Tried & { readonly hasNewFailure: boolean }> {
+): Promise<Tried & { readonly hasSpoiltSource: boolean }> {
   requireNotInFile(requireEnabled(states), name);
   const chains: StoredChains = { [name]: checkChain(name, chain) };
   const ofNodes = servingNodes(states).map(async (node, at) => {
@@ -85,7 +85,7 @@ async function tryOn(
     refused: sum(failures.length > 0 ? 'disconnected' : 'refused'),
     subscriptions: subscriptionsOf(results),
     failures,
-    hasNewFailure: results.some(result => result.failures?.some(({ isNew }) => isNew)),
+    hasSpoiltSource: results.some(result => result.failures?.some(one => one.isNew && !one.mayStartLater)),
     verdicts: results.flatMap(({ verdicts }) => verdicts),
     missing: states.missing,
   };
@@ -114,13 +114,13 @@ export async function tryChain(
   const chain = resolve(name, edit, present);
   const states = await definitions.requests.state.requestAll({});
   const trial = { client, countsSubscriptions: name === 'rights' };
-  const { hasNewFailure: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
+  const { hasSpoiltSource: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
   return { ...tried, warnings: droppedSourceSecrets(edit.links, chain.links, present?.links) };
 }
 
 /**
- * A new source whose server fails needs `force` if it could lock connected clients out. Otherwise it gets a
- * warning, because a script may store a chain before it starts the server.
+ * An edit needs `force` if it spoils the chain of connected clients. Any other failing server gets a warning, because a
+ * script may store a chain before it starts the server.
  */
 export async function setChain(
   definitions: Definitions,
@@ -131,13 +131,15 @@ export async function setChain(
   const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
   const present = await records.getLatest(CHAIN, name);
   const chain = resolve(name, edit, present);
-  const { connected, failures, hasNewFailure } = await tryOn(definitions, states, name, chain);
+  const { connected, failures, hasSpoiltSource } = await tryOn(definitions, states, name, chain);
   const warnings = [
     ...failures.map(failure => clean(failureText(failure))),
     ...droppedSourceSecrets(edit.links, chain.links, present?.links),
   ];
-  const onlyAppends = present?.links.every((source, at) => isDeepStrictEqual(source, chain.links[at]));
-  if (hasNewFailure && connected > 0 && !onlyAppends && !edit.force)
+  const onlyAppends = (present?.links ?? []).every((source, at) =>
+    isDeepStrictEqual(source, chain.links[at]),
+  );
+  if (hasSpoiltSource && connected > 0 && !onlyAppends && !edit.force)
     throw new RecordsError(
       'conflict',
       `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,

@@ -142,7 +142,7 @@ function chainRoutes(definitions: Definitions) {
       path,
       summary: 'Store the chain of logins or of rights, and check the connected clients against it',
       body: chain.extend({
-        force: z.boolean().optional().describe('Store the chain although the server of a new source fails.'),
+        force: z.boolean().optional().describe('Store it although a failing source replaces a working one.'),
       }),
       hasSecretBody: true,
       response,

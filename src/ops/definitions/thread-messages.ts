@@ -58,10 +58,16 @@ export interface Verdict {
   readonly reason: string;
 }
 
+export interface TrialFailure extends SourceFailure {
+  /** False for a source that is in force with the same settings. */
+  readonly isNew: boolean;
+  /** True if a new source's server cannot be reached, and the source is no edit of a working one. Release 0.9.0 omits it. */
+  readonly mayStartLater?: boolean | undefined;
+}
+
 export interface TrialResult extends Readonly<ClientCounts> {
   readonly problem?: string | undefined;
   readonly verdicts: readonly Verdict[];
   readonly subscriptions?: SubscriptionCounts | undefined;
-  /** `isNew` is false for a source that is in force with the same settings. */
-  readonly failures?: readonly (SourceFailure & { readonly isNew: boolean })[];
+  readonly failures?: readonly TrialFailure[];
 }

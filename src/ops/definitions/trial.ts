@@ -19,7 +19,7 @@ import type {
   ClientCounts,
   SubscriptionCounts,
   TrialClient,
-  TrialResult,
+  TrialFailure,
   Verdict,
 } from './thread-messages.js';
 
@@ -75,12 +75,27 @@ export async function checkServers(
   tried: Auth,
   inForce: Auth,
   chains: readonly string[],
-): Promise<NonNullable<TrialResult['failures']>> {
+): Promise<TrialFailure[]> {
   const probes = Array.from(tried.servers, async ([id, { name, server }]) => {
-    const reason = chains.some(chain => name.startsWith(`auth.${chain}[`)) ? await server.probe() : undefined;
-    return reason === undefined ? [] : { source: name, reason, isNew: !inForce.servers.has(id) };
+    const failure = chains.some(chain => name.startsWith(`auth.${chain}[`))
+      ? await server.probe()
+      : undefined;
+    if (failure === undefined) return [];
+    const isNew = !inForce.servers.has(id);
+    const mayStartLater = isNew && failure.isUnreachable && !(await editsWorkingSource(name, tried, inForce));
+    return { source: name, reason: failure.reason, isNew, mayStartLater };
   });
   return (await Promise.all(probes)).flat();
+}
+
+/** Returns true if the named source replaces one of the same chain and kind whose server works. */
+function editsWorkingSource(name: string, tried: Auth, inForce: Auth): Promise<boolean> {
+  const withoutPosition = (text: string) => text.replace(/\[\d+]/, '');
+  const probes = [...inForce.servers]
+    .filter(([id, old]) => !tried.servers.has(id) && withoutPosition(old.name) === withoutPosition(name))
+    .map(([, { server }]) => server.probe());
+  const isAnyWorking = Promise.all(probes).then(failures => failures.includes(undefined));
+  return Promise.race([isAnyWorking, sleep(FORECAST_MS_MAX, false, { ref: false })]);
 }
 
 /**

@@ -146,7 +146,7 @@ export class Webhook implements Closable {
   /** Logs the first of consecutive failures, and their end. */
   private noteOutcome(isTaken: boolean, result: number | string): void {
     const reason = typeof result === 'number' ? `the server answers with status ${result}` : result;
-    this.server.count(isTaken ? undefined : reason);
+    this.server.count(isTaken ? undefined : { reason });
     if (!isTaken) this.values[WEBHOOK_FAILURES]! += 1;
     if (isTaken && this.isFailing)
       this.log.info({ origin: this.url.origin }, 'the webhook takes events again');

@@ -38,6 +38,7 @@ export interface Readings {
   readonly definitions?: Pick<Alarm, 'what' | 'remedy'> | undefined;
   /** These describe the failing servers of logins, rights and keys, and a failing webhook. */
   readonly authServers?: Problem | undefined;
+  readonly authWarnings?: Problem | undefined;
   readonly webhook?: Problem | undefined;
   /** Describes the copies of ranges that this node has no room for, or that keep starting over. */
   readonly copies?: Problem | undefined;
@@ -86,6 +87,7 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   copies: 0,
   definitions: 0,
   'auth-servers': 0,
+  'auth-warnings': 0,
   webhook: 0,
   fleet: 60_000,
   'disk-load': 30_000,
@@ -179,6 +181,7 @@ export class Alarms {
     fileFaults,
     definitions,
     authServers,
+    authWarnings,
     webhook,
     refusals,
     connectionsFitting,
@@ -194,6 +197,7 @@ export class Alarms {
     this.set('files', filesProblem(fileFaults));
     this.set('definitions', definitions);
     this.set('auth-servers', authServers);
+    this.set('auth-warnings', authWarnings);
     this.set('webhook', webhook);
     this.set('backlogs', backlogsProblem(this.fillingQueues));
     this.fillingQueues = [];

@@ -83,6 +83,7 @@ export interface Alarm {
     | 'copies'
     | 'definitions'
     | 'auth-servers'
+    | 'auth-warnings'
     | 'webhook'
     | 'fleet'
     | 'disk-load';

@@ -132,6 +132,7 @@ export class Sampler {
       fileFaults: this.fileFaults,
       definitions: this.context.use(definitionsFeature).alarm,
       authServers: this.context.use(serversFeature).sourcesAlarm,
+      authWarnings: this.context.use(serversFeature).sourcesWarning,
       webhook: this.context.use(serversFeature).webhookAlarm,
       refusals: node.listeners().reduce((sum, { memory }) => sum + listenerCounts(memory).refused, 0),
       connectionsFitting:

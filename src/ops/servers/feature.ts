@@ -1,17 +1,17 @@
 /**
- * Watches the outside servers of logins, rights, keys and events, for the alarms `auth-servers` and
- * `webhook`. Bridges and sinks have states of their own. Each thread counts the outcomes of its requests, and
- * the main thread adds them up in rounds. A verdict refuses no client: every request still goes to its
- * server.
+ * Watches the outside servers of logins, rights, keys and events, for the alarms `auth-servers`, `auth-warnings` and
+ * `webhook`. Bridges and sinks have states of their own. Each thread counts the outcomes of its requests, and the main
+ * thread adds them up in rounds. A verdict refuses no client: every request still goes to its server.
  */
 import { everyTick } from '../../base/io/every-tick.js';
+import type { Closable } from '../../base/scope.js';
 import { TIMINGS } from '../../base/timings.js';
 import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
 import { clean, type Finding } from '../../control/finding.js';
 import { eventsFeature } from '../events/feature.js';
 import { ServerState } from './server-state.js';
 import { PROBE_SOURCE, SOURCE_OUTCOMES } from './thread.js';
-import { failureText, type SourceFailure } from './words.js';
+import { failureText, mildFailureText, type SourceFailure } from './words.js';
 
 const THREAD_TIMEOUT_MS = 5_000;
 
@@ -23,38 +23,59 @@ export class Servers implements Hooks {
   private readonly context: FeatureContext;
   private readonly webhook = new ServerState();
   private sources = new Map<string, { readonly name: string; readonly state: ServerState }>();
-  private readonly rounds = everyTick(TIMINGS.serverRoundMs, () => {
-    void this.checkSources();
-    void this.checkWebhook();
-  });
+  private rounds: Closable | undefined;
 
   constructor(context: FeatureContext) {
     this.context = context;
   }
 
+  open(): void {
+    const check = () => {
+      void this.checkSources();
+      void this.checkWebhook();
+    };
+    this.rounds = everyTick(TIMINGS.serverRoundMs, check);
+    check();
+  }
+
   get failures(): SourceFailure[] {
-    return [...this.sources.values()].flatMap(({ name, state: { problem } }) =>
-      problem === undefined ? [] : { source: name, reason: problem },
-    );
+    return [...this.failuresOf('severe'), ...this.failuresOf('mild')];
   }
 
   get sourcesAlarm(): Problem | undefined {
-    const sentences = this.failures.map(failure => clean(failureText(failure)));
-    if (sentences.length === 0) return undefined;
-    return {
-      what: `${sentences.join(' ')} Logins and actions that need a new answer from it are refused.`,
-      remedy: 'Start or repair that server, or correct the address, the login or the query of the source.',
-    };
+    return problemOf(
+      this.failuresOf('severe').map(failureText),
+      'Logins and actions that need a new answer from it are refused.',
+    );
+  }
+
+  get sourcesWarning(): Problem | undefined {
+    return problemOf(
+      this.failuresOf('mild').map(mildFailureText),
+      'No good client is known to be refused so far.',
+    );
   }
 
   get webhookAlarm(): Problem | undefined {
-    const { problem } = this.webhook;
-    if (problem === undefined) return undefined;
+    const { failure } = this.webhook;
+    if (failure === undefined) return undefined;
     return {
-      what: `The webhook takes no events: ${clean(problem)}.`,
+      what: `The webhook takes no events: ${clean(failure.reason)}.`,
       remedy:
         'Repair its server, or correct events.webhook, before events.webhook.bufferBytesMax is reached.',
     };
+  }
+
+  private failuresOf(severity: 'mild' | 'severe'): SourceFailure[] {
+    return [...this.sources.values()].flatMap(({ name, state: { failure } }) =>
+      failure !== undefined && severity === (failure.isMild ? 'mild' : 'severe')
+        ? { source: name, reason: failure.reason }
+        : [],
+    );
+  }
+
+  private get quietRoundsMax(): number {
+    return Math.ceil((this.context.config.servers.probeSeconds * 1_000) / TIMINGS.serverRoundMs);
   }
 
   private async checkSources(): Promise<void> {
@@ -74,7 +95,8 @@ export class Servers implements Hooks {
     // A thread that ends during a probe leaves the state as it is.
     await Promise.allSettled(
       Array.from(this.sources, async ([id, { state }]) => {
-        if (state.onRound(all.filter(one => one.id === id)))
+        const outcomes = all.filter(one => one.id === id);
+        if (state.onRound(outcomes, this.quietRoundsMax))
           state.onProbe(await threads.request(prober, PROBE_SOURCE, id));
       }),
     );
@@ -82,10 +104,19 @@ export class Servers implements Hooks {
 
   private async checkWebhook(): Promise<void> {
     const { server } = this.context.use(eventsFeature);
-    if (server && this.webhook.onRound([server.takeOutcomes()])) this.webhook.onProbe(await server.probe());
+    if (server && this.webhook.onRound([server.takeOutcomes()], this.quietRoundsMax))
+      this.webhook.onProbe(await server.probe());
   }
 
   close(): void {
-    void this.rounds.close();
+    void this.rounds?.close();
   }
+}
+
+function problemOf(sentences: readonly string[], effect: string): Problem | undefined {
+  if (sentences.length === 0) return undefined;
+  return {
+    what: `${clean(sentences.join(' '))} ${effect}`,
+    remedy: 'Start or repair that server, or correct the address, the login or the query of the source.',
+  };
 }

@@ -1,35 +1,71 @@
-import type { Outcomes } from '../../base/outside-server.js';
+import type { Failure, Outcomes } from '../../base/outside-server.js';
 
-/** A server that seems well is probed after this many rounds without a request. */
-const QUIET_ROUNDS = 4;
-/**
- * A probe may pass although requests fail, so it ends their failure only after this many rounds without one.
- */
-const DOUBTED_ROUNDS = 9;
+/** A failure that no request has met is mild for this many rounds, because the server may start after the node. */
+const MILD_ROUNDS = 4;
 
 /**
  * Decides in rounds whether one server fails. Its requests decide if it has had any, and otherwise a probe.
+ *
+ * | state | meaning | is probed | a passed probe leads to |
+ * | --- | --- | --- | --- |
+ * | new | nothing is known | yes | well |
+ * | well | it answers | only by the setting | well |
+ * | failing | requests fail, and a probe may or may not show that | yes | hidden |
+ * | down | it fails in a way that a probe shows | yes | well |
+ * | hidden | requests fail although a probe passes, as behind a proxy; only an answer ends this | no | |
  */
 export class ServerState {
-  /** The reason why the server fails, if it does. */
-  problem: string | undefined;
-  private quietRounds = 0;
-  private hasProbeFailed = false;
+  private state: 'new' | 'well' | 'failing' | 'down' | 'hidden' = 'new';
+  private ofRequests: Failure | undefined;
+  private ofProbes: Failure | undefined;
+  /** The rounds since the server last answered, or since the first failed probe. */
+  private rounds = 0;
+  /** False once a request has outdated the probe that is under way. */
+  private awaitsProbe = false;
 
-  /** Takes the outcomes of a round in all threads, and returns whether the server must be probed now. */
-  onRound(all: readonly Outcomes[]): boolean {
-    const sum = (key: 'answered' | 'failed') => all.reduce((total, one) => total + one[key], 0);
-    const [answered, failed] = [sum('answered'), sum('failed')];
-    if (answered + failed === 0) return ++this.quietRounds % QUIET_ROUNDS === 0 || this.problem !== undefined;
-    this.quietRounds = 0;
-    this.hasProbeFailed = false;
-    this.problem = failed >= answered ? all.find(one => one.failed > 0)!.reason : undefined;
-    return this.problem !== undefined;
+  get failure(): Failure | undefined {
+    const { ofRequests, ofProbes, rounds } = this;
+    if (ofRequests !== undefined || ofProbes === undefined) return ofRequests;
+    return rounds < MILD_ROUNDS ? { ...ofProbes, isMild: true } : ofProbes;
   }
 
-  onProbe(problem: string | undefined): void {
-    if (problem !== undefined || this.hasProbeFailed || this.quietRounds >= DOUBTED_ROUNDS)
-      this.problem = problem;
-    this.hasProbeFailed = problem !== undefined;
+  /**
+   * Takes the outcomes of a round in all threads, and returns whether the server must be probed now. A server that is well
+   * is probed after `quietRoundsMax` rounds without a request, or never if that is 0.
+   */
+  onRound(all: readonly Outcomes[], quietRoundsMax = 0): boolean {
+    const sum = (key: 'answered' | 'failed') => all.reduce((total, one) => total + one[key], 0);
+    const [answered, failed] = [sum('answered'), sum('failed')];
+    this.rounds++;
+    if (answered > 0) this.recover();
+    if (failed > 0 && failed >= answered) this.fail(all.flatMap(({ failure }) => failure ?? []));
+    const isQuiet = quietRoundsMax > 0 && this.rounds >= quietRoundsMax;
+    this.awaitsProbe = this.state === 'well' ? isQuiet : this.state !== 'hidden';
+    return this.awaitsProbe;
+  }
+
+  onProbe(failure: Failure | undefined): void {
+    if (!this.awaitsProbe) return;
+    this.awaitsProbe = false;
+    if (failure !== undefined) {
+      if (this.ofProbes === undefined) this.rounds = 0;
+      this.ofProbes = failure;
+      this.state = 'down';
+    } else if (this.state === 'failing') this.state = 'hidden';
+    else this.recover();
+  }
+
+  private fail(failures: readonly Failure[]): void {
+    const failure = failures.find(({ isMild }) => !isMild) ?? failures[0]!;
+    // A mild failure is no answer, so it does not end a severe one.
+    if (failure.isMild && this.ofRequests !== undefined && !this.ofRequests.isMild) return;
+    this.ofRequests = failure;
+    this.state = failure.isUnreachable ? 'down' : 'failing';
+  }
+
+  private recover(): void {
+    this.state = 'well';
+    this.ofRequests = this.ofProbes = undefined;
+    this.rounds = 0;
   }
 }

@@ -11,3 +11,7 @@ export function failureText({ source, reason, nodes }: SourceFailure): string {
   const where = nodes === undefined ? '' : ` on ${nodes.join(', ')}`;
   return `The server of ${source} cannot be used${where}: ${reason.replace(/\.$/, '')}.`;
 }
+
+export function mildFailureText({ source, reason }: SourceFailure): string {
+  return `A request to the server of ${source} has failed: ${reason.replace(/\.$/, '')}.`;
+}

@@ -185,6 +185,21 @@ export const RELEASES: readonly Release[] = [
     version: '0.9.0',
     commit: NINTH_RELEASE,
     suites: [...RECENT_SUITES, 'e2e/definitions', 'e2e/requests'],
-    exceptions: [NEW_ROUTES],
+    exceptions: [
+      NEW_ROUTES,
+      {
+        file: 'e2e/definitions.test.ts',
+        was: '{ links: [dead] }, 409);',
+        is: "{ links: [{ kind: 'unknown' }] }, 400);",
+        reason:
+          'A chain whose server had not started yet was refused, although 0.8.0 had stored it. It now gets a warning.',
+      },
+      {
+        file: 'e2e/requests.test.ts',
+        was: "await device.publish(responseTopic, 'repeated', { qos: 1, retain: true });",
+        is: '',
+        reason: 'A call ignored a response that its device had retained.',
+      },
+    ],
   },
 ];

@@ -1,6 +1,6 @@
 /** A backup is older than its clients, and its original may still run. Its restore must harm neither. */
 import { join, resolve } from 'node:path';
-import { beforeEach, expect, it } from 'vitest';
+import { beforeEach, expect, it, onTestFinished } from 'vitest';
 import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
@@ -88,7 +88,7 @@ it('a restore loses no new message, publishes wills, pauses bridges, and happens
   expect(await (await connect(second, persistent('billing'))).receiveTexts(2)).toEqual(['old', 'new']);
 
   expect(await api.status('DELETE /api/v1/keys/contractor')).toBe(204);
-  expect(await refused(second, 'restore', file)).toContain('has restored it before');
+  expect(await run(second, 'restore', file)).toMatch(/^Nothing has changed.*new data directories/s);
   expect(await contractor.at(second).status('GET /api/v1/stats')).toBe(401);
 });
 
@@ -120,7 +120,7 @@ it.each(['restore', 'import'])(
     expect(await run(second, command, source)).toContain('1 entry of the map');
     await run(second, 'keys', 'delete', 'contractor');
     await second.restart();
-    expect((await new ApiClient(second).run(command, source)).code).toBe(command === 'restore' ? 1 : 0);
+    expect(await run(second, command, source)).toMatch(/^Nothing/);
     expect(await contractor.at(second).status('GET /api/v1/stats')).toBe(401);
   },
 );
@@ -146,6 +146,37 @@ it.skipIf(lacksProgram('script'))(
   },
 );
 
+it.skipIf(lacksProgram('script'))('the question ends by itself unless a key has been pressed', async () => {
+  const first = await openAlone();
+  await defineBridge(first);
+  await run(first, 'backup', file);
+  const restore = async (prefix = '') => {
+    const copy = await openAlone();
+    const line = `${prefix}"${process.execPath}" "${resolve('dist/cli.js')}" restore backup --set "node.dataDir=${dataOf(copy)}"; exit $?`;
+    const command = new RunningCommand('script', ['-qec', line, '/dev/null'], folder, {
+      SHOALMQ_TIME_SCALE: '0.2',
+    });
+    onTestFinished(() => command.kill());
+    return command;
+  };
+  const attended = await restore();
+  attended.child.stdin.write('n');
+  await attended.waitFor(/Start them now/);
+  const [silent, inBackground, withoutInput] = [
+    await restore(),
+    await restore('timeout 600 '),
+    await restore(),
+  ];
+  withoutInput.child.stdin.end();
+  for (const command of [silent, inBackground, withoutInput])
+    expect(await command.outcome()).toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining('now connect'),
+    });
+  attended.child.stdin.write('\r');
+  expect((await attended.outcome()).stdout).toContain('are paused until');
+});
+
 it.skipIf(lacksCommit(EIGHTH_RELEASE))(
   'a file that release 0.8.0 has restored is not restored again',
   async () => {
@@ -153,7 +184,7 @@ it.skipIf(lacksCommit(EIGHTH_RELEASE))(
     await leaveSubscribed(first, 'billing', 'meter');
     await run(first, 'backup', file);
     expect(await runOld(EIGHTH_RELEASE, second, 'restore', file)).toMatchObject({ code: 0 });
-    expect(await refused(second, 'restore', file)).toContain('has restored it before');
+    expect(await run(second, 'restore', file)).toMatch(/^Nothing has changed.*new data directories/s);
   },
 );
 

@@ -25,7 +25,7 @@ const HELP = `
   $ shoalmq restore --check shoalmq.backup          # needs no node
 
 The command checks every record of the file before it changes anything. Elapsed time counts: what has expired since the backup
-is gone. If a restore is interrupted, run it again: it continues. A cluster that has finished one refuses the same file.
+is gone. If a restore is interrupted, run it again: it continues. Once it has finished, the same file changes nothing.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
@@ -57,6 +57,9 @@ async function restore(file: string, port: AdminPort, options: LoadOptions): Pro
     },
   };
   const target = await examineTarget(port, source);
+  if (target.earlier === 'finished')
+    return print(`Nothing has changed, because the cluster has restored ${file} before.
+To get its data back, restore it to nodes with new data directories (node.dataDir).`);
   refuseFilled(file, target);
   const { taken, notes } = await load(port, source, target, options);
   print(`${countsText(taken)} of ${new Date(head.atMs).toISOString()} are restored`);
@@ -79,10 +82,13 @@ function withoutPacketIds(record: StateRecord): StateRecord {
 
 /** Refuses to restore into a cluster that has data, unless an interrupted restore of the same backup put it there. */
 function refuseFilled(file: string, { earlier, held }: Target): void {
-  if (earlier === 'interrupted' || (earlier === 'none' && held.sessions + held.retained === 0)) return;
-  const reason = earlier === 'finished' ? 'has restored it before' : `has ${countsText(held)} already`;
-  throw new ShoalError('SHOAL_ADMIN_REFUSED', `${file} is not restored: the cluster ${reason}`, {
-    remedy:
-      'Restore it to nodes with new data directories (node.dataDir). Start them without queues and bridges, whose sessions count too, and add those with a reload afterwards.',
-  });
+  if (earlier === 'interrupted' || held.sessions + held.retained === 0) return;
+  throw new ShoalError(
+    'SHOAL_ADMIN_REFUSED',
+    `${file} is not restored: the cluster has ${countsText(held)} already`,
+    {
+      remedy:
+        'Restore it to nodes with new data directories (node.dataDir). Start them without queues and bridges, whose sessions count too, and add those with a reload afterwards.',
+    },
+  );
 }

@@ -14,9 +14,10 @@ import { writeQueueExport } from '../../inbox/format/import-commands.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { BRIDGE } from '../../records/definitions.js';
 import { prefixOf } from '../../records/records.js';
-import { agrees, ofGroup } from '../node-requests.js';
+import { ofGroup } from '../node-requests.js';
 import { complain } from '../report.js';
 import type { Counts } from './backup-file.js';
+import { asksForPause } from './bridge-question.js';
 import { Feed, importRecords, importStatus } from './cluster-state.js';
 import {
   bridgeIn,
@@ -44,7 +45,10 @@ export interface LoadOptions {
 export function withLoadOptions(command: Command): Command {
   return command
     .option('--pause-bridges', 'leave the stored bridges and sinks paused, for a trial beside the original')
-    .option('--no-pause-bridges', 'start them without asking, as is the default without a terminal');
+    .option(
+      '--no-pause-bridges',
+      'start them without asking, as is the default without a terminal or an answer',
+    );
 }
 
 // -- Earlier loads -------------------------------------------------------------------------------------------
@@ -148,15 +152,6 @@ async function checkChainsApply(port: AdminPort): Promise<void> {
       },
     );
   }
-}
-
-async function asksForPause(bridges: readonly string[]): Promise<boolean> {
-  const { stdin, stdout, stderr } = process;
-  if (bridges.length === 0 || !(stdin.isTTY && stdout.isTTY && stderr.isTTY)) return false;
-  stderr.write(
-    `The data has these bridges and sinks: ${clean(bridges.join(', '))}.\nIf the original still runs, they would take its messages, and send old ones to its targets.\n`,
-  );
-  return !(await agrees('Start them now? Otherwise they are paused. [y/N] '));
 }
 
 function withPausedBridge(record: StateRecord): StateRecord {

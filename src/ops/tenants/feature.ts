@@ -42,6 +42,7 @@ export const tenantsFeature = feature({
       use(recordsFeature).records,
       config.metrics.tenantsMax,
     ),
+  findings: async ({ exchange }) => (await import('./padded-names.js')).paddedTenantFindings(exchange),
 });
 
 function publishExpiryLimits({ threads, use }: FeatureContext): void {

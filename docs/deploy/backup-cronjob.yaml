@@ -29,6 +29,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A job whose pod never starts would otherwise block all later runs.
+      activeDeadlineSeconds: 82800
       template:
         spec:
           restartPolicy: Never

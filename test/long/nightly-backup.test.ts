@@ -1,15 +1,16 @@
 /** Runs the commands of the systemd timer and of the CronJob in docs/deploy. Only their paths and addresses are replaced. */
-import { execFileSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { beforeEach, expect, it } from 'vitest';
+import { beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { parseAllDocuments } from 'yaml';
+import { freeBytesOf } from '../../src/kv/io/disk.js';
 import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { runCli } from '../e2e/broker.js';
+import { type Broker, runCli } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
-import { lacksProgram } from '../requirements.js';
+import { lacks, lacksProgram } from '../requirements.js';
 import { dataOf, openAlone, run, scratchFolder } from './backups.js';
 
 const deployed = (name: string) => readFileSync(join('docs/deploy', name), 'utf8');
@@ -68,6 +69,83 @@ it("the timer's command saves a busy node, and deletes an older file only after 
   const copy = await openAlone();
   await run(copy, 'restore', join(backups, kept.at(-1)!));
   expect(await (await connect(copy, reader)).receiveTexts(before.length)).toEqual(before);
+});
+
+async function retainOn(broker: Broker, bytes: number): Promise<void> {
+  await (await connect(broker, { version: 5 })).publish('state', 'x'.repeat(bytes), { qos: 1, retain: true });
+}
+
+it('an empty replacement node deletes no real backup, and its status keeps warning', async () => {
+  const [original, empty] = await Promise.all([
+    openAlone(),
+    openAlone(undefined, { 'backup.ageSecondsMax': '26h' }),
+  ]);
+  await retainOn(original, 1);
+  await run(original, 'backup', '--keep', '1', backups);
+  const [real] = readdirSync(backups);
+  for (let night = 0; night < 2; night++)
+    expect(await new ApiClient(empty).run('backup', '--keep', '1', backups)).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining(real),
+    });
+  expect(readdirSync(backups).sort()).toEqual([real, expect.any(String)]);
+  expect((await new ApiClient(empty).run('status')).stdout).toContain('No backup is recorded');
+});
+
+describe.skipIf(process.getuid?.() !== 0 && lacks('root, to mount a small disk'))('on a small disk', () => {
+  const MIB = 2 ** 20;
+  const leaveFree = (bytes: number, name: string) =>
+    writeFileSync(join(backups, name), Buffer.alloc(freeBytesOf(backups) - bytes));
+  const files = () => readdirSync(backups).filter(name => name.startsWith('shoalmq-'));
+
+  beforeEach(() => {
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=200m', 'tmpfs', backups]);
+    onTestFinished(() => void spawnSync('umount', ['-l', backups]));
+  });
+
+  it("a stopped run's part does not block the next", async () => {
+    const broker = await openAlone();
+    await retainOn(broker, 100_000);
+    leaveFree(50_000, 'shoalmq-20200101T041500.000Z.backup.part');
+    await run(broker, 'backup', '--keep', '7', backups);
+    expect(files()).toEqual([expect.stringMatching(/backup$/)]);
+  });
+
+  it("backups give way to the node's queues", async () => {
+    const dataDir = join(backups, 'data');
+    const broker = await openAlone(undefined, { 'node.dataDir': dataDir, 'threads.apply': 1 });
+    const backup = (...args: string[]) => runCli(['backup', ...args, '--set', `node.dataDir=${dataDir}`]);
+    const reader = { version: 5, clean: false, clientId: 'reader', expiry: 600 } as const;
+    const absent = await connect(broker, reader);
+    await absent.subscribe('news', { qos: 1 });
+    await absent.disconnect();
+    const publisher = await connect(broker, { version: 5 });
+    let sent = 0;
+    const publish = () => publisher.publish('news', `${sent++}`.padEnd(100_000), { qos: 1 });
+    while (sent < 200) await publish();
+    for (let night = 0; night < 7; night++) {
+      expect(await backup('--keep', '7', backups)).toMatchObject({
+        code: 0,
+        stderr: expect.stringContaining('own disk'),
+      });
+      await publish();
+    }
+    const kept = files();
+    expect(kept.length).toBeGreaterThan(1);
+    expect(kept.length).toBeLessThan(7);
+
+    leaveFree(2 * statSync(join(backups, kept[0])).size + 4 * MIB, 'other');
+    for (const args of [['--keep', '7', backups], [join(backups, 'by-hand')]]) {
+      expect(await backup(...args)).toMatchObject({
+        code: 1,
+        stderr: expect.stringContaining('for its messages'),
+      });
+      await publish();
+    }
+    expect(files()).toEqual(kept);
+    const received = await (await connect(broker, reader)).receiveTexts(sent);
+    expect(received.map(Number)).toEqual([...received.keys()]);
+  });
 });
 
 it.skipIf(lacksProgram('openssl'))(

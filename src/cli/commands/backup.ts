@@ -4,7 +4,7 @@ import { type AdminPort, call } from '../../api/io/client.js';
 import { ShoalError } from '../../base/errors.js';
 import { clean } from '../../control/finding.js';
 import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
-import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
+import { configOf, type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { complain } from '../report.js';
 import { BackupWriter, FILE_RECORD } from '../state/backup-file.js';
 import { ClusterReader } from '../state/cluster-reader.js';
@@ -14,7 +14,15 @@ import { PlacementSnapshot } from '../state/placement-snapshot.js';
 import { Progress } from '../state/progress.js';
 import { isUnknownRoute } from '../state/record-import.js';
 import { checkRestorable } from '../state/restorable.js';
-import { datedFileIn, deleteOlder } from '../state/rotation.js';
+import {
+  datedFileIn,
+  deleteAll,
+  deleteParts,
+  firstWith,
+  type OlderBackups,
+  olderBackups,
+} from '../state/rotation.js';
+import { SharedDisk } from '../state/shared-disk.js';
 
 const HELP = `
   $ shoalmq backup shoalmq.backup                   # on any node of the cluster, or on a lone node
@@ -24,6 +32,7 @@ A backup contains all persistent sessions with their subscriptions and waiting m
 the cluster's map and its rules. It is made while the broker serves. "shoalmq restore" loads it.
 
 The command checks every record of the file. Only then does it record the backup in the cluster, and delete older files.
+Write backups to another disk than the node's. On the same disk they give way to the queues: the command keeps fewer, or fails.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
@@ -63,14 +72,61 @@ async function backup(path: string, options: BackupOptions): Promise<void> {
   const { keep, partial = false } = options;
   const port = portOf(options);
   const file = keep === undefined ? path : datedFileIn(path);
-  const writer = await BackupWriter.create(file);
+  const disk = SharedDisk.of(file, configOf(options).node.dataDir, port);
+  if (keep !== undefined) return rotate(file, keep, port, disk);
+  const { bytes, isWhole } = await write(file, port, disk, partial);
+  if (!partial || isWhole) await recordInCluster(port, file, bytes);
+}
+
+async function rotate(
+  file: string,
+  keep: number,
+  port: AdminPort,
+  disk: SharedDisk | undefined,
+): Promise<void> {
+  if (disk !== undefined)
+    complain(
+      "the backups are on the node's own disk, so they take room from its queues; choose another disk",
+    );
+  // A part may belong to a run that is still under way, so it is deleted only if it is in the way or outdated.
+  const { bytes } = await write(file, port, disk).catch(async (error: ShoalError) => {
+    const parts = error.code === 'SHOAL_STORAGE_FULL' ? await deleteParts(file) : [];
+    if (parts.length === 0) throw error;
+    printDeleted(parts);
+    return write(file, port, disk);
+  });
+  const older = await olderBackups(file, keep);
+  if (older.fuller.length > 0)
+    complain(
+      `the new backup has no sessions or messages, and does not replace ${older.fuller.at(-1)}; if the node has lost its data, restore that file`,
+    );
+  await recordInCluster(port, file, bytes, older.fuller.length === 0);
+  printDeleted(await deleteParts(file));
+  // The next run needs up to twice the size of its file.
+  await deleteOlder(older, disk === undefined ? 0 : 2 * bytes - (await disk.spareBytes()));
+}
+
+/** Deletes the outdated backups, and as many further ones as it takes to free `lackingBytes`. */
+async function deleteOlder({ outdated, spare }: OlderBackups, lackingBytes: number): Promise<void> {
+  const displaced = (await firstWith(lackingBytes, [...outdated, ...spare])).slice(outdated.length);
+  await deleteAll([...outdated, ...displaced]);
+  printDeleted([...outdated, ...displaced]);
+  if (displaced.length > 0)
+    complain("fewer backups are kept than --keep asks for, because the node's queues need the room");
+}
+
+function printDeleted(files: readonly string[]): void {
+  for (const file of files) print(`${file} is deleted`);
+}
+
+async function write(file: string, port: AdminPort, disk: SharedDisk | undefined, isPartial = false) {
+  const writer = await BackupWriter.create(file, disk);
   const { contents, lacks } = await Progress.during(progress =>
-    fill(writer, port, progress, partial),
+    fill(writer, port, progress, isPartial),
   ).finally(() => writer.close());
   print(`${file} has ${countsText(contents.counts)}: ${writer.bytes.toLocaleString('en')} bytes`);
   printLacks(lacks);
-  if (!partial || lacks.size === 0) await recordInCluster(port, resolve(file), writer.bytes);
-  if (keep !== undefined) for (const older of await deleteOlder(file, keep)) print(`${older} is deleted`);
+  return { bytes: writer.bytes, isWhole: lacks.size === 0 };
 }
 
 async function fill(
@@ -98,10 +154,19 @@ async function fill(
   return reader;
 }
 
-/** The file is good even if this fails, as it does while the node's disk is full. */
-async function recordInCluster(port: AdminPort, file: string, bytes: number): Promise<void> {
+/**
+ * The file is good even if this fails, as it does while the node's disk is full. Unless it `mayBeFirst`, a cluster without
+ * an earlier backup records nothing, so that the status of an empty replacement keeps warning.
+ */
+async function recordInCluster(
+  port: AdminPort,
+  file: string,
+  bytes: number,
+  mayBeFirst = true,
+): Promise<void> {
   try {
-    await call(port, 'PUT /api/v1/backups/last', { body: { file, bytes } });
+    if (!mayBeFirst && (await call(port, 'GET /api/v1/backups')).last === undefined) return;
+    await call(port, 'PUT /api/v1/backups/last', { body: { file: resolve(file), bytes } });
   } catch (error) {
     if (!(error instanceof ShoalError)) throw error;
     if (!isUnknownRoute(error))

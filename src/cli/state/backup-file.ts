@@ -42,6 +42,12 @@ const FORMAT = 1;
 const FIRST_LINE = `ShoalMQ backup ${FORMAT}\n`;
 const DIGEST_BYTES = 32;
 
+/** A bound on the disk space of a backup. */
+export interface Room {
+  /** Rejects unless this much more may be written. */
+  require(bytes: number): Promise<void>;
+}
+
 /**
  * Writes a backup file. It throws SHOAL_BACKUP_FILE, or SHOAL_STORAGE_FULL on a full disk, and then leaves no file
  * behind.
@@ -53,20 +59,22 @@ export class BackupWriter {
   private readonly part: string;
   private readonly handle: FileHandle;
   private readonly output: FlushingWriter;
+  private readonly room: Room | undefined;
   private readonly hash: Hash = createHash('sha256');
   private readonly deferred: Spool;
   private deferredBytes = 0;
   private isDone = false;
 
-  private constructor(file: string, part: string, handle: FileHandle) {
+  private constructor(file: string, part: string, handle: FileHandle, room: Room | undefined) {
     this.file = file;
     this.part = part;
     this.handle = handle;
+    this.room = room;
     this.output = new FlushingWriter(handle);
     this.deferred = new Spool(file);
   }
 
-  static async create(file: string): Promise<BackupWriter> {
+  static async create(file: string, room?: Room): Promise<BackupWriter> {
     refuseExisting(file);
     const part = `${file}.part`;
     // Only the owner may read the file, because it contains all stored messages. The file must be new, because
@@ -74,7 +82,7 @@ export class BackupWriter {
     const opened = rm(part, { force: true })
       .then(() => open(part, 'wx', PRIVATE_FILE))
       .catch(error => Promise.reject(writeError(file, error)));
-    const writer = new BackupWriter(file, part, await opened);
+    const writer = new BackupWriter(file, part, await opened, room);
     try {
       await writer.write(Buffer.from(FIRST_LINE));
       const head: BackupHead = { source: newSource(), atMs: Date.now() };
@@ -87,15 +95,17 @@ export class BackupWriter {
   }
 
   async write(bytes: Uint8Array): Promise<void> {
+    await this.room?.require(bytes.length);
     const written = this.put(bytes);
     this.hash.update(bytes);
     await written;
   }
 
   /** Keeps bytes that belong behind others which have not been read yet. */
-  defer(bytes: Uint8Array): Promise<void> {
+  async defer(bytes: Uint8Array): Promise<void> {
+    await this.room?.require(bytes.length);
     this.deferredBytes += bytes.length;
-    return this.deferred.write(bytes).catch(error => Promise.reject(writeError(this.file, error)));
+    await this.deferred.write(bytes).catch(error => Promise.reject(writeError(this.file, error)));
   }
 
   async writeDeferred(progress: Progress): Promise<void> {

@@ -1,37 +1,94 @@
-/** Names and deletes the files of `shoalmq backup --keep`. */
-import { readdir, rm } from 'node:fs/promises';
+/**
+ * Names and deletes the files of `shoalmq backup --keep`. Files with a later date than the new one are left alone, so a
+ * clock that was once ahead cannot displace the real backups.
+ */
+import { readdir, rm, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
+import { readBackup } from './backup-file.js';
+import { count, isLastBackup, noCounts } from './contents.js';
 
 const DATED_NAME = /^shoalmq-\d{8}T\d{6}\.\d{3}Z\.backup(\.part)?$/;
+
+/** A backup never displaces one of a higher rank, because it may come from an empty replacement of the node. */
+const RANK = { EMPTY: 0, ONLY_MAP: 1, SESSIONS_OR_MESSAGES: 2 } as const;
 
 export function datedFileIn(folder: string): string {
   return join(folder, `shoalmq-${new Date().toISOString().replaceAll(/[-:]/g, '')}.backup`);
 }
 
-/**
- * Deletes the backups that precede the checked file `newest`, so that `keep` remain, and the parts that killed runs have left.
- * Files with a later date are left alone, so a clock that was once ahead cannot displace the real backups.
- */
-export async function deleteOlder(newest: string, keep: number): Promise<string[]> {
-  const folder = dirname(newest);
-  try {
-    const older = (await readdir(folder)).filter(name => DATED_NAME.test(name) && name < basename(newest));
-    const whole = older.filter(name => !name.endsWith('.part'));
-    const kept = new Set(
-      whole
-        .sort()
-        .reverse()
-        .slice(0, keep - 1),
-    );
-    const deleted = older.filter(name => !kept.has(name)).map(name => join(folder, name));
-    for (const file of deleted) await rm(file, { force: true });
-    return deleted;
-  } catch (cause) {
-    const message = `${newest} is written, but older backups cannot be deleted: ${(cause as Error).message}`;
-    throw new ShoalError('SHOAL_BACKUP_FILE', message, {
-      cause,
-      remedy: 'Let this user list and delete the files of that folder.',
-    });
+/** Deletes the parts that stopped runs before `newest` have left, and returns their paths. */
+export async function deleteParts(newest: string): Promise<string[]> {
+  const parts = await filesBefore(newest, '.part');
+  await deleteAll(parts);
+  return parts;
+}
+
+/** The backups that precede a checked one, each list from the oldest on. */
+export interface OlderBackups {
+  /** Enough newer files have replaced these. */
+  readonly outdated: string[];
+  /** These are kept while there is room. */
+  readonly spare: string[];
+  /** These have a kind of data that the checked file lacks. */
+  readonly fuller: string[];
+}
+
+export async function olderBackups(newest: string, keep: number): Promise<OlderBackups> {
+  const older: OlderBackups = { outdated: [], spare: [], fuller: [] };
+  const newestRank = await rankOf(newest);
+  const newerRanks = [newestRank];
+  for (const file of (await filesBefore(newest, '.backup')).reverse()) {
+    const rank = await rankOf(file);
+    const isOutdated = newerRanks.filter(newer => newer >= rank).length >= keep;
+    older[rank > newestRank ? 'fuller' : isOutdated ? 'outdated' : 'spare'].unshift(file);
+    newerRanks.push(rank);
   }
+  return older;
+}
+
+/** Returns the first files that together have at least `bytes`, or all of them. */
+export async function firstWith(bytes: number, files: readonly string[]): Promise<string[]> {
+  const chosen: string[] = [];
+  let chosenBytes = 0;
+  for (const file of files) {
+    if (chosenBytes >= bytes) break;
+    chosen.push(file);
+    chosenBytes += (await stat(file).catch(fail)).size;
+  }
+  return chosen;
+}
+
+export async function deleteAll(files: readonly string[]): Promise<void> {
+  for (const file of files) await rm(file, { force: true }).catch(fail);
+}
+
+async function filesBefore(newest: string, suffix: string): Promise<string[]> {
+  const folder = dirname(newest);
+  return (await readdir(folder).catch(fail))
+    .filter(name => DATED_NAME.test(name) && name.endsWith(suffix) && name < basename(newest))
+    .sort()
+    .map(name => join(folder, name));
+}
+
+/** Sessions and messages precede the map, so the first record with data decides. An unreadable file may have any data. */
+async function rankOf(file: string): Promise<number> {
+  const counts = noCounts();
+  try {
+    for await (const record of readBackup(file)) {
+      if (!isLastBackup(record)) count(counts, record);
+      if (counts.sessions || counts.retained || counts.delayed) return RANK.SESSIONS_OR_MESSAGES;
+      if (counts.entries) return RANK.ONLY_MAP;
+    }
+    return RANK.EMPTY;
+  } catch {
+    return RANK.SESSIONS_OR_MESSAGES;
+  }
+}
+
+function fail(cause: Error): never {
+  throw new ShoalError('SHOAL_BACKUP_FILE', `older backups cannot be deleted: ${cause.message}`, {
+    cause,
+    remedy: 'Let this user list and delete the files of that folder.',
+  });
 }

@@ -20,6 +20,10 @@ export const backupsSchema = model('Backups', {
   ageMs: z.number().optional(),
   ageSecondsMax: z.int().describe('The value of backup.ageSecondsMax on the asked node.'),
   isOverdue: z.boolean().describe('True if an age is set, and no backup is that recent.'),
+  queuedDiskBytes: z
+    .number()
+    .optional()
+    .describe("The estimated disk space of the cluster's queues, for which a backup leaves room."),
 });
 type BackupsReport = Data<typeof backupsSchema>;
 

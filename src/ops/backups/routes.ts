@@ -3,8 +3,11 @@ import type { FeatureContext } from '../../control/control.js';
 import { RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
 import { NO_CONTENT, route } from '../../control/route.js';
+import { diskBytesOf } from '../../inbox/state/backlog-capacity.js';
 import type { Records } from '../../records/records.js';
+import { AMOUNT, STATISTIC } from '../../tenants/tenants.js';
 import { rowsOf, type StoreSources, storeRoute } from '../storage/store-route.js';
+import { tenantsFeature } from '../tenants/feature.js';
 import {
   IMPORT_BODY_BYTES_MAX,
   importedSchema,
@@ -32,7 +35,8 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
       role: 'viewer',
       scope: 'cluster',
       response: backupsSchema,
-      handle: () => ok(reportBackups(sources.records, context)),
+      handle: () =>
+        ok({ ...reportBackups(sources.records, context), queuedDiskBytes: queuedDiskBytesOf(context) }),
     }),
     route({
       method: 'PUT',
@@ -58,6 +62,11 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
       handle: async ({ body }) => ok(await sources.readWills(body.from)),
     }),
   ];
+}
+
+function queuedDiskBytesOf({ use }: FeatureContext): number {
+  const { total } = use(tenantsFeature).exchange;
+  return diskBytesOf(total[STATISTIC.QUEUED_MESSAGES] ?? 0, total[AMOUNT.QUEUED_BYTES] ?? 0);
 }
 
 const STATE_ROUTES = [

@@ -1,21 +1,53 @@
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { expect, it, onTestFinished } from 'vitest';
-import { deleteOlder } from '../../../src/cli/state/rotation.js';
+import { beforeEach, expect, it } from 'vitest';
+import { ByteWriter } from '../../../src/base/bytes.js';
+import { BackupWriter } from '../../../src/cli/state/backup-file.js';
+import { noCounts } from '../../../src/cli/state/contents.js';
+import { deleteAll, deleteParts, olderBackups } from '../../../src/cli/state/rotation.js';
+import { RECORD } from '../../../src/contract/state.js';
+import { LAST_BACKUP_KEY } from '../../../src/ops/backups/last-backup.js';
 
 const of = (year: number) => `shoalmq-${year}0101T041500.000Z.backup`;
+
+let folder: string;
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), 'shoalmq-backup-'));
+  return () => rmSync(folder, { recursive: true });
+});
 
 it.each([
   [1, []],
   [2, [of(2002)]],
   [9, [of(2001), of(2002)]],
 ])('keeps %i backups, all later ones, and all files of others', async (keep, older) => {
-  const folder = mkdtempSync(join(tmpdir(), 'shoalmq-backup-'));
-  onTestFinished(() => rmSync(folder, { recursive: true }));
   const always = ['by-hand.backup', `${of(2000)}.gz`, of(2004), of(2099)];
   for (const name of [...always, of(2001), of(2002), `${of(2003)}.part`])
     writeFileSync(join(folder, name), '');
-  await deleteOlder(join(folder, of(2004)), keep);
+  await deleteParts(join(folder, of(2004)));
+  await deleteAll((await olderBackups(join(folder, of(2004)), keep)).outdated);
   expect(readdirSync(folder).sort()).toEqual([...always, ...older].sort());
+});
+
+const RECORDS = {
+  full: { kind: RECORD.RETAINED, body: Uint8Array.of(1) },
+  users: { kind: RECORD.ENTRY, body: new ByteWriter().text('ann').view() },
+  empty: { kind: RECORD.ENTRY, body: new ByteWriter().text(LAST_BACKUP_KEY).view() },
+};
+
+it.each([
+  ['full full empty empty empty', [2]],
+  ['full full users users users', [2]],
+  ['users users empty', []],
+  ['full full empty empty full', [0, 2]],
+])('of the backups "%s", two are kept of the fullest kind', async (kinds, outdated) => {
+  const files: string[] = [];
+  for (const kind of kinds.split(' ')) {
+    files.push(join(folder, of(2000 + files.length)));
+    const writer = await BackupWriter.create(files.at(-1)!);
+    await writer.record(RECORDS[kind]);
+    await writer.finish(noCounts()).finally(() => writer.close());
+  }
+  expect((await olderBackups(files.at(-1)!, 2)).outdated).toEqual(outdated.map(at => files[at]));
 });

@@ -1,0 +1,97 @@
+import { readdirSync, statSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { type AdminPort, call } from '../../api/io/client.js';
+import { announcedUrl } from '../../api/io/token.js';
+import { ShoalError } from '../../base/errors.js';
+import { diskOf, freeBytesOf, reserveBytesOf } from '../../kv/io/disk.js';
+import type { Room } from './backup-file.js';
+import { isUnknownRoute } from './record-import.js';
+
+/** A backlog stops growing when the free space falls to 1.25 times the queues (inbox/backlog/capacity-grants.ts). */
+const FREE_BYTES_PER_QUEUED = 1.5;
+const MEASURE_EACH_MS = 1_000;
+
+/** A disk that has both a backup and the node's data. The backup must leave the free space that the queues need. */
+export class SharedDisk implements Room {
+  private readonly file: string;
+  private readonly dataDir: string;
+  private readonly port: AdminPort;
+  private neededBytes = 0;
+  private measuredMs = Number.NEGATIVE_INFINITY;
+
+  private constructor(file: string, dataDir: string, port: AdminPort) {
+    this.file = file;
+    this.dataDir = dataDir;
+    this.port = port;
+  }
+
+  /** Returns undefined if the file is on another disk, or no node uses that directory. */
+  static of(file: string, dataDir: string, port: AdminPort): SharedDisk | undefined {
+    const isShared = announcedUrl(dataDir) !== undefined && shareSpace(dirname(file), dataDir);
+    return isShared ? new SharedDisk(file, dataDir, port) : undefined;
+  }
+
+  /** Returns the free space that the node does not need. It is negative if the node lacks some. */
+  async spareBytes(): Promise<number> {
+    if (performance.now() - this.measuredMs >= MEASURE_EACH_MS) {
+      // A node of a large cluster has only a part of the queues, and stores a message for many sessions once.
+      const queuedBytes = Math.min(await queuedDiskBytesOf(this.port), bytesIn(this.dataDir));
+      this.neededBytes = FREE_BYTES_PER_QUEUED * queuedBytes + 2 * reserveBytesOf(this.dataDir);
+      this.measuredMs = performance.now();
+    }
+    return freeBytesOf(this.dataDir) - this.neededBytes;
+  }
+
+  /** @throws ShoalError SHOAL_STORAGE_FULL unless the node can spare this much. */
+  async require(bytes: number): Promise<void> {
+    if ((await this.spareBytes()) >= bytes) return;
+    const needed = `${Math.ceil(this.neededBytes / 2 ** 20)} MiB`;
+    throw new ShoalError(
+      'SHOAL_STORAGE_FULL',
+      `not enough disk space for ${this.file}: the node on the same disk needs ${needed} free for its messages`,
+      { remedy: 'Write backups to another disk, or move older ones away.' },
+    );
+  }
+}
+
+function shareSpace(one: string, other: string): boolean {
+  try {
+    const pool = poolOf(one);
+    return statSync(one).dev === statSync(other).dev || (pool !== undefined && pool === poolOf(other));
+  } catch {
+    return false;
+  }
+}
+
+/** The subvolumes of btrfs and the datasets of ZFS have device numbers of their own, but share their free space. */
+function poolOf(path: string): string | undefined {
+  const disk = diskOf(path);
+  if (disk?.type === 'zfs') return disk.device.split('/')[0];
+  return disk?.type === 'btrfs' ? disk.device : undefined;
+}
+
+/** Releases up to 0.9.0 do not report this. */
+async function queuedDiskBytesOf(port: AdminPort): Promise<number> {
+  try {
+    return (await call(port, 'GET /api/v1/backups')).queuedDiskBytes ?? 0;
+  } catch (error) {
+    if (isUnknownRoute(error)) return 0;
+    throw error;
+  }
+}
+
+/** Returns the size of the files in a folder and below it, or Infinity if this user cannot list them all. */
+function bytesIn(folder: string): number {
+  try {
+    return readdirSync(folder, { withFileTypes: true })
+      .filter(({ name }) => name !== 'lost+found')
+      .reduce((sum, entry) => {
+        const path = join(folder, entry.name);
+        return (
+          sum + (entry.isDirectory() ? bytesIn(path) : (statSync(path, { throwIfNoEntry: false })?.size ?? 0))
+        );
+      }, 0);
+  } catch {
+    return Number.POSITIVE_INFINITY;
+  }
+}

@@ -41,7 +41,7 @@ class ColdDisk {
 
   expectShortScans(): void {
     expect(this.longestScan).toBeGreaterThan(1);
-    expect(this.longestScan).toBeLessThan(KEYS / 4);
+    expect(this.longestScan).toBeLessThan(KEYS / 3);
   }
 }
 

@@ -145,6 +145,7 @@ interface Transfer {
   isRead: boolean;
   /** The size of the entries behind the snapshot when chunks were last read. */
   logBytes: number;
+  readMs: number;
   heardMs: number;
   advancedMs: number;
   resentMs: number;
@@ -234,6 +235,7 @@ export class SnapshotSender {
       acked: 0,
       isRead: false,
       logBytes: 0,
+      readMs: nowMs,
       heardMs: nowMs,
       advancedMs: nowMs,
       resentMs: nowMs,
@@ -267,17 +269,19 @@ export class SnapshotSender {
 
   /** Reads and sends the next chunks. Call it once in each turn, outside of its transaction. */
   turn(): void {
+    const { clock } = this.env;
     for (const transfer of this.transfers) {
       if (!this.maySend(transfer)) continue;
       const logBytes = transfer.replica.log.bytesAfter(transfer.index);
       const share = (COPY_SHARE * (logBytes - transfer.logBytes)) / this.limits.chunkBytesMax;
       transfer.logBytes = logBytes;
-      const hasTime = beginScanStep(this.env.clock);
+      const hasTime = beginScanStep(clock, clock.monotonicMs() - transfer.readMs);
       for (let sent = 0; sent < Math.max(TURN_CHUNKS, share) && this.maySend(transfer); sent++) {
         const dueBytes = transfer.records.length + (share - sent) * this.limits.chunkBytesMax;
         if (!this.read(transfer, () => transfer.records.length <= dueBytes || hasTime())) break;
         this.sendNext(transfer);
       }
+      transfer.readMs = clock.monotonicMs();
     }
   }
 

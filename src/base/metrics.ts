@@ -334,9 +334,9 @@ export const COMMIT_SECONDS = histogram(
   20,
 );
 export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was on disk.', 1e-5, 20);
-export const SLOW_FLUSH_SECONDS = counter(
-  'slow_flush_seconds_total',
-  'Time in flushes of 40 ms or more; a rate above 0.5 means that the disk is the limit.',
+export const DISK_LIMITED_SECONDS = counter(
+  'disk_limited_seconds_total',
+  'Time in flushes that took 40 ms or more, or while the store held back writes.',
 );
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');

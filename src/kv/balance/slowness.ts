@@ -4,6 +4,8 @@ import { type ClusterView, type Delays, MEMBER, SLOW, statusOf, storesOf } from 
 export interface DelaySample {
   /** The mean time of a flush, or undefined if there was none. */
   readonly flushMs: number | undefined;
+  /** The longest flush, if the disk is near its limit. */
+  readonly saturatedFlushMs?: number | undefined;
   /** The longest time for which the store's thread was due, while it did not flush and its process did not run. */
   readonly stallMs: number;
 }
@@ -27,6 +29,9 @@ const IDLE_SECONDS_MAX = 300;
  * Decides whether a store's disk or process is much slower than those of the stores that vote with it. A slow store
  * leads no ranges (store-manager.ts). It goes on flushing as a follower, and so notices when it has recovered. Load is
  * not slowness: the time in which the process works does not count.
+ *
+ * The mean flush of a saturated disk depends on how its store batches, which differs between a leader and its followers.
+ * Such a store therefore publishes its longest flush, so that none of several equally saturated disks is blamed.
  */
 export class Slowness {
   private readonly flush = new Delay(SLOW_FLUSH_MS);
@@ -35,12 +40,12 @@ export class Slowness {
   private delays: Delays = { flushMs: USUAL_MS_MIN, stallMs: USUAL_MS_MIN, slow: SLOW.NONE };
 
   /** Returns the delays to publish. The object stays the same until they change. */
-  second({ flushMs, stallMs }: DelaySample, view: ClusterView, self: number): Delays {
+  second({ flushMs, saturatedFlushMs, stallMs }: DelaySample, view: ClusterView, self: number): Delays {
     const { flush, stall, delays } = this;
     const others = delaysOfOthers(view, self);
     this.idleSeconds = flushMs === undefined ? this.idleSeconds + 1 : 0;
     if (flushMs !== undefined || this.idleSeconds > IDLE_SECONDS_MAX)
-      flush.add(flushMs ?? 0, median(others.map(one => one.flushMs)));
+      flush.add(flushMs ?? 0, median(others.map(one => one.flushMs)), saturatedFlushMs);
     stall.add(stallMs, median(others.map(one => one.stallMs)));
     const slow = flush.isSlow ? SLOW.DISK : stall.isSlow ? SLOW.PROCESS : SLOW.NONE;
     if (flush.usualMs !== delays.flushMs || stall.usualMs !== delays.stallMs || slow !== delays.slow)
@@ -61,10 +66,10 @@ class Delay {
     this.slowMs = slowMs;
   }
 
-  add(ms: number, othersMs: number): void {
+  add(ms: number, othersMs: number, publishedMs = ms): void {
     const { recent } = this;
     recent.shift();
-    recent.push(2 ** Math.round(Math.log2(clamp(ms, USUAL_MS_MIN, USUAL_MS_MAX))));
+    recent.push(2 ** Math.round(Math.log2(clamp(publishedMs, USUAL_MS_MIN, USUAL_MS_MAX))));
     this.usualMs = clamp(this.usualMs, Math.min(...recent), Math.max(...recent));
     // A slow store has less to do, so it must fall well below the limit.
     const limitMs = Math.max(this.slowMs, SLOW_FACTOR * othersMs) / (this.isSlow ? 2 : 1);

@@ -4,8 +4,8 @@ import {
   COMMIT_SECONDS,
   COMMITS,
   type CounterBlock,
+  DISK_LIMITED_SECONDS,
   FLUSH_SECONDS,
-  SLOW_FLUSH_SECONDS,
   STORE_FAILURES,
   STORE_FILE_BYTES,
   STORE_UNUSED_BYTES,
@@ -20,11 +20,21 @@ import type {
   SnapshotOptions,
 } from '../../kv/engine/engine.js';
 
+/** An overloaded engine keeps catching up and falling behind, so it counts as behind for this long. */
+const BEHIND_MS = 1000;
+
 /** Counts and times the commits of an engine. */
 export class MeteredEngine implements SnapshotEngine {
   /** The number of flushes so far, and the time that they have taken. */
   flushes = 0;
   flushMs = 0;
+  /**
+   * The time in flushes that show a limit of the disk: they were slow, or the engine was behind. With group commit, a healthy
+   * store can be in other flushes nearly all of the time, and still take more.
+   */
+  limitedMs = 0;
+  private longestFlushMs = 0;
+  private behindUntilMs = 0;
   readonly freeBytes?: () => number;
   readonly fileSizes?: () => FileSizes;
   private readonly engine: SnapshotEngine;
@@ -106,7 +116,19 @@ export class MeteredEngine implements SnapshotEngine {
     this.flushes++;
     this.flushMs += ms;
     this.counters.observe(FLUSH_SECONDS, ms / 1000);
-    if (ms >= SLOW_FLUSH_MS) this.counters.values[SLOW_FLUSH_SECONDS]! += ms / 1000;
+    this.longestFlushMs = Math.max(this.longestFlushMs, ms);
+    const nowMs = performance.now();
+    if (this.isBehind) this.behindUntilMs = nowMs + BEHIND_MS;
+    if (ms < SLOW_FLUSH_MS && nowMs >= this.behindUntilMs) return;
+    this.limitedMs += ms;
+    this.counters.values[DISK_LIMITED_SECONDS]! += ms / 1000;
+  }
+
+  /** Returns the longest flush since the last call. */
+  takeLongestFlushMs(): number {
+    const { longestFlushMs } = this;
+    this.longestFlushMs = 0;
+    return longestFlushMs;
   }
 
   snapshot(options?: SnapshotOptions): EngineSnapshot {

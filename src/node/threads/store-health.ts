@@ -21,6 +21,8 @@ export interface StoreParts {
 const TICK_MS = 100;
 /** A sample ends at the tick that is nearest to a second. */
 const SAMPLE_MS = 1_000 - TICK_MS / 2;
+/** A disk that has limited its store for this share of a sample is near its limit. */
+const LIMITED_SHARE = 1 / 3;
 
 /** Measures how slow a store of a cluster is (kv/balance/slowness.ts), and reports which leaders it reaches (ops/serving). */
 export class StoreHealth {
@@ -28,7 +30,7 @@ export class StoreHealth {
   private readonly group: string;
   private readonly hasSessions: boolean;
   /** The start of the current sample, and the engine's totals at that time. */
-  private sampled = { atMs: monotonicMs(), flushes: 0, flushMs: 0 };
+  private sampled = { atMs: monotonicMs(), flushes: 0, flushMs: 0, limitedMs: 0 };
   /** The time without work or flushes that had passed at the last tick, from an arbitrary origin. */
   private unusedMs = Number.POSITIVE_INFINITY;
   private stallMs = 0;
@@ -43,7 +45,7 @@ export class StoreHealth {
   /** Call it ten times a second. */
   tick(): void {
     const { sampled, parts } = this;
-    const { flushes, flushMs } = parts.engine;
+    const { flushes, flushMs, limitedMs } = parts.engine;
     const atMs = monotonicMs();
     const { user, system } = process.cpuUsage();
     const unusedMs = atMs - flushMs - (user + system) / 1_000;
@@ -51,11 +53,14 @@ export class StoreHealth {
     this.unusedMs = unusedMs;
     if (atMs - sampled.atMs < SAMPLE_MS) return;
     const count = flushes - sampled.flushes;
+    const longestMs = parts.engine.takeLongestFlushMs();
+    const isSaturated = limitedMs - sampled.limitedMs >= LIMITED_SHARE * (atMs - sampled.atMs);
     parts.host.manager.measured({
       flushMs: count === 0 ? undefined : (flushMs - sampled.flushMs) / count,
+      saturatedFlushMs: isSaturated ? longestMs : undefined,
       stallMs: this.stallMs,
     });
-    this.sampled = { atMs, flushes, flushMs };
+    this.sampled = { atMs, flushes, flushMs, limitedMs };
     this.stallMs = 0;
     this.reportReach();
   }

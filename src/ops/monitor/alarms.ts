@@ -16,8 +16,8 @@ import type { Alarm } from './reports.js';
 export interface Readings {
   /** Undefined if the node stores nothing on disk. */
   readonly disk: DiskReading | undefined;
-  /** The time that each thread has spent in slow flushes since its start. */
-  readonly slowFlushSeconds?: readonly number[];
+  /** The time for which the disk has limited each thread since its start. */
+  readonly diskLimitedSeconds?: readonly number[];
   /** The process's own memory, and the heap of each thread. */
   readonly memory: readonly MemoryReading[];
   /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
@@ -167,7 +167,7 @@ export class Alarms {
 
   update({
     disk,
-    slowFlushSeconds = [],
+    diskLimitedSeconds = [],
     memory,
     memoryPressure,
     sharedMemory,
@@ -187,7 +187,7 @@ export class Alarms {
     connectionsFitting,
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
-    this.set('disk-load', this.diskLoad.update(slowFlushSeconds, this.env.clock.monotonicMs()));
+    this.set('disk-load', this.diskLoad.update(diskLimitedSeconds, this.env.clock.monotonicMs()));
     this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);

@@ -3,15 +3,12 @@ import type { Alarm } from './reports.js';
 const WINDOW_MS = 15_000;
 const SATURATED_SHARE = 0.5;
 
-/**
- * Finds out whether the disk limits a node. Only slow flushes count: with group commit, a healthy store can be in short
- * ones nearly all of the time, and still take more.
- */
+/** Decides whether the disk is the limit of a node, by the times that its stores count (node/threads/metered-engine.ts). */
 export class DiskLoad {
   /** The oldest sample is the last one before the window. */
   private readonly samples: { readonly atMs: number; readonly seconds: readonly number[] }[] = [];
 
-  /** `seconds` is the time that each thread has spent in slow flushes since its start. */
+  /** `seconds` is the time for which the disk has limited each thread since its start. */
   update(seconds: readonly number[], atMs: number): Pick<Alarm, 'what' | 'remedy'> | undefined {
     const { samples } = this;
     samples.push({ atMs, seconds });
@@ -21,7 +18,7 @@ export class DiskLoad {
     const share = Math.min(1, waitedMs / Math.max(WINDOW_MS, atMs - oldest.atMs));
     if (share < SATURATED_SHARE) return undefined;
     return {
-      what: `The disk is the limit: a store spends ${Math.round(100 * share)} % of its time in slow flushes, so publishers and persistent clients wait.`,
+      what: `The disk is the limit: a store waits for it ${Math.round(100 * share)} % of the time, which slows down publishers and persistent clients.`,
       remedy:
         'Give the volume more IOPS or throughput (docs/sizing.md), move other programs off it, or retain and queue fewer messages.',
     };

@@ -8,6 +8,7 @@ import {
   CONNECTIONS_MAX,
   type CounterBlock,
   DELIVERIES,
+  DISK_LIMITED_SECONDS,
   DROP,
   DROPS,
   HEAP_BYTES,
@@ -25,7 +26,6 @@ import {
   RETAINED,
   RETAINED_SYS,
   SESSIONS,
-  SLOW_FLUSH_SECONDS,
   STORE_FILE_BYTES,
   STORE_FULL,
   STORE_UNUSED_BYTES,
@@ -118,7 +118,7 @@ export class Sampler {
     const limitBytes = threads.block.values[MEMORY_LIMIT_BYTES]!;
     alarms.update({
       disk,
-      slowFlushSeconds: threads.all.map(({ block }) => block.values[SLOW_FLUSH_SECONDS]!),
+      diskLimitedSeconds: threads.all.map(({ block }) => block.values[DISK_LIMITED_SECONDS]!),
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
       sharedMemory: node.sharedMemory(),

@@ -46,6 +46,14 @@ describe('a leader', () => {
     expect(findings()).toEqual([]);
   });
 
+  it('is blamed beside saturated disks only if its own is much slower', () => {
+    const { run, leaders, findings } = open();
+    const follower = { ...WELL, flushMs: 20, saturatedFlushMs: 300 };
+    expect(run(10, { ...follower, flushMs: 200 }, follower, follower)).toEqual(leaders);
+    expect(findings()).toEqual([]);
+    expect(run(8, { ...WELL, flushMs: 2000, saturatedFlushMs: 2000 }, follower, follower)).not.toContain(0);
+  });
+
   it('stays beside an older release, through a brief delay, and when all disks are slow', () => {
     const { run, leaders } = open();
     expect(run(8, SLOW_DISK, WELL)).toEqual(leaders);

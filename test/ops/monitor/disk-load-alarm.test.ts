@@ -1,14 +1,14 @@
 import { performance } from 'node:perf_hooks';
 import { expect, it, vi } from 'vitest';
-import { CounterBlock, SLOW_FLUSH_SECONDS } from '../../../src/base/metrics.js';
+import { CounterBlock, DISK_LIMITED_SECONDS } from '../../../src/base/metrics.js';
 import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
 import { Alarms } from '../../../src/ops/monitor/alarms.js';
 import { alarmFields } from '../../../src/ops/monitor/merge.js';
 
 const nothing = () => undefined;
 
-/** A node with an idle store and a busy one. `run` returns its alarms, by the fields in which other nodes get them. */
-function watch() {
+/** A node with an idle store and a busy one. The result plays a load, and returns its alarms, by the fields in which other nodes get them. */
+function watch(isBehind = false) {
   let [nowMs, nextFlushMs] = [0, 0];
   vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
   const clock = { wallMs: () => nowMs, monotonicMs: () => nowMs };
@@ -19,7 +19,7 @@ function watch() {
     durable();
   };
   const block = new CounterBlock();
-  const engine = new MeteredEngine({ write } as never, block);
+  const engine = new MeteredEngine({ write, isBehind } as never, block);
   const well = {
     hasQuorum: true,
     memory: [],
@@ -34,7 +34,7 @@ function watch() {
     for (let second = 0; second < seconds; second++) {
       for (let at = 0; at < flushesPerSecond; at++) engine.write(nothing, nothing);
       nowMs += 1000 - flushesPerSecond * flushMs;
-      alarms.update({ ...well, slowFlushSeconds: [0, block.values[SLOW_FLUSH_SECONDS]] } as never);
+      alarms.update({ ...well, diskLimitedSeconds: [0, block.values[DISK_LIMITED_SECONDS]] } as never);
     }
     return alarmFields(alarms.list);
   };
@@ -46,6 +46,11 @@ it.each([
   ['a burst of five seconds', 5, 2, 500],
 ])('a disk with %s is not saturated', (_, ...load) => {
   expect(watch()(...load)).toEqual(alarmFields([]));
+});
+
+it('a store that falls behind blames the disk only if it mostly waits for it', () => {
+  expect(watch(true)(20, 80, 10).mildAlarms).toMatchObject([{ name: 'disk-load' }]);
+  expect(watch(true)(20, 80, 2).mildAlarms).toEqual([]);
 });
 
 it('a saturated disk raises an alarm that no release takes for a fault, until the load has gone', () => {

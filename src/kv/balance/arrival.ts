@@ -1,3 +1,4 @@
+import { overlap } from '../kv.js';
 import {
   type ClusterView,
   isChangeUnderWay,
@@ -12,6 +13,7 @@ import {
   storesOf,
   successorOf,
 } from './cluster-view.js';
+import { holesIn } from './holes.js';
 import { plannedVoters, replicaCount } from './replica-count.js';
 import type { Rules } from './rules.js';
 
@@ -25,7 +27,9 @@ export interface ArrivalInput {
 
 /** The ranges in which a store that has started has not taken its place yet. Each range is counted once. */
 export interface Arrival {
-  /** The number of ranges with a leader in which the store's replica is missing or behind. */
+  /** The number of ranges, with or without a leader, in which the store's replica is missing or reports a lag. */
+  readonly lacking: number;
+  /** The number of ranges with a leader in which the store's replica has not confirmed that it is current. */
   readonly behind: number;
   /** The number of ranges whose voters are about to change, for the store or in place of its predecessor. */
   readonly votes: number;
@@ -39,28 +43,29 @@ export interface Arrival {
 /** Tells what remains to be done before another store may stop in reliance on this one. */
 export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
   const { view } = input;
-  const leaders = leadersOf(view);
-  const sum = { behind: 0, votes: 0, undecided: 0 };
+  const sum = { lacking: 0, behind: 0, votes: 0, undecided: 0 };
   if (own.draining) return sum;
-  const local = new Map(own.replicas.map(replica => [replica.range, replica]));
-  const ranges = new Map<number, number>();
-  for (const { alive, replicas } of view.stores)
-    if (alive) for (const replica of replicas) ranges.set(replica.range, serviceOf(replica));
-  const known = new Set(ranges.values());
+  const held = new Map(own.replicas.map(replica => [replica.range, replica]));
+  const ranges = knownRanges(view).filter(range => own.services.includes(serviceOf(range)));
+  const known = new Set(ranges.map(serviceOf));
   sum.undecided += own.services.filter(service => !known.has(service)).length;
+  // A store that restarts alone during a copy finds that range in no status.
+  const unknown = own.lags?.filter(lag => !ranges.some(({ range }) => range === lag.range)).length ?? 0;
+  if (unknown > 0 && own.services.some(service => holesIn(view, service).length > 0)) sum.lacking += unknown;
   const predecessors = view.stores
     .filter(other => successorOf(view, other) === own)
     .map(({ store }) => store);
-  for (const [range, service] of ranges) {
-    if (!own.services.includes(service)) continue;
-    const leadership = leaders.of(range);
-    if (leadership === undefined) {
-      sum.undecided++;
-      continue;
-    }
+  for (const newest of ranges) {
+    const local = held.get(newest.range);
+    const leadership = leadersOf(view).of(newest.range);
+    const range = leadership?.replica ?? newest;
     // A range that was never written to has nothing to lose, and a new cluster need not wait for its voters.
-    const isNew = leadership.replica.pristine && predecessors.length === 0;
-    if (lagAt(own, range) || isBehind(input, own.store, local.get(range), leadership.replica, isNew))
+    const isNew = range.pristine && predecessors.length === 0;
+    if (lagAt(own, range.range) || lacksReplica(input, own.store, local, range, isNew)) sum.lacking++;
+    else if (leadership === undefined) {
+      const isOwed = local === undefined && range.members.some(({ store }) => predecessors.includes(store));
+      sum[isOwed ? 'lacking' : 'undecided']++;
+    } else if (local?.catchingUp && range.members.some(({ replica }) => replica === local.replica))
       sum.behind++;
     else if (!isNew && awaitsVotes(input, own.store, predecessors, leadership)) sum.votes++;
     else if (!isNew && mayReplace(view, own, leadership)) sum.undecided++;
@@ -68,17 +73,45 @@ export function arrival(input: ArrivalInput, own: StoreStatus): Arrival {
   return sum;
 }
 
-function isBehind(
+/** Returns whether the store needs a copy of a range in which it votes. A new member gets its copy before its vote. */
+export function isOutdated(view: ClusterView, { store, lags = [] }: StoreStatus): boolean {
+  return lags.some(({ range, step }) => {
+    const leader = leadersOf(view).of(range)?.replica;
+    const votes = leader?.changing === false && storesOf(leader.members, MEMBER.VOTER).includes(store);
+    return votes && step !== 'install' && step !== 'log';
+  });
+}
+
+/** Returns the status with the newest members for each range. Lost stores count for keys that no live store holds. */
+function knownRanges({ stores }: ClusterView): ReplicaStatus[] {
+  const live = newestByRange(stores.filter(({ alive }) => alive));
+  const held = [...live.values()];
+  const lost = [...newestByRange(stores.filter(({ alive }) => !alive)).values()].filter(
+    ({ range, boundary }) => !live.has(range) && !held.some(other => overlap(other.boundary, boundary)),
+  );
+  return [...held, ...lost];
+}
+
+function newestByRange(stores: readonly StoreStatus[]): Map<number, ReplicaStatus> {
+  const newest = new Map<number, ReplicaStatus>();
+  for (const { replicas } of stores)
+    for (const replica of replicas)
+      if (replica.membersAt >= (newest.get(replica.range)?.membersAt ?? 0))
+        newest.set(replica.range, replica);
+  return newest;
+}
+
+function lacksReplica(
   { stopped }: ArrivalInput,
   store: number,
   local: ReplicaStatus | undefined,
-  leader: ReplicaStatus,
+  range: ReplicaStatus,
   isNew: boolean,
 ): boolean {
-  const member = leader.members.find(one => one.store === store);
-  const isOnAll = isEverywhere(leader);
+  const member = range.members.find(one => one.store === store);
+  const isOnAll = isEverywhere(range);
   if (member === undefined) return isOnAll && !stopped.includes(replicaCount.name);
-  return local?.replica === member.replica ? local.catchingUp : isOnAll || !isNew;
+  return local?.replica !== member.replica && (isOnAll || !isNew);
 }
 
 function awaitsVotes(

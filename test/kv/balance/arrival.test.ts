@@ -36,7 +36,7 @@ describe('a voter whose node returns with a new store', () => {
 describe('a store that has started', () => {
   it('waits until its replica has caught up', () => {
     expect(waits(pictureOf(3, [{ ...RANGE, more: { catchingUp: true } }]), 3)).toBe('behind');
-    expect(waits(pictureOf(3, [RANGE], { 3: { replicas: [] } }), 3)).toBe('behind');
+    expect(waits(pictureOf(3, [RANGE], { 3: { replicas: [] } }), 3)).toBe('lacking');
     expect(waits(pictureOf(3, [RANGE]), 3)).toBe('');
   });
 

@@ -89,9 +89,9 @@ function isolate({ network, stores }: RangeWorld, some: readonly RangeStoreNode[
 function isReady({ settings: { rules } }: RangeWorld, { manager, store, node }: RangeStoreNode): boolean {
   const view = manager.statuses.view();
   const own = statusOf(view, store.id)!;
-  const { behind, votes, undecided } = arrival(
+  const { lacking, behind, votes, undecided } = arrival(
     { view, rules, stopped: [], nowMs: node.clock.monotonicMs() },
     own,
   );
-  return behind + votes + undecided + store.restoredRanges.size === 0;
+  return lacking + behind + votes + undecided + store.restoredRanges.size === 0;
 }

@@ -43,6 +43,7 @@ import type { RetainLimits } from '../retain/commands.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
+import { exchangeSlack, type SlackSlot } from './shared-slack.js';
 import { Survey } from './transfer/survey.js';
 
 /**
@@ -58,6 +59,7 @@ import { Survey } from './transfer/survey.js';
  * | store.ts | `StoreRanges`, which joins Raft, the proposers, the barriers, the inbox and the retained messages |
  * | peer-links.ts | frames between the store threads of different nodes |
  * | siblings.ts | frames between the store threads of one node |
+ * | shared-slack.ts | the disk space that the stores of one node keep from each other |
  * | proxy/ | serving a node that lacks a module from another node's store |
  * | transfer/ | export and import, for backups and for moving tenants |
  * | io/driver.ts | the timers of the store and of its manager |
@@ -126,6 +128,8 @@ export interface StoreRangesOptions {
   readonly isDiskFull?: () => boolean;
   readonly freeDiskBytes?: InboxServiceOptions['freeDiskBytes'];
   readonly sharedUsage?: InboxServiceOptions['sharedUsage'];
+  /** It is omitted for a node's only store. */
+  readonly sharedSlack?: SlackSlot | undefined;
   readonly onFillingQueues?: InboxServiceOptions['onFillingQueues'];
   /** True if the node runs without a cluster, so that its ranges are bootstrapped at once. */
   readonly isLone: boolean;
@@ -219,10 +223,10 @@ export class StoreRanges {
     const inboxOptions = {
       ...options,
       journal: this.journal,
-      // Kept logs give way when the disk gets tight, so they take no capacity from backlogs.
+      // Slack takes no capacity from backlogs while as much space is free (kv/replicated/spare-space.ts).
       freeDiskBytes: () => {
         const freeBytes = options.freeDiskBytes?.() ?? 0;
-        return freeBytes + Math.min(freeBytes, raft.keptLogBytes);
+        return freeBytes + Math.min(freeBytes, raft.keptLogBytes + (raft.othersSlackBytes ?? 0));
       },
       dueWork: this.dueWork,
       isOnlyStore: options.isLone && options.hasSiblings !== true,
@@ -435,6 +439,7 @@ export class StoreRanges {
   tick(): void {
     for (const proposer of this.proposers) proposer.tick();
     this.dueWork.tick();
+    if (this.raft.keptLogBytes > 0) this.shareSlack();
     this.reads.tick();
     this.inbox.tick();
     this.readBarrier.tick();
@@ -462,8 +467,16 @@ export class StoreRanges {
     this.options.engine.second?.(this.highestVersion);
     this.convert();
     this.journal.second();
+    this.shareSlack();
     this.inbox.second();
     this.retain.tick();
+  }
+
+  private shareSlack(): void {
+    const { engine, sharedSlack } = this.options;
+    if (sharedSlack === undefined) return;
+    const ownBytes = this.raft.keptLogBytes + (engine.fileSizes?.().unusedBytes ?? 0);
+    this.raft.othersSlackBytes = exchangeSlack(ownBytes, sharedSlack);
   }
 
   /** Cleans up after the death of a thread that this store serves. */

@@ -1,5 +1,5 @@
 import { type Balancer, type Decision, NO_ACTION, sooner } from './balancer.js';
-import { ledBy, MEMBER, replicaAt, statusOf, storesOf } from './cluster-view.js';
+import { lagAt, ledBy, MEMBER, replicaAt, statusOf, storesOf } from './cluster-view.js';
 
 /**
  * Removes a member that never responds although its store is up, because the store lost the replica or never created
@@ -15,6 +15,8 @@ export const deadReplica: Balancer = {
         const status = member && statusOf(view, member.store);
         if (status?.alive !== true || status.store === self) continue;
         if (replicaAt(status, range)?.replica === replica) continue;
+        // A replica that has dropped its outdated state has no status, but still votes.
+        if (lagAt(status, range)?.step === 'waiting') continue;
         // A store that has just come up may not have published its replicas yet.
         const atMs = Math.max(sinceMs, status.sinceMs) + rules.deadAfterMs;
         const left = members.filter(one => one !== member);

@@ -90,6 +90,8 @@ export class Core {
 
   /** True from the discovery of a restore until the replica has caught up (restore.ts). */
   isRestored = false;
+  /** True while the driver has no state to which the log could be applied (`Raft.stateDropped`). */
+  needsSnapshot = false;
 
   readonly votes = new Map<ReplicaId, boolean>();
   /** The restored voters that support the current campaign. They are not in `votes`. */
@@ -184,7 +186,7 @@ export class Core {
   }
 
   get mayCampaign(): boolean {
-    return this.isVoter && !this.isRestored;
+    return this.isVoter && !this.isRestored && !this.needsSnapshot;
   }
 
   get isSoleVoter(): boolean {

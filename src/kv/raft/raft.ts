@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.js';
 import { type Configuration, NOBODY, type ReplicaId } from './configuration.js';
 import { encodeConfiguration } from './configuration-codec.js';
-import { Core, NO_OUTPUT, type RaftOptions } from './core.js';
+import { Core, NO_OUTPUT, type RaftOptions, ROLE } from './core.js';
 import { campaign, standsByLeader } from './election.js';
 import { forward, propose } from './forwarding.js';
 import { followConfiguration, proposeChange, type WantedMembers } from './membership.js';
@@ -131,6 +131,11 @@ export class Raft {
   /** True if the replica has lost state that it had made durable, and has not caught up since (restore.ts). */
   get isRestored(): boolean {
     return this.core.isRestored;
+  }
+
+  /** True from {@link stateDropped} until a snapshot is accepted. */
+  get needsSnapshot(): boolean {
+    return this.core.needsSnapshot;
   }
 
   get isSoleVoter(): boolean {
@@ -387,6 +392,24 @@ export class Raft {
     core.log.trim(keepAfter, core.limits.cacheBytesMax);
   }
 
+  /** Returns whether a snapshot would replace the log and the state, because the log lacks its last entry. */
+  isReplacedBy({ index, term }: SnapshotMeta): boolean {
+    const { log, isLeader } = this.core;
+    return !isLeader && index > log.commitIndex && log.term(index) !== term;
+  }
+
+  /**
+   * Reports that the driver has deleted its state, which it may do once {@link isReplacedBy} is true for a snapshot. This
+   * replica then lacks a committed entry and can win no election, so a majority needs only its vote. It keeps its log and
+   * votes by it, but neither campaigns nor takes entries until it has accepted a snapshot.
+   */
+  stateDropped(): void {
+    const { core } = this;
+    core.readClock();
+    core.needsSnapshot = true;
+    if (core.role !== ROLE.FOLLOWER) core.becomeFollower(core.term, NOBODY);
+  }
+
   /**
    * Offers a completely received snapshot. If it returns true, `Ready.snapshot` will replace the log and the state. If
    * it returns false, the snapshot is not needed, because the log has or will get its entries.
@@ -402,6 +425,7 @@ export class Raft {
     }
     if (meta.term > core.term) core.becomeFollower(meta.term, NOBODY);
     log.restore(meta);
+    core.needsSnapshot = false;
     this.snapshot = meta;
     if (core.leader !== NOBODY) core.confirm(core.leader, meta.index);
     return true;

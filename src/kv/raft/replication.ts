@@ -128,6 +128,7 @@ function sendCommit(core: Core, follower: Progress): void {
 export function onAppend(core: Core, message: Append): void {
   const { log } = core;
   const { from, previousIndex, previousTerm, entries } = message;
+  if (core.needsSnapshot) return askForSnapshot(core, message);
   if (previousIndex < log.commitIndex) {
     // The append is late, or the leader does not know yet how far this log is committed.
     core.confirm(from, log.commitIndex);
@@ -139,8 +140,18 @@ export function onAppend(core: Core, message: Append): void {
     core.confirm(from, match);
     return;
   }
-  const hintIndex = log.lastNotAbove(previousIndex, previousTerm);
-  const hintTerm = log.term(hintIndex) ?? 0;
+  reject(core, message, log.lastNotAbove(previousIndex, previousTerm));
+}
+
+/** Answers as if the log were empty, so that a leader sends a snapshot even if it has all missing entries. */
+function askForSnapshot(core: Core, message: Append): void {
+  const { id: from, term } = core;
+  core.send({ kind: MESSAGE.LOG_END, from, to: message.from, term, lastIndex: 0, lastTerm: 0 });
+  reject(core, message, 0);
+}
+
+function reject(core: Core, { from, previousIndex }: Append, hintIndex: number): void {
+  const hintTerm = core.log.term(hintIndex) ?? 0;
   const { id, term } = core;
   core.send(
     {

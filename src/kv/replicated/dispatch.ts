@@ -4,6 +4,7 @@ import { decodeMessage } from '../raft/codec.js';
 import { NOBODY, type ReplicaId } from '../raft/configuration.js';
 import { MESSAGE, type Message } from '../raft/message.js';
 import { isCommand } from './commands.js';
+import type { CopyRoom } from './copy-room.js';
 import { type Descriptor, memberOf } from './descriptor.js';
 import { type Frames, ITEM, type ItemKind } from './frames.js';
 import { Install } from './install.js';
@@ -51,8 +52,7 @@ export interface MessageDispatchHost {
   defer(bytes: number, propose: () => void): void;
   gateway(from: number, kind: number, body: Uint8Array): void;
   rangeBytes(range: number): number;
-  /** Returns the disk space that the store lacks for a copy (copy-room.ts). */
-  missingBytesFor(install: Install): number;
+  roomFor(install: Install, replica: Replica): CopyRoom;
 }
 
 /**
@@ -280,32 +280,40 @@ export class MessageDispatch {
 
   private beginCopy(replica: Replica, chunk: Chunk, isSameSender: boolean): void {
     const install = new Install(replica.rangeId, chunk.transfer, replica.install?.stagedBytes);
-    if (this.refuses(replica, install)) return;
+    if (!install.take(0, chunk.part === PART.LAST, chunk.bytes)) {
+      this.dropped++;
+      return;
+    }
+    if (!this.makeRoom(replica, install)) return;
     replica.lag.copyBegins(
       isSameSender
         ? 'the leader has given up the copy, or the log behind it'
         : 'the range has another leader',
     );
     replica.install = install;
-    if (!install.take(0, chunk.part === PART.LAST, chunk.bytes)) this.dropped++;
   }
 
   private continueCopy(replica: Replica, install: Install, { number, part, bytes }: Chunk): void {
     install.silentTicks = 0;
-    if (part === PART.REQUEST || install.total > 0) install.mustRespond = true;
-    else if (!this.refuses(replica, install) && !install.take(number, part === PART.LAST, bytes))
+    if (part === PART.REQUEST || install.total > 0 || install.isAbandoned) install.mustRespond = true;
+    else if (this.makeRoom(replica, install) && !install.take(number, part === PART.LAST, bytes))
       this.dropped++;
   }
 
-  /** Refuses a copy for which the disk has no room, and deletes the staged chunks. Returns true if it has. */
-  private refuses(replica: Replica, install: Install): boolean {
+  /**
+   * Returns true if the disk has room for a copy. While space is being freed, a chunk gets no answer, and its sender repeats
+   * it. A copy that cannot fit is refused, and its staged chunks are deleted.
+   */
+  private makeRoom(replica: Replica, install: Install): boolean {
     install.expectedBytes ||= this.host.rangeBytes(replica.rangeId);
-    const missingBytes = this.host.missingBytesFor(install);
-    if (missingBytes === 0) return false;
-    replica.install &&= Install.abandoned(replica.rangeId);
-    replica.lag.copyRefused(missingBytes);
-    this.respond(replica, install.transfer, 0, PROGRESS.NO_ROOM);
-    return true;
+    const room = this.host.roomFor(install, replica);
+    if (room.kind === 'outdated') replica.dropState();
+    else if (room.kind === 'missing') {
+      replica.install &&= Install.abandoned(replica.rangeId);
+      replica.lag.copyRefused(room.bytes);
+      this.respond(replica, install.transfer, 0, PROGRESS.NO_ROOM);
+    }
+    return room.kind === 'enough';
   }
 
   /**

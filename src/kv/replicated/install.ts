@@ -88,7 +88,7 @@ export const COPY_SHARE = 2;
  * A crash therefore leaves either the old state or everything needed to build the new one, and the steps resume from
  * the persisted progress. During the last two phases the replica votes and appends entries, because its log and hard
  * state are intact, but it applies nothing and serves no reads. Every byte is written twice. In return, the old state
- * stays usable until the new one is complete, which matters to a group that has lost another replica.
+ * stays usable until the new one is complete, unless the copy needs its space (copy-room.ts).
  */
 export class Install {
   readonly rangeId: number;
@@ -100,6 +100,8 @@ export class Install {
   receivedBytes = 0;
   /** The size of the range when the copy began, or 0 while that is unknown. */
   expectedBytes = 0;
+  /** The disk space of the state that the copy replaces, or 0 while that is unknown. */
+  outdatedBytes = 0;
   /** The ticks since the sender was last heard. */
   silentTicks = 0;
   /** The total number of chunks, or 0 until the last one has arrived. */

@@ -1,3 +1,4 @@
+import { NOBODY } from '../raft/configuration.js';
 import type { Replica, ReplicaHost } from './replica.js';
 
 /**
@@ -98,7 +99,7 @@ export class LagMeter {
 
   private read(): Reading | undefined {
     const { refusal, host } = this;
-    const { install, retention, raft, log, rangeId } = this.replica;
+    const { install, retention, raft, log, rangeId, state } = this.replica;
     if (refusal !== undefined) return { step: 'no-room', doneBytes: 0, leftBytes: refusal.missingBytes };
     if (install?.isCommitted || install?.isActive) {
       const { receivedBytes, placedBytes, total, expectedBytes } = install;
@@ -106,7 +107,8 @@ export class LagMeter {
         ? { step: 'install', doneBytes: placedBytes, leftBytes: receivedBytes - placedBytes }
         : { step: 'copy', doneBytes: receivedBytes, leftBytes: Math.max(0, expectedBytes - receivedBytes) };
     }
-    if (raft.lastIndex < (retention.notice?.startsAfter ?? 0))
+    const lacksState = raft.needsSnapshot || (state === undefined && raft.leader === NOBODY);
+    if (lacksState || raft.lastIndex < (retention.notice?.startsAfter ?? 0))
       return { step: 'waiting', doneBytes: 0, leftBytes: host.sizesOf(rangeId).bytes };
     const unappliedBytes = log.bytesAfter(log.applied) - log.bytesAfter(raft.commitIndex);
     const leftBytes = (retention.notice?.missedBytes ?? 0) + unappliedBytes;

@@ -2,6 +2,7 @@ import { VarintReader, type VarintWriter } from '../../base/varint.js';
 import { NOBODY } from '../raft/configuration.js';
 import { FEED, type Progress } from '../raft/progress.js';
 import type { Replica, ReplicaHost } from './replica.js';
+import { canSpare, FREE_BYTES_MIN } from './spare-space.js';
 
 export interface RetentionLimits {
   /** When the log reaches this size, it is compacted to a quarter of it, unless a follower needs more. */
@@ -20,16 +21,25 @@ export interface LogNotice {
   readonly neededAfter: number;
   /** The size of the applied entries that the receiver lacks, or 0 if that is unknown. */
   readonly missedBytes: number;
+  /** The disk space of the leader's state, if the receiver gets a snapshot. Releases up to 0.9.0 neither send nor read it. */
+  readonly placedBytes?: number;
 }
 
 export function encodeLogNotice(writer: VarintWriter, notice: LogNotice): Uint8Array {
-  const { startsAfter, neededAfter, missedBytes } = notice;
-  return writer.reset().number(startsAfter).number(neededAfter).number(missedBytes).view();
+  const { startsAfter, neededAfter, missedBytes, placedBytes } = notice;
+  writer.reset().number(startsAfter).number(neededAfter).number(missedBytes);
+  if (placedBytes) writer.number(placedBytes);
+  return writer.view();
 }
 
 export function decodeLogNotice(body: Uint8Array): LogNotice | undefined {
   const reader = new VarintReader(body);
-  const notice = { startsAfter: reader.number(), neededAfter: reader.number(), missedBytes: reader.number() };
+  const notice = {
+    startsAfter: reader.number(),
+    neededAfter: reader.number(),
+    missedBytes: reader.number(),
+    ...(reader.remaining > 0 && { placedBytes: reader.number() }),
+  };
   return reader.broken ? undefined : notice;
 }
 
@@ -45,8 +55,6 @@ interface FollowerHistory {
 const NOTICE_TICKS = 30;
 /** A follower that answers, but has not advanced for this long, counts as absent. */
 const STALL_MS = 20_000;
-/** Kept logs leave at least this much of the disk free, which is more than a store needs to accept messages. */
-const FREE_BYTES_MIN = 16 * 1024 * 1024;
 const NOT_NEEDED = Number.MAX_SAFE_INTEGER;
 
 /**
@@ -62,12 +70,14 @@ const NOT_NEEDED = Number.MAX_SAFE_INTEGER;
  * The other replicas keep what the leader's notices name, because one of them may lead next. A new leader does not
  * know where an absent follower stands, and assumes that it needs the whole log.
  *
- * Each store also heeds its own disk. It keeps nothing for absent followers once its kept logs are larger than the
- * free space, and nothing at all once the free space is below `logBehindBytesMax` too.
+ * Each store also heeds its own disk. It keeps nothing for absent followers once the disk cannot spare the space
+ * (spare-space.ts), and nothing at all once the free space is below both its kept logs and `logBehindBytesMax`.
  */
 export class LogRetention {
   /** The leader's last notice, while it holds. */
   notice: LogNotice | undefined;
+  /** The disk space of this replica's state when it last began to send a snapshot. */
+  placedBytes = 0;
   private readonly replica: Replica;
   private readonly host: ReplicaHost;
   private readonly histories = new WeakMap<Progress, FollowerHistory>();
@@ -90,7 +100,8 @@ export class LogRetention {
     if (log.storedBytes <= this.host.limits.logBytesMax / 8 && feed !== FEED.SNAPSHOT) return undefined;
     const startsAfter = log.snapshot.index;
     const missedBytes = match < startsAfter ? 0 : log.bytesAfter(match) - log.bytesAfter(log.applied);
-    return { startsAfter, neededAfter: this.neededAfter, missedBytes: Math.max(0, missedBytes) };
+    const placedBytes = feed === FEED.SNAPSHOT ? this.placedBytes : 0;
+    return { startsAfter, neededAfter: this.neededAfter, missedBytes: Math.max(0, missedBytes), placedBytes };
   }
 
   /** Returns the index up to which the log may be compacted now, or 0. */
@@ -122,8 +133,8 @@ export class LogRetention {
     const freeBytes = engine.freeBytes?.();
     if (freeBytes === undefined)
       return this.replica.log.storedBytes > limits.logBehindBytesMax ? 'none' : 'tight';
-    if (freeBytes - FREE_BYTES_MIN >= keptLogBytes) return 'ample';
-    return freeBytes - FREE_BYTES_MIN >= limits.logBehindBytesMax ? 'tight' : 'none';
+    if (canSpare(keptLogBytes, freeBytes, this.host)) return 'ample';
+    return freeBytes - FREE_BYTES_MIN >= Math.min(keptLogBytes, limits.logBehindBytesMax) ? 'tight' : 'none';
   }
 
   private neededByFollowers(nowMs: number, keepsForAbsent: boolean): number {

@@ -20,7 +20,7 @@ import {
   splitCommand,
 } from './commands.js';
 import { CommitPacer } from './commit-pacer.js';
-import { missingBytesFor } from './copy-room.js';
+import { placedBytesOf, roomFor } from './copy-room.js';
 import { type Descriptor, randomId } from './descriptor.js';
 import { MessageDispatch } from './dispatch.js';
 import { Frames, ITEM, readFrameHead } from './frames.js';
@@ -63,6 +63,7 @@ import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
  *   snapshot.ts, install.ts       sending and installing snapshots
  *   log-retention.ts              the entries that stay for a replica that is behind
  *   copy-room.ts, lag.ts          the disk space that such a replica needs, and its progress
+ *   spare-space.ts                the disk space that kept logs and outdated states may take
  *   garbage.ts, spans.ts          deleting the keys of destroyed replicas
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
@@ -116,6 +117,7 @@ export class RaftStore implements ReplicaHost {
   commits = 0;
   failures = 0;
   keptLogBytes = 0;
+  othersSlackBytes: number | undefined;
   isClosing = false;
   /** The store's manager replaces this function, because it has the statuses of all stores. */
   sizesOf: (range: number) => RangeSizes = () => ({ bytes: 0, ownBytes: 0 });
@@ -156,7 +158,7 @@ export class RaftStore implements ReplicaHost {
       defer: (bytes, propose) => this.pacer.defer(bytes, propose),
       gateway: (from, kind, body) => this.onGatewayItem?.(from, kind, body),
       rangeBytes: range => this.sizesOf(range).bytes,
-      missingBytesFor: install => missingBytesFor(install, this),
+      roomFor: (install, replica) => roomFor(install, replica, this),
     });
     const { heartbeatMs, electionTimeoutMinMs: silenceMs } = this.timing;
     this.liveness = new Liveness({ heartbeatMs, silenceMs });
@@ -417,13 +419,15 @@ export class RaftStore implements ReplicaHost {
 
   private readonly sendHeartbeat = (store: number): void => {
     this.sendRuns(store);
-    for (const { isLeader, descriptor, raft, retention, rangeId } of this.awake) {
-      const member = isLeader ? descriptor?.members.find(one => one.store === store) : undefined;
-      const follower = member && raft.progress.get(member.replica);
-      const notice = follower && retention.noticeFor(follower);
-      if (notice) this.frames.add(store, ITEM.LOG_NOTICE, rangeId, encodeLogNotice(this.notice, notice));
-    }
+    for (const replica of this.awake) this.sendNotice(replica, store);
   };
+
+  private sendNotice({ isLeader, descriptor, raft, retention, rangeId }: Replica, store: number): void {
+    const member = isLeader ? descriptor?.members.find(one => one.store === store) : undefined;
+    const follower = member && raft.progress.get(member.replica);
+    const notice = follower && retention.noticeFor(follower);
+    if (notice) this.frames.add(store, ITEM.LOG_NOTICE, rangeId, encodeLogNotice(this.notice, notice));
+  }
 
   private sendRuns(store: number): void {
     this.frames.add(store, ITEM.RUNS, 0, this.history.reportTo(store));
@@ -590,15 +594,23 @@ export class RaftStore implements ReplicaHost {
       const { ready } = replica;
       this.post(replica, ready?.afterDurable);
       replica.settle();
-      if (!this.isClosing)
-        for (const to of ready?.snapshotsWanted ?? [])
-          this.sender.begin(replica, to, replica.memberStore(to));
+      if (!this.isClosing) for (const to of ready?.snapshotsWanted ?? []) this.sendSnapshot(replica, to);
       this.messageDispatch.respondToSnapshot(replica);
       this.dirty.add(replica);
     }
     this.settleTable();
     this.current.outcomes.deliver(this.sink);
     this.frames.flush();
+  }
+
+  /** A notice precedes the first chunk, so that the receiver knows how much room the copy needs. */
+  private sendSnapshot(replica: Replica, to: ReplicaId): void {
+    const { retention, snapshotsInFlight } = replica;
+    const store = replica.memberStore(to);
+    this.sender.begin(replica, to, store);
+    if (!snapshotsInFlight.has(to)) return;
+    retention.placedBytes = placedBytesOf(replica, this);
+    if (retention.placedBytes > 0) this.sendNotice(replica, store);
   }
 
   private settleTable(): void {

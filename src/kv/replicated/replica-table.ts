@@ -111,8 +111,10 @@ export class ReplicaTable implements TransitionHost {
       const replica = new Replica(host, log.replica, log);
       if (host.restoredRanges.has(rangeId)) replica.restored();
       replica.install = Install.open(rangeId, engine);
-      const hasState = getDescriptor(engine, rangeId) !== undefined;
-      if (hasState && replica.install?.isCommitted !== true) replica.state = this.openState(rangeId, log);
+      if (replica.install?.isCommitted !== true) {
+        if (getDescriptor(engine, rangeId) !== undefined) replica.state = this.openState(rangeId, log);
+        else if (log.applied > 0) replica.raft.stateDropped();
+      }
       this.byRange.set(rangeId, replica);
     }
   }
@@ -270,6 +272,12 @@ export class ReplicaTable implements TransitionHost {
     return spans;
   }
 
+  /** Deletes a replica's state in steps. Its descriptor goes at once, so that no restart opens the rest. */
+  deleteState(descriptor: Descriptor, writer: KvWriter): void {
+    writer.remove(recordKey(new ByteWriter(16), RECORD.DESCRIPTOR, descriptor.id).view());
+    this.addGarbage(writer, descriptor.id, stateSpans(descriptor));
+  }
+
   /** Removes a replica in this turn and writes its tombstone. Later turns delete the `garbage` spans. */
   private remove(
     replica: Replica,
@@ -320,7 +328,7 @@ export class ReplicaTable implements TransitionHost {
     const isOurs =
       own !== undefined &&
       own.replica > this.tombstone(child.id).floor &&
-      (empty === undefined || empty.id <= own.replica);
+      (empty === undefined || (empty.id <= own.replica && !empty.raft.needsSnapshot));
     if (!isOurs) {
       // This store has no replica of the child any more, or has a newer one that will get a snapshot.
       this.addGarbage(writer, child.id, stateSpans(child));
@@ -354,8 +362,8 @@ export class ReplicaTable implements TransitionHost {
     const replica = this.byRange.get(source);
     const isLost = replica?.hasLost(preparedAt) === true;
     if (!isLost && replica?.state !== undefined && replica.catchUp(preparedAt, turn)) return replica.state;
-    // The source was destroyed as obsolete before the target's replica existed here, or a restore has cut its log
-    // short. Destroy the target's replica too, and its leader will replace it.
+    // The source was destroyed as obsolete before the target's replica existed here, has dropped its state, or has lost
+    // its log in a restore. Destroy the target's replica too, and its leader will replace it.
     if (isLost || !this.byRange.has(source)) this.destroy(this.byRange.get(target)!, turn.writer, 0);
     return 'waits';
   }

@@ -64,6 +64,8 @@ export interface ReplicaHost {
   readonly restoredRanges: ReadonlySet<number>;
   /** The size by which the logs of all replicas exceed `limits.logBytesMax`. */
   readonly keptLogBytes: number;
+  /** The slack of the node's other stores (spare-space.ts), or undefined if it has no others. */
+  readonly othersSlackBytes: number | undefined;
   /** True once the store stops. It then leaves long work to its next start. */
   readonly isClosing: boolean;
   sizesOf(range: number): RangeSizes;
@@ -166,7 +168,7 @@ export class Replica {
 
   /** True if the replica has work left that no incoming message will trigger. */
   get hasBacklog(): boolean {
-    if (this.queue.length > 0 || this.install?.hasWork === true) return true;
+    if (this.queue.length > 0 || this.install?.hasWork === true || this.mustDropState) return true;
     return !this.host.isClosing && (this.compactableTo > 0 || this.log.hasTrimmable);
   }
 
@@ -232,9 +234,29 @@ export class Replica {
     return this.wasRestoredAlone && this.raft.isRestored;
   }
 
-  /** Returns whether a restore may have taken an entry that this replica has acknowledged. */
+  /** Deletes the outdated state from the next turn on, to make room for a copy. The log and the vote stay. */
+  dropState(): void {
+    this.host.env.log.warn(
+      { range: this.rangeId.toString(36) },
+      'the outdated data of a range is deleted to make room for its copy',
+    );
+    this.raft.stateDropped();
+    this.verify();
+  }
+
+  /** True from {@link dropState} until the last key is deleted. */
+  get isDroppingState(): boolean {
+    return this.mustDropState || (this.raft.needsSnapshot && this.host.table.garbage.has(this.rangeId));
+  }
+
+  private get mustDropState(): boolean {
+    return this.raft.needsSnapshot && this.state !== undefined;
+  }
+
+  /** Returns whether this replica may be unable to apply an entry that it has acknowledged, as after a restore. */
   hasLost(index: number): boolean {
     const { raft, state } = this;
+    if (raft.needsSnapshot) return true;
     return raft.isRestored ? raft.commitIndex < index || state === undefined : raft.lastIndex < index;
   }
 
@@ -296,6 +318,11 @@ export class Replica {
       }
       if (ready.committed.length > 0)
         this.queue = this.queue.length === 0 ? [...ready.committed] : this.queue.concat(ready.committed);
+    }
+    if (this.mustDropState) {
+      this.host.table.deleteState(this.descriptor!, turn.writer);
+      this.state = undefined;
+      this.queue = [];
     }
     this.advanceInstall(turn);
     this.applyQueue(turn);

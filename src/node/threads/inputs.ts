@@ -6,6 +6,7 @@ import type { NodeStop } from '../../contract/stop.js';
 import { backlogUsageMemory } from '../../inbox/backlog/backlog-usage.js';
 import type { Links } from '../../mqtt/peers/thread-peers.js';
 import type { MeshMemory } from '../../rings/mesh.js';
+import { slackValues } from '../../store/shared-slack.js';
 import { configOfExtraStore, type ExtraStore, type Gateways } from '../extra-stores.js';
 import { groupsOf } from '../modules.js';
 import type { MemoryWatchInput } from '../process/memory-watch.js';
@@ -43,10 +44,13 @@ export interface ThreadStartState {
 export class ThreadInputs {
   private readonly options: ThreadInputsOptions;
   private readonly backlogUsage: SharedArrayBuffer;
+  private readonly slack: BigInt64Array;
 
   constructor(options: ThreadInputsOptions) {
     this.options = options;
-    this.backlogUsage = backlogUsageMemory(options.stores.length + options.extra.length);
+    const stores = options.stores.length + options.extra.length;
+    this.backlogUsage = backlogUsageMemory(stores);
+    this.slack = slackValues(stores);
   }
 
   private peersOf(role: Role): number[] {
@@ -85,6 +89,7 @@ export class ThreadInputs {
       extra,
       siblings,
       sharedUsage: siblings && { memory: this.backlogUsage, index },
+      sharedSlack: this.slack.length > 1 ? { values: this.slack, index } : undefined,
       stores: stores.length + this.options.extra.length,
     };
   }

@@ -8,6 +8,7 @@ import type { Envelope, ResponseEnvelope } from '../../control/worker.js';
 import type { SharedUsageSlot } from '../../inbox/backlog/backlog-usage.js';
 import { pinThread } from '../../rings/io/pin.js';
 import type { LinkMemory, MeshPart } from '../../rings/rings.js';
+import type { SlackSlot } from '../../store/shared-slack.js';
 import type { OpenedStore } from '../cluster/stored-data.js';
 import type { ExtraStore } from '../extra-stores.js';
 import type { MemoryWatchInput } from '../process/memory-watch.js';
@@ -46,6 +47,8 @@ export interface StoreWorkerInput {
   readonly siblings?: ReadonlyMap<number, number> | undefined;
   /** The place in which this store tells those others what its queues take. */
   readonly sharedUsage?: SharedUsageSlot | undefined;
+  /** Omitted unless the node has further stores, of any group. */
+  readonly sharedSlack?: SlackSlot | undefined;
   /** The number of stores that share the node's memory. The default is 1. */
   readonly stores?: number;
   /** Set for the thread's first incarnation if the node's previous stop has left work. */

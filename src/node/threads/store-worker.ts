@@ -321,6 +321,7 @@ class StoreWorker {
       isDiskFull: () => this.diskGuard?.isFull === true,
       freeDiskBytes: () => this.diskGuard?.spareBytes() ?? 0,
       sharedUsage: input.sharedUsage,
+      sharedSlack: input.sharedSlack,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),
       isLone: !isClustered(input.config),
       hasSiblings: input.siblings !== undefined,

@@ -34,7 +34,9 @@ export function lagRow({ name }: StoreStatus, { range, bytesPerSecond, ...lag }:
 }
 
 export function lagsIn({ stores }: ClusterView): LagRow[] {
-  return stores.flatMap(status => (status.alive && status.lags?.map(lag => lagRow(status, lag))) || []);
+  const rows = stores.flatMap(status => (status.alive && status.lags?.map(lag => lagRow(status, lag))) || []);
+  // Only a leader gives the size of a copy. A range without one has its own finding, or no longer exists.
+  return rows.filter(({ step, leftBytes }) => step !== 'waiting' || leftBytes > 0);
 }
 
 /** Returns the lags of this node's stores. */

@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
+import { NO_ACTION } from '../../../src/kv/balance/balancer.js';
 import { bootstrap } from '../../../src/kv/balance/bootstrap.js';
 import { MEMBER, type ReplicaStatus } from '../../../src/kv/balance/cluster-view.js';
 import { deadReplica } from '../../../src/kv/balance/dead-replica.js';
@@ -11,6 +12,7 @@ import { replicaCount } from '../../../src/kv/balance/replica-count.js';
 import { DEFAULT_RULES } from '../../../src/kv/balance/rules.js';
 import { split } from '../../../src/kv/balance/split.js';
 import { upgrade } from '../../../src/kv/balance/upgrade.js';
+import type { Lag } from '../../../src/kv/replicated/lag.js';
 import { cases } from '../../seed.js';
 import { between, Model } from './model.js';
 
@@ -101,7 +103,7 @@ describe('redundant', () => {
 });
 
 describe('dead-replica', () => {
-  it('takes out a member whose living store does not hold it', () => {
+  it('takes out a member whose living store neither holds it nor waits for a copy', () => {
     const model = new Model(3);
     const range = model.addRange('a', 'b', [1, 2, 3]);
     const input = model.input(1);
@@ -120,6 +122,9 @@ describe('dead-replica', () => {
     const dueMs = model.nowMs + DEFAULT_RULES.deadAfterMs;
     expect(deadReplica.decide(later)).toEqual({ kind: 'later', atMs: dueMs });
     expect(deadReplica.decide({ ...later, nowMs: dueMs })).toMatchObject({ kind: 'change', voters: [1, 2] });
+    const lags = [{ range: range.id, step: 'waiting' } as Lag];
+    const waiting = { stores: stores.map(status => (status.store === 3 ? { ...status, lags } : status)) };
+    expect(deadReplica.decide({ ...input, view: waiting, nowMs: dueMs })).toBe(NO_ACTION);
   });
 });
 

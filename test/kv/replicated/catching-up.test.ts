@@ -94,6 +94,17 @@ describe('the log for an absent replica', () => {
     expect([leader, other].map(isKept)).toEqual([false, false]);
   });
 
+  it("is dropped once the slack of all its node's stores is a quarter of the space", () => {
+    const { cluster, leader } = afterAbsence(MIB);
+    diskOf(leader).free = (16 + 300) * MIB;
+    const keepsBeside = (mib: number) => {
+      leader.store.othersSlackBytes = mib * MIB;
+      cluster.run(200);
+      return isKept(leader);
+    };
+    expect([99, 100].map(keepsBeside)).toEqual([true, false]);
+  });
+
   it('is dropped by each store whose disk gets tight', () => {
     const { cluster, leader, other } = afterAbsence(MIB);
     for (const host of [other, leader]) {
@@ -167,11 +178,26 @@ describe('a copy', { tags: 'slow' }, () => {
 
   it('is refused before its first chunk without room, and begins when there is some', () => {
     const { cluster, absent, reconnect, expectHealed } = afterAbsence(0);
-    diskOf(absent).free = 20_000;
+    diskOf(absent).free = 12_350;
     reconnect();
     cluster.until(() => replicaOf(absent).lag.report?.step === 'no-room');
     expect([replicaOf(absent).lag.report?.leftBytes, stagedOf(absent)]).toEqual([1000, 0]);
     diskOf(absent).free += 1000;
+    expectHealed();
+  });
+
+  it('needs as much room as the range takes at its sender', () => {
+    const { cluster, leader, absent, reconnect, expectHealed } = afterAbsence(0);
+    leader.store.sizesOf = () => ({ bytes: 12_000, ownBytes: 12_000 });
+    diskOf(leader).fileSizes = () => ({
+      fileBytes: 30_000 + replicaOf(leader).log.diskBytes,
+      unusedBytes: 6000,
+    });
+    diskOf(absent).free = 24_000;
+    reconnect();
+    cluster.until(() => replicaOf(absent).lag.report?.step === 'no-room');
+    expect([replicaOf(absent).lag.report?.leftBytes, stagedOf(absent)]).toEqual([750, 0]);
+    diskOf(absent).free += 750;
     expectHealed();
   });
 

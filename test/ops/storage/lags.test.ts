@@ -66,6 +66,11 @@ describe('a replica that is behind', () => {
     expect(alarmOf({ step: 'no-room' })).toContain('its disk lacks 400.0 MiB for a copy');
   });
 
+  it('is not said to catch up by itself while no leader can send its copy', () => {
+    const counts = [MIB, 0].map(leftBytes => lagsIn(viewWith({ step: 'waiting', leftBytes })).length);
+    expect(counts).toEqual([1, 0]);
+  });
+
   it('does not count towards the majority in a drain', () => {
     const stranded = [viewWith(), pictureOf(3, [RANGE])].map(
       view => departure(view, [], [2], false).stranded.size,

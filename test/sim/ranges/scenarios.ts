@@ -340,6 +340,7 @@ function settingsOf({ seed, stores }: RangePlay): RangeSettings {
       stores === undefined && count >= 5 && random.chance(0.3) ? { ...BUSY_RULES, voters: 5 } : BUSY_RULES,
     drift,
     deadlineMs: DEADLINE_MS,
+    hasTightDisks: random.chance(0.5),
   };
 }
 

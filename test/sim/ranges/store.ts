@@ -146,6 +146,7 @@ export class RangeStoreNode implements Process {
       send: (to, frame) => this.#sendFrame(to, frame.slice()),
     });
     this.disk.full = full;
+    if (world.settings.hasTightDisks && node.index % 2 === 0) this.store.othersSlackBytes = 2 ** 40;
     this.#writer = new LedgerWriter(node.label, this.store, world.ledger, random, env.clock);
     this.#attempts.serve(this.store, {
       outcome: (session, sequence, outcome) => this.manager?.outcome(session, sequence, outcome),

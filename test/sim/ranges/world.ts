@@ -31,6 +31,8 @@ export interface RangeSettings {
   readonly rules: Rules;
   readonly drift: number;
   readonly deadlineMs: number;
+  /** Every other store then drops its outdated states before it takes their copies. */
+  readonly hasTightDisks?: boolean;
   /** Makes the registers stand for one tenant's sessions, on stores in so many zones. */
   readonly sessions?: { readonly zones: number; loadOf(boundary: Boundary): ReportedLoad };
 }

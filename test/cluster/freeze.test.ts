@@ -9,9 +9,8 @@ import {
   useCluster,
 } from '../e2e/cluster-host.js';
 import { eventually } from '../e2e/deadline.js';
-import { LONG } from '../e2e/tiers.js';
 
-describe('a node that stays frozen until the others declare it dead', LONG, () => {
+describe('a node that stays frozen until the others declare it dead', () => {
   const hosts = useCluster();
 
   it('loses its sessions to the others, and rejoins with its identity and without their connections', async () => {

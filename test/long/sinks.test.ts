@@ -250,7 +250,7 @@ describe.skipIf(lacksKafka())('a bridge to Kafka', () => {
   beforeAll(() => kafka.start());
   afterAll(() => kafka.remove());
 
-  sinkSuite(kafka, start, {});
+  sinkSuite(kafka, start, SMOKE);
 
   it("chooses Java's partition for the key, and passes the time and the trace context", async () => {
     // These are the hashes of Java's murmur2, from Kafka's own tests.

@@ -15,6 +15,7 @@ import {
 } from '../e2e/client/client.js';
 import { useCluster } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
+import { SMOKE } from '../e2e/tiers.js';
 
 const QUOTA_EXCEEDED = 0x97;
 const NO_SUBSCRIBERS = 0x10;
@@ -403,7 +404,7 @@ describe('a tenant', () => {
     );
   });
 
-  it('is deleted with all its data, and nothing of a tenant with a longer name', async () => {
+  it('is deleted with all its data, and nothing of a tenant with a longer name', SMOKE, async () => {
     const [gone, kept] = [new Tenant('shop'), new Tenant('shop2')];
     const clients: TestClient[] = [];
     for (const tenant of [gone, kept]) {

@@ -2,8 +2,9 @@
 import { describe, it } from 'vitest';
 import { useBroker } from '../e2e/broker.js';
 import { CHOSEN_SHAPE, shapeOf } from '../e2e/shapes.js';
-import { brokerOf, expectCases, expectPrograms, MOSQUITTO, SHOALMQ } from '../model/model.js';
+import { brokerOf, expectCases, expectPrograms, MOSQUITTO } from '../model/model.js';
 import { useMosquitto } from '../model/mosquitto.js';
+import { SHOALMQ } from '../model/server.js';
 import { lacksProgram } from '../requirements.js';
 import { cases, SEED } from '../seed.js';
 

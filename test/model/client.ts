@@ -1,10 +1,11 @@
 /**
- * Plays the steps of one client over real connections, and records what it sends and receives. Like a client library, it
+ * Plays the steps of one client over its connections, and records what it sends and receives. Like a client library, it
  * acknowledges at once and keeps the state of QoS 2 exchanges for as long as the server keeps its session.
  */
 import type { IPublishPacket, Packet, QoS } from 'mqtt-packet';
-import { open, sleep, type TestClient } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
+import { open, type TestClient } from '../e2e/client/client.js';
+import type { AnyTarget } from '../e2e/client/wire.js';
+import type { TestClock } from '../e2e/clock.js';
 import { DEADLINE_MS } from '../e2e/deadline.js';
 import type { Change, History, Sent } from './history.js';
 import {
@@ -32,7 +33,8 @@ export class ProtocolError extends Error {}
 export interface Run {
   /** A topic level that no other run uses. */
   readonly name: string;
-  readonly nodes: readonly Target[];
+  readonly nodes: readonly AnyTarget[];
+  readonly clock: TestClock;
   readonly profile: Profile;
   readonly history: History;
 }
@@ -102,7 +104,7 @@ export class ProgramClient {
   }
 
   async play(step: Action): Promise<void> {
-    if (step.afterMs !== undefined) await sleep(step.afterMs);
+    if (step.afterMs !== undefined) await this.run.clock.sleep(step.afterMs);
     if (step.do === 'connect') return this.connect(step);
     if (step.do === 'leave') return this.leave(step.how);
     if (this.connection === undefined) await this.connect({ client: this.name, do: 'connect' });
@@ -196,7 +198,7 @@ export class ProgramClient {
   private async drop(connection: Connection, how: Leave['how']): Promise<void> {
     connection.isMute = true;
     if (how === 'lose input') connection.held = [];
-    if (how !== 'drop') await sleep(LOSS_MS);
+    if (how !== 'drop') await this.run.clock.sleep(LOSS_MS);
     connection.socket.drop();
   }
 
@@ -259,7 +261,7 @@ export class ProgramClient {
       if (qos === 0) this.connection!.unconfirmed.push(sent);
       this.post(this.onWire(topic), payload, qos, sent.retain, sent);
       if (pace === undefined) await this.untilAcknowledged();
-      else if (pace === 'stream' && left > 1) await sleep(1);
+      else if (pace === 'stream' && left > 1) await this.run.clock.sleep(1);
     }
   }
 
@@ -316,9 +318,9 @@ export class ProgramClient {
 
   /** Waits until `holds` returns true. Only one wait is under way at a time. */
   async until(what: string, holds: () => boolean): Promise<void> {
-    const timer = setTimeout(() => this.fail(`waited in vain for ${what}`), DEADLINE_MS);
+    const cancel = this.run.clock.after(DEADLINE_MS, () => this.fail(`waited in vain for ${what}`));
     while (this.fault === undefined && !holds()) await new Promise<void>(resolve => (this.wake = resolve));
-    clearTimeout(timer);
+    cancel();
     if (this.fault !== undefined) throw new ProtocolError(`${this.name} ${this.fault}`);
   }
 

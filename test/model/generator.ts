@@ -34,6 +34,11 @@ export function generateProgram(random: SeededRandom): Program {
   return new Generator(random).program();
 }
 
+/** Generates a program in which sessions keep returning and changing overlapping subscriptions, while messages flow. */
+export function generateChurn(random: SeededRandom): Program {
+  return new Generator(random, true).churn();
+}
+
 /** Leaves out the fields that have their default, so that a printed program shows only what matters. */
 function compact<T extends object>(fields: T): T {
   const isSet = ([key, value]: [string, unknown]) => Boolean(value) || (key === 'node' && value === 0);
@@ -51,11 +56,11 @@ class Generator {
   private readonly online = new Set<ClientName>();
   private readonly subscribes: Subscribe[] = [];
 
-  constructor(random: SeededRandom) {
+  constructor(random: SeededRandom, hasOneTopic = false) {
     this.random = random;
-    this.sharesTopic = random.chance(1 / 3);
+    this.sharesTopic = !hasOneTopic && random.chance(1 / 3);
     this.clients = random.sample(CLIENTS, random.pick(this.sharesTopic ? [3, 4] : [2, 3, 4]));
-    this.topics = random.sample(TOPICS, this.sharesTopic ? 1 : random.pick([1, 1, 2, 3]));
+    this.topics = random.sample(TOPICS, this.sharesTopic || hasOneTopic ? 1 : random.pick([1, 1, 2, 3]));
     if (this.sharesTopic) this.odds.set('will', 0.9).set('retain', 0.8);
     this.filters = FILTERS.filter(filter => this.topics.some(topic => matches(filter, topic)));
   }
@@ -72,6 +77,31 @@ class Generator {
       return draw < 0.87 ? this.move() : this.solo();
     });
     return [first, ...rest, ...this.times(this.sharesTopic ? 2 : 0, () => this.commandAndWill()).flat()];
+  }
+
+  churn(): Program {
+    const { random } = this;
+    const [publisher, ...others] = this.clients;
+    this.odds.set('retain', random.pick([0, 0.9, 0.9])).set('identifier', random.pick([0, 0.5, 0.5, 0.9]));
+    const arrive = (client: ClientName): Action[] => {
+      const session = random.chance(0.2) ? 'restarted' : 'persistent';
+      return [random.chance(0.9) ? { ...this.connect(client), session } : this.connect(client)];
+    };
+    const round = () => {
+      const delayMsMax = random.pick([2, DELAY_MS_MAX, 2 * DELAY_MS_MAX]);
+      const delayed = (step: Action) => compact({ ...step, afterMs: random.below(delayMsMax) });
+      const publish = this.publish(publisher!);
+      const flow = this.times(random.pick([1, 4, 8]), () =>
+        delayed({ ...publish, count: 1 + random.below(3) }),
+      );
+      const changes = others.flatMap(client => [
+        ...(random.chance(0.4) ? arrive(client) : []),
+        ...this.times(random.pick([1, 1, 2]), () => this.subscribe(client)),
+      ]);
+      return [...flow, ...changes.map(step => (random.chance(0.5) ? delayed(step) : step))];
+    };
+    const first = others.flatMap(client => [...arrive(client), this.subscribe(client)]);
+    return [[this.connect(publisher!), ...first], ...this.times(ROUNDS_MAX - 1, round)];
   }
 
   /**

@@ -19,7 +19,8 @@
  * retained messages.
  *
  * A failure prints the shrunk program and all events of its run. Add the program to cases.ts. The seed fixes the programs but
- * not their timing, so a race may need several runs to fail again. A round is not judged if it takes longer than 750 ms,
+ * not their timing, so a race may need several runs to fail again; in the simulator it replays (sim/programs/scenarios.ts).
+ * A round is not judged if it takes longer than 750 ms,
  * because some guarantees end there, and the programs then go on until as many other rounds have been judged.
  * Expiries, limits and the death of nodes are not part of the model.
  *
@@ -31,7 +32,7 @@
  * | explain/ | situations with rules, quotas, full queues, groups, bridges and tenants | A message arrives as Explain has said. | `explain` |
  * | loads/ | payloads of up to 4 MB, 400 publishers, and 1,000 receivers of any speed | Each node stays within 384 MiB, nobody is disconnected, and every loss is counted. | `long/loads` |
  * | mixed/ | tenants with bursts, retained floods, wills, groups and stalled readers | Nothing is foreign, damaged or unanswered, and every loss is counted. | `sim/overload`, `long/model-tiny` |
- * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered, repeated or foreign, and each status ends true. | `long/life` |
+ * | life/ | an operator's backups, reloads, stops, outages and upgrades under load | Nothing is lost uncounted, reordered, repeated or foreign, and each status ends true. | `long/life`, `sim/traffic` |
  * | conversations/ | 200 conversations of a device | The packets are those of mosquitto, but for the documented differences. | `long/conversations` |
  */
 import { timingsAt } from '../../src/base/timings.js';
@@ -44,10 +45,9 @@ import { CASES } from './cases.js';
 import { generateProgram } from './generator.js';
 import { formatProgram, type Program } from './program.js';
 import { type Deployment, type Result, runProgram } from './runner.js';
-import type { Profile } from './server.js';
+import { type Profile, SHOALMQ } from './server.js';
 import { shrink } from './shrink.js';
 
-export const SHOALMQ: Profile = { mergesOverlaps: true, returnsToGroups: true, repeatsStatuses: true };
 /** The departures from the standard are those of mosquitto 2.0.11. */
 export const MOSQUITTO: Profile = {
   mergesOverlaps: false,

@@ -1,7 +1,8 @@
 /** Runs a program against a deployment, and has the model judge what the clients saw. */
 import { TIMINGS } from '../../src/base/timings.js';
-import { connect, sleep, unique } from '../e2e/client/client.js';
-import type { Target } from '../e2e/client/wire.js';
+import { connect, unique } from '../e2e/client/client.js';
+import type { AnyTarget } from '../e2e/client/wire.js';
+import { REAL_CLOCK, type TestClock } from '../e2e/clock.js';
 import { until } from '../e2e/deadline.js';
 import { check, type Violation } from './checker.js';
 import { ProgramClient, ProtocolError, type Run } from './client.js';
@@ -11,7 +12,9 @@ import type { Profile } from './server.js';
 
 export interface Deployment {
   /** The places where clients connect. */
-  readonly nodes: readonly Target[];
+  readonly nodes: readonly AnyTarget[];
+  /** The default is the real time. */
+  readonly clock?: TestClock;
   readonly profile: Profile;
   /** The shortest time after which a node or a thread stops waiting for another. The messages of a round that takes longer are not judged. */
   readonly timeoutMs: number;
@@ -33,8 +36,13 @@ const LINGER_MS = 20;
  */
 const REPEAT_MS = 1000;
 
-export async function runProgram(program: Program, deployment: Deployment): Promise<Result> {
-  const runner = new Runner(deployment);
+/** `name` keeps the ids and topics of the run apart from those of others. */
+export async function runProgram(
+  program: Program,
+  deployment: Deployment,
+  name = unique('r'),
+): Promise<Result> {
+  const runner = new Runner(deployment, name);
   const { history } = runner;
   try {
     await runner.play(program);
@@ -57,14 +65,14 @@ class Runner {
   private readonly clients: readonly ProgramClient[];
   private hasRetainedMarker = false;
 
-  constructor(deployment: Deployment) {
+  constructor(deployment: Deployment, name: string) {
     this.deployment = deployment;
-    this.run = { ...deployment, name: unique('r'), history: this.history };
-    this.clients = CLIENTS.map(name => new ProgramClient(this.run, name));
+    this.run = { clock: REAL_CLOCK, ...deployment, name, history: this.history };
+    this.clients = CLIENTS.map(client => new ProgramClient(this.run, client));
   }
 
   async play(program: Program): Promise<void> {
-    const startMs = performance.now();
+    const startMs = this.run.clock.now();
     for (const round of program) await this.playRound(round);
     // A last round empties the queues of the sessions that are offline.
     const offline = this.clients.filter(
@@ -73,9 +81,9 @@ class Runner {
     if (offline.length > 0) await this.playRound(offline.map(resumption));
     await this.awaitReturned();
     if (this.deployment.profile.repeatsStatuses && this.history.sent.some(({ isStatus }) => isStatus))
-      await sleep(REPEAT_MS);
+      await this.run.clock.sleep(REPEAT_MS);
     await this.cleanUp();
-    this.history.isLong = performance.now() - startMs >= TIMINGS.memberAwayMs;
+    this.history.isLong = this.run.clock.now() - startMs >= TIMINGS.memberAwayMs;
   }
 
   /** Waits for the messages that members have returned to their groups, because no marker follows those. */
@@ -86,7 +94,8 @@ class Runner {
     );
     const isDone = () => check(history, deployment.profile).every(({ rule }) => rule !== 'returned');
     // After the deadline, the final check reports what is missing.
-    if (isShared) await until('returned messages have arrived', isDone).catch(() => undefined);
+    if (isShared)
+      await until('returned messages have arrived', isDone, this.run.clock).catch(() => undefined);
   }
 
   destroy(): void {
@@ -95,7 +104,8 @@ class Runner {
 
   private async playRound(round: Round): Promise<void> {
     const { history, deployment } = this;
-    const startMs = performance.now();
+    const startMs = this.run.clock.now();
+    const { sleep } = this.run.clock;
     const pause = round.find(step => step.do === 'pause');
     const resume = pause && deployment.pause?.(pause.node % deployment.nodes.length);
     const steps = this.each(this.clients, async client => {
@@ -114,8 +124,10 @@ class Runner {
   /** Records the retained messages of the run. The retained marker follows them. */
   private async readRetained(): Promise<void> {
     const { name, nodes, history } = this.run;
-    const reader = await connect(nodes[history.round % nodes.length]!);
-    const [marker, startMs] = [this.markerTopic('retained'), performance.now()];
+    const reader = await connect(nodes[history.round % nodes.length]!, {
+      clientId: `reader${history.round}-${name}`,
+    });
+    const [marker, startMs] = [this.markerTopic('retained'), this.run.clock.now()];
     await reader.subscribe(`+/${name}/#`);
     await reader.subscribe(marker);
     const payloads = new Map<string, string>();
@@ -168,7 +180,7 @@ class Runner {
   /** Ends the part of a round in which a node may have stopped waiting for another. */
   private noteDuration(startMs: number): void {
     const { history, deployment } = this;
-    if (performance.now() - startMs >= deployment.timeoutMs) history.slowRounds.add(history.round);
+    if (this.run.clock.now() - startMs >= deployment.timeoutMs) history.slowRounds.add(history.round);
   }
 
   /** Removes the sessions and retained messages of the run from the broker, which other tests share. */

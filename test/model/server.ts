@@ -26,6 +26,8 @@ export interface Profile {
   readonly repeatsStatuses?: boolean;
 }
 
+export const SHOALMQ: Profile = { mergesOverlaps: true, returnsToGroups: true, repeatsStatuses: true };
+
 export interface Subscription {
   readonly filter: string;
   readonly group: string | undefined;

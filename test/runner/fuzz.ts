@@ -4,9 +4,10 @@ import { randomInt } from 'node:crypto';
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { Command } from 'commander';
+import { formatTally, sumTallies } from '../sim/tally.js';
 import { allBranches } from '../tiny/tiny.js';
 import { duration, whole } from './arguments.js';
-import { allJobs } from './jobs.js';
+import { allJobs, SHARES } from './jobs.js';
 import { runLogged } from './logged-command.js';
 import { type Job, search } from './search.js';
 
@@ -14,6 +15,8 @@ const FOLDER = 'test/results/fuzz';
 const FAILURES_FILE = `${FOLDER}/failures.txt`;
 /** Tiny builds add each "full" branch that they take to this file. */
 const REACHED_FILE = resolve(FOLDER, 'reached.txt');
+/** Simulations add their numbers of seeds and judged rounds to this file. */
+const TALLIES_FILE = resolve(FOLDER, 'tallies.txt');
 /** Seeds that are counted up from this one stay within 31 bits. */
 const SEED_MAX = 2 ** 30;
 
@@ -26,7 +29,7 @@ interface Options {
 }
 
 const program = new Command('npm run fuzz --')
-  .description('Plays simulations, mutants and all tests with new seeds, more cases and production timing.')
+  .description('Plays simulations and all tests with new seeds, more cases and production timing.')
   .argument('[words...]', 'plays only the jobs whose name contains one of these words')
   .option(
     '--for <duration>',
@@ -45,7 +48,7 @@ Examples:
   npm run fuzz -- --for 1h                         the search before a release
   npm run fuzz -- --for 10m simulations/sessions   one suite of the simulator
   npm run fuzz -- --for 10m tiny/                  tiny bounds, and the branches that they never reach
-  npm run fuzz -- mutants                          shows that each mutant is caught`,
+  npm run fuzz -- --for 10m programs/ traffic/     the oracles of test/model in the simulator`,
   )
   .parse();
 const { for: forMs, seed: firstSeed = randomInt(SEED_MAX), jobs, list } = program.opts<Options>();
@@ -95,8 +98,15 @@ else {
   mkdirSync(FOLDER, { recursive: true });
   writeFileSync(REACHED_FILE, '');
   process.env.SHOALMQ_REACHED = REACHED_FILE;
-  await search(chosen, { seed: firstSeed, jobs, forMs, nowMs: () => performance.now() }, play);
+  writeFileSync(TALLIES_FILE, '');
+  process.env.SHOALMQ_TALLIES = TALLIES_FILE;
+  await search(
+    chosen,
+    { seed: firstSeed, jobs, forMs, shares: SHARES, nowMs: () => performance.now() },
+    play,
+  );
   printUnreached(branches);
+  for (const tally of sumTallies(readFileSync(TALLIES_FILE, 'utf8'))) console.log(formatTally(tally));
   console.log(
     [`${played.size} of ${chosen.length} jobs have run. Failures: ${failures.length}.`, ...failures].join(
       '\n',

@@ -1,7 +1,6 @@
-/** The jobs of `npm run fuzz`. They follow from the scenarios, the mutants and the test files, so a new one needs no entry. */
+/** The jobs of `npm run fuzz`. They follow from the scenarios and the test files, so a new one needs no entry. */
 import { TOPOLOGIES } from '../model/life/plan.js';
 import { filesIn, isTestFile } from '../project-files.js';
-import { MUTABLE_SUITES, mutationsOf } from '../sim/mutants.js';
 import { PLANS, TINY_SCENARIOS, type Variant } from '../sim/plans.js';
 import { flagsOf } from '../sim/playable.js';
 import { SUITES } from '../sim/suites.js';
@@ -12,6 +11,9 @@ const SIM = 'node dist/test/sim/run.js';
 const VITEST = 'npx vitest run --config test/vitest.config.ts --maxWorkers=1';
 const WITH_PROCESSES = /^test\/(e2e|cluster|long)\//;
 const OPERATOR_TEST = 'test/long/life.test.ts';
+
+/** The suites with the oracles of test/model find the most faults, so together they get as much time as the five other kinds. */
+export const SHARES: Readonly<Record<string, number>> = { programs: 2.5, traffic: 2.5 };
 
 const searchIn = (selection: string) => (seed: number) =>
   `SHOALMQ_SEED=${seed} SHOALMQ_CASES=10 SHOALMQ_TIME_SCALE=1 ${VITEST} ${selection}`;
@@ -24,24 +26,14 @@ function simulations(): Job[] {
       .filter(({ name }) => !planned.some(({ scenario }) => scenario === name))
       .map(({ name }): Variant => ({ scenario: name, seeds: 1 }));
     const tiny = (TINY_SCENARIOS[suite] ?? []).map(
-      (scenario): Variant => ({ scenario, seeds: 2, isTiny: true }),
+      (scenario): Variant => ({ scenario, seeds: suite in SHARES ? 10 : 2, isTiny: true }),
     );
     return [...planned, ...others, ...tiny].map(variant => ({
-      kind: variant.isTiny ? 'tiny' : 'simulations',
+      kind: variant.isTiny ? 'tiny' : suite in SHARES ? suite : 'simulations',
       name: [suite, variant.scenario, variant.hosts].filter(Boolean).join('/'),
       command: (seed: number) => `${SIM} ${flagsOf(suite, { ...variant, seed })} --seeds ${variant.seeds}`,
     }));
   });
-}
-
-function mutants(): Job[] {
-  return MUTABLE_SUITES.flatMap(suite =>
-    mutationsOf(suite).map(({ name }) => ({
-      kind: 'mutants',
-      name: `${suite}/${name}`,
-      command: (seed: number) => `${SIM} --suite ${suite} --mutants ${name} --seed ${seed}`,
-    })),
-  );
 }
 
 /** Returns a job for each file with real processes, and one for the unit tests of each component. */
@@ -52,7 +44,8 @@ function tests(): Job[] {
   return [...new Set(names)].map(name => ({
     kind: name.includes('model-tiny') ? 'tiny' : WITH_PROCESSES.test(name) ? 'processes' : 'units',
     name,
-    command: searchIn(name),
+    // The mutants of the simulator are left to the release tests.
+    command: searchIn(name === 'test/sim/' ? `${name} -t '^(?!.*catches the mutant)'` : name),
   }));
 }
 
@@ -62,5 +55,5 @@ function operations(): Job[] {
 }
 
 export function allJobs(): Job[] {
-  return [...simulations(), ...mutants(), ...tests(), ...operations()];
+  return [...simulations(), ...tests(), ...operations()];
 }

@@ -2,6 +2,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, it, onTestFinished } from 'vitest';
+import { formatTally, sumTallies } from '../sim/tally.js';
 import { fingerprintsOf } from './fingerprints.js';
 import { runLogged } from './logged-command.js';
 import { Results } from './results.js';
@@ -57,19 +58,43 @@ it('only a command that fails leaves its output', async () => {
 
 describe('a search', () => {
   const job = (kind: string, name: string): Job => ({ kind, name, command: seed => `${name} ${seed}` });
-  const commandsOf = async (jobs: number, forMs?: number) => {
+  const commandsOf = async (jobs: number, forMs?: number, shares = {}) => {
     const all = [job('slow', 'a'), job('quick', 'b'), job('quick', 'c')];
     const commands: string[] = [];
     let nowMs = 0;
-    await search(all, { seed: 7, jobs, forMs, nowMs: () => nowMs }, async ({ kind, command }, seed) => {
-      commands.push(command(seed));
-      nowMs += kind === 'slow' ? 4 : 1;
-    });
+    await search(
+      all,
+      { seed: 7, jobs, forMs, shares, nowMs: () => nowMs },
+      async ({ kind, command }, seed) => {
+        commands.push(command(seed));
+        nowMs += kind === 'slow' ? 4 : 1;
+      },
+    );
     return commands.sort();
   };
 
   it('without a time plays each job once', async () => {
     expect(await commandsOf(2)).toEqual(['a 7', 'b 7', 'c 7']);
+  });
+
+  it('gives a kind with a larger share more time', async () => {
+    expect(await commandsOf(1, 15, { slow: 4 })).toEqual([
+      'a 1007',
+      'a 2007',
+      'a 7',
+      expect.any(String),
+      expect.any(String),
+      'c 7',
+    ]);
+  });
+
+  it('adds up the seeds and rounds of each suite', () => {
+    const [judged, plain] = [
+      { suite: 'programs', seeds: 2, rounds: 9 },
+      { suite: 'client-ids', seeds: 1, rounds: 0 },
+    ];
+    const text = [judged, plain, judged].map(formatTally).join('\n');
+    expect(sumTallies(text)).toEqual([{ suite: 'programs', seeds: 4, rounds: 18 }, plain]);
   });
 
   it('gives each kind the same time, and each round a new seed', async () => {

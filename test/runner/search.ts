@@ -15,6 +15,8 @@ export interface SearchOptions {
   readonly jobs: number;
   /** No job starts after this time. Without it, each job runs once. */
   readonly forMs: number | undefined;
+  /** The parts of the time that each kind gets. The default is 1. */
+  readonly shares?: Readonly<Record<string, number>>;
   readonly nowMs: () => number;
 }
 
@@ -23,17 +25,18 @@ const SEEDS_PER_ROUND = 1000;
 
 /**
  * Plays the jobs of each kind in rounds, in an order that the seed decides. The next job is of the kind that has had the
- * least time, so that a few slow jobs do not crowd out many quick ones.
+ * least time for its share, so that a few slow jobs do not crowd out many quick ones.
  */
 export async function search(
   all: readonly Job[],
-  { seed, jobs, forMs, nowMs }: SearchOptions,
+  { seed, jobs, forMs, shares, nowMs }: SearchOptions,
   play: (job: Job, seed: number) => Promise<void>,
 ): Promise<void> {
   const startMs = nowMs();
   const shuffled = new SeededRandom(seed).sample(all, all.length);
   const queues = [...new Set(all.map(({ kind }) => kind))].map(kind => ({
     list: shuffled.filter(job => job.kind === kind),
+    share: shares?.[kind] ?? 1,
     started: 0,
     running: 0,
     spentMs: 0,
@@ -51,7 +54,7 @@ export async function search(
       queue.running++;
       await play(queue.list[at % queue.list.length]!, seed + round * SEEDS_PER_ROUND);
       queue.running--;
-      queue.spentMs += nowMs() - begunMs;
+      queue.spentMs += (nowMs() - begunMs) / queue.share;
     }
   };
   await Promise.all(Array.from({ length: jobs }, work));

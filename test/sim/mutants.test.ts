@@ -1,4 +1,4 @@
-/** Checks that the mutants fit the source. `npm run fuzz -- mutants` plays them. */
+/** Checks that the mutants fit the source. The release tests play them. */
 import { describe, expect, it } from 'vitest';
 import { applyEdits, sourceOf } from './bundle.js';
 import { MUTABLE_SUITES, mutationsOf } from './mutants.js';

@@ -7,7 +7,7 @@
  *
  * - The folder of a suite lists its mutants in mutations.ts. mutants.test.ts checks that the replaced text still exists, so
  *   update a mutant when you change its line.
- * - `npm run fuzz -- mutants` plays each mutant with new seeds until a run fails, and fails if 100 seeds miss it. A run counts
+ * - The release tests (tiers.ts) play each mutant until a run fails, and fail if 100 seeds miss it. A run counts
  *   only if it passes without the mutation.
  * - Add only a mutant that most seeds catch. A rule that only a rare schedule breaks belongs in a unit test or an assertion.
  */
@@ -21,6 +21,7 @@ import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { MUTATIONS as KV } from './raft/mutations.js';
 import { MUTATIONS as RANGES } from './ranges/mutations.js';
 import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
+import { MUTATIONS as TRAFFIC } from './traffic/mutations.js';
 
 interface MutableSuite {
   readonly mutations: readonly Mutation[];
@@ -33,6 +34,7 @@ const SUITES: Readonly<Record<string, MutableSuite>> = {
   ranges: { mutations: RANGES, brief: { hosts: 3, forMs: 300_000 } },
   sessions: { mutations: SESSIONS, brief: { hosts: 3, forMs: 30_000 } },
   devices: { mutations: DEVICES, brief: { hosts: 3 } },
+  traffic: { mutations: TRAFFIC, brief: {} },
   overload: { mutations: OVERLOAD, brief: { isTiny: true } },
   interest: { mutations: INTEREST, brief: { forMs: 12_000 } },
 };
@@ -55,14 +57,14 @@ async function mustHoldUnmutated(suite: string, run: Run): Promise<void> {
   const flags = flagsOf(suite, run);
   if (holding.has(flags)) return;
   if (!unmutated.has(suite)) unmutated.set(suite, await loadSuite(suite, [], run.isTiny));
-  const { failure } = playRun(unmutated.get(suite)!, run);
+  const { failure } = await playRun(unmutated.get(suite)!, run);
   if (failure !== undefined)
     throw new Error(`a run fails without any mutation: ${failure}\nreplay: npm run sim -- ${flags}`);
   holding.add(flags);
 }
 
 /** Plays the mutant with up to `seeds` seeds from `firstSeed` on, until a run fails. Returns undefined if none does. */
-async function catchMutant(
+export async function catchMutant(
   suite: string,
   { scenario, edits }: Mutation,
   firstSeed: number,
@@ -71,7 +73,7 @@ async function catchMutant(
   const mutated = await loadSuite(suite, edits, SUITES[suite]!.brief.isTiny);
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
     const run = { ...SUITES[suite]!.brief, scenario, seed };
-    const { failure } = playRun(mutated, run);
+    const { failure } = await playRun(mutated, run);
     if (failure === undefined) continue;
     if (failure.startsWith('ReferenceError'))
       throw new Error(`the edit no longer fits the source: ${failure}`);

@@ -99,6 +99,19 @@ const DEVICES: Plan = {
   repeated: { scenario: 'device-faults', hosts: 3, forMs: 20_000, isLong: true },
 };
 
+/** A job plays many seeds, because the first ones of a process cost more than twice as much. */
+const PROGRAMS: Plan = {
+  variants: scenarios => scenarios.map(({ name }) => ({ scenario: name, seeds: 400 })),
+  briefRuns: 40,
+  repeated: { scenario: 'programs-cluster', isLong: true },
+};
+
+const TRAFFIC: Plan = {
+  variants: scenarios => scenarios.map(({ name }) => ({ scenario: name, seeds: 80 })),
+  briefRuns: 10,
+  repeated: { scenario: 'traffic-kills', isLong: true },
+};
+
 const DISASTERS: Plan = {
   variants: () => [
     { scenario: 'disaster', seeds: 30 },
@@ -134,6 +147,8 @@ export const PLANS: Readonly<Record<string, Plan>> = {
   ranges: RANGES,
   sessions: SESSIONS,
   devices: DEVICES,
+  programs: PROGRAMS,
+  traffic: TRAFFIC,
   disasters: DISASTERS,
   interest: INTEREST,
   overload: OVERLOAD,
@@ -143,6 +158,8 @@ export const PLANS: Readonly<Record<string, Plan>> = {
 export const TINY_SCENARIOS: Readonly<Record<string, readonly string[]>> = {
   sessions: ['session-chaos', 'gateway-chaos'],
   devices: ['device-faults'],
+  programs: ['programs-node', 'programs-cluster'],
+  traffic: ['traffic-node', 'traffic-outages'],
   interest: ['interest-chaos'],
   'client-ids': ['ids-chaos'],
 };

@@ -4,6 +4,8 @@ import type { ClusterSettings } from './underlay/world.js';
 export interface RunSettings extends ClusterSettings {
   /** The simulated duration of a run. Only the suites `ranges`, `sessions`, `devices` and `interest` read it. */
   readonly forMs?: number;
+  /** Makes a failing program as small as the seed allows. */
+  readonly shrinks?: boolean;
 }
 
 /** A scenario of any suite. */
@@ -13,13 +15,17 @@ export interface Playable {
   /** The default size of the cluster, or 0 if the seed decides the size. */
   readonly hosts: number;
   readonly hostsMin: number;
-  readonly play: (settings: RunSettings, follow?: (line: string) => void) => Outcome;
+  readonly play: (settings: RunSettings, follow?: (line: string) => void) => Outcome | Promise<Outcome>;
 }
 
 /** Adapts scenarios whose seed decides the size of the cluster, unless the settings give one. */
 export function sizedBySeed<Scenario extends Pick<Playable, 'name' | 'about'>>(
   scenarios: readonly Scenario[],
-  playOne: (scenario: Scenario, settings: RunSettings, follow?: (line: string) => void) => Outcome,
+  playOne: (
+    scenario: Scenario,
+    settings: RunSettings,
+    follow?: (line: string) => void,
+  ) => Outcome | Promise<Outcome>,
 ): Playable[] {
   return scenarios.map(one => ({
     name: one.name,
@@ -41,7 +47,10 @@ export interface Run extends Omit<RunSettings, 'hosts'> {
   readonly isTiny?: boolean;
 }
 
-export function playRun(suite: readonly Playable[], { scenario: name, ...settings }: Run): Outcome {
+export async function playRun(
+  suite: readonly Playable[],
+  { scenario: name, ...settings }: Run,
+): Promise<Outcome> {
   const scenario = suite.find(one => one.name === name);
   if (scenario === undefined) throw new Error(`the suite has no scenario called ${name}`);
   return scenario.play({ hosts: scenario.hosts, ...settings });

@@ -7,20 +7,24 @@ export interface Outcome {
   readonly failure: string | undefined;
   readonly trace: () => readonly string[];
   readonly virtualMs: number;
+  /** The number of rounds that an oracle of test/model has judged. */
+  readonly rounds?: number;
 }
 
 /** Plays a scenario to its end, or until a checker or an assertion in the product fails. */
 export function played(time: World, live: () => readonly Figure[]): Outcome {
-  const outcome = (figures: readonly Figure[], failure: string | undefined): Outcome => ({
-    figures,
-    failure,
-    trace: () => time.trace.lines(),
-    virtualMs: time.nowMs,
-  });
   try {
-    return outcome(live(), undefined);
+    return outcomeOf(time, live());
   } catch (error) {
-    const isCheck = error instanceof Error && error.name === 'CheckFailure';
-    return outcome([], isCheck ? error.message : error instanceof Error ? error.stack : String(error));
+    return failureOf(time, error);
   }
+}
+
+export function outcomeOf(time: World, figures: readonly Figure[], failure?: string): Outcome {
+  return { figures, failure, trace: () => time.trace.lines(), virtualMs: time.nowMs };
+}
+
+export function failureOf(time: World, error: unknown): Outcome {
+  if (!(error instanceof Error)) return outcomeOf(time, [], String(error));
+  return outcomeOf(time, [], error.name === 'CheckFailure' ? error.message : error.stack);
 }

@@ -11,12 +11,12 @@ export function mustHold({ failure, trace }: Outcome, flags: string): void {
 }
 
 /** Checks that one seed gives the same trace and figures twice, and that another seed gives different ones. */
-export function mustRepeat(play: (seed: number) => Outcome): void {
-  const observe = (seed: number) => {
-    const { trace, figures } = play(seed);
+export async function mustRepeat(play: (seed: number) => Outcome | Promise<Outcome>): Promise<void> {
+  const observe = async (seed: number) => {
+    const { trace, figures } = await play(seed);
     return { lines: trace(), figures };
   };
-  const first = observe(SEED);
-  expect(observe(SEED)).toEqual(first);
-  expect(observe(SEED + 1).lines).not.toEqual(first.lines);
+  const first = await observe(SEED);
+  expect(await observe(SEED)).toEqual(first);
+  expect((await observe(SEED + 1)).lines).not.toEqual(first.lines);
 }

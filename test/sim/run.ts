@@ -3,6 +3,7 @@
  * that replays it. The same command line gives the same run, to the last packet.
  */
 import { randomInt } from 'node:crypto';
+import { appendFileSync } from 'node:fs';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { formatTime } from '../../perf/progress.js';
@@ -12,6 +13,7 @@ import { MUTABLE_SUITES, printMutants, SEARCH_SEEDS } from './mutants.js';
 import { flagsOf, type Playable, type Run } from './playable.js';
 import type { Outcome } from './played.js';
 import { SUITES } from './suites.js';
+import { formatTally, type Tally } from './tally.js';
 import { table, tablePlays } from './underlay/table.js';
 
 const TRACE_LINES_MAX = 300;
@@ -32,6 +34,7 @@ interface Options {
   readonly scenario?: readonly string[];
   readonly table?: true;
   readonly trace?: true;
+  readonly shrink?: true;
   readonly tiny?: true;
   readonly codec?: boolean;
   readonly thorough?: true;
@@ -74,6 +77,12 @@ ${listOf(SUITES.sessions!)}
 The suite devices plays whole nodes that are cut off or sick, and devices with wills that move between them:
 ${listOf(SUITES.devices!)}
 
+The suite programs plays generated programs of racing clients, which a sequential model judges:
+${listOf(SUITES.programs!)}
+
+The suite traffic plays publishers, subscribers, devices and panels with shared topics through one fault:
+${listOf(SUITES.traffic!)}
+
 The suite interest plays clients that subscribe and publish on several nodes, whose threads pause and restart:
 ${listOf(SUITES.interest!)}
 
@@ -94,6 +103,7 @@ Examples:
   npm run sim -- --suite kv --for 8h                       new seeds for a night
   npm run sim -- --scenario halves --seed 7 --trace        every packet of one run (much text)
   npm run sim -- --suite interest --scenario interest-wide --hosts 1000   the cost of a large cluster for one node
+  npm run sim -- --suite programs --seed 7 --shrink        the smallest part of that program that still fails
   npm run sim -- --suite overload --tiny --seeds 20        twenty runs with rings, tables and batches that fill
   npm run sim -- --suite kv --mutants                      shows which checker catches each mutant
   npm run sim -- --table                                   the table of docs/simulation.md (an hour; with --hosts 100 half a minute)
@@ -143,6 +153,7 @@ function parse(): Options {
       duration,
     )
     .option('--trace', 'prints everything as it happens')
+    .option('--shrink', 'makes a failing program of the suite programs as small as its seed allows')
     .option('--tiny', 'lets the seed draw tiny sizes for rings, tables, credits, batches and caches')
     .option('--thorough', 'repeats the steps of a scenario as often as --table does')
     .option(
@@ -196,7 +207,7 @@ async function scenariosOf({ suite, scenario, hosts, tiny }: Options): Promise<r
   );
 }
 
-function playAll(scenarios: readonly Playable[], options: Options): number {
+async function playAll(scenarios: readonly Playable[], options: Options): Promise<number> {
   let failures = 0;
   const total = options.seeds * scenarios.length;
   const bar = new SingleBar({
@@ -209,7 +220,7 @@ function playAll(scenarios: readonly Playable[], options: Options): number {
   for (let seed = options.seed; seed < options.seed + options.seeds; seed += 1) {
     for (const scenario of scenarios) {
       if (hasBar) bar.increment(1, { what: `${scenario.name}, seed ${seed}` });
-      if (!playOne(scenario, seed, options)) failures += 1;
+      if (!(await playOne(scenario, seed, options))) failures += 1;
     }
   }
   if (hasBar) bar.stop();
@@ -218,7 +229,7 @@ function playAll(scenarios: readonly Playable[], options: Options): number {
 }
 
 /** Plays consecutive seeds until the time is over. Prints each failure at once, and its replay command again at the end. */
-function playFor(scenarios: readonly Playable[], options: Options, forMs: number): number {
+async function playFor(scenarios: readonly Playable[], options: Options, forMs: number): Promise<number> {
   const startMs = performance.now();
   const failed: string[] = [];
   let played = 0;
@@ -234,7 +245,7 @@ function playFor(scenarios: readonly Playable[], options: Options, forMs: number
   const isOver = () => performance.now() - startMs >= forMs || failed.length >= FAILURES_MAX;
   for (; ; seed += 1) {
     for (const scenario of scenarios) {
-      if (!playOne(scenario, seed, { ...options, seeds: 2 }))
+      if (!(await playOne(scenario, seed, { ...options, seeds: 2 })))
         failed.push(commandOf(options.suite, runOf(scenario, seed, options)));
       played += 1;
       if (isOver()) break;
@@ -249,14 +260,16 @@ function playFor(scenarios: readonly Playable[], options: Options, forMs: number
   return failed.length;
 }
 
-function playOne(scenario: Playable, seed: number, options: Options): boolean {
+async function playOne(scenario: Playable, seed: number, options: Options): Promise<boolean> {
   const { suite, trace } = options;
   const run = runOf(scenario, seed, options);
   const what = `${scenario.name}${run.hosts === 0 ? '' : ` on ${run.hosts} hosts`}, seed ${seed}`;
   const startMs = performance.now();
   const settings = trace === undefined ? run : { ...run, isTraced: true };
   const follow = trace === undefined ? undefined : (line: string) => void process.stdout.write(`${line}\n`);
-  const outcome = scenario.play(settings, follow);
+  const outcome = await scenario.play({ ...settings, shrinks: options.shrink === true }, follow);
+  tally.seeds += 1;
+  tally.rounds += outcome.rounds ?? 0;
   if (outcome.failure !== undefined) {
     printFailure(what, commandOf(suite, run), outcome);
     return false;
@@ -273,6 +286,13 @@ function playOne(scenario: Playable, seed: number, options: Options): boolean {
 function processorMs(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1_000;
+}
+
+/** A search collects the tallies of its jobs in the file that it names. */
+function reportTally(): void {
+  const line = `${formatTally(tally)} That took ${(processorMs() / 1000).toFixed(1)} s of CPU time.\n`;
+  process.stdout.write(line);
+  if (process.env.SHOALMQ_TALLIES) appendFileSync(process.env.SHOALMQ_TALLIES, line);
 }
 
 function printTable({ seed, scenario, hosts }: Options): number {
@@ -307,11 +327,13 @@ function printTable({ seed, scenario, hosts }: Options): number {
 process.stdout.on('error', () => process.exit());
 
 const options = parse();
+const tally: Tally = { suite: options.suite, seeds: 0, rounds: 0 };
 if (options.mutants === undefined) {
   const { table: isTable, for: forMs } = options;
   const scenarios = await scenariosOf(options);
   const play = () => (forMs === undefined ? playAll(scenarios, options) : playFor(scenarios, options, forMs));
-  const failures = isTable === true ? printTable(options) : play();
+  const failures = isTable === true ? printTable(options) : await play();
+  if (tally.seeds > 0) reportTally();
   process.exitCode = failures === 0 ? 0 : 1;
 } else {
   const seeds = options.seeds === 1 ? SEARCH_SEEDS : options.seeds;

@@ -1,20 +1,20 @@
 /**
  * Declares the tests of a simulation suite from its plan (plans.ts): a few brief runs, and one
- * that is played twice. `npm run fuzz` plays all variants at their full length, and the mutants.
+ * that is played twice. `npm run fuzz` plays all variants at their full length. The release tests play the mutants.
  */
 import { describe, expect, it } from 'vitest';
 import { LONG } from '../e2e/tiers.js';
 import { SEED } from '../seed.js';
 import { loadSuite } from './bundle.js';
-import { MUTABLE_SUITES, mutationsOf } from './mutants.js';
+import { catchMutant, MUTABLE_SUITES, mutationsOf, SEARCH_SEEDS } from './mutants.js';
 import { PLANS } from './plans.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
 import { mustHold, mustRepeat } from './replay.js';
 
 function itHolds(suite: string, scenarios: readonly Playable[], run: Run): void {
   const size = run.hosts === undefined ? '' : ` on ${run.hosts} hosts`;
-  it(`${run.scenario}${size}, seed ${run.seed}`, () =>
-    mustHold(playRun(scenarios, run), flagsOf(suite, run)));
+  it(`${run.scenario}${size}, seed ${run.seed}`, async () =>
+    mustHold(await playRun(scenarios, run), flagsOf(suite, run)));
 }
 
 /** Declares the tests of a suite, and returns its scenarios. */
@@ -37,6 +37,11 @@ export async function describeSuite(suite: string): Promise<readonly Playable[]>
       it('has the scenario of each mutant', () => {
         for (const { scenario } of mutationsOf(suite))
           expect(scenarios.map(({ name }) => name)).toContain(scenario);
+      });
+
+    for (const mutation of MUTABLE_SUITES.includes(suite) ? mutationsOf(suite) : [])
+      it(`catches the mutant ${mutation.name}`, LONG, async () => {
+        expect(await catchMutant(suite, mutation, SEED, SEARCH_SEEDS)).toBeDefined();
       });
   });
   return scenarios;

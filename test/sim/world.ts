@@ -7,6 +7,7 @@
  *   stream.ts         the ordered path between two nodes: loss becomes delay, and a lasting cut becomes a reset
  *   trace.ts          the most recent events, printed after a failure
  *   sim-transport.ts  the network as a `Transport` of bytes, which passes the contract tests of the real transport
+ *   virtual-clock.ts  the time of the clients of test/model, which are written with promises
  *   playable.ts       the interface of a suite; each suite has a folder with its model, checkers and scenarios
  *   tiers.ts          the tests of each tier, made from the runs that plans.ts lists
  *   mutants.ts        variants of the product that a suite must catch
@@ -42,6 +43,7 @@ export class World {
   readonly #queue = new EventQueue();
   #nowMs = 0;
   #fired = 0;
+  #firedInMoment = 0;
 
   constructor(seed: number) {
     this.seed = seed;
@@ -68,17 +70,20 @@ export class World {
     this.plan(this.#nowMs + delayMs, CALL, 0, call);
   }
 
+  /** Advances virtual time to the next event, and fires it. */
+  step(): void {
+    const { firstMs } = this.#queue;
+    this.#firedInMoment = firstMs > this.#nowMs ? 0 : this.#firedInMoment + 1;
+    assert(this.#firedInMoment < EVENTS_PER_MOMENT_MAX, 'time stands still');
+    this.#nowMs = firstMs;
+    this.#fired += 1;
+    this.#queue.fire();
+  }
+
   /** Advances virtual time by `forMs`. */
   run(forMs: number): void {
     const untilMs = this.#nowMs + forMs;
-    let inOneMoment = 0;
-    while (this.#queue.firstMs <= untilMs) {
-      inOneMoment = this.#queue.firstMs > this.#nowMs ? 0 : inOneMoment + 1;
-      assert(inOneMoment < EVENTS_PER_MOMENT_MAX, 'time stands still');
-      this.#nowMs = this.#queue.firstMs;
-      this.#fired += 1;
-      this.#queue.fire();
-    }
+    while (this.#queue.firstMs <= untilMs) this.step();
     this.#nowMs = untilMs;
   }
 

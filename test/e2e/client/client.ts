@@ -14,9 +14,10 @@ import {
   parser,
   type QoS,
 } from 'mqtt-packet';
+import { REAL_CLOCK, type TestClock } from '../clock.js';
 import { DEADLINE_MS } from '../deadline.js';
 import { describePacket, matches } from './match.js';
-import { openWire, type Target, type Transport, type Wire, type WireOptions } from './wire.js';
+import { type AnyTarget, openWire, type Transport, type Wire, type WireOptions } from './wire.js';
 
 export type Version = 3 | 4 | 5;
 export const VERSIONS: readonly Version[] = [3, 4, 5];
@@ -121,8 +122,10 @@ export class TestClient {
   private fault: string | undefined;
   private wakers: (() => void)[] = [];
   private lastId = 0;
+  private readonly clock: TestClock;
 
-  constructor(wire: Wire, version: Version, paused: boolean) {
+  constructor(wire: Wire, version: Version, paused: boolean, clock = REAL_CLOCK) {
+    this.clock = clock;
     this.wire = wire;
     this.version = version;
     this.reader = parser({ protocolVersion: version });
@@ -185,16 +188,16 @@ export class TestClient {
 
   /** Waits until `ready` returns a value. Returns undefined at the time-out. */
   private async until<T>(ready: () => T | undefined, timeoutMs: number): Promise<T | undefined> {
-    const deadline = Date.now() + timeoutMs;
+    const deadline = this.clock.now() + timeoutMs;
     for (;;) {
       const result = ready();
       if (result !== undefined) return result;
-      const left = deadline - Date.now();
+      const left = deadline - this.clock.now();
       if (left <= 0) return undefined;
       await new Promise<void>(resolve => {
-        const timer = setTimeout(resolve, left);
+        const cancel = this.clock.after(left, resolve);
         this.wakers.push(() => {
-          clearTimeout(timer);
+          cancel();
           resolve();
         });
       });
@@ -464,13 +467,14 @@ function reasonOf(packet: { reasonCode?: number }): number {
 }
 
 /** Opens a connection without sending a packet. */
-export async function open(target: Target, options: OpenOptions = {}): Promise<TestClient> {
-  const wire = await openWire(target, options.transport ?? 'tcp', options);
-  return new TestClient(wire, options.version ?? 4, options.paused ?? false);
+export async function open(target: AnyTarget, options: OpenOptions = {}): Promise<TestClient> {
+  const { transport = 'tcp', version = 4, paused = false } = options;
+  if (!('ports' in target)) return new TestClient(target.open(), version, paused, target.clock);
+  return new TestClient(await openWire(target, transport, options), version, paused);
 }
 
 /** Opens, sends CONNECT and waits for the CONNACK, whatever it says. */
-export async function attempt(target: Target, options: ConnectOptions = {}): Promise<TestClient> {
+export async function attempt(target: AnyTarget, options: ConnectOptions = {}): Promise<TestClient> {
   const client = await open(target, options);
   client.sendConnect(options);
   client.connack = await client.expect('connack');
@@ -478,7 +482,7 @@ export async function attempt(target: Target, options: ConnectOptions = {}): Pro
 }
 
 /** Opens, connects, and demands success. */
-export async function connect(target: Target, options: ConnectOptions = {}): Promise<TestClient> {
+export async function connect(target: AnyTarget, options: ConnectOptions = {}): Promise<TestClient> {
   const client = await attempt(target, options);
   const code = connackCode(client);
   if (code !== 0) throw new Error(`CONNECT refused with 0x${code.toString(16)}`);

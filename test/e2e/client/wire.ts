@@ -4,6 +4,7 @@
  */
 import net from 'node:net';
 import tls from 'node:tls';
+import type { TestClock } from '../clock.js';
 import { DEADLINE_MS } from '../deadline.js';
 import { WebWire, type WebWireOptions } from './web-wire.js';
 
@@ -19,6 +20,14 @@ export interface Target {
   /** Authority that signed the broker's certificate, PEM. */
   readonly ca?: string;
 }
+
+/** A simulated broker, which opens its own wires. */
+export interface VirtualTarget {
+  readonly clock: TestClock;
+  readonly open: () => Wire;
+}
+
+export type AnyTarget = Target | VirtualTarget;
 
 export interface WireOptions extends WebWireOptions {
   /** Client certificate and key, PEM. */

@@ -106,6 +106,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
       hasGaps: true,
       endsNode: true,
       killedNode: site.hosts.indexOf(host),
+      lostNodes: [site.hosts.indexOf(host)],
       losesCleanWills: !site.isCluster,
     };
   },

@@ -1,17 +1,20 @@
 /** A client that behaves as a library does: it reconnects, resends and acknowledges by itself. It records all that it does. */
 import type { IConnackPacket, IPublishPacket, QoS } from 'mqtt-packet';
-import { open, type Received, sleep, type TestClient } from '../../e2e/client/client.js';
-import type { Target } from '../../e2e/client/wire.js';
+import { open, type Received, type TestClient } from '../../e2e/client/client.js';
+import type { AnyTarget } from '../../e2e/client/wire.js';
+import { REAL_CLOCK, type TestClock } from '../../e2e/clock.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { type Connection, type History, type Message, type Party, record } from './history.js';
 import type { Profile, Tenant } from './plan.js';
 
 export interface ClientContext {
   readonly history: History;
+  /** A clock from `strictlyRising`. */
+  readonly clock: TestClock;
   readonly random: SeededRandom;
   readonly receiveMaximum: number;
   /** Returns the preferred node or the next one that serves, as a load balancer does. */
-  route(tenant: Tenant, preferred: number): { node: number; target: Target } | undefined;
+  route(tenant: Tenant, preferred: number): { node: number; target: AnyTarget } | undefined;
 }
 
 export interface Will {
@@ -38,13 +41,15 @@ export const PROPERTIES = {
 const EXPIRY_SECONDS = 7200;
 const SENT_PROPERTIES = { ...PROPERTIES, messageExpiryInterval: EXPIRY_SECONDS };
 
-let lastNow = 0;
-
-/** Returns a time that is comparable with the nodes' logs, and higher at each call. */
-export function now(): number {
-  lastNow = Math.max(lastNow + 0.001, performance.timeOrigin + performance.now());
-  return lastNow;
+/** Returns a clock whose time is higher at each call, so that it orders any two events. */
+export function strictlyRising(clock: TestClock): TestClock {
+  let last = 0;
+  return { ...clock, now: () => (last = Math.max(last + 0.001, clock.now())) };
 }
+
+/** The clock of runs on real nodes. Its times are comparable with their logs. */
+export const RISING_CLOCK = strictlyRising(REAL_CLOCK);
+export const { now } = RISING_CLOCK;
 
 export abstract class Client<P extends Profile = Profile> implements Party {
   readonly profile: P;
@@ -128,7 +133,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
 
   protected publish(topic: string, word: string, qos: QoS, retain: boolean): Message {
     const { connection } = this.link!;
-    const fields = { from: this.profile, connection, topic, qos, retain, sentAt: now() };
+    const fields = { from: this.profile, connection, topic, qos, retain, sentAt: this.context.clock.now() };
     const message = record(this.context.history, word, fields);
     if (qos > 0) {
       this.lastPacketId = (this.lastPacketId % 0xffff) + 1;
@@ -145,7 +150,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
 
   private markEnd(end: Connection['end']): void {
     this.link!.connection.end ??= end;
-    this.link!.connection.endedAt ??= now();
+    this.link!.connection.endedAt ??= this.context.clock.now();
   }
 
   private release(end: Connection['end'], pauseMs: number): void {
@@ -163,7 +168,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
     this.isDialing = true;
     const { tenant, version } = this.profile;
     for (let pauseMs = firstPauseMs; this.isWanted && this.link === undefined; pauseMs = 300) {
-      await sleep(pauseMs);
+      await this.context.clock.sleep(pauseMs);
       const route = this.context.route(tenant, this.node);
       const socket = route && (await open(route.target, { version }).catch(() => undefined));
       if (socket !== undefined && this.isWanted) this.connect(socket, { node: route!.node });
@@ -181,7 +186,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
     const { onClose } = socket.wire;
     socket.wire.onClose = reason => {
       onClose(reason);
-      connection.closedAt = now();
+      connection.closedAt = this.context.clock.now();
       if (this.link?.socket !== socket) return;
       const wasAccepted = this.connections.at(-1) === connection;
       this.release(
@@ -190,7 +195,13 @@ export abstract class Client<P extends Profile = Profile> implements Party {
       );
     };
     connection.will =
-      will && record(context.history, 'offline', { ...will, from: profile, connection, sentAt: now() });
+      will &&
+      record(context.history, 'offline', {
+        ...will,
+        from: profile,
+        connection,
+        sentAt: this.context.clock.now(),
+      });
     socket.sendConnect({
       ...loginOf(profile.tenant),
       clientId: this.clientId,
@@ -216,7 +227,8 @@ export abstract class Client<P extends Profile = Profile> implements Party {
       case 'connack':
         return this.onConnack(packet);
       case 'suback':
-        if (packet.granted.every(code => code === this.profile.qos)) connection.readyAt = now();
+        if (packet.granted.every(code => code === this.profile.qos))
+          connection.readyAt = this.context.clock.now();
         else this.lastRefusal = `SUBACK ${packet.granted}`;
         return;
       case 'publish':
@@ -231,7 +243,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
       case 'pubrec': {
         const message = this.inflight.get(messageId)!;
         if ((packet.reasonCode ?? 0) >= 0x80) message.isRefused = true;
-        else message.acceptedAt = now();
+        else message.acceptedAt = this.context.clock.now();
         if (packet.cmd === 'pubrec' && !message.isRefused) socket.send({ cmd: 'pubrel', messageId });
         else this.inflight.delete(messageId);
         return;
@@ -249,7 +261,7 @@ export abstract class Client<P extends Profile = Profile> implements Party {
     }
     if (this.profile.isPersistent) this.clientId = properties?.assignedClientIdentifier ?? this.clientId;
     connection.isSessionPresent = sessionPresent;
-    connection.readyAt = now();
+    connection.readyAt = this.context.clock.now();
     this.connections.push(connection);
     for (const [messageId, message] of this.inflight) {
       if (message.acceptedAt !== undefined) socket.send({ cmd: 'pubrel', messageId });

@@ -1,5 +1,5 @@
 /** Describes the clients and messages of a history for the report of a failure. */
-import type { Connection, Message } from './history.js';
+import type { Connection, History, Message } from './history.js';
 import { describeFields, type Profile } from './plan.js';
 
 export function timeOf(at: number | undefined): string | undefined {
@@ -25,4 +25,14 @@ export function describe(message: Message): string {
     isRefused,
   });
   return `"${payload}" (${topic}, ${fate}, by ${nameOf(from)} ${placeOf(connection)})`;
+}
+
+/** Lists all messages, and the connections and the recent arrivals of each receiver. */
+export function* describeHistory({ messages, receivers }: History): Iterable<string> {
+  yield* messages.map(describe);
+  for (const { profile, connections, earlierArrivals = [], arrivals } of receivers) {
+    for (const connection of connections) yield `${nameOf(profile)} was ${placeOf(connection)}`;
+    for (const { topic, payload, at, qos, isRetained, isDup } of [...earlierArrivals, ...arrivals])
+      yield `${profile.id} got "${payload}" (${topic}, ${describeFields({ at: timeOf(at), qos, isRetained, isDup })})`;
+  }
 }

@@ -82,11 +82,22 @@ export function isBefore(history: History, one: Message, other: Message): boolea
   if (one === other) return false;
   if (one.from === other.from && !one.isResent && !other.isResent) {
     if (one.connection === other.connection)
-      return isWill(other) || (!isWill(one) && one.sentAt < other.sentAt);
+      return isWill(other)
+        ? !mayFollowOwnWill(history, one, other)
+        : !isWill(one) && one.sentAt < other.sentAt;
     if (isStatus(one) && isStatus(other) && one.connection.readyAt !== undefined)
       return one.sentAt < other.sentAt;
   }
   return latestOf(history, one) < earliestOf(history, other);
+}
+
+/** A node that was given up reads its sockets only after another one has published their wills. */
+function mayFollowOwnWill(history: History, { seenAt = Infinity }: Message, will: Message): boolean {
+  return isWillOfLostNode(history, will) && seenAt > will.seenAt!;
+}
+
+function isWillOfLostNode(history: History, { seenAt = Infinity, connection }: Message): boolean {
+  return roundAt(history, seenAt).lostNodes?.includes(connection.node) === true;
 }
 
 /** Returns the earliest time at which a message can have been published, or a will can have become due. */
@@ -108,6 +119,8 @@ function latestOf(history: History, message: Message): number {
   if (history.rounds.some(({ rewind }) => rewind && sentAt < rewind.to && seenAt > rewind.from))
     return Infinity;
   const { closedAt = Infinity } = connection;
+  // A node that is lost just after a will cannot report it as done, so the will becomes due once more.
+  if (isWillOfLostNode(history, message)) return Infinity;
   const isDueAtClose = delayMsOf(message) === 0 && isCalm(roundAt(history, closedAt));
   return Math.min(seenAt, isDueAtClose ? closedAt : Infinity) + SAME_MOMENT_MS;
 }

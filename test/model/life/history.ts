@@ -43,6 +43,7 @@ export interface Arrival {
   /** The broker has sent a retained message because of a SUBSCRIBE. */
   readonly isRetained?: boolean;
   readonly isDup?: boolean;
+  readonly qos?: QoS;
   /** MQTT 5 only: whether the properties of the message, and the identifier of the subscription, are intact. */
   readonly hasProperties?: boolean;
   readonly hasIdentifier?: boolean;
@@ -78,6 +79,8 @@ export interface Effects {
   endsNode?: boolean;
   /** This node has ended without passing on the messages that it had taken. */
   killedNode?: number;
+  /** The nodes that others have given up. */
+  lostNodes?: readonly number[];
   /** A stop has run out of time, so other nodes have finished sessions whose end it had begun. */
   leavesSessions?: boolean;
   losesCleanWills?: boolean;

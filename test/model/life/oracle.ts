@@ -101,25 +101,26 @@ function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation>
   const { profile, arrivals, earlierArrivals = [], isConnector } = receiver;
   if (isConnector) return;
   const byTopic = new Map<string, Message[]>();
-  const seenAt = new Map<Message, number>();
+  const copies = new Map<Message, Arrival>();
   for (const [index, arrival] of [...earlierArrivals, ...arrivals].entries()) {
     const message = messageOf(history, arrival.payload);
     if (message === undefined) continue;
     if (!byTopic.has(message.topic)) byTopic.set(message.topic, []);
-    const [before, firstAt] = [byTopic.get(message.topic)!, seenAt.get(message)];
-    const isSecond = firstAt !== undefined && !arrival.isRetained && index >= earlierArrivals.length;
+    const [before, first] = [byTopic.get(message.topic)!, copies.get(message)];
+    const isSecond = first !== undefined && !arrival.isRetained && index >= earlierArrivals.length;
     if (
       isSecond &&
-      !mayComeAgain(history, receiver, message, firstAt, arrival) &&
+      !mayComeAgain(history, receiver, message, first.at, arrival) &&
+      !mayFollowReturn(history, receiver, message, first, arrival) &&
       !corrects(history, message, before)
     ) {
       const last = before.slice(-4).map(({ payload }) => payload);
-      const when = `at ${timeOf(firstAt)} and, behind ${last.join(', ')}, at ${timeOf(arrival.at)}`;
+      const when = `at ${timeOf(first.at)} and, behind ${last.join(', ')}, at ${timeOf(arrival.at)}`;
       const place = placeOf(receiver.connections.findLast(({ readyAt = 0 }) => readyAt < arrival.at)!);
       yield { rule: 'twice', evidence: `${nameOf(profile)} ${place} got ${describe(message)} ${when}` };
     }
     before.push(message);
-    if (!arrival.isRetained) seenAt.set(message, arrival.at);
+    if (!arrival.isRetained) copies.set(message, arrival);
   }
 }
 
@@ -144,6 +145,23 @@ function mayComeAgain(
   const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
   if (message.qos === 1 && !isStored && node !== message.connection.node && had('hasGaps')) return true;
   return message.isResent === true && !(message.qos === 2 && isStored);
+}
+
+/** Returns whether the return of a persistent session, while a node or a store was slow, explains two copies of a message. */
+function mayFollowReturn(
+  history: History,
+  { profile, connections }: Receiver,
+  message: Message,
+  first: Arrival,
+  second: Arrival,
+): boolean {
+  const { beganAt, hasTimeouts, hasGaps } = roundAt(history, first.at);
+  const hasReturned = connections
+    .slice(1)
+    .some(({ readyAt = 0 }) => beganAt < readyAt && readyAt < second.at);
+  if (!profile.isPersistent || !hasReturned || !(hasTimeouts || hasGaps)) return false;
+  // The queue can hold a repeat for the earlier connection, and a QoS 0 message whose live copy is late.
+  return first.qos || second.qos ? isStatus(message) : history.queuesQos0;
 }
 
 /**

@@ -6,11 +6,11 @@ import { connect } from '../../e2e/client/client.js';
 import type { Target } from '../../e2e/client/wire.js';
 import { eventually } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
-import { now } from './client.js';
+import { now, RISING_CLOCK } from './client.js';
 import { emptyHistory } from './history.js';
 import { judge } from './oracle.js';
 import type { DeviceProfile, Plan, Profile } from './plan.js';
-import { describeViolations, END_TOPIC, PANEL_ACTS_MAX, readRetained } from './play.js';
+import { describeViolations, END_TOPIC, PANEL_ACTS_MAX, readRetained } from './rounds.js';
 import { Traffic } from './traffic.js';
 
 /** mosquitto has no tenants, so only the clients of this one take part. */
@@ -42,7 +42,13 @@ export async function playOnReference(plan: Plan, random: SeededRandom, target: 
   const history = emptyHistory(plan.queuesQos0);
   const traffic = new Traffic(
     { ...plan, ...clients },
-    { history, random, receiveMaximum: RECEIVE_MAXIMUM, route: () => ({ node: 0, target }) },
+    {
+      history,
+      clock: RISING_CLOCK,
+      random,
+      receiveMaximum: RECEIVE_MAXIMUM,
+      route: () => ({ node: 0, target }),
+    },
   );
   const playRound = async (act: () => Promise<void>) => {
     history.rounds.push({ beganAt: now() });

@@ -1,7 +1,7 @@
 /** The four kinds of client. */
 import type { IPublishPacket } from 'mqtt-packet';
 import { matches } from '../../e2e/client/match.js';
-import { Client, now, PROPERTIES, type Will } from './client.js';
+import { Client, PROPERTIES, type Will } from './client.js';
 import { type Arrival, type Connection, messageOf, type Receiver } from './history.js';
 import {
   type DeviceProfile,
@@ -133,16 +133,17 @@ export class Subscriber extends Client<SubscriberProfile> implements Receiver {
     });
   }
 
-  protected override onMessage({ topic, payload, retain, dup, properties = {} }: IPublishPacket): void {
+  protected override onMessage({ topic, payload, qos, retain, dup, properties = {} }: IPublishPacket): void {
     const isModern = this.profile.version === 5;
     const message = messageOf(this.context.history, payload.toString());
-    if (message !== undefined) message.seenAt ??= now();
+    if (message !== undefined) message.seenAt ??= this.context.clock.now();
     this.arrivals.push({
       topic,
       payload: payload.toString(),
-      at: now(),
+      at: this.context.clock.now(),
       isRetained: retain,
       isDup: dup,
+      qos,
       hasProperties: isModern
         ? matches(properties, PROPERTIES) && 'messageExpiryInterval' in properties
         : undefined,

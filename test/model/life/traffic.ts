@@ -1,7 +1,7 @@
 /** Drives all clients of a plan through its steps. */
-import { cutAllClients, sleep } from '../../e2e/client/client.js';
+import { cutAllClients } from '../../e2e/client/client.js';
 import { eventually } from '../../e2e/deadline.js';
-import { type Client, type ClientContext, now } from './client.js';
+import type { Client, ClientContext } from './client.js';
 import type { Round } from './history.js';
 import type { Plan, Step } from './plan.js';
 import { Device, Panel, Publisher, Subscriber } from './roles.js';
@@ -28,7 +28,7 @@ export class Traffic {
   private readonly devices: readonly Device[];
   private readonly panels: readonly Panel[];
   private absent = new Set<Device>();
-  private timer: NodeJS.Timeout | undefined;
+  private stopPublishing: () => void = () => undefined;
 
   constructor(plan: Plan, context: ClientContext) {
     this.context = context;
@@ -54,7 +54,7 @@ export class Traffic {
 
   /** Starts the publishers, lets the absent devices return, and chooses those that will stay away in this step. */
   async begin({ node, absentShare, messagesPerSecond }: Step): Promise<void> {
-    const { random } = this.context;
+    const { random, clock } = this.context;
     for (const panel of this.panels) panel.join();
     await this.rebalance();
     for (const panel of this.panels) if (random.chance(absentShare)) panel.stayAway();
@@ -71,12 +71,13 @@ export class Traffic {
     await this.answered(this.publishers);
     const roaming = this.subscribers.filter(({ profile }) => profile.habit === 'roaming');
     const near = this.publishers.filter(({ connections }) => connections.at(-1)!.node === node);
-    const calmAt = now() + FULL_RATE_MS;
-    let [credit, tickedAt] = [0, now()];
-    this.timer = setInterval(() => {
-      const elapsedMs = Math.min(TICK_MS_MAX, now() - tickedAt);
-      tickedAt = now();
-      const rate = tickedAt < calmAt ? messagesPerSecond : CALM_RATE;
+    const calmAt = clock.now() + FULL_RATE_MS;
+    let [credit, tickedAt] = [0, clock.now()];
+    const tick = () => {
+      this.stopPublishing = clock.after(TICK_MS, tick);
+      const elapsedMs = Math.min(TICK_MS_MAX, clock.now() - tickedAt);
+      tickedAt = clock.now();
+      const rate = tickedAt < calmAt ? messagesPerSecond : Math.min(messagesPerSecond, CALM_RATE);
       for (credit += (rate * elapsedMs) / 1000; credit >= 1; credit--)
         random.pick(near.length > 0 && random.chance(NEAR_SHARE) ? near : this.publishers).publishNext();
       for (const subscriber of roaming) {
@@ -84,13 +85,14 @@ export class Traffic {
         subscriber.roam();
         subscriber.hangUp();
       }
-    }, TICK_MS);
+    };
+    tick();
   }
 
   async storm({ storm, stormMs, readings }: Step): Promise<void> {
-    const { random } = this.context;
+    const { random, clock } = this.context;
     const play = async (device: Device) => {
-      await sleep(random.fraction() * stormMs);
+      await clock.sleep(random.fraction() * stormMs);
       device.retainReadings(readings);
       if (storm === 'none' || !device.isReady) return;
       device.roam();
@@ -105,12 +107,12 @@ export class Traffic {
 
   /** Lets the panels of each topic act up to `actsMax` times. */
   async operatePanels(actsMax: number): Promise<void> {
-    const { random } = this.context;
+    const { random, clock } = this.context;
     const keyOf = ({ profile }: Panel) => `${profile.tenant}/${profile.topic}`;
     const play = async (key: string) => {
       const panels = this.panels.filter(panel => keyOf(panel) === key);
       for (let left = random.below(actsMax + 1); left > 0; left--) {
-        await sleep(random.pick(PANEL_PAUSES_MS));
+        await clock.sleep(random.pick(PANEL_PAUSES_MS));
         random.pick(panels).act();
       }
     };
@@ -119,7 +121,7 @@ export class Traffic {
 
   /** Stops the publishers, wakes the sleeping subscribers, and waits for all answers. */
   async end(): Promise<void> {
-    clearInterval(this.timer);
+    this.stopPublishing();
     for (const subscriber of this.subscribers) subscriber.join();
     await this.answered();
   }
@@ -147,11 +149,11 @@ export class Traffic {
       const waits = clients.flatMap(client => client.awaited ?? []);
       if (waits.length > 0)
         throw new Error(`${waits.length} clients have no answer:\n${waits.slice(0, 5).join('\n')}`);
-    });
+    }, this.context.clock);
   }
 
   close(): void {
-    clearInterval(this.timer);
+    this.stopPublishing();
     for (const client of this.clients) client.stayAway();
     cutAllClients();
   }

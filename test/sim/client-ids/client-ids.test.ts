@@ -29,8 +29,8 @@ describe('client ids in a cluster', () => {
     });
   }
 
-  it('are played the same way each time', { tags: 'long' }, () => {
-    mustRepeat(seed => playIds(scenario('ids-chaos'), { seed, hosts: 3 }));
+  it('are played the same way each time', { tags: 'long' }, async () => {
+    await mustRepeat(seed => playIds(scenario('ids-chaos'), { seed, hosts: 3 }));
   });
 });
 

@@ -37,8 +37,8 @@ class Attempt {
 export class Device {
   readonly id: string;
   readonly topic: string;
-  readonly willQos: number;
-  readonly onlineQos: number;
+  readonly #willQos: number;
+  readonly #onlineQos: number;
   isDead = false;
   connections = 0;
   /** The time at which the newest echo that has arrived was sent. */
@@ -67,8 +67,8 @@ export class Device {
     this.#keepsId = this.#random.chance(0.6);
     this.topic = this.#keepsId && this.#random.chance(0.8) ? `state/${id}` : `state/${id}/declared`;
     this.#willDelaySeconds = this.#random.pick([0, 0, 3]);
-    this.willQos = this.#random.below(3);
-    this.onlineQos = this.#random.below(3);
+    this.#willQos = this.#random.below(3);
+    this.#onlineQos = this.#random.below(3);
     world.time.after(this.#random.between(0, STEP_MS), () => this.#step());
   }
 
@@ -140,7 +140,7 @@ export class Device {
       will: {
         topic,
         payload: `offline ${attempt.number}`,
-        qos: this.willQos,
+        qos: this.#willQos,
         retain: true,
         properties: { willDelayInterval: this.#willDelaySeconds },
       },
@@ -160,7 +160,7 @@ export class Device {
       cmd: 'publish',
       topic: this.topic,
       payload: `online ${attempt.number}`,
-      qos: this.onlineQos,
+      qos: this.#onlineQos,
       retain: true,
       // A resumed session may still know the packet id of an earlier connection.
       messageId: 1 + attempt.number,

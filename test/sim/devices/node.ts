@@ -2,9 +2,21 @@ import type { Env } from '../../../src/base/env.js';
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { TIMINGS } from '../../../src/base/timings.js';
 import { configSchema } from '../../../src/config/schema.js';
-import { FRAME_VERSION, type HostList, MODULE, SOLE_THREAD } from '../../../src/contract/hosts.js';
+import {
+  FRAME_VERSION,
+  forStoreLinks,
+  type HostList,
+  MODULE,
+  SOLE_THREAD,
+} from '../../../src/contract/hosts.js';
 import { LinkSet, type LinkSetHandler } from '../../../src/links/links.js';
 import { Shard } from '../../../src/mqtt/shard.js';
+import { ClaimBatches } from '../../../src/node/threads/claim-batches.js';
+import {
+  type StandaloneMemory,
+  standaloneMemory,
+  tablesOfShard,
+} from '../../../src/node/threads/standalone-memory.js';
 import { acceptAll, permitAll } from '../../../src/plugin/plugin.js';
 import { INTEREST_TICK_MS, SILENT_TICKS } from '../../../src/routes/interest.js';
 import { Origin } from '../../../src/routes/origin.js';
@@ -19,7 +31,7 @@ import { PEER } from '../sessions/front.js';
 import { fail } from '../underlay/checkers.js';
 import { SimHost } from '../underlay/host.js';
 import { SimServing } from './serving.js';
-import { StoreThread } from './store.js';
+import { Disk, StoreThread } from './store.js';
 import { dial, Pipe, TRUSTING } from './tcp.js';
 import { Thread } from './thread.js';
 import type { DeviceWorld } from './world.js';
@@ -30,7 +42,16 @@ const BYTES_MAX = 1 << 26;
 const ANNOUNCED_MS_MAX = 500;
 const { limits, features } = configSchema.parse({});
 
-/** A whole node: the product's underlay, session dictionary, mqtt, match and store threads, and their links. */
+/** The numbers of a node's mqtt threads and stores. */
+export interface Shape {
+  readonly mqtt: number;
+  readonly stores: number;
+}
+
+/**
+ * One process of a whole node: the product's underlay, session dictionary, mqtt, match and store threads, and their links.
+ * The only node of a world is standalone.
+ */
 export class WholeNode {
   readonly world: DeviceWorld;
   readonly node: SimNode;
@@ -38,26 +59,37 @@ export class WholeNode {
   readonly env: Env;
   readonly keys: HashKeys;
   readonly counters = new CounterBlock();
-  /** The threads by their peer numbers, which also serve as the ports of their links. */
+  /** The threads by their peer numbers, which also serve as the ports of their links. `PEER` names the first of each kind. */
   readonly threads: readonly Thread[];
+  readonly mqttPeers: readonly number[];
+  readonly storePeers: readonly number[];
+  /** Undefined in a cluster. */
+  readonly standalone: StandaloneMemory | undefined;
   readonly linkSets = new Map<number, LinkSet>();
   readonly host: SimHost;
   readonly dict: SessionDict;
-  readonly shard: Shard;
-  readonly store: StoreThread;
-  readonly serving: SimServing;
+  readonly mqtt: readonly { readonly thread: Thread; readonly shard: Shard }[];
+  readonly stores: readonly StoreThread[];
+  /** Undefined on a standalone node. */
+  readonly serving: SimServing | undefined;
   readonly #routes: RoutesService;
-  /** The numbers of the other hosts that the threads know. */
+  /** The numbers of the other hosts that the threads know. Their further stores have the following numbers. */
   readonly #numbers = new Map<WholeNode, number>();
   #newest = 0;
 
-  constructor(world: DeviceWorld, node: SimNode) {
-    const random = world.random.fork(node.label);
+  /** A node that restarts has the `disks` of its last process. */
+  constructor(world: DeviceWorld, node: SimNode, disks: readonly Disk[] = []) {
+    const random = world.random.fork(`${node.label}${'+'.repeat(node.incarnation)}`);
+    const { mqtt, stores } = world.settings.shapes?.[node.index] ?? { mqtt: 1, stores: 1 };
+    const peers = Array.from({ length: 2 + mqtt + stores }, (_, peer) => peer);
     this.world = world;
     this.node = node;
     this.id = 1 + random.u32();
     this.keys = hashKeys(random.u32());
-    this.threads = Array.from({ length: 4 }, () => new Thread(world.time, node));
+    this.threads = peers.map(() => new Thread(world.time, node, world.delays));
+    this.mqttPeers = [PEER.MQTT, ...peers.slice(PEER.STORE + 1, PEER.STORE + mqtt)];
+    this.storePeers = [PEER.STORE, ...peers.slice(PEER.STORE + mqtt)];
+    this.standalone = world.size === 1 ? standaloneMemory(mqtt, stores, 1) : undefined;
     this.host = this.#openUnderlay();
     this.env = {
       clock: { wallMs: () => this.host.time.nowMs(), monotonicMs: () => node.clock.monotonicMs() },
@@ -66,9 +98,27 @@ export class WholeNode {
     };
     this.dict = this.#openDict();
     this.#routes = this.#openRoutes();
-    this.shard = this.#openShard();
-    this.store = new StoreThread(this);
-    this.serving = new SimServing(this);
+    this.mqtt = this.mqttPeers.map((peer, at) => ({
+      thread: this.threads[peer]!,
+      shard: this.#openShard(at),
+    }));
+    this.stores = this.storePeers.map(
+      (_, at) => new StoreThread(this, at, disks[at] ?? new Disk(random.fork('disk'))),
+    );
+    this.serving = this.standalone ? undefined : new SimServing(this);
+  }
+
+  get shard(): Shard {
+    return this.mqtt[0]!.shard;
+  }
+
+  get store(): StoreThread {
+    return this.stores[0]!;
+  }
+
+  /** True once a real node would open its listeners. */
+  get isReady(): boolean {
+    return this.#routes.isReady && this.stores.every(({ ranges }) => ranges.isStored);
   }
 
   start(seed: WholeNode): void {
@@ -76,6 +126,12 @@ export class WholeNode {
     this.host.machine.setSeeds([seed.node.address]);
     this.host.obey();
     this.node.settle();
+  }
+
+  kill(): void {
+    this.node.kill();
+    for (const thread of this.threads) thread.kill();
+    for (const { disk } of this.stores) disk.crash();
   }
 
   resume(): void {
@@ -87,17 +143,15 @@ export class WholeNode {
   ringsOf(from: number) {
     return (to: number, bytes: Uint8Array, start: number, end: number): boolean => {
       const frame = Buffer.from(bytes.subarray(start, end));
-      this.threads[from]!.postTo(this.threads[to]!, () => {
-        if (to === PEER.MAIN) this.dict.onFrame(from, frame, 0, frame.length);
-        else if (to === PEER.MQTT) this.shard.onFrame(from, frame, 0, frame.length);
-        else if (to === PEER.MATCH) this.#routes.handleFrame(from, frame, 0, frame.length);
-        else this.store.ranges.handle(from, frame, 0, frame.length);
-      });
+      const thread = this.threads[to]!;
+      this.threads[from]!.postTo(thread, () => thread.onFrame(from, frame, 0, frame.length));
       return true;
     };
   }
 
-  openLinks(peer: number, shard: number, handler: LinkSetHandler): LinkSet {
+  /** Returns undefined on a standalone node. */
+  openLinks(peer: number, shard: number, handler: LinkSetHandler): LinkSet | undefined {
+    if (this.standalone) return undefined;
     const { world, env, counters } = this;
     const thread = this.threads[peer]!;
     const linkSet = new LinkSet({
@@ -105,7 +159,7 @@ export class WholeNode {
       shard,
       handler,
       counters,
-      hosts: this.hostList,
+      hosts: this.#hostListOf(peer),
       prover: TRUSTING,
       schedule: thread.schedule,
       bytesMax: BYTES_MAX,
@@ -150,16 +204,18 @@ export class WholeNode {
 
   #onHostEvent(event: HostEvent): void {
     if (event.kind !== 'joined' && event.kind !== 'gone') return;
-    const other = this.world.nodes.find(({ id }) => id === event.host.id)!;
-    if (other === this) return;
+    const other = this.world.processes.get(event.host.id)!;
+    if (other.node === this.node) return;
     if (event.kind === 'gone') {
+      this.world.givenUp.add(other.node.index);
       this.#numbers.delete(other);
       this.#tellThreads();
       return this.dict.gone(other.id, true);
     }
     this.threads[PEER.MAIN]!.after(this.world.random.between(0, ANNOUNCED_MS_MAX), () => {
       if (!this.members.has(other.id) || this.#numbers.has(other)) return;
-      this.#numbers.set(other, ++this.#newest);
+      this.#numbers.set(other, this.#newest + 1);
+      this.#newest += other.stores.length;
       this.#tellThreads();
     });
   }
@@ -170,19 +226,25 @@ export class WholeNode {
   }
 
   get hostList(): HostList {
-    const hosts = [...this.#numbers].map(([{ id, node }, number]) => ({
+    const hosts = [...this.#numbers].map(([{ id, node, mqttPeers, storePeers }, number]) => ({
       id,
       number,
       name: node.label,
       address: node.address,
-      mqttPorts: [PEER.MQTT],
+      mqttPorts: mqttPeers,
       matchPort: PEER.MATCH,
       storePort: PEER.STORE,
+      extra: storePeers.map((port, thread) => ({ port, thread, number: number + thread })).slice(1),
       modules: MODULE.MQTT | MODULE.INBOX | MODULE.RETAIN,
       groups: [],
       frameVersion: FRAME_VERSION,
     }));
     return { kind: 'hosts', self: { id: this.id, name: this.node.label }, newest: this.#newest, hosts };
+  }
+
+  #hostListOf(peer: number): HostList {
+    const store = this.storePeers.indexOf(peer);
+    return store < 0 ? this.hostList : forStoreLinks(this.hostList, store);
   }
 
   #tellThreads(): void {
@@ -196,9 +258,12 @@ export class WholeNode {
         finishesStops: true,
       })),
     );
-    for (const [peer, linkSet] of this.linkSets) threads[peer]!.post(() => linkSet.hosts(hostList));
+    for (const [peer, linkSet] of this.linkSets) {
+      const list = this.#hostListOf(peer);
+      threads[peer]!.post(() => linkSet.hosts(list));
+    }
     threads[PEER.MATCH]!.post(() => this.#routes.hosts(hostList));
-    threads[PEER.STORE]!.post(() => this.store.wire.hosts(hostList));
+    for (const { thread, wire } of this.stores) thread.post(() => wire!.hosts(hostList));
   }
 
   // -- Threads -------------------------------------------------------------------------------------------------
@@ -206,10 +271,12 @@ export class WholeNode {
   #openDict(): SessionDict {
     const thread = this.threads[PEER.MAIN]!;
     const dict = new SessionDict(this.ringsOf(PEER.MAIN));
+    thread.onFrame = dict.onFrame.bind(dict);
+    if (this.standalone) return dict;
     dict.join({
       ...this.env,
       self: this.id,
-      publishers: [PEER.MQTT],
+      publishers: this.mqttPeers,
       willBytesMax: BYTES_MAX,
       schedule: thread.schedule,
       sendBatch: this.#sendBatch,
@@ -220,8 +287,8 @@ export class WholeNode {
   }
 
   readonly #sendBatch: SendBatch = (host, batch, done) => {
-    const { network, nodes } = this.world;
-    const other = nodes.find(({ id }) => id === host)!;
+    const { network, processes } = this.world;
+    const other = processes.get(host)!;
     const [here, there] = [this.threads[PEER.MAIN]!, other.threads[PEER.MAIN]!];
     let isDone = false;
     const finish = (response?: Uint8Array) => {
@@ -247,30 +314,41 @@ export class WholeNode {
     const routes: RoutesService = new RoutesService({
       keys,
       groupMembersMax: limits.sharedGroupMembersMax,
-      shardPeers: [PEER.MQTT],
+      shardPeers: this.mqttPeers,
       storePeers: [PEER.STORE],
       callIdSeed: 0,
       send: this.ringsOf(PEER.MATCH),
-      cluster: { env, counters, wire, origin: new Origin(this.id) },
+      cluster: wire && { env, counters, wire, origin: new Origin(this.id) },
     });
+    thread.onFrame = routes.handleFrame.bind(routes);
     thread.endTurn = () => {
       routes.endTurn();
-      wire.flush();
+      wire?.flush();
       if (routes.isPending) thread.schedule();
     };
-    thread.every(INTEREST_TICK_MS, () => routes.interest!.tick());
+    if (wire) thread.every(INTEREST_TICK_MS, () => routes.interest!.tick());
     thread.every(1000, () => routes.tick());
     return routes;
   }
 
-  #openShard(): Shard {
-    const { env, keys, counters } = this;
-    const thread = this.threads[PEER.MQTT]!;
-    const remote = this.openLinks(PEER.MQTT, 0, {
+  #openShard(number: number): Shard {
+    const { env, keys, counters, standalone, mqttPeers, storePeers } = this;
+    const own = mqttPeers[number]!;
+    const thread = this.threads[own]!;
+    const wire = { send: this.ringsOf(own), publish: () => undefined, congested: false };
+    const claims = new ClaimBatches({
+      wire,
+      main: PEER.MAIN,
+      monotonicMs: env.clock.monotonicMs,
+      schedule: thread.schedule,
+      scheduleIn: ms => this.world.time.after(ms, thread.schedule),
+    });
+    const remote = this.openLinks(own, number, {
       onFrame: (peer, bytes, start, end) => shard.onFrame(peer, bytes, start, end),
       onLost: peer => shard.hostLost(peer),
       onReset: peer => shard.linkReset(peer),
       onDrained: peer => shard.onLinkDrained(peer),
+      onDiscarded: (bytes, start, end) => shard.cluster!.egress.onDiscarded(bytes, start, end),
     });
     const shard: Shard = new Shard({
       env,
@@ -280,16 +358,20 @@ export class WholeNode {
       counters,
       keys,
       remote,
+      ...(standalone && tablesOfShard(standalone, keys, number)),
       links: {
         node: this.node.label,
-        shard: 0,
-        shards: [PEER.MQTT],
+        shard: number,
+        shards: mqttPeers,
+        isSole: standalone !== undefined && mqttPeers.length === 1,
         main: PEER.MAIN,
         routesPeer: PEER.MATCH,
         store: PEER.STORE,
+        gateway:
+          storePeers.length > 1 && mqttPeers.length > 1 ? storePeers[number % storePeers.length] : undefined,
         places: new Map(),
       },
-      wire: { send: this.ringsOf(PEER.MQTT), publish: () => undefined, congested: false },
+      wire: standalone ? wire : claims,
       authenticator: this.world.settings.authenticator ?? acceptAll,
       authorizer: permitAll,
       observer: null,
@@ -298,9 +380,11 @@ export class WholeNode {
       setTimer: (ms, run) => thread.after(ms, run),
       afterPoll: run => thread.post(run),
     });
+    thread.onFrame = shard.onFrame.bind(shard);
     thread.endTurn = () => {
       shard.flushTurn();
-      remote.flush();
+      remote?.flush();
+      claims.turn();
     };
     thread.every(TICK_MS, () => shard.tick());
     return shard;

@@ -6,75 +6,25 @@ import { type Outcome, played } from '../played.js';
 import { SeededRandom } from '../random.js';
 import type { Figure } from '../underlay/story.js';
 import { DEVICE_TOPICS, Device } from './device.js';
-import { SharedTopics } from './shared-topics.js';
-import { Subscriber } from './subscriber.js';
-import { DeviceWorld, type Repair } from './world.js';
-
-type Fault = (world: DeviceWorld) => Repair;
+import {
+  cut,
+  type Fault,
+  flapping,
+  freeze,
+  oneWay,
+  singleLink,
+  slowDisk,
+  slowDisks,
+  stalls,
+  tcpOnly,
+} from './faults.js';
+import { DeviceWorld } from './world.js';
 
 interface Scenario {
   readonly faults: readonly Fault[];
   /** The number of devices that first connect during the faults. */
   readonly arrivals?: number;
-  /** True if several clients share each topic, in place of the devices. */
-  readonly isShared?: boolean;
 }
-
-const anyOf = ({ random, nodes }: DeviceWorld) => random.pick(nodes);
-const minorityOf = ({ random, nodes }: DeviceWorld) =>
-  random.sample(nodes, 1 + random.below(nodes.length >> 1));
-
-const cut: Fault = world => world.cut(minorityOf(world));
-const freeze: Fault = world => world.freeze(anyOf(world));
-const slowDisk: Fault = world => world.slowDisk(anyOf(world), world.random.pick([200, 500, 2000]));
-/** Slows down every disk, so that no majority stores a status in time for a new subscriber. */
-const slowDisks: Fault = world => {
-  const flushMs = world.random.pick([500, 2000]);
-  const repairs = world.nodes.map(node => world.slowDisk(node, flushMs));
-  return () => {
-    for (const repair of repairs) repair();
-  };
-};
-const tcpOnly: Fault = world => world.cut([anyOf(world)], undefined, { isCut: true, path: 'stream' });
-
-/** Stops nodes or single threads again and again, each time too briefly for the others to give them up. */
-const stalls: Fault = world => {
-  const { time, random } = world;
-  let isOver = false;
-  const stall = () => {
-    if (isOver) return;
-    const { node, threads } = anyOf(world);
-    const some = random.chance(0.5) ? threads : [random.pick(threads)];
-    const forMs = random.between(300, 2500);
-    world.note(
-      node.label,
-      `stalls threads ${some.map(one => threads.indexOf(one))} for ${forMs.toFixed(0)} ms`,
-    );
-    for (const thread of some) thread.block(forMs);
-    time.after(forMs + random.between(0, 1500), stall);
-  };
-  stall();
-  return () => {
-    isOver = true;
-  };
-};
-
-const oneWay: Fault = world => {
-  const some = minorityOf(world);
-  return world.random.chance(0.5)
-    ? world.block(some, world.others(some))
-    : world.block(world.others(some), some);
-};
-
-const singleLink: Fault = world => {
-  const [one, other] = world.random.sample(world.nodes, 2);
-  return world.cut([one!], [other!]);
-};
-
-const flapping: Fault = world => {
-  const [upMs, downMs] = [world.random.between(500, 4000), world.random.between(500, 8000)];
-  return world.cut(minorityOf(world), undefined, { flapping: { upMs, downMs, offsetMs: 0 } });
-};
 
 export const DEVICE_SCENARIOS = [
   {
@@ -90,7 +40,7 @@ export const DEVICE_SCENARIOS = [
   },
   {
     name: 'device-statuses',
-    about: 'devices and subscribers move during short stalls and with slow disks',
+    about: 'devices move during short stalls and with slow disks',
     faults: [stalls, stalls, slowDisk, slowDisks],
   },
   {
@@ -98,12 +48,6 @@ export const DEVICE_SCENARIOS = [
     about: 'new devices retain their first statuses with slow disks, stalls and cuts',
     faults: [slowDisk, slowDisks, stalls, cut, freeze],
     arrivals: 12,
-  },
-  {
-    name: 'shared-topics',
-    about: 'the wills, commands and unretained messages of several clients meet on one topic',
-    faults: [stalls, stalls, slowDisk, slowDisks, cut, freeze],
-    isShared: true,
   },
 ];
 
@@ -128,7 +72,7 @@ export function playDevices(
     features: { queueQos0: random.chance(0.3) },
   });
   world.time.trace.follow = follow;
-  return played(world.time, () => (scenario.isShared ? share : live)(world.form(), scenario, forMs));
+  return played(world.time, () => live(world.form(), scenario, forMs));
 }
 
 /** Plays faults one after the other for a time. */
@@ -145,33 +89,10 @@ function playFaults(world: DeviceWorld, faults: readonly Fault[], forMs: number)
   }
 }
 
-function share(world: DeviceWorld, { faults }: Scenario, forMs: number): readonly Figure[] {
-  const topics = new SharedTopics(world);
-  const noted = faults.map(
-    (fault): Fault =>
-      () => {
-        if (fault === cut || fault === freeze) topics.onOutage();
-        return fault(world);
-      },
-  );
-  // Only the last events of a round decide what is retained, so there are several, and the first has no fault.
-  for (const round of [0, 1, 2]) {
-    topics.actFor(forMs / 2);
-    if (round === 0) world.time.run(forMs / 2);
-    else playFaults(world, noted, forMs / 2);
-    world.time.run(round === 0 ? RECONNECT_MS : SERVED_MS + WATCHED_MS);
-    world.until(() => topics.error, TRUE_MS);
-  }
-  return topics.figures;
-}
-
 function live(world: DeviceWorld, { faults, arrivals = 0 }: Scenario, forMs: number): readonly Figure[] {
   const { time, random } = world;
   const deviceAt = (at: number) => new Device(world, `${at}-${at % 2 ? 'kept' : 'clean'}`, at % 2 === 1);
   const devices = Array.from({ length: DEVICES }, (_, at) => deviceAt(at));
-  const subscribers = [0, 1, 2].flatMap(qos =>
-    [false, true].map(isPersistent => new Subscriber(world, qos, isPersistent)),
-  );
   if (random.chance(0.7)) world.split(SERVICE.SESSIONS, '4');
   if (random.chance(0.3)) world.split(SERVICE.RETAINED, 'state/6');
   world.until(() => unserved(devices, 0), SERVED_MS);
@@ -182,16 +103,13 @@ function live(world: DeviceWorld, { faults, arrivals = 0 }: Scenario, forMs: num
   }
   for (let left = arrivals; left > 0; left--)
     time.after(random.between(0, forMs), () => devices.push(deviceAt(devices.length)));
-  for (const subscriber of subscribers)
-    for (let moves = random.below(3); moves > 0; moves--)
-      time.after(random.between(0, forMs), () => subscriber.leave());
   const healMs = time.nowMs + forMs;
   playFaults(world, faults, forMs);
   const servedMs = world.until(() => unserved(devices, healMs), SERVED_MS);
   time.run(WATCHED_MS);
   const living = devices.filter(({ isDead }) => !isDead);
   world.until(() => untrue(world, living), RECONNECT_MS);
-  world.until(() => untrue(world, devices) ?? misled(subscribers, devices), TRUE_MS);
+  world.until(() => untrue(world, devices), TRUE_MS);
   return [
     { what: 'connections', text: String(devices.reduce((sum, { connections }) => sum + connections, 0)) },
     { what: 'served after', text: `${(servedMs / 1000).toFixed(1)} s` },
@@ -203,10 +121,6 @@ function unserved(devices: readonly Device[], sinceMs: number): string | undefin
     ({ isDead, isAnnounced, echoedMs }) => !isDead && (!isAnnounced || echoedMs <= sinceMs),
   );
   return device && `everybody is served: ${device.id} still waits`;
-}
-
-function misled(subscribers: readonly Subscriber[], devices: readonly Device[]): string | undefined {
-  return subscribers.flatMap(one => devices.flatMap(device => one.errorAbout(device) ?? []))[0];
 }
 
 function untrue(world: DeviceWorld, devices: readonly Device[]): string | undefined {

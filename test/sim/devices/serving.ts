@@ -8,22 +8,29 @@ import type { WholeNode } from './node.js';
 /** Feeds the product's decisions to disconnect subscribers, as ops/serving/serving.ts does. Questions to linked nodes take no time. */
 export class SimServing {
   readonly #at: WholeNode;
-  readonly #unserved = new Unserved();
+  /** The state of each store, by its peer number. */
+  readonly #unserved = new Map<number, Unserved>();
   readonly #outages = new Outages();
   readonly #gaps = new Gaps();
-  readonly #disconnector: Disconnector;
+  readonly #disconnectors: readonly Disconnector[];
 
   constructor(at: WholeNode) {
-    const { ranges, manager, wire } = at.store;
-    const { directory } = ranges.inbox.proposer;
     this.#at = at;
-    this.#disconnector = new Disconnector({ shard: at.shard, willPolicy: 'defer-will' });
-    at.threads[PEER.STORE]!.every(1000, () =>
-      this.#unserved.report(
-        unreachedRanges(directory, manager.statuses.view(), ranges.raft.id, store => wire.reaches(store)),
-      ),
-    );
+    this.#disconnectors = at.mqtt.map(({ shard }) => new Disconnector({ shard, willPolicy: 'defer-will' }));
+    for (const [number, { ranges, manager, wire, thread }] of at.stores.entries()) {
+      const { directory } = ranges.inbox.proposer;
+      const unserved = new Unserved();
+      const reaches = (store: number) => wire!.reaches(store) || manager.statuses.hostOf(store) === at.id;
+      this.#unserved.set(at.storePeers[number]!, unserved);
+      thread.every(1000, () =>
+        unserved.report(unreachedRanges(directory, manager.statuses.view(), ranges.raft.id, reaches)),
+      );
+    }
     at.threads[PEER.MAIN]!.every(1000, () => at.world.isFormed && this.#second());
+  }
+
+  #onEachThread(work: (disconnector: Disconnector) => void): void {
+    for (const [at, { thread }] of this.#at.mqtt.entries()) thread.post(() => work(this.#disconnectors[at]!));
   }
 
   #second(): void {
@@ -38,17 +45,19 @@ export class SimServing {
     const isDown = (host: number) => links.get(host)?.isUp !== true;
     const linked = world.nodes.filter(other => !isDown(other.id));
     const isInMinority = 2 * (linked.length + 1) < world.nodes.length;
-    this.#unserved.second({ isInMinority, others: linked.map(({ serving }) => serving.#unserved.unreached) });
-    this.#disconnector.abandon(new Map([[PEER.STORE, this.#unserved.abandoned]]));
+    const others = linked.map(({ serving }) => serving!.#unserved.get(PEER.STORE)!.unreached);
+    for (const unserved of this.#unserved.values()) unserved.second({ isInMinority, others });
+    const abandoned = new Map([...this.#unserved].map(([peer, unserved]) => [peer, unserved.abandoned]));
+    this.#onEachThread(disconnector => disconnector.abandon(abandoned));
 
     for (const other of world.others([this.#at, ...linked]))
       this.#outages.down(other.id, links.get(other.id)?.isStalled ?? true, nowMs);
     this.#outages.second(isDown, nowMs);
     for (const other of linked) {
       const outage = this.#outages.ended.get(other.id);
-      if (this.#outages.ended.delete(other.id)) other.serving.#gaps.report(id, outage!, nowMs);
+      if (this.#outages.ended.delete(other.id)) other.serving!.#gaps.report(id, outage!, nowMs);
     }
     const endMs = this.#gaps.second(members.size, nowMs);
-    if (endMs !== undefined) this.#disconnector.reportGap(nowMs - endMs);
+    if (endMs !== undefined) this.#onEachThread(disconnector => disconnector.reportGap(nowMs - endMs));
   }
 }

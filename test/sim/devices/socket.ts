@@ -1,5 +1,4 @@
 import { type AnyPacket, FakeSocket, type Version } from '../../mqtt/fake-socket.js';
-import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 import type { Thread } from './thread.js';
 
@@ -14,14 +13,14 @@ export class ClientSocket extends FakeSocket {
   readonly #thread: Thread;
   #hasFin = false;
 
-  constructor(at: WholeNode, version: Version = 5) {
-    const thread = at.threads[PEER.MQTT]!;
+  constructor(at: WholeNode, version: Version = 5, number = 0) {
+    const { thread, shard } = at.mqtt[number]!;
     super(call => thread.post(call));
     this.at = at;
     this.version = version;
     this.#thread = thread;
     thread.after(DELAY_MS, () => {
-      this.handler = at.shard.accept(this);
+      this.handler = shard.accept(this);
     });
   }
 

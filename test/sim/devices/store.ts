@@ -1,18 +1,20 @@
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { VarintReader } from '../../../src/base/varint.js';
-import { SOLE_THREAD } from '../../../src/contract/hosts.js';
+import { linkIdOf, SOLE_THREAD } from '../../../src/contract/hosts.js';
+import { LONE_VERSION } from '../../../src/kv/balance/conversion.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
 import type { KvWriter } from '../../../src/kv/engine/engine.js';
-import { MemoryEngine } from '../../../src/kv/engine/memory-engine.js';
-import { TENANT_SERVICES } from '../../../src/kv/keys.js';
+import { SERVICE, TENANT_SERVICES } from '../../../src/kv/keys.js';
 import { NO_HINTS, wholeService } from '../../../src/kv/kv.js';
 import { NO_RINGS } from '../../../src/kv/propose/write-barrier.js';
 import { readFrameHead } from '../../../src/kv/replicated/frames.js';
 import { RANGE_VERSION } from '../../../src/kv/replicated/records.js';
+import { tablesOfStore } from '../../../src/node/threads/standalone-memory.js';
 import { StoreWire } from '../../../src/store/peer-links.js';
 import type { StoreProxy } from '../../../src/store/proxy/proxy.js';
 import { StoreRanges } from '../../../src/store/store.js';
 import { Gossip } from '../ranges/gossip.js';
+import { NodeDisk } from '../sessions/disk.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 import type { Thread } from './thread.js';
@@ -21,19 +23,15 @@ const TICK_MS = 100;
 const MANAGER_MS = 500;
 /** Every node has all modules, so nothing is proxied. */
 const NO_PROXY = { onBarrierResponse: () => false, lost() {} } as unknown as StoreProxy;
+const NO_PEERS = { peers: () => [], request: () => undefined, respond: () => undefined };
 
 /** A disk whose flushes block its thread. */
-class Disk extends MemoryEngine {
+export class Disk extends NodeDisk {
   flushMs = 0;
-  readonly #thread: Thread;
-
-  constructor(thread: Thread) {
-    super();
-    this.#thread = thread;
-  }
+  thread!: Thread;
 
   override write(work: (writer: KvWriter) => void, durable: () => void): void {
-    this.#thread.block(this.flushMs);
+    this.thread.block(this.flushMs);
     super.write(work, durable);
   }
 }
@@ -41,34 +39,44 @@ class Disk extends MemoryEngine {
 /** The product's store thread, with its default rules. Only the shared map of statuses is a model. */
 export class StoreThread {
   readonly disk: Disk;
-  readonly wire: StoreWire;
+  readonly thread: Thread;
+  /** Undefined on a standalone node. */
+  readonly wire: StoreWire | undefined;
   readonly ranges: StoreRanges;
   readonly manager: StoreManager;
   readonly counters = new CounterBlock();
   readonly #at: WholeNode;
-  readonly #thread: Thread;
+  /** The store's number within its node. Only the first one has the retained messages. */
+  readonly #number: number;
+  readonly #peer: number;
+  readonly #services: ReadonlySet<number>;
   readonly #gossip: Gossip;
+  #awaitsPacer = false;
 
-  constructor(at: WholeNode) {
-    const thread = at.threads[PEER.STORE]!;
+  constructor(at: WholeNode, number: number, disk: Disk) {
     this.#at = at;
-    this.#thread = thread;
-    this.#gossip = new Gossip(at.env.random, 1, at.node.index);
-    this.disk = new Disk(thread);
+    this.#number = number;
+    this.#peer = at.storePeers[number]!;
+    this.#services = number === 0 ? TENANT_SERVICES : new Set([SERVICE.SESSIONS]);
+    this.#gossip = new Gossip(at.env.random, at.node.incarnation + 1, at.node.index);
+    const thread = (this.thread = disk.thread = at.threads[this.#peer]!);
+    this.disk = disk;
     this.wire = this.#openWire();
     this.ranges = this.#openRanges();
     this.manager = this.#openManager();
     const { ranges } = this;
+    thread.onFrame = ranges.handle.bind(ranges);
     thread.endTurn = () => {
       ranges.turn();
       this.#flush();
+      this.#turnAfterPause();
       if (ranges.pending) thread.schedule();
     };
     thread.every(TICK_MS, () => {
       ranges.raft.tick();
       ranges.tick();
     });
-    thread.every(MANAGER_MS, () => this.#manage());
+    if (!at.standalone || at.storePeers.length > 1) thread.every(MANAGER_MS, () => this.#manage());
     thread.every(1000, () => {
       ranges.second();
       this.manager.measured({ flushMs: this.disk.flushMs, stallMs: 0 });
@@ -76,24 +84,51 @@ export class StoreThread {
   }
 
   #flush(): void {
-    this.#at.linkSets.get(PEER.STORE)!.flush();
+    this.#at.linkSets.get(this.#peer)?.flush();
   }
 
-  #openWire(): StoreWire {
+  #turnAfterPause(): void {
+    const { pacer } = this.ranges.raft;
+    if (!pacer.isPausing || this.#awaitsPacer) return;
+    this.#awaitsPacer = true;
+    const waitMs = Math.max(1, Math.ceil(pacer.dueMs - this.#at.env.clock.monotonicMs()));
+    this.thread.after(waitMs, () => (this.#awaitsPacer = false));
+  }
+
+  #step(frame: Uint8Array): void {
+    this.ranges.raft.step(readFrameHead(new VarintReader(frame))!.from, frame);
+  }
+
+  #sendFrame(store: number, frame: Uint8Array): void {
+    // A store sends frames while it opens, before it knows of any other.
+    if (this.#at.stores === undefined) return;
+    const sibling = this.#at.stores.find(({ ranges }) => ranges.raft.id === store);
+    if (sibling === undefined) return this.wire?.frame(store, frame);
+    const copy = Buffer.from(frame);
+    this.thread.postTo(sibling.thread, () => sibling.#step(copy));
+  }
+
+  #openWire(): StoreWire | undefined {
     const lost = (peer: number) => {
-      this.wire.lost(peer);
+      this.wire!.lost(peer);
       this.ranges.peerLost(peer);
     };
+    const linkSet = this.#at.openLinks(this.#peer, SOLE_THREAD.STORE, {
+      onFrame: (peer, bytes, start, end) => this.wire!.receive(peer, bytes, start, end),
+      onLost: lost,
+      onReset: lost,
+      onDrained: () => undefined,
+    });
+    if (linkSet === undefined) return undefined;
     return new StoreWire({
-      linkSet: this.#at.openLinks(PEER.STORE, SOLE_THREAD.STORE, {
-        onFrame: (peer, bytes, start, end) => this.wire.receive(peer, bytes, start, end),
-        onLost: lost,
-        onReset: lost,
-        onDrained: () => undefined,
-      }),
-      linkIdOf: store => this.manager.statuses.hostOf(store) ?? 0,
+      linkSet,
+      linkIdOf: store => {
+        const { statuses } = this.manager;
+        const host = statuses.hostOf(store) ?? 0;
+        return host && linkIdOf(host, statuses.threadOf(store));
+      },
       sendViaMain: () => undefined,
-      onFrame: frame => this.ranges.raft.step(readFrameHead(new VarintReader(frame))!.from, frame),
+      onFrame: frame => this.#step(frame),
       writeBarrier: () => this.ranges.writeBarrier,
       storeProxy: () => NO_PROXY,
       onThreadCall: () => undefined,
@@ -102,32 +137,39 @@ export class StoreThread {
   }
 
   #openRanges(): StoreRanges {
-    const { env, keys, shard } = this.#at;
+    const { env, keys, shard, standalone, mqttPeers, storePeers, world } = this.#at;
+    const hasSiblings = storePeers.length > 1;
     return new StoreRanges({
       engine: this.disk,
       env,
       rings: NO_RINGS,
-      isLone: false,
-      tuning: { commitDelayMs: 0 },
+      services: this.#services,
+      isLone: standalone !== undefined,
+      hasSiblings,
+      isExtra: this.#number > 0,
+      ...(standalone && tablesOfStore(standalone, keys, this.#number)),
+      tuning: { commitDelayMs: world.settings.commitDelayMs ?? 0 },
       nowMs: env.clock.wallMs,
-      limits: { inbox: shard.io.limits, retain: { messagesMax: 1000, bytesMax: 1 << 26 } },
+      limits: { inbox: shard.io.limits, retain: { messagesMax: 100_000, bytesMax: 1 << 26 } },
       hashKeys: keys,
-      mqttPeers: [PEER.MQTT],
+      mqttPeers,
+      choosingPeers: hasSiblings ? mqttPeers : undefined,
       matchPeer: PEER.MATCH,
-      send: this.#at.ringsOf(PEER.STORE),
+      send: this.#at.ringsOf(this.#peer),
       congested: () => false,
-      sendFrame: this.wire.frame,
-      writeBarrierWire: this.wire,
+      sendFrame: (store, frame) => this.#sendFrame(store, frame),
+      writeBarrierWire: this.wire ?? NO_PEERS,
       flush: () => this.#flush(),
       isGone: store => this.manager.statuses.isGone(store),
-      clusterView: () => this.manager.statuses.view(),
+      clusterView: () => this.manager?.statuses.view(),
     });
   }
 
   #openManager(): StoreManager {
-    const { id, env, node, world } = this.#at;
+    const { id, env, node, world, standalone } = this.#at;
     const { raft, attempts } = this.ranges;
-    const services = [...TENANT_SERVICES];
+    const services = [...this.#services];
+    const mayBootstrap = !standalone && this.#number === 0;
     const manager = new StoreManager({
       store: raft,
       env,
@@ -137,15 +179,15 @@ export class StoreThread {
         node: id,
         name: node.label,
         cores: 1,
-        thread: 0,
+        thread: this.#number,
         zone: '',
         draining: false,
         isFull: false,
         services,
-        version: RANGE_VERSION,
+        version: standalone ? LONE_VERSION : RANGE_VERSION,
       },
       get services() {
-        return world.isFormed ? [] : services.map(wholeService);
+        return world.isFormed || !mayBootstrap ? [] : services.map(wholeService);
       },
       publish: changes => {
         for (const { key, bytes } of changes) this.#gossip.put(key, bytes);
@@ -155,6 +197,7 @@ export class StoreThread {
       outcome: (session, sequence, outcome) => manager.outcome(session, sequence, outcome),
       changed: () => undefined,
     });
+    for (const replica of raft.replicas) replica.verify();
     this.#gossip.onEntry = (key, bytes) => manager.statuses.applyEntry(key, bytes);
     return manager;
   }
@@ -166,8 +209,10 @@ export class StoreThread {
     manager.statuses.setHosts(members);
     manager.tick();
     const entries = this.#gossip.all();
-    for (const { id, node: to, store } of world.nodes)
-      if (to !== node && members.has(id) && !world.network.isBlocked(node, to, 'datagram'))
-        store.#thread.after(world.network.settings.delayMs, () => store.#gossip.hear(entries));
+    for (const { id, node: to, stores } of world.nodes)
+      if (members.has(id) && !world.network.isBlocked(node, to, 'datagram'))
+        for (const store of stores)
+          if (store !== this)
+            store.thread.after(world.network.settings.delayMs, () => store.#gossip.hear(entries));
   }
 }

@@ -39,12 +39,13 @@ export class Pipe {
       if (backOffMs < RETRANSMIT_MS_MAX) world.after(backOffMs, () => this.#transmit(2 * backOffMs));
       return;
     }
-    this.#arrivesMs = Math.max(this.#arrivesMs, world.nowMs + this.#from.blockedMs + settings.delayMs);
+    const delayMs = this.#from.blockedMs + settings.delayMs + this.#from.delays.jitterMs();
+    this.#arrivesMs = Math.max(this.#arrivesMs, world.nowMs + delayMs);
     for (const arrive of this.#unsent.splice(0)) world.plan(this.#arrivesMs, this, 0, arrive);
   }
 
   happen(_: number, arrive: unknown): void {
-    this.#to.post(arrive as () => void);
+    this.#to.post(arrive as () => void, this);
   }
 }
 
@@ -54,8 +55,9 @@ class Socket implements LinkStream {
   other!: Socket;
   readonly out: Pipe;
 
-  constructor(out: Pipe) {
-    this.out = out;
+  constructor(network: Network, own: Thread, other: Thread) {
+    this.out = new Pipe(network, own, other);
+    own.sockets.add(this);
   }
 
   write(bytes: Buffer): boolean {
@@ -85,8 +87,9 @@ export function dial(
   linkSet: LinkSet,
   opener: Opener,
 ): LinkStream {
-  const [near, far] = [new Socket(new Pipe(network, from, to)), new Socket(new Pipe(network, to, from))];
+  const [near, far] = [new Socket(network, from, to), new Socket(network, to, from)];
   [near.other, far.other, near.handler] = [far, near, opener];
+  if (to.isDead) far.destroy();
   near.out.send(() => {
     if (near.handler === undefined) return;
     far.handler = linkSet.accept(far);

@@ -2,6 +2,7 @@ import { ByteReader, ByteWriter } from '../../../src/base/bytes.js';
 import type { Features, Limits } from '../../../src/config/limits.js';
 import { Message, readMessage } from '../../../src/contract/message.js';
 import { KIND_TOPIC, SERVICE } from '../../../src/kv/keys.js';
+import { ROLE } from '../../../src/kv/replicated/descriptor.js';
 import { keyOf } from '../../../src/ops/storage/ranges.js';
 import type { Authenticator } from '../../../src/plugin/plugin.js';
 import { topicKey } from '../../../src/retain/topic-key.js';
@@ -10,8 +11,11 @@ import { NodeClock } from '../node.js';
 import type { SeededRandom } from '../random.js';
 import { TENANT } from '../sessions/front.js';
 import { fail } from '../underlay/checkers.js';
+import { VirtualClock } from '../virtual-clock.js';
 import { World } from '../world.js';
-import { WholeNode } from './node.js';
+import { type Delays, STEADY_DELAYS } from './delays.js';
+import { type Shape, WholeNode } from './node.js';
+import type { StoreThread } from './store.js';
 
 const FORMED_MS_MAX = 60_000;
 const VOTERS = 3;
@@ -22,24 +26,41 @@ export interface NodeSettings {
   readonly features?: Partial<Features>;
   readonly deviceTopics?: readonly string[];
   readonly authenticator?: Authenticator;
+  /** The threads of each node. The default is one of each kind. */
+  readonly shapes?: readonly Shape[];
+  readonly delays?: Delays;
+  readonly commitDelayMs?: number;
+  /** The time of a flush on a healthy disk. */
+  readonly flushMs?: number;
 }
 
 /** Ends a fault. */
 export type Repair = () => void;
 
-/** A cluster of whole nodes, and the faults that it can have. Scripted tests use it too. */
+/** A lone node or a cluster of whole nodes, and the faults that it can have. Scripted tests use it too. */
 export class DeviceWorld {
   readonly time: World;
   readonly network: Network;
   readonly random: SeededRandom;
+  readonly clock: VirtualClock;
+  readonly delays: Delays;
+  readonly size: number;
+  /** The latest process of each node. */
   readonly nodes: WholeNode[] = [];
+  /** All processes that have run, by their ids. */
+  readonly processes = new Map<number, WholeNode>();
   readonly settings: NodeSettings;
+  /** The indexes of the nodes that another one has given up. */
+  readonly givenUp = new Set<number>();
   isFormed = false;
 
   constructor(seed: number, size: number, delayMs = LAN.delayMs, settings: NodeSettings = {}) {
     this.settings = settings;
     const time = (this.time = new World(seed));
     const random = (this.random = time.random.fork('devices'));
+    this.size = size;
+    this.delays = settings.delays ?? STEADY_DELAYS;
+    this.clock = new VirtualClock(time);
     this.network = new Network(time);
     this.network.isTraced = false;
     time.trace.format = about => (about as { host?: { name: string } }).host?.name ?? '';
@@ -47,8 +68,14 @@ export class DeviceWorld {
     for (let at = 1; at <= size; at++) {
       const node = this.network.addNode(`n${at}`, `n${at}`);
       node.clock = new NodeClock(time, random.between(0, 1e6), random.between(-5000, 5000), 0);
-      this.nodes.push(new WholeNode(this, node));
+      this.#add(new WholeNode(this, node));
     }
+  }
+
+  #add(one: WholeNode): WholeNode {
+    this.processes.set(one.id, one);
+    this.delayFlushes(one, 0);
+    return (this.nodes[one.node.index] = one);
   }
 
   note(who: string, words: string): void {
@@ -63,27 +90,48 @@ export class DeviceWorld {
   /** Starts the nodes, and waits until all ranges have their voters. */
   form(): this {
     for (const node of this.nodes) node.start(this.nodes[0]!);
-    const isReady = ({ store: { ranges } }: WholeNode) =>
-      ranges.isStored &&
-      ranges.isLed &&
-      [...ranges.raft.replicas].every(
-        ({ raft, descriptor }) =>
-          descriptor?.changing === false && raft.configuration.voters.length === VOTERS,
-      );
-    this.until(() => (this.nodes.every(isReady) ? undefined : 'the cluster does not form'), FORMED_MS_MAX);
+    this.until(() => (this.isSettled ? undefined : 'the cluster does not form'), FORMED_MS_MAX);
     this.isFormed = true;
     return this;
+  }
+
+  /** True if all stores can serve, and no range is changing. */
+  get isSettled(): boolean {
+    const voters = Math.min(VOTERS, this.size);
+    return this.stores.every(
+      ({ ranges }) =>
+        ranges.isStored &&
+        ranges.isLed &&
+        [...ranges.raft.replicas].every(
+          ({ raft, descriptor }) =>
+            descriptor?.changing === false && raft.configuration.voters.length === voters,
+        ),
+    );
+  }
+
+  get stores(): StoreThread[] {
+    return this.nodes.flatMap(({ stores }) => stores);
   }
 
   /** Asks the leader of a range to split it at a client id or a topic. */
   split(service: number, name: string): void {
     const key = keyOf(service, `${TENANT}/${name}`);
-    for (const {
-      store: { ranges },
-    } of this.nodes) {
+    for (const { ranges } of this.stores) {
       const replica = ranges.serviceOf(service).proposer.directory.replicaAt(key);
       if (replica?.isLeader)
         ranges.raft.split(replica.rangeId, replica.descriptor!.epoch, 1 + this.random.u32(), 1, key);
+    }
+  }
+
+  /** Asks the leader of a client's range to move each replica to the last store of its node. */
+  moveToLastStores(clientId: string): void {
+    const key = keyOf(SERVICE.SESSIONS, `${TENANT}/${clientId}`);
+    const places = this.nodes
+      .slice(0, VOTERS)
+      .map(({ stores }) => ({ store: stores.at(-1)!.ranges.raft.id, role: ROLE.VOTER }));
+    for (const { ranges } of this.stores) {
+      const replica = ranges.inbox.proposer.directory.replicaAt(key);
+      if (replica?.isLeader) ranges.raft.configure(replica.rangeId, 1 + this.random.u32(), 1, places);
     }
   }
 
@@ -131,12 +179,28 @@ export class DeviceWorld {
     };
   }
 
-  slowDisk({ node, store }: WholeNode, flushMs: number): Repair {
-    this.note(node.label, `needs ${flushMs} ms for a flush`);
-    store.disk.flushMs = flushMs;
+  /** The repair starts a new process on the same disks. */
+  kill(one: WholeNode): Repair {
+    this.note(one.node.label, 'is killed');
+    one.kill();
     return () => {
-      this.note(node.label, 'has a fast disk again');
-      store.disk.flushMs = 0;
+      const disks = one.stores.map(({ disk }) => disk);
+      const next = this.#add(new WholeNode(this, one.node, disks));
+      this.note(one.node.label, 'starts again');
+      next.start(this.others([next])[0] ?? next);
+    };
+  }
+
+  delayFlushes({ stores }: WholeNode, ms: number): void {
+    for (const { disk } of stores) disk.flushMs = (this.settings.flushMs ?? 0) + ms;
+  }
+
+  slowDisk(one: WholeNode, flushMs: number): Repair {
+    this.note(one.node.label, `needs ${flushMs} ms for a flush`);
+    this.delayFlushes(one, flushMs);
+    return () => {
+      this.note(one.node.label, 'has a fast disk again');
+      this.delayFlushes(one, 0);
     };
   }
 }

@@ -1,0 +1,3 @@
+import { describeSuite } from '../tiers.js';
+
+await describeSuite('programs');

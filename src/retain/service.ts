@@ -4,6 +4,7 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
+import { isNewer } from '../contract/fence.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import {
@@ -12,6 +13,7 @@ import {
   SET_BY,
   writeExceededQuota,
   writePartialMark,
+  writeRetain,
 } from '../contract/retain.js';
 import type { RetainedPrefixes } from '../contract/retained-prefixes.js';
 import type { FrameSender } from '../kv/coprocessor/frame-batch.js';
@@ -227,6 +229,15 @@ export class RetainService implements RangeProposerOwner {
     const { tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = this.request
       .over(body)
       .readRest();
+    // A status that has waited in its ring would take a later one for a sign that the time has gone back (fence.ts).
+    if (fence !== undefined && isNewer(this.options.nowMs(), fence.sentMs)) {
+      const renewed = new ByteWriter(body.end - at);
+      writeRetain(renewed, tenant, message, deduplicationId, quotas, {
+        ...fence,
+        sentMs: this.options.nowMs(),
+      });
+      return this.set(peer, callId, new ByteReader(renewed.view()));
+    }
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
       beginSet(writer, limits).raw(body.bytes, at, body.end);
     const writeClear = (writer: ByteWriter) => {

@@ -3,6 +3,7 @@ import { describe, expect, it, vi } from 'vitest';
 import { DROP, DROPS } from '../../../src/base/metrics.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
+import { STEADY_DELAYS } from './delays.js';
 import type { WholeNode } from './node.js';
 import { ClientSocket } from './socket.js';
 import { DeviceWorld } from './world.js';
@@ -36,7 +37,7 @@ const online = (topic: string) => ({
 });
 
 function connect(at: WholeNode, clientId: string, options: AnyPacket = {}): ClientSocket {
-  const socket = new ClientSocket(at, options.protocolVersion);
+  const socket = new ClientSocket(at, options.protocolVersion, options.thread);
   socket.up({ cmd: 'connect', protocolVersion: 5, clientId, clean: true, keepalive: 0, ...options });
   return socket;
 }
@@ -261,6 +262,18 @@ it.each([0, 1])(
     expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
   },
 );
+
+it('a will that has waited in the ring of a lone store does not replace a later status', () => {
+  const delays = { ...STEADY_DELAYS, shuffle: sources => sources.toReversed() };
+  const world = new DeviceWorld(1, 1, undefined, { shapes: [{ mqtt: 2, stores: 1 }], delays }).form();
+  const node = world.nodes[0]!;
+  const old = announce(connect(node, 'old', willOn('a')), 'a');
+  node.store.thread.block(3000);
+  old.hangUp();
+  world.time.run(2000);
+  announce(connect(node, 'new', { ...willOn('a'), thread: 1 }), 'a');
+  expect(world.retained('a')).toEqual(['online']);
+});
 
 it('a first status that is stored late reaches each new subscriber once', () => {
   const { world, time, well, third } = begin();

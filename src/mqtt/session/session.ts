@@ -75,7 +75,6 @@ export class Session extends Publisher implements WatchedSession {
   /** Null while no reply or live message has to wait for retained or resumed messages. */
   outputOrder: OutputOrder | null = null;
   statusWatch: Watch | null = null;
-  subscribedSeq = -1;
   /** True once CONNACK has been sent. */
   opened = false;
   /** True once the connection has ended. Nothing is delivered or accepted afterwards. */

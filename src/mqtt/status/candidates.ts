@@ -155,9 +155,11 @@ export class Candidates {
       const hash = hashOfPayload(status.publication);
       const isStored = ({ sent }: Delivery) => sent.hash === hash && sent.publishedAtMs <= status.decidedMs;
       topic.isStatus = true;
-      if (isPartial || !deliveries.every(isStored))
-        for (const { sent, receivers, count } of deliveries)
-          for (const session of receivers.sessions.slice(0, count)) this.checks.add(session, topic, sent);
+      const isSettled = !isPartial && deliveries.every(isStored);
+      for (const { sent, receivers, count } of deliveries)
+        for (const session of receivers.sessions.slice(0, count))
+          if (isSettled) this.checks.settle(session, { topic, ids: sent.ids }, status.publication);
+          else this.checks.add(session, topic, sent);
       this.forget(candidate, deliveries.length);
     } else if (status === null && (!isPartial || this.hasWaitedLong(candidate)))
       this.forget(candidate, candidate.coveredCount);

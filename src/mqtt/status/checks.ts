@@ -15,6 +15,7 @@ import {
   type RepeatResult,
   repeatStatus,
 } from './repeat.js';
+import type { SettledStatuses } from './settled.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
 import type { Sent, StatusIo, Watch, WatchedSession, Watches } from './watches.js';
 
@@ -43,8 +44,8 @@ class Check implements Copies {
   state: State = 'waiting';
   /** The latest time of publication among the messages. */
   newestMs = 0;
-  /** The hash of the last payload that the client has taken, or null if it has taken none, or either of two. */
-  hash: number | null = null;
+  /** The hash of the last payload that the client has taken. It is 'ambiguous' if the client may have taken either of two. */
+  hash: Sent['hash'] | 'ambiguous' = 'none';
   isLastLive = false;
   /** The tick from which a newer status has been expected in the ordinary way, or 0. */
   expectedTick = 0;
@@ -62,20 +63,16 @@ class Check implements Copies {
     this.sentTick = sentTick;
   }
 
-  /** True if the last message is the last live one of its topic. */
-  get followsLive(): boolean {
-    return this.isLastLive && this.sentTick === this.topic.liveTick && this.hash === this.topic.liveHash;
-  }
-
   note({ hash, mayBeDiscarded, publishedAtMs, isLive, sentTick }: Sent): void {
-    this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? null : hash;
+    this.newestMs = Math.max(this.newestMs, publishedAtMs);
+    this.dueTick = sentTick + TICKS.settle;
+    if (this.state === 'comparing') this.state = 'outdated';
+    if (hash === 'none') return;
+    this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? 'ambiguous' : hash;
     this.isLastLive = isLive;
     this.expectedTick = 0;
     this.hasCertainMessage ||= !mayBeDiscarded;
-    this.newestMs = Math.max(this.newestMs, publishedAtMs);
     this.sentTick = sentTick;
-    this.dueTick = sentTick + TICKS.settle;
-    if (this.state === 'comparing') this.state = 'outdated';
   }
 }
 
@@ -104,6 +101,8 @@ export class StatusChecks {
   private readonly topics: NotedTopics;
   private readonly watches: Watches;
   private readonly lookups: StatusLookups;
+  /** Null on a standalone node, which gets no replays. */
+  private readonly settled: SettledStatuses | null;
   private readonly repeatedBytesMax: number;
   private readonly bySession = new Map<WatchedSession, Map<string, Check>>();
   private readonly queue = new Fifo<Check>();
@@ -114,22 +113,29 @@ export class StatusChecks {
     topics: NotedTopics,
     watches: Watches,
     lookups: StatusLookups,
+    settled: SettledStatuses | null,
     repeatedBytesMax: number,
   ) {
     this.io = io;
     this.topics = topics;
     this.watches = watches;
     this.lookups = lookups;
+    this.settled = settled;
     this.repeatedBytesMax = repeatedBytesMax;
   }
 
   add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
     const check = this.bySession.get(session)?.get(keyOf(topic, sent.ids)) ?? this.open(session, topic, sent);
-    if (sent.hash !== null) check?.note(sent);
+    check?.note(sent);
   }
 
-  has(session: WatchedSession, topic: NotedTopic, ids: Copies['ids']): boolean {
-    return this.bySession.get(session)?.has(keyOf(topic, ids)) === true;
+  /** Notes that a session needs no repeat of a stored status. */
+  settle(session: WatchedSession, { topic, ids }: Copies, status: Publication): void {
+    this.settled?.set(session, keyOf(topic, ids), status);
+  }
+
+  isSettled(session: WatchedSession, { topic, ids }: Copies, status: Publication): boolean {
+    return this.settled?.has(session, keyOf(topic, ids), status) === true;
   }
 
   private open(session: WatchedSession, topic: NotedTopic, sent: Sent): Check | undefined {
@@ -196,8 +202,7 @@ export class StatusChecks {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
-        // All receivers of the last live message now follow this status, so that none needs its replay.
-        if (status && verdict !== 'retry' && check.followsLive) item.topic.noteLive(status.publication);
+        if (status && verdict === 'close') this.settle(check.watch.session, check, status.publication);
         if (verdict === 'retry' || !this.mayConclude(check, verdict, isPartial)) this.retry(check);
         else if (verdict === 'close') this.close(check);
         else if (this.reserve(status!)) addTo(mismatches, check.watch, [check, status!]);
@@ -218,14 +223,22 @@ export class StatusChecks {
   }
 
   private judge(check: Check, status: DeviceStatus | null): Verdict {
+    // Other retained messages are never repeated.
     if (status === null) return 'close';
     const { ticks } = this.topics;
+    const { session } = check.watch;
     const { publication, decidedMs, isConcurrent } = status;
+    // The store lags behind the session, or has lost a write.
     if (decidedMs < check.newestMs) return ticks - check.sentTick > TICKS.write ? 'close' : 'retry';
+    // The session has this status, from this check's last message or from before the check.
     if (hashOfPayload(publication) === check.hash) return 'close';
+    if (check.hash === 'none' && this.isSettled(session, check, publication)) return 'close';
+    // The session has a message that is as recent, or more so.
     if ((isConcurrent && check.isLastLive) || isOutdated(check.topic, publication)) return 'close';
+    // The status was overtaken or missed.
     if (!isStillToCome(publication, check)) return 'repeat';
-    if (check.watch.session.ended) return 'close';
+    // The next connection gets it from the queue.
+    if (session.ended) return 'close';
     // A link may have lost the status, or this thread may have dropped it as a repeated will.
     check.expectedTick ||= ticks;
     return ticks - check.expectedTick < TICKS.delay ? 'retry' : 'repeat';

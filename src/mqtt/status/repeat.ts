@@ -72,10 +72,7 @@ export function repeatStatus(
     topic.queuedRepeat = withReceiver(topic.queuedRepeat, session, status);
     return insert(session, publication, done);
   }
-  if (!session.canWrite() || !session.deliver(publication, subscription, false)) return done('failed');
-  // A session with identifiers gets several copies, of which this is only one.
-  if (copies.ids === null) topic.sentRepeat = withReceiver(topic.sentRepeat, session, status);
-  done('sent');
+  done(session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed');
 }
 
 function withReceiver(
@@ -90,16 +87,6 @@ function withReceiver(
 
 function isRepeatOf(repeat: Repeat | null, publication: Publication): boolean {
   return repeat?.publishedAtMs === publication.publishedAtMs && repeat.hash === hashOfPayload(publication);
-}
-
-/** Returns the subscriptions to which no check has sent a status that another node now replays. */
-export function withoutRepeated(
-  { sentRepeat }: NotedTopic,
-  replay: Publication,
-  subscriptions: readonly Subscription[],
-): readonly Subscription[] {
-  if (!isRepeatOf(sentRepeat, replay)) return subscriptions;
-  return subscriptions.filter(({ ids, subscriber }) => ids !== null || !sentRepeat!.sessions.has(subscriber));
 }
 
 /** Returns false for a repeat that a later message has passed on its way through the session's queue. */

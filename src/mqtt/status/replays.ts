@@ -26,8 +26,6 @@ interface Outage {
   readonly fromTick: number;
   /** Up to this tick, that includes those that were routed to it. */
   lostTick: number;
-  /** The peer numbers of the links that have lost frames. */
-  readonly lostPeers: Set<number>;
   /** The value of the log's counter up to which evictions are accounted for. */
   evictedCount: number;
   dueTick: number;
@@ -46,7 +44,7 @@ interface Replay {
  *
  * Live messages are lost with a link, and are not routed to a subscription whose announcement has not arrived. When a link has
  * recovered, this thread therefore looks up the statuses that it has published meanwhile, and sends those that are still
- * retained. Any other status is left to the thread that has published it. The receiver checks them as usual (checks.ts).
+ * retained. Any other status is left to the thread that has published it. The receiver's checks decide who gets them.
  *
  * A device may announce itself without RETAIN, so that its will stays retained. A will is therefore not sent if its client
  * has connected again, and no status is sent if its topic has had a later message.
@@ -118,17 +116,14 @@ export class StatusReplays {
     host.outage ??= {
       fromTick: ticks - TICKS.detection,
       lostTick: -1,
-      lostPeers: new Set(),
       evictedCount,
       dueTick: 0,
       replay: null,
     };
     host.outage.dueTick = ticks + TICKS.delay;
     host.outage.replay = null;
-    if (!hasLostFrames) return;
     // The link may refuse frames until just before the next tick.
-    host.outage.lostTick = ticks + 1;
-    host.outage.lostPeers.add(host.link.peer);
+    if (hasLostFrames) host.outage.lostTick = ticks + 1;
   }
 
   private advance(host: Host, outage: Outage): void {
@@ -160,7 +155,7 @@ export class StatusReplays {
         const stored = statuses[at];
         if (stored === undefined && statuses.length > 0) replay.pending.push(logged);
         else if (!isDecided(logged, stored)) replay.undecided.push(logged);
-        else if (stored) this.send(logged, stored.publication, returned.has(logged), host, outage);
+        else if (stored) this.send(logged, stored.publication, returned.has(logged), host);
       }
       outage.dueTick = this.log.ticks;
       if (replay.pending.length > 0) this.advance(host, outage);
@@ -186,20 +181,13 @@ export class StatusReplays {
   }
 
   /** Sends the stored status, if it may be this thread's and is still the latest news of its topic. */
-  private send(
-    logged: LoggedStatus,
-    stored: Publication,
-    hasReturned: boolean,
-    host: Host,
-    outage: Outage,
-  ): void {
+  private send(logged: LoggedStatus, stored: Publication, hasReturned: boolean, host: Host): void {
     const { router, deduplicationIds } = this.dispatcher;
     const isSame = hashOfPayload(stored) === logged.hash;
     if (isSame ? hasReturned : !logged.hasPredecessor) return;
     const topic = this.topics.find(router.tenant(logged.tenant), stored.topicBytes);
     if (topic !== undefined && isOutdated(topic, stored)) return;
-    const ownId = isSame && !mayKnowId(outage, logged) ? logged.deduplicationId : 0;
-    stored.deduplicationId = ownId || deduplicationIds.nextReplay();
+    stored.deduplicationId = deduplicationIds.nextReplay();
     this.cluster.egress.replay(stored, logged.tenant, host.link.peer);
   }
 }
@@ -207,14 +195,6 @@ export class StatusReplays {
 /** Returns false if the lookup has failed, or the store has not decided on a status yet. */
 function isDecided(logged: LoggedStatus, stored: DeviceStatus | null | undefined): boolean {
   return stored === null ? logged.isEmpty : stored !== undefined && stored.decidedMs >= logged.publishedAtMs;
-}
-
-/**
- * Returns true if the node may have got a will just before it was cut off. It would drop a replay with the same deduplication id,
- * although its replica may have served the previous status to new subscribers since.
- */
-function mayKnowId({ lostTick, lostPeers }: Outage, logged: LoggedStatus): boolean {
-  return logged.tick <= lostTick && [...lostPeers].some(peer => logged.wasRoutedTo(peer));
 }
 
 /** Removes the statuses for one lookup, which have the same tenant. */

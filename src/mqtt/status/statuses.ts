@@ -11,7 +11,7 @@
  * | had no majority to store a status | dispatch/status-writes.ts tries again |
  * | sent a session an older status last | checks.ts compares it with the store, once candidates.ts has found the topic |
  * | answered a SUBSCRIBE before a first status was stored | scans.ts looks the filter up again, and opens checks |
- * | lost a status with a link | replays.ts sends it to that node, from log.ts |
+ * | lost a status with a link | replays.ts sends it to that node, from log.ts, where it opens checks |
  *
  * Other retained messages cost a lone node one look into a filter (contract/retained-prefixes.ts), and a cluster one lookup
  * for each topic, however many receivers it has.
@@ -41,9 +41,10 @@ import { Candidates } from './candidates.js';
 import { StatusChecks } from './checks.js';
 import { StatusLog } from './log.js';
 import { StatusLookups } from './lookup.js';
-import { admitsQueued, isOutdated, withoutRepeated } from './repeat.js';
+import { admitsQueued, isOutdated } from './repeat.js';
 import { StatusReplays } from './replays.js';
 import { StatusScans } from './scans.js';
+import { SettledStatuses } from './settled.js';
 import { type NotedTopic, NotedTopics } from './topics.js';
 import { type Sent, type StatusIo, type WatchedSession, Watches } from './watches.js';
 
@@ -60,8 +61,6 @@ export class Statuses implements StatusListener {
   private readonly replays: StatusReplays | null;
   /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
   private readonly prefixes: RetainedPrefixes | undefined;
-  /** Numbers the live messages with RETAIN, so that they can be ordered against subscriptions. */
-  private liveSeq = 0;
   private lastSent: Sent | null = null;
   /** The live message whose receivers are being listed. */
   private lastListed: Publication | null = null;
@@ -80,10 +79,11 @@ export class Statuses implements StatusListener {
     this.prefixes = dispatcher.router.retainedPrefixes;
     this.topics = topics;
     this.watches = new Watches(io, topics, bounds.checks);
-    this.checks = new StatusChecks(io, topics, this.watches, lookups, bounds.repeats);
+    const settled = cluster && new SettledStatuses(bounds.settled);
+    this.checks = new StatusChecks(io, topics, this.watches, lookups, settled, bounds.repeats);
     this.candidates = new Candidates(topics, this.watches, lookups, this.checks);
     this.scans = new StatusScans(io, bounds.scans, (session, topicBytes, ids) =>
-      this.add(session, topics.of(session.tenant, topicBytes), this.sentOf(null, 0, ids, false, false)),
+      this.add(session, topics.of(session.tenant, topicBytes), this.sentOf('none', 0, ids, false, false)),
     );
     this.replays =
       cluster && new StatusReplays(cluster, new StatusLog(bounds.log), dispatcher, lookups, topics);
@@ -103,12 +103,10 @@ export class Statuses implements StatusListener {
   // -- Messages to this thread's sessions ----------------------------------------------------------------------
 
   onLive(publication: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
-    if (!publication.retain) {
-      if (!this.topics.isEmpty) this.onLiveUnretained(publication);
-      return subscriptions;
-    }
-    if (this.replays === null || subscriptions.length === 0 || isSys(publication)) return subscriptions;
-    return this.onLiveRetained(publication, subscriptions);
+    if (!publication.retain && !this.topics.isEmpty) this.onLiveUnretained(publication);
+    return isReplayId(publication.deduplicationId)
+      ? this.onReplay(publication, subscriptions)
+      : subscriptions;
   }
 
   /** Such a message may not bring its time of publication, which is no later than now. */
@@ -116,44 +114,21 @@ export class Statuses implements StatusListener {
     this.topics.onUnretained(topic!.tenant, topicBytes, 0, topicBytes.length, this.io.turns.wallMs());
   }
 
-  /** If this thread has had a replayed status, only a session that has subscribed since can lack it. */
-  private onLiveRetained(
-    publication: Publication,
-    subscriptions: readonly Subscription[],
-  ): readonly Subscription[] {
-    const topic = this.topics.of(publication.topic!.tenant, publication.topicBytes);
-    const { liveMs, liveHash, liveSeq } = topic;
-    const isReplay = isReplayId(publication.deduplicationId);
-    if (isReplay && isOutdated(topic, publication)) return [];
-    const isRepeated =
-      isReplay && publication.publishedAtMs === liveMs && hashOfPayload(publication) === liveHash;
-    let lacking = isReplay ? withoutRepeated(topic, publication, subscriptions) : subscriptions;
-    if (isRepeated)
-      lacking = lacking.filter(({ subscriber }) => (subscriber as WatchedSession).subscribedSeq >= liveSeq);
-    if (isReplay && topic.retainedMs > publication.publishedAtMs) {
-      this.checkAgain(topic, publication, lacking);
-      return [];
-    }
-    topic.noteLive(publication);
-    topic.liveTick = this.topics.ticks;
-    topic.liveSeq = ++this.liveSeq;
-    return lacking;
-  }
-
-  /**
-   * Lets the store decide between a replay and a later message that some session has got. That message may have passed
-   * the replay, but it may also be a late will to which the store prefers the replayed status.
-   */
-  private checkAgain(topic: NotedTopic, replay: Publication, subscriptions: readonly Subscription[]): void {
-    const { retainedHash, retainedMs, liveMs } = topic;
-    for (const { subscriber, ids, qos } of subscriptions) {
+  /** Opens checks for a status that a link may have lost. Returns the subscriptions that get it unchecked, for lack of memory. */
+  private onReplay(status: Publication, subscriptions: readonly Subscription[]): readonly Subscription[] {
+    const topic = this.topics.of(status.topic!.tenant, status.topicBytes);
+    const isLatest = topic.retainedMs <= status.publishedAtMs && !isOutdated(topic, status);
+    topic.isStatus = true;
+    return subscriptions.filter(({ subscriber, ids, qos }) => {
       // A request that waits for its response is no session, and needs no status.
-      if (!('statusWatch' in subscriber)) continue;
+      if (!('statusWatch' in subscriber)) return false;
       const session = subscriber as WatchedSession;
-      const isQueued = session.storedQueue !== null && qos > 0 && replay.qos > 0;
-      if (isQueued || session.ended || this.checks.has(session, topic, ids)) continue;
-      this.add(session, topic, this.sentOf(retainedHash, retainedMs, ids, retainedMs === liveMs, false));
-    }
+      const isQueued = session.storedQueue !== null && qos > 0 && status.qos > 0;
+      if (isQueued || session.ended || this.checks.isSettled(session, { topic, ids }, status)) return false;
+      if (!this.watches.admits(1)) return isLatest;
+      this.add(session, topic, this.sentOf('none', status.publishedAtMs, ids, false, false));
+      return false;
+    });
   }
 
   /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */
@@ -203,10 +178,7 @@ export class Statuses implements StatusListener {
     if (isConfirmed && !this.concernsCheck(session, publication)) return;
     const topic = this.topics.of(session.tenant, publication.topicBytes);
     const hash = hashOfPayload(publication);
-    if (publishedAtMs >= topic.retainedMs) {
-      topic.retainedMs = publishedAtMs;
-      topic.retainedHash = hash;
-    }
+    topic.retainedMs = Math.max(topic.retainedMs, publishedAtMs);
     this.add(session, topic, this.sentOf(hash, publishedAtMs, ids, isLive, mayBeDiscarded));
     if (isLive && ids === null && !mayBeDiscarded && this.candidates.isListing(topic))
       this.lastListed = publication;
@@ -227,7 +199,7 @@ export class Statuses implements StatusListener {
   }
 
   private sentOf(
-    hash: number | null,
+    hash: Sent['hash'],
     publishedAtMs: number,
     ids: readonly number[] | null,
     isLive: boolean,
@@ -252,11 +224,6 @@ export class Statuses implements StatusListener {
   /** Notes the will of a new connection, whose first status may be delivered before it is retained. */
   onRetainedWill(tenant: Tenant, topic: string): void {
     this.prefixes?.addStatus(tenant.name, Buffer.from(topic));
-  }
-
-  /** Notes a subscription that gets the earlier statuses from the store, and the later ones live. */
-  onSubscribed(session: WatchedSession): void {
-    session.subscribedSeq = this.liveSeq;
   }
 
   /** Notes a lookup for new subscriptions that may have missed topics of its filters. */

@@ -1,8 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { readUtf8 } from '../../base/short-text.js';
 import { type HashKeys, hashBytes } from '../../topic/hash.js';
-import { hashOfPayload } from '../message/payload-hash.js';
-import type { Publication } from '../message/publication.js';
 import type { Tenant } from '../message/tenant.js';
 import { TICKS } from './bounds.js';
 
@@ -32,26 +30,13 @@ export class NotedTopic {
   /** The latest times of publication among the messages with RETAIN, and among those without. */
   retainedMs = 0;
   unretainedMs = 0;
-  /** The hash of the message at `retainedMs`. */
-  retainedHash = 0;
-  /** The time, the hash, the tick and the number of the last live message with RETAIN. Only a cluster notes them. */
-  liveMs = 0;
-  liveHash = 0;
-  liveTick = 0;
-  liveSeq = 0;
-  /** The last repeat that was inserted into queues, and the last that was sent directly. */
+  /** The last repeat that was inserted into queues. */
   queuedRepeat: Repeat | null = null;
-  sentRepeat: Repeat | null = null;
 
   constructor(tenant: string, name: string, key: number) {
     this.tenant = tenant;
     this.name = name;
     this.key = key;
-  }
-
-  noteLive(publication: Publication): void {
-    this.liveMs = publication.publishedAtMs;
-    this.liveHash = hashOfPayload(publication);
   }
 
   get bytes(): number {

@@ -14,14 +14,12 @@ export type StatusIo = Pick<Io, 'turns' | 'counters' | 'pressure'>;
 export interface WatchedSession extends OrderedSession {
   /** Null unless a delivery to the session has yet to be compared with the store. */
   statusWatch: Watch | null;
-  /** The number of the thread's last live message with RETAIN when the session last asked for retained messages, or -1. */
-  subscribedSeq: number;
 }
 
 /** A message with RETAIN as it was sent. Sessions that get the same copy share the object. */
 export interface Sent {
-  /** The hash of the payload. Null stands for a topic that a new subscription has missed (scans.ts). */
-  readonly hash: number | null;
+  /** The hash of the payload, or 'none' if a scan or a replay says that the session may have missed a message. */
+  readonly hash: number | 'none';
   readonly publishedAtMs: number;
   readonly ids: readonly number[] | null;
   /** False if the message was looked up for a new subscription. */

@@ -130,9 +130,7 @@ export class Subscribing extends Control {
     const { liveCount } = session.retainedFeed!.seen;
     const start = { request: this.retained!, subscription, liveCount, firstSeq: undefined };
     if (isNew && filter.kind !== 'shared') session.outputOrder?.held.expect(start);
-    const granted = { request, filter, options, isNew, index, start };
-    if (getsRetained(granted)) session.sessions.statuses.onSubscribed(session);
-    return granted;
+    return { request, filter, options, isNew, index, start };
   }
 
   private reportRefusal(filter: string, code: number, reason?: string): void {

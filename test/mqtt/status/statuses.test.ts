@@ -2,7 +2,6 @@
 import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { STATUS_CHECKS_SKIPPED, STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { OP } from '../../../src/contract/contract.js';
-import { repeatStatus } from '../../../src/mqtt/status/repeat.js';
 import { Broker } from '../harness.js';
 import type { ConnectOptions, SubscribeOptions, TestClient } from '../test-client.js';
 import { openPair } from '../two-nodes.js';
@@ -156,47 +155,8 @@ describe.each([
   });
 });
 
-it.each([
-  ['older', -50, 0],
-  ['newer', 50, 1],
-])("another node's replay of a status that is %s than the last one", (_, afterMs, receivers) => {
-  const { a, b } = openPair();
-  onTestFinished(() => b.close());
-  broker = a;
-  broker.connect().subscribe('state');
-  const [{ sessions, dispatcher }] = broker.shards;
-  const onLive = vi.spyOn(sessions.statuses, 'onLive');
-  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
-  const [last, subscriptions] = onLive.mock.lastCall;
-  const replay = Object.assign(last.cloneForRepublish(), {
-    topic: last.topic,
-    publishedAtMs: last.publishedAtMs + afterMs,
-    deduplicationId: dispatcher.deduplicationIds.nextReplay(),
-  });
-  expect(sessions.statuses.onLive(replay, subscriptions)).toHaveLength(receivers);
-});
-
-it("another node's replay skips the session to which a check has sent that status", () => {
-  const { a, b } = openPair();
-  onTestFinished(() => b.close());
-  broker = a;
-  for (const clientId of ['checked', 'other']) broker.connect({ clientId }).subscribe('state');
-  const [{ sessions, dispatcher }] = broker.shards;
-  const onLive = vi.spyOn(sessions.statuses, 'onLive');
-  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
-  const [last, subscriptions] = onLive.mock.lastCall;
-  const publication = Object.assign(last.cloneForRepublish(), { publishedAtMs: last.publishedAtMs + 50 });
-  const topic = sessions.statuses.topics.of(last.topic.tenant, last.topicBytes);
-  repeatStatus(subscriptions[0].subscriber, { topic, ids: null }, { publication }, () => undefined);
-  publication.deduplicationId = dispatcher.deduplicationIds.nextReplay();
-  expect(sessions.statuses.onLive(publication, subscriptions).map(one => one.subscriber.clientId)).toEqual([
-    'other',
-  ]);
-});
-
-it.each([{}, PERSISTENT])(
-  "another node's replay arrives if the store has preferred it to a later message: %j",
-  session => {
+describe.each([{}, PERSISTENT])("another node's replay of a status: %j", session => {
+  function begin() {
     const { a, b, carry } = openPair();
     onTestFinished(() => b.close());
     broker = a;
@@ -210,49 +170,78 @@ it.each([{}, PERSISTENT])(
         a.advance(100);
         carry();
       }
+      return subscriber.receive();
     };
-    device.publish('state', 'checked', { retain: true });
-    const { publishedAtMs } = onLive.mock.lastCall[0];
-    settle();
-    onLive.mockReturnValueOnce([]);
-    device.publish('state', 'missed', { retain: true });
-    const [missed, subscriptions] = onLive.mock.lastCall;
-    const replay = Object.assign(missed.cloneForRepublish(), {
-      topic: missed.topic,
-      publishedAtMs: publishedAtMs - 50,
-      deduplicationId: dispatcher.deduplicationIds.nextReplay(),
-    });
-    sessions.statuses.onLive(replay, subscriptions);
-    settle();
-    expect(subscriber.payloads()).toEqual(['checked', 'missed']);
-  },
-);
-
-it("another node's replay skips a session that got the status live during its SUBSCRIBE", () => {
-  const { a, b, carry } = openPair();
-  onTestFinished(() => b.close());
-  broker = a;
-  const [{ sessions, dispatcher }] = broker.shards;
-  const onLive = vi.spyOn(sessions.statuses, 'onLive');
-  const early = broker.connect({ clientId: 'early' });
-  early.subscribe('state');
-  broker.connect({ will: WILL }).publish('state', 'online', { retain: true });
-  const [status] = onLive.mock.lastCall;
-  broker.connect({ clientId: 'late' }).subscribe('state');
-  for (let tick = 0; tick < 20; tick++) {
-    a.advance(100);
-    carry();
+    /** Returns the function that replays the status. */
+    const publish = (payload: string, { isLost = false, earlierMs = 0 } = {}) => {
+      if (isLost) onLive.mockReturnValueOnce([]);
+      device.publish('state', payload, { retain: true });
+      const [live] = onLive.mock.lastCall;
+      const status = Object.assign(live.compactCopy().cloneForRepublish(), {
+        topic: live.topic,
+        publishedAtMs: live.publishedAtMs - earlierMs,
+      });
+      return () => {
+        status.deduplicationId = dispatcher.deduplicationIds.nextReplay();
+        dispatcher.toThisThread(status, status.topic, null);
+      };
+    };
+    return { publish, settle, statuses: sessions.statuses };
   }
-  expect(early.payloads()).toEqual(['online']);
-  const replay = Object.assign(status.cloneForRepublish(), {
-    topic: status.topic,
-    publishedAtMs: status.publishedAtMs,
-    deduplicationId: dispatcher.deduplicationIds.nextReplay(),
+
+  it('arrives once, however often it is sent', () => {
+    const { publish, settle } = begin();
+    settle();
+    const replay = publish('missed', { isLost: true });
+    replay();
+    expect(settle()).toEqual(['missed']);
+    replay();
+    expect(settle()).toEqual([]);
   });
-  const { subscriptions } = dispatcher.router.subscribers.of(status.topic);
-  expect(sessions.statuses.onLive(replay, subscriptions).map(one => one.subscriber.clientId)).toEqual([
-    'late',
-  ]);
+
+  it('skips a session that got the status live during its SUBSCRIBE', () => {
+    const { publish, settle } = begin();
+    const replay = publish('online');
+    expect(settle()).toEqual(['online']);
+    replay();
+    expect(settle()).toEqual([]);
+  });
+
+  it('skips a session to which a check has sent it', () => {
+    const { publish, settle } = begin();
+    settle();
+    publish('older');
+    const replay = publish('missed', { isLost: true });
+    expect(settle()).toEqual(['older', 'missed']);
+    replay();
+    expect(settle()).toEqual([]);
+  });
+
+  it('does not follow a later status', () => {
+    const { publish, settle } = begin();
+    settle();
+    const replay = publish('missed', { isLost: true });
+    publish('later');
+    expect(settle()).toEqual(['later']);
+    replay();
+    expect(settle()).toEqual([]);
+  });
+
+  it('arrives if the store has preferred it to a later message', () => {
+    const { publish, settle } = begin();
+    publish('checked');
+    expect(settle()).toEqual(['checked']);
+    publish('missed', { isLost: true, earlierMs: 9000 })();
+    expect(settle()).toEqual(['missed']);
+  });
+
+  it('arrives although the thread has no memory for a check', () => {
+    const { publish, settle, statuses } = begin();
+    settle();
+    vi.spyOn(statuses.watches, 'admits').mockReturnValue(false);
+    publish('missed', { isLost: true })();
+    expect(settle()).toEqual(['missed']);
+  });
 });
 
 it('a thread that is short of memory counts the checks that it skips, and frees the others', () => {

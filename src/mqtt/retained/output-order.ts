@@ -6,6 +6,7 @@ import type { Publication } from '../message/publication.js';
 import { Step } from '../publish/step.js';
 import { HeldMessages } from './held-messages.js';
 import type { RetainedFeed } from './retained-feed.js';
+import { isLookedUp } from './retained-request.js';
 
 /** A session whose output is kept in order. */
 export interface OrderedSession extends QueueOwner {
@@ -196,7 +197,7 @@ export class OutputOrder {
     const { storedQueue, retainedFeed } = this.session;
     if (delivery.seq <= storedQueue!.resumedSeq)
       return this.heldAtPackets === this.session.connection.receivedPackets ? 'wait' : 'send';
-    if (publication.retain || delivery.entry.head.retain === 0)
+    if (!isLookedUp(publication, delivery.entry.head.retain))
       return this.held.takeStored(delivery, publication);
     // A retained message waits for its SUBACK, unless that waits for a message behind this one.
     const isEarly = retainedFeed?.requestOf(publication)?.step.hasResponded === false;

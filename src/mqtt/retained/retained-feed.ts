@@ -14,7 +14,7 @@ import type { Tenant } from '../message/tenant.js';
 import type { OrderedSession, OrderedStep } from './output-order.js';
 import { RetainedInserts } from './retained-inserts.js';
 import { type FilterPage, type PageReader, RetainedLookups } from './retained-lookups.js';
-import { RetainedRequest, type Start } from './retained-request.js';
+import { isLookedUp, markAsLookedUp, RetainedRequest, type Start } from './retained-request.js';
 import { SeenMessages } from './seen-messages.js';
 import { stateOfTenant } from './tenant-state.js';
 
@@ -36,6 +36,21 @@ interface Found {
 }
 
 /**
+ * | state | the feed waits for | next states |
+ * | --- | --- | --- |
+ * | idle | subscriptions, its inserts, or the session's capacity | looking-up; marking after a refused insert |
+ * | looking-up | a page | idle, flushing, marking |
+ * | flushing | the live copies of the page's fresh messages | idle, marking |
+ * | marking | the inbox to say where its queue ends | marked |
+ * | marked | the session to be sent its queue up to `mark` | idle |
+ */
+type State =
+  | { readonly name: 'idle' | 'looking-up' | 'flushing' | 'marking' }
+  | { readonly name: 'marked'; readonly page: readonly Found[]; readonly mark: QueueMark };
+
+const IDLE: State = { name: 'idle' };
+
+/**
  * Sends retained messages to a session that has subscribed. The feed requests one page at a time, for many filters
  * together, and requests the next only when the session has taken the last, so the receiver sets the pace. For a
  * persistent session, QoS 1 and 2 messages pass through its inbox like all others, so that packet ids have a single
@@ -46,8 +61,7 @@ interface Found {
  * answers may pass a SUBSCRIBE, its removed and replaced subscriptions are not looked up, so lookups cannot pile up.
  *
  * A live message may arrive before an older retained message of its topic, which must not be sent last. The feed
- * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones. In a
- * queue, the feed's messages are those that are to be sent with RETAIN although their `Publication.retain` is false.
+ * therefore notes the live messages from the SUBSCRIBE until its own last message is sent, and skips older ones.
  *
  * A lookup can also find a message that the subscription receives live, because it was published at that moment. The
  * feed skips it. A page with a fresh message waits for a flush of the cluster, so that the live copy comes first. If
@@ -70,9 +84,7 @@ export class RetainedFeed implements PageReader {
   /** The subscriptions being looked up. The first one continues at `cursor`. */
   private current: readonly Start[] = [];
   private cursor: Buffer = NO_BYTES;
-  private isAwaitingPage = false;
-  /** A page that waits until the session has been sent the messages of its inbox up to `mark`. */
-  private marked: { readonly page: readonly Found[]; readonly mark: QueueMark } | null = null;
+  private state = IDLE;
   /** The messages that do not pass through the inbox, and wait for their SUBACK. */
   private readonly unsent = new Fifo<Found>();
   /** The number of messages whose INBOX_INSERT is unanswered. */
@@ -109,8 +121,7 @@ export class RetainedFeed implements PageReader {
   /** Queues the subscriptions of a SUBSCRIBE for lookup. The caller then calls `pump`. */
   add(request: RetainedRequest, starts: readonly Start[]): void {
     const { subscribing } = this;
-    request.starts = starts;
-    request.open = starts.length;
+    request.takeEffect(starts);
     while (subscribing.at(0)?.starts) for (const start of subscribing.shift()!.starts!) this.enqueue(start);
   }
 
@@ -121,7 +132,7 @@ export class RetainedFeed implements PageReader {
     if (!this.isWanted(start))
       start.subscription = session.subscriptions.get(subscription.filter) ?? subscription;
     if (this.isWanted(start) && !waiting.has(start.subscription)) waiting.set(start.subscription, start);
-    else start.request.open--;
+    else start.request.endLookup();
   }
 
   /** Cancels the lookup for a subscription if it is no longer wanted. */
@@ -129,7 +140,7 @@ export class RetainedFeed implements PageReader {
     const start = this.waiting.get(subscription);
     if (start === undefined || this.isWanted(start)) return;
     this.waiting.delete(subscription);
-    start.request.open--;
+    start.request.endLookup();
   }
 
   /** A subscription that has ended still gets its messages before the later answers, unless its rights must be checked. */
@@ -150,20 +161,20 @@ export class RetainedFeed implements PageReader {
   /** Returns whether the rest of a SUBSCRIBE's messages waits for the client's acknowledgements. */
   awaitsAcknowledgement(request: RetainedRequest): boolean {
     if (!this.session.queue.isWindowFull) return false;
-    if (request.stored > 0 || this.marked !== null) return true;
+    if (request.awaitsInbox || this.state.name === 'marked') return true;
     const next: Start | undefined = this.current[0] ?? this.waiting.values().next().value;
-    return !this.isAwaitingPage && next !== undefined && next.subscription.qos > 0;
+    return this.state === IDLE && next !== undefined && next.subscription.qos > 0;
   }
 
   // -- lookups -----------------------------------------------------------------------------------------------
 
   /** Sends what the session can take, and continues with what has waited for it. */
   pump(): void {
-    const { session, marked } = this;
+    const { session, state } = this;
     if (session.ended) return;
-    if (marked !== null && session.storedQueue!.hasReached(marked.mark)) {
-      if (marked.mark.lastSeq >= 0) this.forgetDropped();
-      return this.takePage(marked.page);
+    if (state.name === 'marked' && session.storedQueue!.hasReached(state.mark)) {
+      if (state.mark.lastSeq >= 0) this.forgetDropped();
+      return this.takePage(state.page);
     }
     this.sendResponded();
     if (session.outputOrder === null) this.requestPage();
@@ -173,7 +184,7 @@ export class RetainedFeed implements PageReader {
   /** Requests the next page if the session has capacity, and removes the feed from the session when it is done. */
   requestPage(): void {
     const { session } = this;
-    if (session.ended || this.isAwaitingPage || this.inserting + this.unsent.length > 0) return;
+    if (session.ended || this.state !== IDLE || this.inserting + this.unsent.length > 0) return;
     if (this.current.length === 0) this.current = this.takeFilters();
     const { current } = this;
     if (current.length === 0) {
@@ -182,7 +193,7 @@ export class RetainedFeed implements PageReader {
       return;
     }
     if (!session.queue.canSendNow(current[0]!.subscription.qos)) return;
-    this.isAwaitingPage = true;
+    this.state = { name: 'looking-up' };
     const { tenant } = session;
     const { messagesMax, cursor } = this;
     const lookups = (stateOfTenant(tenant).retainedLookups ??= new RetainedLookups(session));
@@ -206,12 +217,17 @@ export class RetainedFeed implements PageReader {
 
   /** Requests the page again after the store thread died. Its replacement has the same messages. */
   onLost(): void {
-    this.isAwaitingPage = false;
+    this.onAnswered();
     this.pump();
   }
 
+  private onAnswered(): void {
+    assert(this.state.name === 'looking-up', 'a feed has one lookup at a time');
+    this.state = IDLE;
+  }
+
   onPage(status: Status, pages: readonly FilterPage[], isPartial: boolean): void {
-    this.isAwaitingPage = false;
+    this.onAnswered();
     const { current, session } = this;
     if (session.ended) return;
     stateOfTenant(session.tenant).noQuorumMs = status === STATUS.NO_QUORUM ? session.turns.monotonicMs() : 0;
@@ -221,14 +237,14 @@ export class RetainedFeed implements PageReader {
     const page: Found[] = [];
     for (const [at, { messages }] of pages.entries()) {
       const start = current[at]!;
-      start.request.open += messages.length;
+      start.request.onFound(messages.length);
       for (const publication of messages) page.push({ publication, start });
     }
     let done = status === STATUS.OK ? pages.length : current.length;
     const next = pages.at(-1)?.cursor;
     const goesOn = next !== undefined && this.isWanted(current[done - 1]!);
     if (goesOn) done--;
-    for (let at = 0; at < done; at++) current[at]!.request.open--;
+    for (let at = 0; at < done; at++) current[at]!.request.endLookup();
     this.cursor = goesOn ? next! : NO_BYTES;
     this.current = current.slice(done);
     const freshMs = session.turns.wallMs() - FRESH_MS;
@@ -238,15 +254,16 @@ export class RetainedFeed implements PageReader {
       else this.takePage(page);
     };
     if (fresh.length === 0) return proceed();
-    this.isAwaitingPage = true;
+    this.state = { name: 'flushing' };
     session.flusher.cluster(proceed);
   }
 
-  /** Takes a page when the session has been sent all that its queue has now. No insert may be unanswered. */
+  /** Takes a page when the session has been sent all that its queue has now. */
   private awaitQueue(page: readonly Found[]): void {
-    this.isAwaitingPage = true;
+    assert(this.inserting === 0, 'the end of the queue follows all inserts of the feed');
+    this.state = { name: 'marking' };
     markQueueEnd(this.session.storedQueue!, mark => {
-      this.marked = { page, mark };
+      this.state = { name: 'marked', page, mark };
       this.pump();
     });
   }
@@ -259,10 +276,7 @@ export class RetainedFeed implements PageReader {
 
   /** Stops waiting for the inserted messages that have not come back, although the end of the queue has. */
   private forgetDropped(): void {
-    for (const { request } of [...this.inInbox.values()].flat()) {
-      request.stored--;
-      request.open--;
-    }
+    for (const { request } of [...this.inInbox.values()].flat()) request.endInserted();
     this.inInbox.clear();
   }
 
@@ -295,14 +309,13 @@ export class RetainedFeed implements PageReader {
   private takePage(page: readonly Found[]): void {
     const { queue, ended } = this.session;
     if (ended) return;
-    this.marked = null;
+    this.state = IDLE;
     for (const found of page) {
       const { publication, start } = found;
       if (!queue.isStored || qosOf(found) === 0) this.unsent.push(found);
       else if (this.admit(found)) this.insert(publication, start, qosOf(found));
-      else start.request.open--;
+      else start.request.endMessage();
     }
-    this.isAwaitingPage = false;
     this.pump();
   }
 
@@ -312,7 +325,7 @@ export class RetainedFeed implements PageReader {
     const { subscription } = start;
     if (!this.isWanted(start) || this.isSuperseded(publication, start)) return false;
     if (subscription.noLocal && seen.isOwn(publication)) return false;
-    publication.retain = false;
+    markAsLookedUp(publication);
     if (session.readAcl?.allows(subscription, publication.topicBytes.toString('utf8')) !== false) return true;
     countDenied(session, publication);
     return false;
@@ -333,7 +346,7 @@ export class RetainedFeed implements PageReader {
       const found = unsent.shift()!;
       const { publication, start } = found;
       const qos = qosOf(found);
-      start.request.open--;
+      start.request.endMessage();
       if (!this.admit(found)) continue;
       const { subscription } = start;
       if (qos === 0)
@@ -354,7 +367,7 @@ export class RetainedFeed implements PageReader {
     const topic = publication.topicBytes.toString('utf8');
     if (this.inInbox.get(topic)?.push(start) === undefined) this.inInbox.set(topic, [start]);
     const target = { clientId, group: '', draw: 0, qos, retain: true, ids: start.subscription.ids ?? NO_IDS };
-    start.request.stored++;
+    start.request.onInserted();
     this.inserting++;
     (stateOfTenant(tenant).retainedInserts ??= new RetainedInserts(this.session)).add(publication, {
       target,
@@ -379,7 +392,7 @@ export class RetainedFeed implements PageReader {
 
   /** Returns whether a message from a transient session's queue should still be sent with the flag `retain`. */
   shouldSendQueued(publication: Publication, retain: number, subscription: Subscription): boolean {
-    if (publication.retain || retain === 0) return true;
+    if (!isLookedUp(publication, retain)) return true;
     return !this.isSuperseded(publication, this.starts?.get(subscription));
   }
 
@@ -396,15 +409,12 @@ export class RetainedFeed implements PageReader {
     seq: number,
   ): boolean {
     if (publication.retain) this.seen.note(publication, ids, seq);
-    if (publication.retain || retain === 0) return true;
+    if (!isLookedUp(publication, retain)) return true;
     const topic = publication.topicBytes.toString('utf8');
     const starts = seq > this.session.storedQueue!.resumedSeq ? this.inInbox.get(topic) : undefined;
     if (starts?.length === 1) this.inInbox.delete(topic);
     const start = starts?.shift();
-    if (start !== undefined) {
-      start.request.stored--;
-      start.request.open--;
-    }
+    start?.request.endInserted();
     return !this.isSuperseded(publication, start);
   }
 }

@@ -1,3 +1,5 @@
+import { assert } from '../../base/assert.js';
+import type { Publication } from '../message/publication.js';
 import type { Subscription } from '../message/subscription.js';
 import type { OrderedStep } from './output-order.js';
 
@@ -14,6 +16,16 @@ export interface Start {
   firstSeq: number | undefined;
 }
 
+/** Marks a message that a lookup has found, so that any queue can tell it from a live one. It is sent with RETAIN all the same. */
+export function markAsLookedUp(publication: Publication): void {
+  publication.retain = false;
+}
+
+/** Returns whether a queued message, which is to be sent with the flag `retain`, has that mark. */
+export function isLookedUp(publication: Publication, retain: number): boolean {
+  return retain === 1 && !publication.retain;
+}
+
 let requests = 0;
 
 /** The progress of the retained messages of one SUBSCRIBE. */
@@ -23,10 +35,12 @@ export class RetainedRequest {
   readonly number = ++requests;
   /** The subscriptions that get retained messages. Null until the SUBSCRIBE is in effect. */
   starts: readonly Start[] | null = null;
-  /** The number of its subscriptions whose lookup is unfinished, and of the messages that were found and not sent. */
-  open = 0;
+  /** The number of its subscriptions whose lookup is unfinished. */
+  private lookups = 0;
+  /** The number of messages that were found, and are neither sent nor skipped. */
+  private unsent = 0;
   /** The number of those messages that pass through the inbox. */
-  stored = 0;
+  private inInbox = 0;
   /** False once live messages have stopped waiting for the retained ones. */
   holdsLive = true;
 
@@ -35,6 +49,44 @@ export class RetainedRequest {
   }
 
   get isDone(): boolean {
-    return this.starts !== null && this.open === 0;
+    return this.starts !== null && this.lookups + this.unsent === 0;
+  }
+
+  get awaitsInbox(): boolean {
+    return this.inInbox > 0;
+  }
+
+  takeEffect(starts: readonly Start[]): void {
+    assert(this.starts === null, 'a SUBSCRIBE takes effect once');
+    this.starts = starts;
+    this.lookups = starts.length;
+  }
+
+  onFound(count: number): void {
+    assert(this.lookups > 0, 'only an unfinished lookup finds messages');
+    this.unsent += count;
+  }
+
+  endLookup(): void {
+    assert(this.lookups > 0, 'each lookup ends once');
+    this.lookups--;
+  }
+
+  onInserted(): void {
+    assert(this.inInbox < this.unsent, 'only an unsent message enters the inbox');
+    this.inInbox++;
+  }
+
+  /** Counts a message that was sent or skipped without the inbox. */
+  endMessage(): void {
+    assert(this.unsent > this.inInbox, 'each message ends once');
+    this.unsent--;
+  }
+
+  /** Counts a message that has come back from the inbox, or that the inbox has dropped. */
+  endInserted(): void {
+    assert(this.inInbox > 0, 'each message leaves the inbox once');
+    this.inInbox--;
+    this.endMessage();
   }
 }

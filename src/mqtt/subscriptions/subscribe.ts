@@ -238,7 +238,7 @@ export class Subscribing extends Control {
   }
 
   override get awaitsInbox(): boolean {
-    return (this.retained?.stored ?? 0) > 0;
+    return this.retained?.awaitsInbox === true;
   }
 
   protected override sendMessages(): boolean {
@@ -246,7 +246,7 @@ export class Subscribing extends Control {
     const retained = this.retained!;
     if (ended || retainedFeed === null) return true;
     retainedFeed.sendResponded();
-    if (retained.stored > 0) queue.pump();
+    if (retained.awaitsInbox) queue.pump();
     if (retainedFeed.lacksMajority) retained.holdsLive = false;
     else if (!retained.isDone) return retainedFeed.awaitsAcknowledgement(retained);
     return true;

@@ -26,8 +26,8 @@ export const PAUSE = {
   RATE: 64,
   REDECIDING: 128,
   MEMORY: 256,
-  /** The thread has reached its limit of requests to stores, and the client waits for its turn. */
-  TURN: 512,
+  /** The thread has reached its limit of requests to stores, and the client waits for a slot. */
+  SLOT: 512,
 } as const;
 /** The next packet cannot be handled before the authorizer has answered. */
 const AUTHORIZING = PAUSE.DECIDING | PAUSE.REDECIDING;
@@ -325,9 +325,9 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     return (this.pauseReasons & ~PAUSE.OUTPUT) !== 0;
   }
 
-  /** True if the client waits only for a rate or for its turn. Such a wait always ends, and must cost it nothing. */
+  /** True if the client waits only for a rate or for a slot. Such a wait always ends, and must cost it nothing. */
   get isOnlyThrottled(): boolean {
-    return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.TURN)) === 0;
+    return this.pauseReasons !== 0 && (this.pauseReasons & ~(PAUSE.RATE | PAUSE.SLOT)) === 0;
   }
 
   get awaitsAuthorizer(): boolean {

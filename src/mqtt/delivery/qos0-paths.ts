@@ -9,6 +9,7 @@ import { writeTargetPart } from '../../contract/queue-entry.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
+import { LINE } from '../thread/work-limit.js';
 import { CopyBalance } from './copy-balance.js';
 import type { InboxQueue } from './inbox-queue.js';
 import { changeQos0Mode, markQueueEnd } from './inbox-requests.js';
@@ -344,7 +345,9 @@ export class Qos0Paths {
     // A whole fleet may leave at once.
     const { storeRequests } = session.io.workLimits;
     flush(() =>
-      storeRequests.isReached ? storeRequests.wait(session.tenant, { onTurn: openQueue }) : openQueue(),
+      storeRequests.isReached
+        ? storeRequests.wait(LINE.ofSessions(session.tenant), { onSlot: openQueue })
+        : openQueue(),
     );
   }
 

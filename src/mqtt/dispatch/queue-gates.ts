@@ -4,6 +4,7 @@ import type { Source } from '../message/source.js';
 import type { Topic, Waiter } from '../message/topic.js';
 import { callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
+import { LINE } from '../thread/work-limit.js';
 import type { Taps } from './taps.js';
 
 /** A source that a gate can hold, and later let go on. */
@@ -139,7 +140,8 @@ export class QueueGates {
     this.closed = this.closed.filter(other => other !== gate);
     const { storeRequests } = this.router.caller;
     for (const publisher of gate.held)
-      if (storeRequests?.isReached) storeRequests.wait(gate.tenant, { onTurn: () => publisher.advance() });
+      if (storeRequests?.isReached)
+        storeRequests.wait(LINE.ofMessages({ name: gate.tenant }), { onSlot: () => publisher.advance() });
       else publisher.advance();
     for (const publisher of gate.withheld.keys()) gate.settle(publisher);
   }

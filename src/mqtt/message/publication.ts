@@ -117,6 +117,11 @@ export class Publication extends MessageContent {
     else memory.keep();
   }
 
+  /** Withdraws a will whose client has a newer connection. A publisher finishes a message without a topic undelivered. */
+  supersede(): void {
+    this.topic = null;
+  }
+
   /** Records a failure. A refusal for good replaces no earlier failure, except that a quota may explain a full queue. */
   refuse(failure: Failure): void {
     const explains = failure.reasonString !== null && this.status === STATUS.FULL;

@@ -20,7 +20,7 @@ export interface Wire {
 
 /** Receives the outcome of a request. Exactly one of the two methods is called, once. */
 export interface Call {
-  /** True if the request has a bound of its own, so that no client must wait for its turn behind it. */
+  /** True if the request has a bound of its own, so that no client must wait for a slot behind it. */
   readonly isUnlimited?: boolean;
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: Status, body: ByteReader): void;

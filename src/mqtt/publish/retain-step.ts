@@ -33,7 +33,10 @@ export class RetainStep extends Step {
     this.publisher = publisher;
   }
 
-  /** An earlier step may wait for a flush, which must not wait for this step in turn. */
+  /**
+   * This step begins only when earlier steps have ended, which prevents a deadlock. A flush waits for this step's messages
+   * once it has begun, those wait for the earlier steps, and one of these may wait for that flush.
+   */
   override get followsSteps(): boolean {
     return true;
   }
@@ -61,8 +64,7 @@ export class RetainStep extends Step {
     const onReply = (status: Status, body: ByteReader) => {
       if (status !== STATUS.OK) countRefusal(drops, status, this.publisher);
       if (status === STATUS.NO_QUORUM) statusWrites.retainDelivered(publication);
-      // A superseded will has no topic, so it is finished without being dispatched.
-      if (status === STATUS.GONE) publication.topic = null;
+      if (status === STATUS.GONE) publication.supersede();
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)
         publication.refuse(
           statusForRepeat(status, body) === STATUS.NO_QUORUM ? FAILURE.NO_QUORUM : FAILURE.UNAVAILABLE,

@@ -31,6 +31,7 @@ import { Subscribing } from '../subscriptions/subscribe.js';
 import { subscribeAtOnce } from '../subscriptions/subscribe-at-once.js';
 import { Unsubscribing } from '../subscriptions/unsubscribe.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
+import { LINE } from '../thread/work-limit.js';
 import { Connect } from './connect.js';
 import { onDisconnect } from './disconnect.js';
 import { countMessages, ReadAhead } from './read-ahead.js';
@@ -41,7 +42,7 @@ import { needsStore } from './store-packets.js';
 
 /** A paused connection reads ahead once its socket has not been read for this long. */
 const LONG_PAUSE_MS = 500;
-/** A client that only waits for its turn may stay unread for up to this long. */
+/** A client that only waits for a slot may stay unread for up to this long. */
 const TURN_PAUSE_MS_MAX = 15_000;
 
 const STRANGER: ClientName = { tenant: undefined, clientId: undefined, user: undefined };
@@ -106,20 +107,20 @@ export class ClientConnection extends Connection implements WorkWaiter {
   // -- packets -----------------------------------------------------------------------------------------------
 
   postpones(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
-    return this.io.workLimits.storeRequests.isReached && this.waitsForTurn(buffer, start, bodyStart, end);
+    return this.io.workLimits.storeRequests.isReached && this.waitsForSlot(buffer, start, bodyStart, end);
   }
 
-  /** A turn covers all input that has been read. Input that was read ahead has waited already. */
-  private waitsForTurn(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
+  /** One slot covers all input that has been read. Input that was read ahead has waited already. */
+  private waitsForSlot(buffer: Buffer, start: number, bodyStart: number, end: number): boolean {
     const { session } = this;
     const { storeRequests } = this.io.workLimits;
     if (session === null || storeRequests.served === this || this.readAhead !== null) return false;
     if (!storeRequests.isReachedWithout(session.pendingCount)) return false;
     if (!needsStore(session, buffer, start, bodyStart, end)) return this.stopped;
     session.published?.forgetLast();
-    if (!this.pause(PAUSE.TURN)) return false;
-    // A fleet that has just connected subscribes, which must not delay the messages of its tenant.
-    storeRequests.wait(buffer[start]! >> 4 === PUBLISH ? session.tenant.name : session.tenant, this);
+    if (!this.pause(PAUSE.SLOT)) return false;
+    const lineOf = buffer[start]! >> 4 === PUBLISH ? LINE.ofMessages : LINE.ofSessions;
+    storeRequests.wait(lineOf(session.tenant), this);
     return true;
   }
 
@@ -127,8 +128,8 @@ export class ClientConnection extends Connection implements WorkWaiter {
     return this.server.dismissals.skipsPacing(this);
   }
 
-  onTurn(): void {
-    this.resume(PAUSE.TURN);
+  onSlot(): void {
+    this.resume(PAUSE.SLOT);
     this.turns.input.handleResumed();
   }
 
@@ -200,13 +201,13 @@ export class ClientConnection extends Connection implements WorkWaiter {
   }
 
   /**
-   * Returns whether a paused client must be read on. A whole fleet may wait for its turn, so such a client stays unread
+   * Returns whether a paused client must be read on. A whole fleet may wait for a slot, so such a client stays unread
    * for less than a quarter of its keep-alive, unless it owes acknowledgements. Its pings are then answered in time.
    */
   needsReadAhead(session: Session, silentMs: number): boolean {
     if (this.readAhead !== null || (this.stopped && this.socket.holdsClose)) return true;
     if (!this.isPaused || silentMs <= LONG_PAUSE_MS) return false;
-    if (this.pauseReasons !== PAUSE.TURN || session.queue.inflightCount > 0) return true;
+    if (this.pauseReasons !== PAUSE.SLOT || session.queue.inflightCount > 0) return true;
     const keepAliveMs = this.silenceMsMax / 1.5 || Number.POSITIVE_INFINITY;
     return silentMs > Math.min(TURN_PAUSE_MS_MAX, keepAliveMs / 4 - 1000);
   }

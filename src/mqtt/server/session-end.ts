@@ -45,7 +45,7 @@ export function isCoveredIfOpen(session: Session, willPolicy: WillPolicy, plan: 
 
 /**
  * The work that the broker owes for a closed connection: it publishes the will, detaches the stored session, and releases
- * the client id. Until its turn comes, the work is only this object.
+ * the client id. Until it gets a slot, the work is only this object.
  */
 class SessionEnd implements UnfinishedEnd {
   isComplete = false;
@@ -73,7 +73,7 @@ class SessionEnd implements UnfinishedEnd {
     this.fate = fate;
     const mustWait = endings.isReached && (fate === 'publish' ? !this.hasDelayedTopic : queue.isStored);
     if (mustWait && sessions.closing.postpone(connection.id, this)) endings.wait(tenant.name, this);
-    else this.onTurn();
+    else this.onSlot();
   }
 
   /** Such a will cannot wait: it needs a permit from the plugin, which may forget its client. */
@@ -108,7 +108,7 @@ class SessionEnd implements UnfinishedEnd {
     writeCleanWill(writer, this.session, this.fate === 'publish');
   }
 
-  onTurn(): void {
+  onSlot(): void {
     const { session } = this;
     const fate = this.fate!;
     if (this.hasBegun || session.sessions.closing.leaves(session.connection.id, this)) return;
@@ -197,7 +197,7 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
   if (publication.retain) {
     const silentMs = turns.monotonicMs() - session.connection.lastReceivedMs;
     publication.stamp = session.stampAt(turns.wallMs() - silentMs, closedMs);
-    // The wait for its turn must not make the will newer than later statuses, nor use up its lifetime.
+    // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
   // During a stop the end waits until the will is stored, so that the will is otherwise left to others.

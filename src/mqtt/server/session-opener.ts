@@ -70,7 +70,7 @@ export interface OpeningHandshake {
  * unless the connection has ended. The object is garbage after CONNACK.
  */
 export class SessionOpener implements Claimant, WorkWaiter {
-  private waitsForTurn = false;
+  private waitsForSlot = false;
   private readonly sessions: ShardSessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
@@ -108,9 +108,9 @@ export class SessionOpener implements Claimant, WorkWaiter {
     this.stamp = needsStamp ? stampOf(identity, handshake.connectedMs, dispatcher.deduplicationIds) : null;
   }
 
-  /** True while the client waits for its turn or for another thread, which has time-outs of its own. */
+  /** True while the client waits for a slot or for another thread, which has time-outs of its own. */
   get isWaiting(): boolean {
-    return this.waitsForTurn || this.ticket !== 0;
+    return this.waitsForSlot || this.ticket !== 0;
   }
 
   /** Begins with the check that the client may publish its will. */
@@ -197,14 +197,14 @@ export class SessionOpener implements Claimant, WorkWaiter {
     const { openings } = this.sessions.io.workLimits;
     if (this.handshake.isOver) return;
     if (!openings.isReached || !this.needsStore) return this.claimId();
-    this.waitsForTurn = true;
+    this.waitsForSlot = true;
     // A client that has given up must not take over its own next connection.
     this.connection.watchForClose();
     openings.wait(this.identity.tenant, this);
   }
 
-  onTurn(): void {
-    this.waitsForTurn = false;
+  onSlot(): void {
+    this.waitsForSlot = false;
     if (!this.handshake.isOver && !this.handshake.refuseIfShortOfMemory()) this.claimId();
   }
 

@@ -27,7 +27,7 @@ interface Closing {
   /** Null if the connection had no session yet. */
   end: UnfinishedEnd | null;
   callbacks: (() => void)[] | null;
-  /** The end of the session, if that waits for its turn. */
+  /** The end of the session, if that waits for a slot. */
   postponed: WorkWaiter | null;
   /** True if somebody needs the client id, so that the end must not wait. */
   isUrgent: boolean;
@@ -61,7 +61,7 @@ export class ClosingSessions {
     return closing;
   }
 
-  /** Records that the end of a session waits for its turn. Returns false if it must not wait. */
+  /** Records that the end of a session waits for a slot. Returns false if it must not wait. */
   postpone(connection: number, end: WorkWaiter): boolean {
     const closing = this.begin(connection);
     if (!closing.isUrgent) closing.postponed = end;
@@ -108,7 +108,7 @@ export class ClosingSessions {
     const closing = this.byConnection.get(connection);
     if (closing === undefined) return;
     closing.isUrgent = true;
-    closing.postponed?.onTurn();
+    closing.postponed?.onSlot();
   }
 
   /** Calls `done` when the connection's session has left this shard, or at once if it already has. */

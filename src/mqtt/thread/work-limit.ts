@@ -14,12 +14,18 @@ const WAITERS_SHARE = 1 / 2;
 
 export interface WorkWaiter {
   /** Begins the work that has waited, unless it is no longer needed. It is called from the top of a turn. */
-  onTurn(): void;
+  onSlot(): void;
 }
+
+/** The keys of a tenant's two lines for requests to stores. A fleet that subscribes or leaves thus delays no message. */
+export const LINE = {
+  ofMessages: (tenant: { readonly name: string }): unknown => tenant.name,
+  ofSessions: (tenant: { readonly name: string }): unknown => tenant,
+};
 
 /**
  * Bounds one kind of a thread's work in progress. Beyond the limit, clients wait in a line for each tenant, and the lines
- * take turns. So a store's queue stays short, and a quiet tenant waits only for the work that has already begun.
+ * alternate. So a store's queue stays short, and a quiet tenant waits only for the work that has already begun.
  *
  * The limit is the work that ends within an allowed delay at the recent rate (Little's law). It grows until work queues
  * for that long, so it does not slow down a store that only waits for its disk or for other nodes.
@@ -31,7 +37,7 @@ export interface WorkWaiter {
 export class WorkLimit {
   /** True if new work must wait. */
   isReached = false;
-  /** The waiter whose turn it is. */
+  /** The waiter that is being given a slot. */
   served: WorkWaiter | null = null;
   readonly limitMin: number;
   private limit: number;
@@ -115,14 +121,14 @@ export class WorkLimit {
     this.isReached = true;
   }
 
-  /** Gives waiters their turns as far as the limit allows. */
+  /** Gives waiters their slots as far as the limit allows. */
   serve(): void {
     for (let left = TURN_WAITERS_MAX; this.hasWaiters && (this.freeCount > 0 || this.credit >= 1); left--) {
       if (left === 0) return this.schedule();
       const isFree = this.freeCount > 0;
       this.served = this.waiters.shift()!;
       try {
-        this.served.onTurn();
+        this.served.onSlot();
       } finally {
         this.served = null;
       }

@@ -47,7 +47,7 @@ export class WorkLimits {
     return this.openings.waiterCount >= this.waitingConnectsMax;
   }
 
-  /** Gives waiters their turns. Call it at the end of each turn, before the output is written. */
+  /** Gives waiters their slots. Call it at the end of each turn, before the output is written. */
   serve(): void {
     for (const limit of this.all) if (limit.isReached) limit.serve();
   }

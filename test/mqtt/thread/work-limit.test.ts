@@ -10,13 +10,13 @@ function open(limitMin: number) {
   const tickets: number[] = [];
   const begun: string[] = [];
   const offer = (tenant: string, count = 1) => {
-    const onTurn = () => {
+    const onSlot = () => {
       begun.push(tenant);
       tickets.push(limit.begin());
     };
     for (let at = 0; at < count; at++)
-      if (limit.isReached) limit.wait(tenant, { onTurn });
-      else onTurn();
+      if (limit.isReached) limit.wait(tenant, { onSlot });
+      else onSlot();
   };
   const finish = (count = tickets.length) => {
     for (const ticket of tickets.splice(0, count)) limit.end(ticket);

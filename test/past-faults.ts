@@ -144,7 +144,19 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a node dropped the replay of a will that a new subscriber lacked',
     file: 'test/sim/devices/scripts.test',
     test: 'has delivered it as a will',
-    edits: [edit('src/mqtt/status/replays', '!mayKnowId(outage, logged)', 'true')],
+    edits: [edit('src/mqtt/status/replays', '= deduplicationIds.nextReplay()', '= logged.deduplicationId')],
+  },
+  {
+    about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',
+    file: 'test/mqtt/delivery/handover.test',
+    test: 'gains an identifier',
+    edits: [edit('src/mqtt/delivery/handover', '|| old.hasOwnCopy !== now.hasOwnCopy', '')],
+  },
+  {
+    about: 'a will that had waited for a lone store replaced a later status',
+    file: 'test/sim/devices/scripts.test',
+    test: 'in the ring of a lone store',
+    edits: [edit('src/retain/service', 'isNewer(this.options.nowMs(), fence.sentMs)', 'false')],
   },
   {
     about: 'a lookup that had skipped a stalled store was trusted',

@@ -33,8 +33,7 @@ interface Held {
  * neither path or both. So the paths overlap for a while, and `CopyBalance` drops the second copy:
  *
  * 1. The routes are added, so that every publisher serves both paths. Topics that leave the live path are still
- *    delivered live, and the copies of both paths are noted. A returning session first gets its QoS 0 back onto
- *    the live path (qos0-paths.ts), unless its client is slow.
+ *    delivered live, and the copies of both paths are noted.
  * 2. A flush of the cluster (mqtt/publish/flusher.ts) brings in the live copies of what the inbox had delivered before.
  * 3. Live copies for topics that enter the live path are held from now on. A second flush puts the messages that were
  *    not held, and those that were delivered live before step 1, into the inbox's log.
@@ -56,8 +55,8 @@ export class Handover {
   private readonly formerParts: Subscription[] = [];
   /** Stores the change in the inbox. */
   private readonly store: Effect;
-  /** The states of the steps 1 to 4. The end of the connection ends any of them. */
-  private state: 'routing' | 'noting' | 'holding' | 'storing' | 'ended' = 'routing';
+  /** The states of steps 1 and 2, of step 3, and of step 4. The end of the connection ends any of them. */
+  private state: 'noting' | 'holding' | 'storing' | 'ended' = 'noting';
   private readonly held: Held[] = [];
   private heldBytes = 0;
   private readonly waiting: (() => void)[] = [];
@@ -71,7 +70,7 @@ export class Handover {
     this.replaced = replaced;
     this.store = store;
     for (const [filter, old] of replaced)
-      if (old !== undefined && !(session.subscriptions.get(filter) ?? old).hasOwnCopy)
+      if (old !== undefined && !(old.hasOwnCopy && (session.subscriptions.get(filter) ?? old).hasOwnCopy))
         this.formerParts.push(old);
   }
 
@@ -81,12 +80,6 @@ export class Handover {
     const untilMs = session.turns.monotonicMs() + TIMINGS.refuseAfterMs;
     const flush: Effect = next => session.flusher.cluster(next, session.ended ? 0 : untilMs);
     const gap: Effect = next => session.turns.timestampGap.after(next);
-    const awaitReturn: Effect = next =>
-      queue.qos0Paths === null ? next() : queue.qos0Paths.whenReturned(next);
-    const note: Effect = next => {
-      if (this.state === 'routing') this.state = 'noting';
-      next();
-    };
     const hold: Effect = next => {
       if (this.state === 'noting') this.state = 'holding';
       next();
@@ -99,7 +92,7 @@ export class Handover {
     };
     queue.handover = this;
     this.balance.open();
-    inSequence([addRoutes, awaitReturn, note, flush, hold, gap, flush, store, gap, flush], () => {
+    inSequence([addRoutes, flush, hold, gap, flush, store, gap, flush], () => {
       if (!session.ended) this.finish();
       this.leave(done);
     });
@@ -149,10 +142,9 @@ export class Handover {
   take(publication: Publication, subscription: Subscription): boolean {
     assert(publication.qos > 0 && this.state !== 'ended', 'only a running handover moves QoS 1 and 2');
     const topic = publication.topic!.name;
+    if (this.leavesSharedCopy(subscription, topic)) return true;
     const old = this.formerOf(subscription, topic);
     if (old === undefined || (old.qos === 0) === (subscription.qos === 0)) return false;
-    if (this.state === 'routing' && (old.qos > 0 || this.queue.qos0Paths?.take(publication, old)))
-      return true;
     const stored = old.qos === 0 ? subscription : old;
     const counterpart = this.hasEqualCopy(subscription, topic, stored.ids) ? undefined : stored;
     if (old.qos === 0) this.send({ publication, subscription: old, counterpart });
@@ -163,6 +155,15 @@ export class Handover {
       if (this.held.length >= queueMessagesMax || this.heldBytes >= queueBytesMax) this.sendHeld();
     }
     return true;
+  }
+
+  /**
+   * Returns whether a subscription gains a copy of its own, and has shared one with others so far. Their copy stands for
+   * it until the handover ends, because the inbox may still give that copy its options.
+   */
+  private leavesSharedCopy({ filter, hasOwnCopy }: Subscription, topic: string): boolean {
+    if (!hasOwnCopy || this.replaced.get(filter)?.hasOwnCopy !== false) return false;
+    return subscriptionsTo(this.session, topic).some(other => !other.hasOwnCopy && other.group === null);
   }
 
   /** Returns the subscription through which the session would have received this copy before the change. */
@@ -207,13 +208,18 @@ export function needsHandover({ subscriptions, connection }: QueueOwner, replace
   const storedBefore: string[] = [];
   for (const [filter, old] of replaced) {
     const now = subscriptions.get(filter);
-    if (old !== undefined && now !== undefined && (old.qos === 0) !== (now.qos === 0)) return true;
+    if (old !== undefined && now !== undefined && changesPath(old, now)) return true;
     if (isStoredPart(old) !== isStoredPart(now)) (isStoredPart(now) ? storedNow : storedBefore).push(filter);
   }
   if (storedNow.length + storedBefore.length === 0) return false;
   const liveNow = subscriptions.qos0Count === 0 ? [] : subscriptions.where(isLivePart);
   const liveBefore = [...liveNow.filter(({ filter }) => !replaced.has(filter)), ...replaced.values()];
   return mayOverlap(storedNow, liveBefore.filter(isLivePart)) || mayOverlap(storedBefore, liveNow);
+}
+
+/** A subscription at QoS 0 may share the stored copy of another one, unless it has its own. */
+function changesPath(old: Subscription, now: Subscription): boolean {
+  return old.qos === 0 ? now.qos > 0 || old.hasOwnCopy !== now.hasOwnCopy : now.qos === 0;
 }
 
 /** Returns whether a subscription sends the copy that it shares with others through the inbox. */

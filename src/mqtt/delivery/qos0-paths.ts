@@ -6,6 +6,7 @@ import type { WaitOutcome } from '../../base/wait-group.js';
 import { Message, writeMessage } from '../../contract/message.js';
 import { type LateCopies, QOS0_MODE, type Qos0Mode } from '../../contract/qos0.js';
 import { writeTargetPart } from '../../contract/queue-entry.js';
+import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
 import type { Publication } from '../message/publication.js';
 import { NONE } from '../message/receivers.js';
 import type { Subscription } from '../message/subscription.js';
@@ -101,8 +102,9 @@ export class Qos0Paths {
   /** The mode that the inbox has, or is about to get. */
   private mode: Qos0Mode;
   private held: Held[] = [];
-  /** Continues the handover that waits for the end of the return. */
-  private onReturned: (() => void) | null = null;
+  /** Continues the SUBSCRIBE or UNSUBSCRIBE that waits for the end of the return. */
+  private delayedChange: (() => void) | null = null;
+  private changesDueMs = Number.POSITIVE_INFINITY;
   private heldBytes = 0;
 
   constructor(queue: InboxQueue, mode: Qos0Mode, firstOwnSeq: number) {
@@ -185,23 +187,29 @@ export class Qos0Paths {
     this.hold();
   }
 
-  /** Calls `proceed` when the return has ended, or has to wait for a long queue, a slow client or a slow node. */
-  whenReturned(proceed: () => void): void {
-    const { state, queue } = this;
-    assert(this.onReturned === null, 'one handover waits for a return');
-    if (!isReturning(state) || this.isBlocked) return proceed();
-    if ((state.awaited?.lastSeq ?? 0) - queue.nextSeqToSend > CAUGHT_UP_MESSAGES) return proceed();
-    this.onReturned = proceed;
+  /**
+   * True while a change of subscriptions must wait, because the two copies of a message would otherwise differ. Changes
+   * wait for only `REPLY_TIMEOUT_MS` together, because the client may read on only after its SUBACK.
+   */
+  get delaysChanges(): boolean {
+    return isReturning(this.state) && this.session.turns.monotonicMs() < this.changesDueMs;
   }
 
-  private releaseHandover(): void {
-    const { onReturned } = this;
-    this.onReturned = null;
-    onReturned?.();
+  /** Calls `proceed` when changes no longer have to wait. */
+  delayChange(proceed: () => void): void {
+    const { turns } = this.session;
+    assert(this.delayedChange === null, 'later changes wait behind the first');
+    const check = () => (this.delaysChanges ? turns.atNextTick(check) : this.releaseChanges());
+    this.changesDueMs = turns.monotonicMs() + REPLY_TIMEOUT_MS;
+    this.delayedChange = proceed;
+    turns.atNextTick(check);
   }
 
-  private get isBlocked(): boolean {
-    return this.queue.nextToSend !== undefined && !this.queue.isReading;
+  releaseChanges(): void {
+    const { delayedChange } = this;
+    this.changesDueMs = 0;
+    this.delayedChange = null;
+    delayedChange?.();
   }
 
   private catchUp(lastSeq: number): void {
@@ -219,7 +227,6 @@ export class Qos0Paths {
         else this.noteAndHold();
       }),
     );
-    this.releaseHandover();
   }
 
   private noteAndHold(): void {
@@ -264,7 +271,7 @@ export class Qos0Paths {
         deliverQos0(session, publication, subscription);
     }
     this.followSetting();
-    this.releaseHandover();
+    this.releaseChanges();
     session.turns.endTurn();
   }
 
@@ -285,8 +292,7 @@ export class Qos0Paths {
   onPumped(): void {
     const { state, queue, session } = this;
     if (!isReturning(state) || session.ended) return;
-    state.lag.setBlocked(this.isBlocked, session.turns.monotonicMs());
-    if (this.isBlocked) this.releaseHandover();
+    state.lag.setBlocked(queue.nextToSend !== undefined && !queue.isReading, session.turns.monotonicMs());
     const { awaited } = state;
     if (awaited === null || queue.nextSeqToSend <= awaited.lastSeq) return;
     state.awaited = null;
@@ -315,8 +321,6 @@ export class Qos0Paths {
   leave(persists: boolean): void {
     const { session, queue, state, held } = this;
     assert(session.ended && (state === LIVE || isReturning(state)), 'a session leaves once, after its end');
-    // The session is still being taken apart, so the handover ends in a later turn.
-    if (this.onReturned !== null) session.turns.atNextTick(() => this.releaseHandover());
     const comparedSeq = this.isMoving ? queue.nextSeqToSend : undefined;
     const subscriptions = session.subscriptions.where(({ group }) => group === null);
     const keeps = this.mode === QOS0_MODE.LIVE && persists && subscriptions.length > 0;

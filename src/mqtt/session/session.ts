@@ -230,6 +230,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   override beginSteps(): void {
+    this.storedQueue?.qos0Paths?.releaseChanges();
     this.storedQueue?.handover?.cutShort();
     super.beginSteps();
   }

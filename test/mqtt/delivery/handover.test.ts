@@ -9,13 +9,13 @@ afterEach(() => broker.close());
 
 type Action = (client: TestClient, topic: string) => void;
 const exact =
-  (qos, id?): Action =>
+  (qos, id?, rap = false): Action =>
   (client, topic) =>
-    client.sendSubscribe(topic, { qos, id });
+    client.sendSubscribe(topic, { qos, id, rap, rh: 2 });
 const wide =
   (qos, id?): Action =>
   (client, topic) =>
-    client.sendSubscribe(`${topic}/#`, { qos, id });
+    client.sendSubscribe(`${topic}/#`, { qos, id, rh: 2 });
 const dropWide: Action = (client, topic) => client.sendUnsubscribe(`${topic}/#`);
 
 /** The subscriptions before, the change, and the QoS of each copy of a QoS 2 message afterwards. */
@@ -39,6 +39,7 @@ function race(
   [before, change, after]: (typeof CHANGES)[string],
   payloadOf: (n: number) => string,
   messagesPerMs = 1,
+  retain = false,
 ) {
   const random = new SeededRandom(seed);
   const topic = `t${seed}`;
@@ -53,7 +54,7 @@ function race(
   for (const [n, payload] of sent.entries()) {
     if (n === 3) for (const action of change) action(client, topic);
     if (n % messagesPerMs === 0) broker.pass(1);
-    publisher.sendPublish(topic, payload, { qos });
+    publisher.sendPublish(topic, payload, { qos, retain });
     for (let left = random.below(24); left > 0; left--)
       broker.turn(random.pick(left % 4 ? others : broker.peers));
   }
@@ -118,6 +119,21 @@ describe('a persistent session that changes its subscriptions while messages flo
           }
     },
   );
+
+  it.each<[string, (typeof CHANGES)[string]]>([
+    ['gains an identifier', [[wide(1), exact(0, undefined, true)], [exact(0, 1, true)], [0, 1]]],
+    ['gains one and a lower QoS', [[wide(1), exact(1, undefined, true)], [exact(0, 1, true)], [0, 1]]],
+    ['loses its identifier', [[wide(1), exact(0, 1, true)], [exact(0, undefined, true)], [1]]],
+    ['stays while the other gains one', [[wide(1), exact(0, undefined, true)], [wide(1, 1)], [0, 1]]],
+  ])('gets RETAIN in one copy at most if a filter with Retain As Published %s', (_, change) => {
+    broker = new Broker({ shards: 2, pollFramesMax: 1 });
+    for (let seed = SEED; seed < SEED + cases(6); seed++) {
+      const { sent, received } = race(seed, change, String, 1, true);
+      const flagged = received.filter(({ retain }) => retain).map(({ payload }) => `${payload}`);
+      expect(flagged, `seed ${seed}`).toEqual([...new Set(flagged)]);
+      expect(new Set(received.map(({ payload }) => `${payload}`)), `seed ${seed}`).toEqual(new Set(sent));
+    }
+  });
 
   it('gets the copy for its shared group as well', () => {
     broker = new Broker({ shards: 2, pollFramesMax: 1 });

@@ -531,3 +531,50 @@ it('a session keeps the order if it adds an overlapping filter at QoS 1 while it
     expect(backend.payloads(), `round ${round}`).toEqual(numbers(20));
   }
 });
+
+describe('a returning session with a full window', () => {
+  function subscribeAgain(options) {
+    start();
+    leave('t/#', { qos: 1 });
+    const publisher = broker.connect({ shard: 1 });
+    for (const payload of '01') publisher.publish('t/a', payload, { qos: 1 });
+    const backend = resume({ properties: { receiveMaximum: 1 } });
+    backend.sendSubscribe('t/#', options);
+    broker.pump();
+    return backend;
+  }
+
+  it.each([
+    ['repeats a subscription at once', { qos: 1 }, 0],
+    ['changes a subscription without reading on', { qos: 0 }, 1000],
+  ])('%s', (_, options, ms) => {
+    const backend = subscribeAgain(options);
+    broker.advance(ms);
+    backend.take('suback');
+  });
+
+  it('stores a change whose connection ends meanwhile', () => {
+    subscribeAgain({ qos: 1, id: 7 }).cut();
+    broker.connect().publish('t/a', 'later', { qos: 1 });
+    expect(resume().messages().at(-1).properties.subscriptionIdentifier).toBe(7);
+  });
+});
+
+it('a session gets each message once if it changes an identifier while it returns', () => {
+  start({ isInCluster: true });
+  const random = new SeededRandom(SEED);
+  for (let subscribesAt = 0; subscribesAt < 8; subscribesAt++) {
+    const [client, topic] = [{ clientId: `backend-${subscribesAt}` }, `t/${subscribesAt}`];
+    leave(topic, {}, client);
+    const [publisher, backend] = [broker.connect({ shard: 1 }), broker.socket()];
+    backend.sendConnect({ ...STORED, ...client });
+    for (const [at, payload] of numbers(20).entries()) {
+      broker.pass(1);
+      publisher.sendPublish(topic, payload);
+      if (at === subscribesAt) backend.sendSubscribe(topic, { id: 7 });
+      for (let left = random.below(24); left > 0; left--) broker.turn(random.pick(broker.peers));
+    }
+    broker.advance(100);
+    expect(backend.payloads(), topic).toEqual(numbers(20));
+  }
+});

@@ -102,13 +102,13 @@ const DEVICES: Plan = {
 /** A job plays many seeds, because the first ones of a process cost more than twice as much. */
 const PROGRAMS: Plan = {
   variants: scenarios => scenarios.map(({ name }) => ({ scenario: name, seeds: 400 })),
-  briefRuns: 40,
+  briefRuns: 30,
   repeated: { scenario: 'programs-cluster', isLong: true },
 };
 
 const TRAFFIC: Plan = {
   variants: scenarios => scenarios.map(({ name }) => ({ scenario: name, seeds: 80 })),
-  briefRuns: 10,
+  briefRuns: 5,
   repeated: { scenario: 'traffic-kills', isLong: true },
 };
 

@@ -486,6 +486,11 @@ export const configSchema = z.strictObject({
         50,
         'under a steady load of single stored messages, they wait this long to share a flush; 0 never waits',
       ),
+      pages: choice(
+        ['auto', 'small', 'large'],
+        'auto',
+        'the pages of a new or compacted data file: 4 KiB, or 16 KiB, which need fewer disk operations; auto takes large ones for a lone node with 1 GiB of free disk, and lets a compaction keep the size',
+      ),
       groups: groupNames.describe(
         'groups of tenants that have stores of their own, each with a thread on every node; the same on all nodes, see "shoalmq traffic place"',
       ),

@@ -14,7 +14,6 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { OP } from '../../src/contract/contract.js';
 import { writeRetain } from '../../src/contract/retain.js';
 import { DataDir, STORAGE_VERSION } from '../../src/kv/io/data-dir.js';
-import { DataFile } from '../../src/kv/io/data-file.js';
 import { LmdbEngine } from '../../src/kv/io/lmdb-engine.js';
 import { FileJournal } from '../../src/records/io/journal.js';
 import { attach, insert, subscribe, to } from '../inbox/inbox-calls.js';
@@ -29,8 +28,8 @@ const LOG = join(root, 'data/ranges/redo.log');
 const RECORDS = join(root, 'data/records.jsonl');
 const VERSION = join(root, 'data/version');
 const BLOCK_BYTES = 4096;
-/** The size of the data file's pages, which depends on the disk. */
-let pageBytes = 0;
+/** A lone node has such pages. */
+const PAGE_BYTES = 16_384;
 /** The ledger has each stored payload by the mark with which it begins. */
 const ledger = new Map<string, string>();
 /** This payload was stored and then replaced, so it must never come back. */
@@ -43,7 +42,11 @@ function payload(name: string, bytes = 100): string {
 
 /** Leaves the directory of a killed node: messages with keys, in the queue journal, and in the redo log. */
 beforeAll(async () => {
-  const engine = new LmdbEngine({ path: join(root, 'live/ranges'), durability: 'flush' });
+  const engine = new LmdbEngine({
+    path: join(root, 'live/ranges'),
+    durability: 'flush',
+    pageBytes: PAGE_BYTES,
+  });
   const store = new StoreHarness({ engine });
   const retain = (topic: string, text: string) =>
     store.ask(1, OP.RETAIN_SET, writer => writeRetain(writer, TENANT, message(topic, text)));
@@ -68,9 +71,6 @@ beforeAll(async () => {
   writeFileSync(join(root, 'live/version'), `${STORAGE_VERSION}\n`);
   cpSync(join(root, 'live'), join(root, 'killed'), { recursive: true });
   await engine.close();
-  const file = new DataFile(join(root, 'live/ranges'), true);
-  ({ pageBytes } = file.sizes());
-  await file.close();
 });
 beforeEach(() => cpSync(join(root, 'killed'), join(root, 'data'), { recursive: true }));
 afterAll(() => rmSync(root, { recursive: true }));
@@ -126,7 +126,7 @@ describe('shoalmq storage salvage', () => {
     ['the second header', 1, 2],
     ['both headers', 0, 2],
   ])('finds the last commit without %s', async (_, from, to) => {
-    alter(DATA, bytes => bytes.fill(0, from * pageBytes, to * pageBytes));
+    alter(DATA, bytes => bytes.fill(0, from * PAGE_BYTES, to * PAGE_BYTES));
     expect(await salvage()).toEqual({ stdout: expect.stringContaining('it has no header'), lost: [] });
   });
 

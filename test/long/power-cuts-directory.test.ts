@@ -164,7 +164,11 @@ async function start(dataDir: string): Promise<number> {
   await FileJournal.open(dataDir);
   for (const folder of ['', 'stores/1', 'groups/gold'].map(one => join(dataDir, one))) {
     mkdirSync(folder, { recursive: true });
-    const config = { storage: { kind: 'disk', durability: 'flush' }, node: { dataDir: folder } };
+    const config = {
+      storage: { kind: 'disk', durability: 'flush', pages: 'auto' },
+      cluster: {},
+      node: { dataDir: folder },
+    };
     await (await openEngine(config as Config)).close();
   }
   return (await numbersIn(join(dataDir, 'ranges'))).length;

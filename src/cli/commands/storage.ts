@@ -2,8 +2,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import type { Command } from 'commander';
 import { ByteWriter } from '../../base/bytes.js';
 import { progressEvery } from '../../base/progress.js';
+import type { Config } from '../../config/config.js';
 import { type StateRecord, writeRecord } from '../../contract/state.js';
 import { clean } from '../../control/finding.js';
+import { PAGE_BYTES } from '../../kv/io/page-size.js';
 import { CHAIN_GUARD } from '../../store/transfer/chain-guard.js';
 import { type ConfigOptions, configOf, print, withConfig } from '../node-requests.js';
 import { BackupWriter } from '../state/backup-file.js';
@@ -38,7 +40,7 @@ export function addStorageCommands(program: Command): void {
     storage.command('compact').description('give the unused space of the data files back to the disk'),
   )
     .addHelpText('after', COMPACT_HELP)
-    .action((options: ConfigOptions) => compact(configOf(options).node.dataDir));
+    .action((options: ConfigOptions) => compact(configOf(options)));
   withConfig(
     storage
       .command('salvage <file>')
@@ -48,7 +50,7 @@ export function addStorageCommands(program: Command): void {
     .action((file: string, options: ConfigOptions) => salvageInto(file, configOf(options).node.dataDir));
 }
 
-async function compact(dataDir: string): Promise<void> {
+async function compact({ node: { dataDir }, storage }: Config): Promise<void> {
   const { databasesOfStopped } = await import('../../offline/offline.js');
   const { DataDir } = await import('../../kv/io/data-dir.js');
   const { compactDatabase } = await import('../../kv/io/rewrite.js');
@@ -57,12 +59,12 @@ async function compact(dataDir: string): Promise<void> {
   const lock = new DataDir(dataDir);
   try {
     for (const path of paths) {
-      const { beforeBytes, afterBytes } = await compactDatabase(path, step =>
+      const progressOf = (step: string) =>
         progressEvery(
           () => performance.now(),
           text => process.stderr.write(`${path}: ${text} ${step}\n`),
-        ),
-      );
+        );
+      const { beforeBytes, afterBytes } = await compactDatabase(path, progressOf, PAGE_BYTES[storage.pages]);
       print(`${path} had ${inMib(beforeBytes)}, and has ${inMib(afterBytes)} now`);
     }
   } finally {

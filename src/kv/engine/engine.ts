@@ -13,6 +13,8 @@ export interface KvReader {
    * are views valid during the visit, which must not write.
    */
   scan(start: Uint8Array, end: Uint8Array, visit: EntryVisitor, reverse?: boolean): void;
+  /** Asks that the space of the keys that have been removed so far counts as free within seconds. */
+  reclaimSoon?(): void;
 }
 
 export type EntryVisitor = (key: Uint8Array, value: Uint8Array) => boolean;

@@ -28,6 +28,8 @@ export interface DataFileOptions {
   readonly onChecked?: OnProgress | undefined;
   /** From this size on, a file that is unchanged since its last use is not checked again. By default, every file is. */
   readonly stampedBytesMin?: number;
+  /** The size of the pages of a new file. By default, it is that of the system. */
+  readonly pageBytes?: number | undefined;
 }
 
 interface ReadOptions {
@@ -61,7 +63,7 @@ export class DataFile implements KvWriter {
   constructor(
     path: string,
     mustExist: boolean,
-    { isReadOnly = false, onChecked, stampedBytesMin }: DataFileOptions = {},
+    { isReadOnly = false, onChecked, stampedBytesMin, pageBytes }: DataFileOptions = {},
   ) {
     const file = join(path, DATA_FILE);
     this.path = path;
@@ -70,7 +72,7 @@ export class DataFile implements KvWriter {
     if (mustExist && this.lastCommit === 0)
       throw this.corrupt(`${DATA_FILE} is missing or empty, and all that was stored is gone`);
     try {
-      if (this.lastCommit === 0) createDataFile(path);
+      if (this.lastCommit === 0) createDataFile(path, pageBytes);
       [this.db, this.isUnseenReader] = withLockFile(file, (folder, isPrivate) => [
         openDatabase(folder),
         isPrivate && isReadOnly,
@@ -357,10 +359,6 @@ const MDB_BAD_TXN = -30782;
 const DISK_FULL_BYTES = 16 * 1024 * 1024;
 /** The initial size of the memory map, which grows automatically. */
 const MAP_BYTES = 256 * 1024 * 1024;
-/** A volume counts a page of this size as one operation, and it gathers four times the changes of the system's usual page. */
-const PAGE_BYTES = 16 * 1024; // @tiny 4096
-/** A smaller disk soon has no room for large buffers, so its file gets the system's pages, which make each commit cheaper. */
-const LARGE_PAGES_DISK_BYTES_MIN = 1024 * 1024 * 1024;
 
 /** The package reads this option, but its types do not declare it. */
 const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
@@ -380,7 +378,7 @@ const VALUE_CODEC = {
   },
 };
 
-function openDatabase(path: string, newFile?: { readonly pageSize: number }): Database {
+function openDatabase(path: string, pageBytes?: number): Database {
   return open<Uint8Array | ScannedRecord, Uint8Array>({
     path,
     noSubdir: false,
@@ -390,7 +388,7 @@ function openDatabase(path: string, newFile?: { readonly pageSize: number }): Da
     mapSize: MAP_BYTES,
     maxDbs: 1,
     ...UNDECLARED_OPTIONS,
-    ...newFile,
+    ...(pageBytes && { pageSize: pageBytes }),
   });
 }
 
@@ -398,16 +396,15 @@ function openDatabase(path: string, newFile?: { readonly pageSize: number }): Da
  * LMDB writes the headers of a new file without a flush. The file gets its name only when they are on the disk, because
  * the remains of a failed attempt would look like a damaged database.
  */
-function createDataFile(path: string): void {
+function createDataFile(path: string, pageBytes: number | undefined): void {
   const work = join(path, 'creating');
   const file = join(work, DATA_FILE);
   makeDirectoryDurably(path);
   rmSync(work, { recursive: true, force: true });
   mkdirSync(work, PRIVATE_FOLDER);
   try {
-    const pages = freeBytesOf(path) < LARGE_PAGES_DISK_BYTES_MIN ? undefined : { pageSize: PAGE_BYTES };
     // A database without pending writes is closed within the call.
-    void withLockFile(file, folder => openDatabase(folder, pages)).close();
+    void withLockFile(file, folder => openDatabase(folder, pageBytes)).close();
     syncFile(file);
     renameSync(file, join(path, DATA_FILE));
   } finally {

@@ -91,6 +91,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     this.physicalPut(KEY_FORMAT, encodeFormat({ ...this.data.format, version }));
   }
 
+  reclaimSoon(): void {
+    this.policy.hurry();
+  }
+
   // -- Engine ------------------------------------------------------------------------------------------------
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -164,7 +168,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     );
   }
 
-  fileSizes(): FileSizes {
+  fileSizes(): FileSizes & { readonly pageBytes: number } {
     return this.data.file.sizes();
   }
 

@@ -28,21 +28,28 @@ const TRANSACTION_BYTES = 8 * 1024 * 1024;
 export async function compactDatabase(
   path: string,
   progressOf?: (step: 'checked' | 'copied' | 'verified') => OnProgress,
+  newPageBytes?: number,
 ): Promise<{ beforeBytes: number; afterBytes: number }> {
   const work = join(path, 'compacting');
   const [file, compacted] = [join(path, DATA_FILE), join(work, DATA_FILE)];
   rmSync(work, { recursive: true, force: true });
-  await new LmdbEngine({
+  const engine = new LmdbEngine({
     path,
     durability: 'flush',
     mustExist: true,
     onChecked: progressOf?.('checked'),
-  }).close();
+  });
+  const pageBytes = newPageBytes ?? engine.fileSizes().pageBytes;
+  await engine.close();
   if (logFilesIn(path).length > 0)
     throw new ShoalError('SHOAL_STORAGE_FULL', `no space left to write ${path}`);
   const { size, mode, uid, gid } = statSync(file);
   try {
-    await create(work, copy => checkLmdbFile(file, { record: putInSteps(copy) }, progressOf?.('copied')));
+    await create(
+      work,
+      copy => checkLmdbFile(file, { record: putInSteps(copy) }, progressOf?.('copied')),
+      pageBytes,
+    );
     checkLmdbFile(compacted, undefined, progressOf?.('verified'));
     chmodSync(compacted, mode);
     if (process.getuid?.() === 0) chownSync(compacted, uid, gid);
@@ -154,8 +161,8 @@ function isDamage(error: unknown): boolean {
   );
 }
 
-async function create(path: string, fill: (file: DataFile) => void): Promise<void> {
-  const file = new DataFile(path, false);
+async function create(path: string, fill: (file: DataFile) => void, pageBytes?: number): Promise<void> {
+  const file = new DataFile(path, false, { pageBytes });
   try {
     file.begin();
     fill(file);

@@ -16,6 +16,8 @@ const BUFFER_SECONDS = 300;
 /** A second with fewer changes counts many times, so that a quiet store soon frees its memory and stops quickly. */
 const QUIET_BYTES = 1024;
 const QUIET_WEIGHT = 30;
+/** So many keys that fit into one step belong to queues, whose removals free their space only in the data file. */
+const WAITING_KEYS_MAX = 2048;
 
 /** A write-back that lags by the first share of a buffer slows the store, and by the second it stops all writes. */
 const SLOWING_LAG = 1 / 8;
@@ -69,7 +71,7 @@ export class WritePolicy {
   private diskBytes: number;
   /** The write-back is complete when the next buffer has this fill. */
   private dueFill = 1;
-  /** True if the write-back would gain nothing by waiting. */
+  /** True if the write-back is hurried, or would gain nothing by waiting. */
   private isEager = false;
   /** The size of this second's changes, and of its values that could stay in segments. */
   private changedBytes = 0;
@@ -186,13 +188,18 @@ export class WritePolicy {
     const isShort = !log.takesRecords || this.diskBytes < DISK_BYTES_MIN[segments ? 'segments' : 'log'];
     if (isShort || data.logs.some(one => one.isLost)) return data.endLog();
     const isLarge = data.isStepped && (writeBack !== undefined || !fitsOneStep(buffer));
-    if (isLarge && this.lacksSpace) data.bufferSeconds = BUFFER_SECONDS;
+    if (isLarge ? this.lacksSpace : buffer.keys > WAITING_KEYS_MAX) this.hurry();
     else if (isLarge || buffer.bytes > 0) data.bufferSeconds += isLarge && isQuiet ? QUIET_WEIGHT : 1;
     if (writeBack !== undefined) this.takeDueSteps();
     else if (data.bufferSeconds >= BUFFER_SECONDS) {
       if (isLarge) this.nextSegment('freeze');
       else if (!data.attempt(() => data.commit())) data.endLog();
     } else if (isBusy && !segments && hasSpace && rangeVersion >= SEGMENTS_VERSION) this.nextSegment();
+  }
+
+  /** Makes the buffers due, and writes them back as fast as the writes allow. */
+  hurry(): void {
+    this.data.bufferSeconds = Number.POSITIVE_INFINITY;
   }
 
   /** True if changes arrive faster than the disk takes them. */
@@ -254,7 +261,7 @@ export class WritePolicy {
   private nextSegment(action = this.actionAtNextSegment()): void {
     if (action === 'freeze') {
       this.dueFill = Math.min(1, Math.max(SLOWING_LAG, FILL_MAX - this.fill) / (1 + STOPPING_LAG));
-      this.isEager = this.fillsItsPages;
+      this.isEager = this.data.bufferSeconds === Number.POSITIVE_INFINITY || this.fillsItsPages;
     }
     if (!this.data.nextSegment(action)) this.data.endLog();
   }

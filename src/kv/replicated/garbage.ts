@@ -58,6 +58,7 @@ export class Garbage {
       if (spans.length === 0) {
         this.byRange.delete(rangeId);
         writer.remove(garbageKey(rangeId));
+        writer.reclaimSoon?.();
       } else if (spans.length < count) this.save(writer, rangeId, spans);
       if (left <= 0) return;
     }

@@ -2,11 +2,13 @@ import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
 import { writeDurablySync } from '../../base/io/durable-file.js';
 import type { OnProgress } from '../../base/progress.js';
+import { isClustered } from '../../config/cluster.js';
 import type { Config } from '../../config/config.js';
 import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { MemoryEngine } from '../../kv/engine/memory-engine.js';
 import { discardCheckStamp, STAMPED_BYTES_MIN } from '../../kv/io/check-stamp.js';
 import { isPresent } from '../../kv/io/disk.js';
+import { pageBytesFor } from '../../kv/io/page-size.js';
 import { randomU32 } from './store-control.js';
 
 /** The sub-folder of the data directory that holds the ranges. */
@@ -17,10 +19,12 @@ export const CREATED_MARKER = 'ranges-made';
 
 /** Opens the engine of a store thread. LMDB is loaded only for disk storage. Throws the errors of LmdbEngine. */
 export async function openEngine(
-  { storage: { kind, durability }, node: { dataDir } }: Config,
+  config: Config,
   memoryBytes?: number,
   onChecked?: OnProgress,
 ): Promise<SnapshotEngine> {
+  const { kind, durability, pages } = config.storage;
+  const { dataDir } = config.node;
   if (kind === 'memory') return new MemoryEngine();
   const { LmdbEngine } = await import('../../kv/io/lmdb-engine.js');
   const { prepareRanges } = await import('../migrate/v2-store.js');
@@ -36,6 +40,7 @@ export async function openEngine(
     mustExist: wasCreated,
     onChecked,
     memoryBytes,
+    pageBytes: pageBytesFor(pages, dataDir, isClustered(config)),
     stampedBytesMin: STAMPED_BYTES_MIN,
   });
   if (!wasCreated) writeDurablySync(marker, '');

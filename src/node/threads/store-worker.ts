@@ -497,7 +497,7 @@ class StoreWorker {
     if (control.kind === 'stop') {
       const closeDueMs = performance.now() + CLOSE_SHARE * (control.leftMs ?? Number.POSITIVE_INFINITY);
       this.kv.close();
-      this.finish();
+      this.finish(closeDueMs);
       this.mesh.flush();
       this.stop(closeDueMs);
       return;
@@ -514,13 +514,15 @@ class StoreWorker {
   };
 
   /** Completes all received requests that need no other node, and empties the queue journal. */
-  private finish(): void {
+  private finish(dueMs: number): void {
     this.ranges.journal.stop();
     this.ranges.raft.pacer.stop();
     this.ranges.tick(); // also proposes the deferred commands
     for (let turns = 0; turns < FINISHING_TURNS_MAX && !this.failed; turns++) {
       const frames = this.mesh.poll();
       if (frames === 0 && !this.ranges.pending) return;
+      // A saturated disk may need minutes for the rest, of which no client has had an acknowledgement.
+      if (this.ranges.raft.engine.isBehind && performance.now() > dueMs) return;
       this.endTurn();
     }
   }

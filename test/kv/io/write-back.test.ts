@@ -9,6 +9,7 @@ import { DataFile } from '../../../src/kv/io/data-file.js';
 import { freeBytesOf } from '../../../src/kv/io/disk.js';
 import { KEY_FORMAT } from '../../../src/kv/io/format.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
+import { PAGE_BYTES, pageBytesFor } from '../../../src/kv/io/page-size.js';
 import { compactDatabase, salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { latin1 } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
@@ -45,6 +46,7 @@ function open(name = 'live', options: Partial<LmdbOptions> = {}, version = WRITE
     path: join(root, name),
     durability: 'flush',
     memoryBytes: MEMORY_BYTES,
+    pageBytes: PAGE_BYTES.large,
     ...options,
   });
   engine.second(version);
@@ -90,6 +92,18 @@ async function salvage(): Promise<string[]> {
   await salvageDatabase(join(root, 'killed'), join(root, 'saved'), ({ what }) => lost.push(what));
   return lost;
 }
+
+it("the size of pages changes only on request, in a compaction and on a cluster's new disk", async () => {
+  expect([pageBytesFor('auto', root, true), pageBytesFor('large', root, true)]).toEqual([undefined, 16_384]);
+  await report(open(), 1).close();
+  for (const asked of [undefined, PAGE_BYTES.small]) {
+    await compactDatabase(join(root, 'live'), undefined, asked);
+    const engine = open();
+    expect(engine.fileSizes().pageBytes).toBe(asked ?? PAGE_BYTES.large);
+    expectStates(engine);
+    await engine.close();
+  }
+});
 
 describe('a write-back', () => {
   it('leaves a part of the changes in the data file, and shows all of them to each reader', async () => {
@@ -160,6 +174,17 @@ describe('a write-back', () => {
     expect((await dataFileOf('killed')).keys).toBe(states.size);
   });
 
+  it('frees the space of a deleted replica within seconds in a busy store', () => {
+    const engine = openMidway();
+    engine.writeUnflushed(writer => {
+      for (const key of states.keys()) writer.remove(Buffer.from(key));
+      writer.reclaimSoon!();
+    });
+    for (let seconds = 0; seconds < 20; seconds++) report(engine, 1, 2).second(WRITE_BACK_VERSION);
+    const { fileBytes, unusedBytes } = engine.fileSizes();
+    expect(fileBytes - unusedBytes).toBeLessThan(256 * 1024);
+  });
+
   it('logs a write that is larger than a segment, and forgets one that has failed', LONG, () => {
     const engine = openMidway();
     const fail = (writer: KvWriter) => {
@@ -204,7 +229,7 @@ describe('a write-back', () => {
     'has room for full buffers on a disk that fills up suddenly, also at the next start',
     LONG,
     ({ skip }) => {
-      isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=1100m', 'tmpfs', root]).status === 0;
+      isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=800m', 'tmpfs', root]).status === 0;
       if (lacks(isMounted ? undefined : 'only root can mount a small disk')) skip();
       const fill = (name: string) =>
         execFileSync('fallocate', ['-l', `${freeBytesOf(root)}`, join(root, name)]);

@@ -12,7 +12,6 @@ const SMALL = [
   engineEdit('SEGMENTS_KEPT = 12', 'SEGMENTS_KEPT = 3'),
   { file: 'src/kv/io/write-policy', from: 'BUSY_BYTES = 512 * 1024', to: 'BUSY_BYTES = 1' },
   { file: 'src/kv/io/write-policy', from: 'BUFFER_SEGMENTS = 6', to: 'BUFFER_SEGMENTS = 2' },
-  { file: 'src/kv/io/data-file', from: 'PAGE_BYTES = 16 * 1024', to: 'PAGE_BYTES = 4096' },
   { file: 'src/kv/engine/write-back', from: 'STEP_OPERATIONS = 256', to: 'STEP_OPERATIONS = 32' },
   // The steps then do not depend on the speed of the machine.
   { file: 'src/kv/io/write-policy', from: 'STEPS_MS = 25', to: 'STEPS_MS = 0' },

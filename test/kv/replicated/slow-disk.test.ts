@@ -21,7 +21,7 @@ it.each([1, 3])(
       vi.spyOn(store, 'pending', 'get').mockImplementation(() => turnsLeft-- > 0),
     );
     for (const engine of engines) engine.isBehind = true;
-    leader.store.propose(1, cluster.epochOf(1), 77, 1, put('b', 'new'));
+    leader.store.propose(1, cluster.epochOf(1), 5, 1, put('b', 'new'));
     const { commits } = leader.store;
     for (let ticks = 0; ticks < 50; ticks++) {
       for (const { store } of hosts) {
@@ -31,11 +31,11 @@ it.each([1, 3])(
       cluster.run(100);
     }
     expect(leader.store.commits - commits).toBe(50);
-    expect([raft.commitIndex, leader.outcomeOf(77, 1)]).toEqual([raft.lastIndex, undefined]);
+    expect([raft.commitIndex, leader.outcomeOf(5, 1)]).toEqual([raft.lastIndex, undefined]);
     for (const limit of limits) limit.mockRestore();
     for (const engine of engines) engine.isBehind = false;
     cluster.settle();
-    expect([raft.term, leader.outcomeOf(77, 1)]).toEqual([term, OUTCOME.DONE]);
+    expect([raft.term, leader.outcomeOf(5, 1)]).toEqual([term, OUTCOME.DONE]);
     for (const host of hosts) expect(cluster.held(host)).toContain('b=new');
   },
 );

@@ -411,4 +411,8 @@ it('the state of a bridge that changes its node is retained alike on all nodes',
     await new ApiClient(hosts[2]!.broker).send('GET /api/v1/retained/children?parent=$SYS/broker')
   ).body;
   expect(items.map(({ name }) => name).join(' ')).toMatch(/clients connection .*version/);
+  const listed = (await new ApiClient(hosts[1]!.broker).send('GET /api/v1/retained?filter=$SYS/%23')).body;
+  const topics = listed.items.map(one => one.topic);
+  expect(topics).toContain(topic);
+  expect(topics).toEqual([...new Set(topics)]);
 });

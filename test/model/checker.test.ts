@@ -111,6 +111,12 @@ describe('the checker', () => {
     expect(raced().receive('m').receive('m', RETAIN).broken).toEqual(['surplus']);
   });
 
+  it("does not take a group's copy for that of a new subscription", () => {
+    const raced = new Script().subscribe({ group: 'g' }).publish('m', RETAIN).subscribe().receive('m');
+    expect(raced.broken).toEqual(['retained']);
+    expect(raced.receive('m', RETAIN).broken).toEqual([]);
+  });
+
   it('rejects a retained message that was replaced or deleted', () => {
     const replaced = (by: string) =>
       new Script().publish('old', RETAIN).publish(by, RETAIN).nextRound().subscribe();

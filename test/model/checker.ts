@@ -338,6 +338,16 @@ class Checker {
     return needed.filter(key => message.qos > 0 || !hasLeft(key));
   }
 
+  /** Returns the number of copies that a client must have got as the only member of its groups. */
+  private groupCopiesMin(timeline: Timeline, message: Sent): number {
+    const mayLose = timeline.statesDuring(message).some(state => timeline.mayLose(state, message.round, 0));
+    if (mayLose || this.history.slowRounds.has(message.round)) return 0;
+    const others = this.timelines.filter(each => each !== timeline).flatMap(({ states }) => states);
+    return this.groupsThatNeed(message).filter(key =>
+      others.every(({ subscriptions }) => !subscriptions.has(key)),
+    ).length;
+  }
+
   // Retained messages
 
   private lookups({ changes, states }: Timeline): Lookup[] {
@@ -436,7 +446,9 @@ class Checker {
         const last = writes.filter(write => !this.isReplaced(write, end));
         const isExcused = (write: Sent) =>
           write.payload === '' || (subscription.noLocal && write.client === client);
-        if (last.some(write => isExcused(write) || this.copiesOf(timeline, write).length > 0)) continue;
+        const hasCopy = (write: Sent) =>
+          this.copiesOf(timeline, write).length > this.groupCopiesMin(timeline, write);
+        if (last.some(write => isExcused(write) || hasCopy(write))) continue;
         const wanted = last.map(describeSent).join(' or ');
         yield {
           rule: 'retained',

@@ -87,21 +87,40 @@ class Generator {
       const session = random.chance(0.2) ? 'restarted' : 'persistent';
       return [random.chance(0.9) ? { ...this.connect(client), session } : this.connect(client)];
     };
-    const round = () => {
+    // Subscriptions that pile up hide the loss of a copy, so some programs remove them after each round.
+    const [isGroup, removes] = [random.chance(0.3), random.chance(0.5)];
+    const shared = {
+      do: 'subscribe',
+      filter: random.pick(this.filters),
+      group: 'g',
+      qos: random.pick(QOS),
+    } as const;
+    const first = others.flatMap(client => [
+      ...arrive(client),
+      isGroup ? { client, ...shared } : this.subscribe(client),
+    ]);
+    const rounds = (): Round[] => {
       const delayMsMax = random.pick([2, DELAY_MS_MAX, 2 * DELAY_MS_MAX]);
       const delayed = (step: Action) => compact({ ...step, afterMs: random.below(delayMsMax) });
-      const publish = this.publish(publisher!);
-      const flow = this.times(random.pick([1, 4, 8]), () =>
-        delayed({ ...publish, count: 1 + random.below(3) }),
-      );
+      const publish = compact({
+        ...this.publish(publisher!),
+        pace: random.pick(['burst', 'burst', 'stream', undefined] as const),
+      });
+      const flow = () =>
+        this.times(random.pick([1, 1, 4, 8]), () => delayed({ ...publish, count: 1 + random.below(3) }));
       const changes = others.flatMap(client => [
         ...(random.chance(0.4) ? arrive(client) : []),
         ...this.times(random.pick([1, 1, 2]), () => this.subscribe(client)),
       ]);
-      return [...flow, ...changes.map(step => (random.chance(0.5) ? delayed(step) : step))];
+      const removals = changes
+        .filter(step => step.do === 'subscribe')
+        .map(({ client, filter }): Action => ({ client, do: 'unsubscribe', filter }));
+      return (removes ? [changes, removals] : [changes]).map(steps => [
+        ...flow(),
+        ...steps.map(step => (random.chance(0.5) ? delayed(step) : step)),
+      ]);
     };
-    const first = others.flatMap(client => [...arrive(client), this.subscribe(client)]);
-    return [[this.connect(publisher!), ...first], ...this.times(ROUNDS_MAX - 1, round)];
+    return [[this.connect(publisher!), ...first], ...this.times(removes ? 3 : 4, rounds).flat()];
   }
 
   /**

@@ -125,6 +125,15 @@ describe('messages', () => {
     expect(scene.broken({ hasTimeouts: true })).toEqual(rules);
   });
 
+  it('allows queued QoS 0 out of order only after a slow return', () => {
+    const scene = new Scene({ qos: 0 });
+    const first = scene.send();
+    scene.receiving.push({ node: 0, readyAt: 11, isSessionPresent: true });
+    expect(scene.receive(scene.send(), first).broken({ hasGaps: true })).toEqual(['order']);
+    Object.assign(scene.history, { queuesQos0: true });
+    expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['order'], []]);
+  });
+
   it('finds a second copy at QoS 2', () => {
     const scene = new Scene({ qos: 2 }, { qos: 2 });
     const message = scene.send();
@@ -254,6 +263,22 @@ describe('statuses', () => {
     expect(scene.broken({ endsNode: true })).toEqual([]);
   });
 
+  it.each([
+    [1, false, []],
+    [0, true, []],
+    [0, false, ['twice']],
+  ] as const)(
+    'judges a second copy at QoS %i after a slow return, with queueQos0 %s',
+    (qos, queuesQos0, rules) => {
+      const scene = new Scene({ qos });
+      const { online } = scene.announce();
+      Object.assign(scene.history, { queuesQos0 });
+      expect(scene.receive(online, online).retain(online).broken({ hasTimeouts: true })).toEqual(['twice']);
+      scene.receiving.push({ node: 0, readyAt: 11, isSessionPresent: true });
+      expect([scene.broken(), scene.broken({ hasTimeouts: true })]).toEqual([['twice'], rules]);
+    },
+  );
+
   it('misses the will of a clean session after a stop, but not after the kill of a lone node', () => {
     const scene = new Scene(CLEAN);
     const { online } = scene.announce();
@@ -305,6 +330,20 @@ describe('a shared topic', () => {
     const { scene, run, stop } = pump(1500);
     expect(scene.receive(run, stop).retain(stop).broken()).toEqual(['shared']);
     expect(scene.receive(run).retain(run).broken()).toEqual([]);
+  });
+
+  it('lets a will become due again only if its own node was lost', () => {
+    const { scene, run, stop } = pump(1500);
+    scene.receive(stop, run).retain(stop);
+    expect([scene.broken({ lostNodes: [1] }), scene.broken({ lostNodes: [0] })]).toEqual([['shared'], []]);
+  });
+
+  it('lets a command follow the will of its connection only if its node was lost', () => {
+    const { scene, run, stop } = pump(500);
+    const late = scene.send({ ...stop, sentAt: 900, seenAt: 3000 }, 'run');
+    stop.seenAt = 2000;
+    scene.receive(run, stop, late).retain(late);
+    expect([scene.broken({ lostNodes: [1] }), scene.broken({ lostNodes: [0] })]).toEqual([['shared'], []]);
   });
 
   it('allows a repeat behind an earlier message without RETAIN only if an older status has come', () => {

@@ -111,7 +111,7 @@ function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation>
     if (
       isSecond &&
       !mayComeAgain(history, receiver, message, first.at, arrival) &&
-      !mayFollowReturn(history, receiver, message, first, arrival) &&
+      !mayFollowReturn(history, receiver, message, first, arrival, before) &&
       !corrects(history, message, before)
     ) {
       const last = before.slice(-4).map(({ payload }) => payload);
@@ -147,21 +147,28 @@ function mayComeAgain(
   return message.isResent === true && !(message.qos === 2 && isStored);
 }
 
-/** Returns whether the return of a persistent session, while a node or a store was slow, explains two copies of a message. */
+/** Returns whether a persistent session has returned before `at`, in a round in which a node or a store was slow. */
+function hasReturnedSlowly(
+  { beganAt, hasTimeouts, hasGaps }: Round,
+  { profile, connections }: Party,
+  at: number,
+): boolean {
+  if (!profile.isPersistent || !(hasTimeouts || hasGaps)) return false;
+  return connections.slice(1).some(({ readyAt = 0 }) => beganAt < readyAt && readyAt < at);
+}
+
+/** Returns whether such a return explains two copies of a message. */
 function mayFollowReturn(
   history: History,
-  { profile, connections }: Receiver,
+  receiver: Receiver,
   message: Message,
   first: Arrival,
   second: Arrival,
+  before: readonly Message[],
 ): boolean {
-  const { beganAt, hasTimeouts, hasGaps } = roundAt(history, first.at);
-  const hasReturned = connections
-    .slice(1)
-    .some(({ readyAt = 0 }) => beganAt < readyAt && readyAt < second.at);
-  if (!profile.isPersistent || !hasReturned || !(hasTimeouts || hasGaps)) return false;
+  if (!hasReturnedSlowly(roundAt(history, first.at), receiver, second.at)) return false;
   // The queue can hold a repeat for the earlier connection, and a QoS 0 message whose live copy is late.
-  return first.qos || second.qos ? isStatus(message) : history.queuesQos0;
+  return first.qos || second.qos ? isLatestStatus(history, message, before) : history.queuesQos0;
 }
 
 /**
@@ -171,9 +178,11 @@ function mayFollowReturn(
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const last = before.findLast(one => one.retain || isWill(one) || one.sentAt >= status.sentAt)!;
-  return (
-    isStatus(status) && last !== status && last.retain && !before.some(one => isBefore(history, status, one))
-  );
+  return last !== status && last.retain && isLatestStatus(history, status, before);
+}
+
+function isLatestStatus(history: History, message: Message, others: readonly Message[]): boolean {
+  return isStatus(message) && !others.some(one => isBefore(history, message, one));
 }
 
 /** The first copies of a topic's messages arrive in order. Each topic has one publisher and one QoS. */
@@ -191,6 +200,9 @@ function* judgeOrder(
     if (message.sentAt < round.beganAt || isRewound(history, message)) continue;
     if (message.qos > 0 && message.acceptedAt === undefined) continue;
     if (copiesRetained && message.retain) continue;
+    // Live copies may have passed the QoS 0 messages in the queue.
+    const isQueuedQos0 = history.queuesQos0 && !isStoredFor(profile, message);
+    if (isQueuedQos0 && hasReturnedSlowly(round, { profile, connections }, at)) continue;
     const isKept = isStoredFor(profile, message) && profile.tenant !== SMALL_TENANT;
     // The first attempt may have been dropped for this receiver, or have preceded its subscription.
     if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;

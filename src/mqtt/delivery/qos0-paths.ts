@@ -188,7 +188,7 @@ export class Qos0Paths {
   }
 
   /**
-   * True while a change of subscriptions must wait, because the two copies of a message would otherwise differ. Changes
+   * True while SUBSCRIBE and UNSUBSCRIBE must wait, because they could alter or hold back one of a message's two copies. They
    * wait for only `REPLY_TIMEOUT_MS` together, because the client may read on only after its SUBACK.
    */
   get delaysChanges(): boolean {

@@ -61,7 +61,7 @@ export abstract class Control extends OrderedStep {
       const paths = session.storedQueue?.qos0Paths;
       if (handover) handover.whenEnded(() => this.proceed());
       else if (session.ended || codes.length === filterCount) this.finish();
-      else if (paths?.delaysChanges && !this.changesNothing) paths.delayChange(() => this.proceed());
+      else if (paths?.delaysChanges) paths.delayChange(() => this.proceed());
       else this.handlePart(codes.length, Math.min(codes.length + filtersPerSubscribeMax, filterCount));
     }
     this.isRunning = false;
@@ -85,11 +85,6 @@ export abstract class Control extends OrderedStep {
     session.resumeOrdered();
     session.connection.controlEnded();
     session.turns.endTurn();
-  }
-
-  /** True if the session has just these subscriptions already, as after most reconnects. */
-  protected get changesNothing(): boolean {
-    return false;
   }
 
   /** Handles the filters from `start` up to `end`, adds their codes, and calls `proceed` when they are in effect. */

@@ -85,16 +85,6 @@ export class Subscribing extends Control {
     this.packet = { ...this.packet, subscriptions };
   }
 
-  protected override get changesNothing(): boolean {
-    const { subscriptions, subscriptionId } = this.packet;
-    return subscriptions.every(({ filter, qos, noLocal, retainAsPublished }) => {
-      const old = this.session.subscriptions.get(filter);
-      const hasOptions =
-        old?.qos === qos && old.noLocal === noLocal && old.retainAsPublished === retainAsPublished;
-      return hasOptions && (old.ids?.[0] ?? 0) === subscriptionId;
-    });
-  }
-
   protected handlePart(start: number, end: number): void {
     const { session, codes } = this;
     const { subscriptions, subscriptionId } = this.packet;

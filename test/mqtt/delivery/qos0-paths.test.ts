@@ -544,12 +544,9 @@ describe('a returning session with a full window', () => {
     return backend;
   }
 
-  it.each([
-    ['repeats a subscription at once', { qos: 1 }, 0],
-    ['changes a subscription without reading on', { qos: 0 }, 1000],
-  ])('%s', (_, options, ms) => {
-    const backend = subscribeAgain(options);
-    broker.advance(ms);
+  it('gets its SUBACK without reading on', () => {
+    const backend = subscribeAgain({ qos: 0 });
+    broker.advance(1000);
     backend.take('suback');
   });
 

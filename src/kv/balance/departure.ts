@@ -70,8 +70,10 @@ export function departure(
       continue;
     }
     if (leaving.includes(leader) && living + moving > 0) sum.leads++;
-    // The members show a change from its start, but the old voters are needed until its end.
-    sum.votes += votes === 0 && isChangeUnderWay(view, replica) ? 1 : moving;
+    // The members show a change from its start, but the old voters are needed until its end. A store that will
+    // not return waits even while a new voter is down, because that one may lack its copy.
+    const isChanging = isForGood ? replica.changing : isChangeUnderWay(view, replica);
+    sum.votes += votes === 0 && isChanging ? 1 : moving;
     sum.held += movable - moving;
     sum.kept += votes - movable;
   }

@@ -79,4 +79,10 @@ describe('a departure beside other changes', () => {
     expect(of(4, { ...range, more: { changing: true } }).votes).toBe(1);
     expect(of(4, range).votes).toBe(0);
   });
+
+  it('for good is not over while the successor of the only voter is down without its copy', () => {
+    const range = { id: 1, stores: [2], learners: [1], leader: 1, more: { changing: true } };
+    const view = pictureOf(2, [range], { 2: { alive: false, replicas: [] } });
+    expect(departure(view, [], [1], true).votes).toBe(1);
+  });
 });

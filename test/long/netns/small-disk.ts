@@ -8,19 +8,23 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 const MARK = 'shoalmq-disk-';
-const SIZE = '64m';
 
 export class SmallDisk {
   readonly path: string;
   private readonly filler: string;
   private readonly directory: string;
 
-  constructor() {
+  constructor(mib = 64) {
     sweep();
     this.directory = mkdtempSync(join(tmpdir(), `${MARK}${process.pid}-`));
-    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${SIZE}`, 'shoalmq', this.directory]);
+    execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${mib}m`, 'shoalmq', this.directory]);
     this.path = join(this.directory, 'data');
     this.filler = join(this.directory, 'filler');
+  }
+
+  get usedShare(): number {
+    const { bfree, blocks } = statfsSync(this.directory);
+    return 1 - bfree / blocks;
   }
 
   /** Takes all free space. */

@@ -12,9 +12,8 @@ import { startBystander } from './watchers.js';
 import type { Result } from './writes.js';
 
 const MIB = 2 ** 20;
-const PAYLOAD_BYTES = 500;
 /** A device takes about this much of the file, with its retained state and the copy of it in the backlog. */
-const DEVICE_BYTES = 1700;
+const deviceBytesOf = (payloadBytes: number) => 2.7 * (payloadBytes + 130);
 const SETTINGS = ['limits.queueMessagesMax=10000000', 'limits.queueBytesMax=16GiB'];
 
 type Step = (nodes: VolumeNodes, devices: number) => Promise<unknown>;
@@ -44,7 +43,10 @@ export const COLD_ROWS: Readonly<Record<string, Step>> = {
 
 export interface ColdOptions {
   readonly names: readonly string[];
+  /** The checkout that writes the data, if it is not the measured one. */
+  readonly creator: string | undefined;
   readonly mib: number;
+  readonly bytes: number;
   readonly cacheMib: number;
   readonly volume: VolumeName;
   readonly settings: readonly string[];
@@ -55,30 +57,31 @@ export function playColdReads(
   root: string,
   report: (name: string, result: Result) => void,
 ): Promise<void> {
-  const { names, mib, settings } = options;
+  const { names, mib, bytes, settings } = options;
   return VolumeNodes.with(names.includes('cold-copy') ? 3 : 1, [...SETTINGS, ...settings], async nodes => {
-    const devices = Math.ceil((mib * MIB) / DEVICE_BYTES);
+    const devices = Math.ceil((mib * MIB) / deviceBytesOf(bytes));
+    nodes.all[0]!.root = options.creator ?? root;
+    await fill(nodes, new States(devices, bytes));
+    await nodes.stopAll();
     for (const node of nodes.all) node.root = root;
-    await fill(nodes, devices);
+    if (!names.includes('cold-start')) await nodes.start(0);
     for (const name of names) report(name, await measure(nodes, name, devices, options));
   });
 }
 
 /** The states arrive in random order, which scatters their pages and those of the backlog. */
-async function fill(nodes: VolumeNodes, devices: number): Promise<void> {
+async function fill(nodes: VolumeNodes, states: States): Promise<void> {
   const port = nodes.ports[0]!;
   await nodes.start(0);
   const backend = await new LightClient(port).connect('backend', { clean: false });
   (await backend.subscribe('devices/#', 1)).end();
-  const states = new States(devices, PAYLOAD_BYTES);
   await states.connect([port]);
   await states.fill();
   states.disconnect();
 }
 
-/** Leaves the first node as a reboot does. */
-async function shutDown(nodes: VolumeNodes): Promise<void> {
-  await nodes.stopAll();
+/** Leaves the files of the stopped node as a reboot does. */
+function forgetFiles(nodes: VolumeNodes): void {
   for (const file of nodes.dataFiles()) {
     discardCheckStamp(path.dirname(file));
     execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
@@ -92,7 +95,7 @@ async function measure(
   options: ColdOptions,
 ): Promise<Result> {
   const [node, volume, isStart] = [nodes.all[0]!, nodes.volumes[0]!, name === 'cold-start'];
-  if (isStart) await shutDown(nodes);
+  if (isStart) forgetFiles(nodes);
   const endBystander = isStart ? undefined : await startBystander(node.port);
   const cpuBefore = isStart ? 0 : cpuSecondsOf(node.pid);
   nodes.reset(options.volume);

@@ -75,8 +75,10 @@ export class States {
       await untilZero(() => this.unanswered - AT_FULL_SPEED.window);
     }
     await this.settle();
-    const missing = this.refused + this.unanswered;
-    if (missing > 0) throw new Error(`the node has not taken ${missing} states`);
+    if (this.confirmed < this.sent)
+      throw new Error(
+        `the nodes have refused ${this.refused} states, and left ${this.unanswered} unanswered`,
+      );
   }
 
   /** Sends the states of random devices until `isDone` returns true. */

@@ -69,7 +69,7 @@ function parse(args: readonly string[]): Options {
     .option('--with <directory>', 'another checkout, built, which plays each row after this one', resolve)
     .option(
       '--upgrade-from <directory>',
-      'the checkout that creates upgraded data; default: that of --with',
+      'the checkout that writes the data of the cold rows, and of million-upgraded in place of --with',
       resolve,
     )
     .option('--seconds <s>', 'the shortest measurement', positive, 30)
@@ -78,7 +78,11 @@ function parse(args: readonly string[]): Options {
     .addOption(new Option('--volume <iops>', "replaces each row's volume").choices(Object.keys(VOLUMES)))
     .option('--devices <n>', 'replaces the size of the fleet', positive)
     .option('--rate <n>', 'replaces the offered states a second', positive)
-    .option('--bytes <n>', 'replaces the 200 bytes of a state; at least 8', positive)
+    .option(
+      '--bytes <n>',
+      'replaces the 200 bytes of a state, or the 500 in the cold rows; at least 8',
+      positive,
+    )
     .option('--mib <n>', 'the approximate size of the data file in the cold rows', positive, 1024)
     .option(
       '--cache-mib <n>',
@@ -119,6 +123,14 @@ export async function measureVolumes(args: readonly string[]): Promise<void> {
   }
   const names = Object.keys(COLD_ROWS).filter(name => only.includes(name));
   if (names.length === 0) return;
-  const cold = { names, mib, cacheMib, volume: options.volume ?? '3000', settings: set };
+  const cold = {
+    names,
+    mib,
+    cacheMib,
+    bytes: options.bytes ?? 500,
+    creator: options.upgradeFrom,
+    volume: options.volume ?? '3000',
+    settings: set,
+  };
   for (const root of roots) await playColdReads(cold, root, (name, result) => print(name, root, result));
 }

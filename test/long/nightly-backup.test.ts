@@ -7,7 +7,7 @@ import { parseAllDocuments } from 'yaml';
 import { freeBytesOf } from '../../src/kv/io/disk.js';
 import { RunningCommand } from '../cli/command.js';
 import { ApiClient } from '../e2e/api-client.js';
-import { type Broker, runCli } from '../e2e/broker.js';
+import { type Broker, freePort, runCli } from '../e2e/broker.js';
 import { connect } from '../e2e/client/client.js';
 import { eventually } from '../e2e/deadline.js';
 import { lacks, lacksProgram } from '../requirements.js';
@@ -78,7 +78,12 @@ async function retainOn(broker: Broker, bytes: number): Promise<void> {
 it('an empty replacement node deletes no real backup, and its status keeps warning', async () => {
   const [original, empty] = await Promise.all([
     openAlone(),
-    openAlone(undefined, { 'backup.ageSecondsMax': '26h' }),
+    openAlone(undefined, {
+      'backup.ageSecondsMax': '26h',
+      'queues.crew.filter': 'jobs/#',
+      'bridges.cloud.url': `mqtt://127.0.0.1:${await freePort()}`,
+      'bridges.cloud.topics': '[{"filter": "out/#"}]',
+    }),
   ]);
   await retainOn(original, 1);
   await run(original, 'backup', '--keep', '1', backups);

@@ -98,7 +98,7 @@ async function rotate(
   const older = await olderBackups(file, keep);
   if (older.fuller.length > 0)
     complain(
-      `the new backup has no sessions or messages, and does not replace ${older.fuller.at(-1)}; if the node has lost its data, restore that file`,
+      `the new backup has no sessions or messages of clients, and does not replace ${older.fuller.at(-1)}; if the node has lost its data, restore that file`,
     );
   await recordInCluster(port, file, bytes, older.fuller.length === 0);
   printDeleted(await deleteParts(file));

@@ -5,8 +5,13 @@
 import { readdir, rm, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { readBackup } from './backup-file.js';
-import { count, isLastBackup, noCounts } from './contents.js';
+import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { RECORD, type StateRecord } from '../../contract/state.js';
+import { isSys } from '../../retain/sys-topics.js';
+import { isCleanWill } from '../../store/transfer/clean-wills.js';
+import { readChecked } from '../../store/transfer/record-check.js';
+import { FILE_RECORD, readBackup } from './backup-file.js';
+import { isLastBackup } from './contents.js';
 
 const DATED_NAME = /^shoalmq-\d{8}T\d{6}\.\d{3}Z\.backup(\.part)?$/;
 
@@ -73,17 +78,24 @@ async function filesBefore(newest: string, suffix: string): Promise<string[]> {
 
 /** Sessions and messages precede the map, so the first record with data decides. An unreadable file may have any data. */
 async function rankOf(file: string): Promise<number> {
-  const counts = noCounts();
   try {
-    for await (const record of readBackup(file)) {
-      if (!isLastBackup(record)) count(counts, record);
-      if (counts.sessions || counts.retained || counts.delayed) return RANK.SESSIONS_OR_MESSAGES;
-      if (counts.entries) return RANK.ONLY_MAP;
-    }
+    for await (const record of readBackup(file))
+      if (isUsersData(record))
+        return record.kind === RECORD.ENTRY ? RANK.ONLY_MAP : RANK.SESSIONS_OR_MESSAGES;
     return RANK.EMPTY;
   } catch {
     return RANK.SESSIONS_OR_MESSAGES;
   }
+}
+
+/** Returns false for the records that even an empty node makes, such as the idle session of a configured bridge. */
+function isUsersData(record: StateRecord): boolean {
+  if (record.kind >= FILE_RECORD.HEAD || isCleanWill(record)) return false;
+  if (record.kind === RECORD.ENTRY) return !isLastBackup(record);
+  const checked = readChecked(record);
+  if ('queue' in checked) return checked.queue.length > 0 || !checked.clientId.startsWith(BRIDGE_ID_PREFIX);
+  const { topic } = checked.message;
+  return !isSys(topic) && !Buffer.from(topic).toString().startsWith(BRIDGE_ID_PREFIX);
 }
 
 function fail(cause: Error): never {

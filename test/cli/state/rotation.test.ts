@@ -6,6 +6,7 @@ import { ByteWriter } from '../../../src/base/bytes.js';
 import { BackupWriter } from '../../../src/cli/state/backup-file.js';
 import { noCounts } from '../../../src/cli/state/contents.js';
 import { deleteAll, deleteParts, olderBackups } from '../../../src/cli/state/rotation.js';
+import { Message, writeMessage } from '../../../src/contract/message.js';
 import { RECORD } from '../../../src/contract/state.js';
 import { LAST_BACKUP_KEY } from '../../../src/ops/backups/last-backup.js';
 
@@ -30,8 +31,14 @@ it.each([
   expect(readdirSync(folder).sort()).toEqual([...always, ...older].sort());
 });
 
+const retained = new ByteWriter().text('default');
+writeMessage(
+  retained,
+  Object.assign(new Message(), { topic: Buffer.from('lamp'), payload: Buffer.from('on') }),
+);
+
 const RECORDS = {
-  full: { kind: RECORD.RETAINED, body: Uint8Array.of(1) },
+  full: { kind: RECORD.RETAINED, body: retained.view() },
   users: { kind: RECORD.ENTRY, body: new ByteWriter().text('ann').view() },
   empty: { kind: RECORD.ENTRY, body: new ByteWriter().text(LAST_BACKUP_KEY).view() },
 };

@@ -103,6 +103,18 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     api.helm('uninstall', RELEASE);
   });
 
+  it('has manifests for backups that Kubernetes accepts', async () => {
+    const manifests = ['cronjob', 'pod'].map(name => readFileSync(`docs/deploy/backup-${name}.yaml`, 'utf8'));
+    // No controller runs that would create this account.
+    await api.ask('/api/v1/namespaces/default/serviceaccounts', { metadata: { name: 'default' } });
+    for (const object of manifests.flatMap(parsed)) {
+      const group = object.kind === 'CronJob' ? 'apis/batch' : 'api';
+      const path = `/${group}/v1/namespaces/default/${object.kind.toLowerCase()}s?dryRun=All&fieldValidation=Strict`;
+      const { status, body } = await api.ask(path, object);
+      expect(status, body).toBe(201);
+    }
+  });
+
   it('removes a pod with storage only after it was drained for good', () => {
     api.helm('install', 'shrinking', CHART, '--values', join(CHART, 'values-modules.yaml'));
     const upgrade = (set: string) => api.helm('upgrade', 'shrinking', CHART, '--reuse-values', '--set', set);

@@ -3,7 +3,8 @@
  * show whether programs that were written for a release still work.
  *
  * When one of them fails, fix the product. earlier-tests.ts lists each exception with its reason: a corrected wrong result,
- * a reworded message, or a list that has grown. After a release, add it there, to old-releases.ts and to scenes.test.ts.
+ * a reworded message, or a list that has grown. After a release, add it there, to old-releases.ts, to scenes.test.ts
+ * and to scripts.test.ts.
  */
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';

@@ -26,13 +26,17 @@ export class VolumeNodes extends Nodes {
     root = ROOT,
   ): Promise<T> {
     const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-volumes-'));
-    const remove = () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
-    process.once('exit', remove);
     const all = await ClusterNode.make(directory, count, () => settings, root);
+    const kill = () => Promise.all(all.map(node => node.stop('SIGKILL')));
+    const remove = () => {
+      void kill();
+      rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+    };
+    process.once('exit', remove);
     try {
       return await use(new VolumeNodes(all, directory, root));
     } finally {
-      await Promise.all(all.map(node => node.stop('SIGKILL')));
+      await kill();
       process.off('exit', remove);
       remove();
     }

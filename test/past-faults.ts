@@ -153,6 +153,18 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/delivery/handover', '|| old.hasOwnCopy !== now.hasOwnCopy', '')],
   },
   {
+    about: 'a status that a slow lookup had found was not compared with the store again',
+    file: 'test/sim/devices/scripts.test',
+    test: 'at QoS 0 while a will is being stored',
+    edits: [edit('src/mqtt/retained/retained-feed', 'this.mayBeOutdated ||=', 'this.mayBeOutdated &&=')],
+  },
+  {
+    about: 'a session that changed an identifier during its return got messages twice',
+    file: 'test/mqtt/delivery/qos0-paths.test',
+    test: 'changes an identifier while it returns',
+    edits: [edit('src/mqtt/subscriptions/control', 'paths?.delaysChanges', 'false')],
+  },
+  {
     about: 'a will that had waited for a lone store replaced a later status',
     file: 'test/sim/devices/scripts.test',
     test: 'in the ring of a lone store',

@@ -18,6 +18,7 @@ import { MUTATIONS as INTEREST } from './interest/mutations.js';
 import type { Mutation } from './mutation.js';
 import { MUTATIONS as OVERLOAD } from './overload/mutations.js';
 import { flagsOf, type Playable, playRun, type Run } from './playable.js';
+import { MUTATIONS as PROGRAMS } from './programs/mutations.js';
 import { MUTATIONS as KV } from './raft/mutations.js';
 import { MUTATIONS as RANGES } from './ranges/mutations.js';
 import { MUTATIONS as SESSIONS } from './sessions/mutations.js';
@@ -34,6 +35,7 @@ const SUITES: Readonly<Record<string, MutableSuite>> = {
   ranges: { mutations: RANGES, brief: { hosts: 3, forMs: 300_000 } },
   sessions: { mutations: SESSIONS, brief: { hosts: 3, forMs: 30_000 } },
   devices: { mutations: DEVICES, brief: { hosts: 3 } },
+  programs: { mutations: PROGRAMS, brief: {} },
   traffic: { mutations: TRAFFIC, brief: {} },
   overload: { mutations: OVERLOAD, brief: { isTiny: true } },
   interest: { mutations: INTEREST, brief: { forMs: 12_000 } },

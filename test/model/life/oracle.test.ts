@@ -353,6 +353,12 @@ describe('a shared topic', () => {
     expect(scene.receive(note(), run).broken()).toEqual(['twice']);
   });
 
+  it('allows the repeat of a will behind what its own connection had published', () => {
+    const { scene, run, stop } = pump(500);
+    const note = scene.send({ ...stop, retain: false, sentAt: 600 }, 'note');
+    expect(scene.receive(stop, run, note, stop).retain(stop).broken()).toEqual([]);
+  });
+
   it('finds a repeat behind a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');

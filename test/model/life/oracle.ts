@@ -137,9 +137,13 @@ function mayComeAgain(
   // Release 0.8.0 repeats statuses without a cause.
   if (had('rewind') || (had('hasOldRelease') && isStatus(message))) return true;
   const [qos, isStored] = [Math.min(message.qos, profile.qos), isStoredFor(profile, message)];
-  const hasReconnected = connections.some(({ endedAt = 0 }) => firstAt < endedAt && endedAt < at);
-  if (hasReconnected && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts'))) return true;
-  if (isWill(message) && hasReconnected && !isStored && had('endsNode')) return true;
+  const hasEndedSince = (from: number) =>
+    connections.some(({ endedAt = 0 }) => from < endedAt && endedAt < at);
+  if (hasEndedSince(firstAt) && (isStored ? qos === 1 && isDup : had('hasGaps') || had('hasTimeouts')))
+    return true;
+  // The first attempt at a will may only have retained it, so that its first copy is a repeat.
+  const attemptAt = Math.min(firstAt, message.connection.endedAt ?? Infinity);
+  if (isWill(message) && hasEndedSince(attemptAt) && !isStored && had('endsNode')) return true;
   if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
   // A node resends QoS 1 after the loss of a link. MQTT 3.8.4 allows that also for a subscription at QoS 0.
   const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
@@ -177,7 +181,7 @@ function mayFollowReturn(
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
   // An earlier message without RETAIN does not change which status the subscriber is left with.
-  const last = before.findLast(one => one.retain || isWill(one) || one.sentAt >= status.sentAt)!;
+  const last = before.findLast(one => one.retain || isWill(one) || one.sentAt >= publishedAt(status))!;
   return last !== status && last.retain && isLatestStatus(history, status, before);
 }
 

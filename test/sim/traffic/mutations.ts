@@ -29,24 +29,6 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
-    name: 'new-subscriber-keeps-online',
-    about: 'a status that a slow lookup has found is not compared with the store again',
-    scenario: 'traffic-stalls',
-    edits: [edit('src/mqtt/retained/retained-feed', 'this.mayBeOutdated ||=', 'this.mayBeOutdated &&=')],
-  },
-  {
-    name: 'repeat-undoes-will',
-    about: 'every topic is taken for that of one device',
-    scenario: 'traffic-node',
-    edits: [
-      edit(
-        'src/mqtt/dispatch/retains',
-        'stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs)',
-        'stamp.aliveMs : stamp.aliveMs',
-      ),
-    ],
-  },
-  {
     name: 'cut-hides-status',
     about: 'a node that returns is not sent the statuses that it has missed',
     scenario: 'traffic-cuts',

@@ -9,7 +9,17 @@ import type { Effects } from '../../model/life/history.js';
 import { describeFields, drawPlan, type Plan, type Profile, type Step } from '../../model/life/plan.js';
 import { END_TOPIC, Rounds } from '../../model/life/rounds.js';
 import { drawWorld, formAndSplit } from '../devices/drawn-world.js';
-import { cut, type Fault, freeze, oneWay, singleLink, slowDisk, stalls, tcpOnly } from '../devices/faults.js';
+import {
+  cut,
+  type Fault,
+  freeze,
+  oneWay,
+  singleLink,
+  slowDisk,
+  slowDisks,
+  stalls,
+  tcpOnly,
+} from '../devices/faults.js';
 import type { RunSettings } from '../playable.js';
 import { failureOf, type Outcome, outcomeOf } from '../played.js';
 import { SeededRandom } from '../random.js';
@@ -53,6 +63,7 @@ const STALLS = [
   lasting(freeze, 500, 2500, STALLED),
   lasting(stalls, 1000, 5000, STALLED),
   lasting(slowDisk, 2000, 5000, STALLED),
+  lasting(slowDisks, 2000, 5000, STALLED),
 ];
 
 interface Scenario {
@@ -98,10 +109,17 @@ function drawLightPlan(random: SeededRandom, size: number): Plan {
   const topology = size === 1 ? 'one-store' : 'cluster';
   const plan = drawPlan(random, { topology, actions: ['stall'], devices: 64, waitChance: 0.05 });
   const isOwn = ({ tenant }: Profile) => tenant === TENANT;
+  // These subscribe anew on each connection, so that their lookups meet the fault.
+  const roamers = ([0, 1] as const).map(qos => ({
+    ...plan.subscribers[0]!,
+    id: `roamer-${qos}`,
+    qos,
+    habit: 'roaming' as const,
+  }));
   return {
     ...plan,
     publishers: plan.publishers.filter(isOwn),
-    subscribers: plan.subscribers.filter(isOwn),
+    subscribers: [...plan.subscribers.filter(isOwn), ...roamers],
     devices: plan.devices.filter(isOwn),
     panels: plan.panels.filter(isOwn),
     steps: plan.steps.map(step => ({

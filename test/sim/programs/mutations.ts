@@ -1,0 +1,16 @@
+import { edit, type Mutation } from '../mutation.js';
+
+export const MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'repeat-undoes-will',
+    about: 'every topic is taken for that of one device',
+    scenario: 'programs-node',
+    edits: [
+      edit(
+        'src/mqtt/dispatch/retains',
+        'stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs)',
+        'stamp.aliveMs : stamp.aliveMs',
+      ),
+    ],
+  },
+];

@@ -140,13 +140,15 @@ describe.skipIf(process.getuid?.() !== 0 && lacks('root, to mount a small disk')
     expect(kept.length).toBeLessThan(7);
 
     leaveFree(2 * statSync(join(backups, kept[0])).size + 4 * MIB, 'other');
-    for (const args of [['--keep', '7', backups], [join(backups, 'by-hand')]]) {
-      expect(await backup(...args)).toMatchObject({
-        code: 1,
-        stderr: expect.stringContaining('for its messages'),
-      });
-      await publish();
-    }
+    expect(await backup('--keep', '7', backups)).toMatchObject({
+      code: 1,
+      stderr: expect.stringContaining('for its messages'),
+    });
+    await publish();
+    expect(await backup(join(backups, 'by-hand'))).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining('move it to another disk'),
+    });
     expect(files()).toEqual(kept);
     const received = await (await connect(broker, reader)).receiveTexts(sent);
     expect(received.map(Number)).toEqual([...received.keys()]);

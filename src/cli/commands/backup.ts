@@ -32,7 +32,7 @@ A backup contains all persistent sessions with their subscriptions and waiting m
 the cluster's map and its rules. It is made while the broker serves. "shoalmq restore" loads it.
 
 The command checks every record of the file. Only then does it record the backup in the cluster, and delete older files.
-Write backups to another disk than the node's. On the same disk they give way to the queues: the command keeps fewer, or fails.
+Write backups to another disk than the node's. On the same disk, --keep gives way to the queues: it keeps fewer, or fails.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
@@ -74,7 +74,10 @@ async function backup(path: string, options: BackupOptions): Promise<void> {
   const file = keep === undefined ? path : datedFileIn(path);
   const disk = SharedDisk.of(file, configOf(options).node.dataDir, port);
   if (keep !== undefined) return rotate(file, keep, port, disk);
-  const { bytes, isWhole } = await write(file, port, disk, partial);
+  const { bytes, isWhole } = await write(file, port, undefined, partial);
+  // A single backup never fails for this reason, because an upgrade or a repair may depend on it.
+  if (disk !== undefined && (await disk.spareBytes()) < 0)
+    complain("the backup takes room that the node's queues need; move it to another disk now");
   if (!partial || isWhole) await recordInCluster(port, file, bytes);
 }
 

@@ -124,6 +124,7 @@ export class RetainService implements RangeProposerOwner {
   private readonly frame = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
   private readonly request = new RetainReader();
+  private hasCopiedStates = false;
 
   constructor(options: RetainServiceOptions) {
     this.options = options;
@@ -194,6 +195,14 @@ export class RetainService implements RangeProposerOwner {
     const { bytes, position, end } = body;
     if (!isSys(readLookup(body, 1).filters[0]!)) return false;
     return readLookup(body.over(bytes, position, end)).filters.some(filter => this.isOwn(filter));
+  }
+
+  /** A node without stores answers `$SYS/#` by itself, so it keeps a copy of the states that its own bridges set. */
+  copyBridgeState(body: ByteReader): void {
+    const { bytes, position, end } = body;
+    if (!isBridgeState(this.request.over(body).message.topic)) return;
+    this.hasCopiedStates = true;
+    this.setSys(beginSet(new ByteWriter(256), this.options.limits).raw(bytes, position, end));
   }
 
   private isOwn(topicOrFilter: Uint8Array): boolean {
@@ -439,7 +448,7 @@ export class RetainService implements RangeProposerOwner {
 
   private sysReaderFor(lookup: Buffer): KvReader {
     const { isInCluster, engine } = this.options;
-    if (!isInCluster) return this.sysEngine;
+    if (!isInCluster || this.hasCopiedStates) return this.sysEngine;
     return withBridgeStates(this.sysEngine, engine, readLookup(this.reader.over(lookup), 1).tenant);
   }
 

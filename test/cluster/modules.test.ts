@@ -49,6 +49,9 @@ it("a bridge's state is retained for both frontends", async () => {
   await site.publish(topic, '1', { qos: 1, retain: true });
   await monitor.subscribe('$SYS/broker/connection/#');
   await monitor.receive({ topic, payload: '1', retain: true });
+  const neighbour = await client(0);
+  await neighbour.subscribe('$SYS/+/connection/#');
+  await neighbour.receive({ topic, payload: '1', retain: true });
   await site.publish(topic, '', { qos: 1, retain: true });
 });
 

@@ -110,6 +110,7 @@ export class StoreNetwork implements Closable {
       lost: peer => ranges().peerLost(peer),
       isBehind: () => ranges().isBehind,
       isNodeLocal: (op, body) => ranges().retain.isNodeLocal(op, body),
+      forwardsRetained: body => ranges().retain.copyBridgeState(body),
     });
   }
 

@@ -20,6 +20,8 @@ export interface StoreProxyOptions extends Omit<StoreProxyServerOptions, 'wire' 
   readonly matchPeer: number;
   /** Returns true if a retained-message request concerns `$SYS/`, which each node stores for itself. */
   isNodeLocal(op: Op, body: ByteReader): boolean;
+  /** Reports a retained message that another node will store. */
+  forwardsRetained(body: ByteReader): void;
 }
 
 /**
@@ -103,6 +105,7 @@ export class StoreProxy implements PendingWrites {
       this.options.isNodeLocal(op, reader.over(bytes, start + HEAD_BYTES, end))
     )
       return false;
+    if (op === OP.RETAIN_SET) this.options.forwardsRetained(reader.over(bytes, start + HEAD_BYTES, end));
     proxyClient.take(peer, bytes, start, end);
     return true;
   }

@@ -134,6 +134,14 @@ describe('messages', () => {
     expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['order'], []]);
   });
 
+  it('allows a live message out of order if it has waited at the next node of its receiver', () => {
+    const scene = new Scene({}, CLEAN);
+    const first = scene.send();
+    scene.receiving.push({ node: 1, readyAt: 12, isSessionPresent: false });
+    scene.receive(scene.send(), first);
+    expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['order'], []]);
+  });
+
   it('finds a second copy at QoS 2', () => {
     const scene = new Scene({ qos: 2 }, { qos: 2 });
     const message = scene.send();

@@ -151,14 +151,17 @@ function mayComeAgain(
   return message.isResent === true && !(message.qos === 2 && isStored);
 }
 
-/** Returns whether a persistent session has returned before `at`, in a round in which a node or a store was slow. */
+/** Returns whether a receiver has reconnected between two times, in a round in which a node or a store was slow. */
 function hasReturnedSlowly(
-  { beganAt, hasTimeouts, hasGaps }: Round,
-  { profile, connections }: Party,
-  at: number,
+  { hasTimeouts, hasGaps }: Round,
+  connections: Party['connections'],
+  from: number,
+  to: number,
 ): boolean {
-  if (!profile.isPersistent || !(hasTimeouts || hasGaps)) return false;
-  return connections.slice(1).some(({ readyAt = 0 }) => beganAt < readyAt && readyAt < at);
+  return (
+    Boolean(hasTimeouts || hasGaps) &&
+    connections.slice(1).some(({ readyAt = 0 }) => from < readyAt && readyAt < to)
+  );
 }
 
 /** Returns whether such a return explains two copies of a message. */
@@ -170,7 +173,12 @@ function mayFollowReturn(
   second: Arrival,
   before: readonly Message[],
 ): boolean {
-  if (!hasReturnedSlowly(roundAt(history, first.at), receiver, second.at)) return false;
+  const round = roundAt(history, first.at);
+  if (
+    !receiver.profile.isPersistent ||
+    !hasReturnedSlowly(round, receiver.connections, round.beganAt, second.at)
+  )
+    return false;
   // The queue can hold a repeat for the earlier connection, and a QoS 0 message whose live copy is late.
   return first.qos || second.qos ? isLatestStatus(history, message, before) : history.queuesQos0;
 }
@@ -204,9 +212,9 @@ function* judgeOrder(
     if (message.sentAt < round.beganAt || isRewound(history, message)) continue;
     if (message.qos > 0 && message.acceptedAt === undefined) continue;
     if (copiesRetained && message.retain) continue;
-    // Live copies may have passed the QoS 0 messages in the queue.
-    const isQueuedQos0 = history.queuesQos0 && !isStoredFor(profile, message);
-    if (isQueuedQos0 && hasReturnedSlowly(round, { profile, connections }, at)) continue;
+    // A live copy may have waited at the receiver's next node, or may have passed the QoS 0 messages in its queue.
+    const from = history.queuesQos0 && profile.isPersistent ? round.beganAt : message.sentAt;
+    if (!isStoredFor(profile, message) && hasReturnedSlowly(round, connections, from, at)) continue;
     const isKept = isStoredFor(profile, message) && profile.tenant !== SMALL_TENANT;
     // The first attempt may have been dropped for this receiver, or have preceded its subscription.
     if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;

@@ -52,7 +52,8 @@ export abstract class AckCall implements Call {
 
   /** True if the call is retried after NO_QUORUM, because nobody could be told to send the message again. */
   protected get awaitsMajority(): boolean {
-    return !this.publisher.supportsReasonCodes || this.isLastStatus;
+    const { kind } = this.publication;
+    return !this.publisher.supportsReasonCodes || (kind.isWill && !kind.isRepeatedBySource);
   }
 
   /**

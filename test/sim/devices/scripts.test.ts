@@ -148,6 +148,23 @@ describe('the will of an old connection', () => {
     expect(heardBy(watcher)).toEqual(['a online', 'a offline']);
   });
 
+  it.each([4, 5])(
+    'is queued after an outage without RETAIN too, and lets its client return meanwhile (level %i)',
+    protocolVersion => {
+      const { world, time, sick, third } = begin();
+      const watcher = watch(third, 'watcher', PERSISTENT);
+      const device = answered(connect(sick, 'a', { protocolVersion, ...willOn('a', false) }), 'connack');
+      time.run(1000);
+      const repair = world.cut([sick], undefined, { isCut: true, path: 'stream' });
+      device.hangUp();
+      time.run(24_000);
+      answered(connect(sick, 'a', { protocolVersion }), 'connack', 5000);
+      repair();
+      time.run(20_000);
+      expect(heardBy(watcher)).toEqual(['a offline']);
+    },
+  );
+
   it('yields to another client id if its last packet has waited out an earlier stall', () => {
     const { world, time, sick, well } = begin(['a']);
     const old = announce(connect(sick, 'old', willOn('a')), 'a');

@@ -96,7 +96,7 @@ function mayFollowOwnWill(history: History, { seenAt = Infinity }: Message, will
   return isWillOfLostNode(history, will) && seenAt > will.seenAt!;
 }
 
-function isWillOfLostNode(history: History, { seenAt = Infinity, connection }: Message): boolean {
+export function isWillOfLostNode(history: History, { seenAt = Infinity, connection }: Message): boolean {
   return roundAt(history, seenAt).lostNodes?.includes(connection.node) === true;
 }
 
@@ -130,6 +130,6 @@ function delayMsOf({ from, delaySeconds = 0 }: Message): number {
   return from.isPersistent ? 1000 * delaySeconds : 0;
 }
 
-function isCalm({ closesConnections, hasGaps }: Round): boolean {
+export function isCalm({ closesConnections, hasGaps }: Round): boolean {
   return !closesConnections && !hasGaps;
 }

@@ -6,6 +6,7 @@
 import { describe, nameOf, placeOf, timeOf } from './evidence.js';
 import {
   isBefore,
+  isCalm,
   isConnectedSince,
   isOwed,
   isReadWhole,
@@ -14,6 +15,7 @@ import {
   isStoredFor,
   isTaken,
   isWill,
+  isWillOfLostNode,
   keyOf,
   mayLackWill,
   publishedAt,
@@ -50,6 +52,8 @@ export interface Violation {
 
 /** The reasons for which a connected subscriber may miss a message that is not stored for it. */
 const LIVE_DROPS = ['slow_consumer', 'link_congested'];
+/** A check takes a status for lost after this time. */
+const LOST_STATUS_MS = 5000;
 const STOP_GRACE_MS = 60_000;
 
 export function isFinal({ rule }: Violation): boolean {
@@ -111,7 +115,7 @@ function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation>
     if (
       isSecond &&
       !mayComeAgain(history, receiver, message, first.at, arrival) &&
-      !mayFollowReturn(history, receiver, message, first, arrival, before) &&
+      !mayFollowDelay(history, receiver, message, first, arrival, before) &&
       !corrects(history, message, before)
     ) {
       const last = before.slice(-4).map(({ payload }) => payload);
@@ -164,8 +168,8 @@ function hasReturnedSlowly(
   );
 }
 
-/** Returns whether such a return explains two copies of a message. */
-function mayFollowReturn(
+/** Returns whether a slow node or store explains two copies of a message. */
+function mayFollowDelay(
   history: History,
   receiver: Receiver,
   message: Message,
@@ -174,13 +178,17 @@ function mayFollowReturn(
   before: readonly Message[],
 ): boolean {
   const round = roundAt(history, first.at);
-  if (
-    !receiver.profile.isPersistent ||
-    !hasReturnedSlowly(round, receiver.connections, round.beganAt, second.at)
-  )
-    return false;
+  const { profile, connections } = receiver;
+  const isLatest = isLatestStatus(history, message, before);
+  // A repeat has preceded the copy that was held up on its way to the queue.
+  const isHeldUp = isStoredFor(profile, message) && first.at - publishedAt(message) > LOST_STATUS_MS;
+  if (isLatest && isHeldUp && round.hasTimeouts) return true;
+  // A replay follows the retained copy of a client that has subscribed again.
+  const hasResubscribed = connections.some(({ readyAt = 0 }) => first.at < readyAt && readyAt < second.at);
+  if (!profile.isPersistent) return isLatest && hasResubscribed && !isCalm(roundAt(history, second.at));
+  if (!hasReturnedSlowly(round, connections, round.beganAt, second.at)) return false;
   // The queue can hold a repeat for the earlier connection, and a QoS 0 message whose live copy is late.
-  return first.qos || second.qos ? isLatestStatus(history, message, before) : history.queuesQos0;
+  return first.qos || second.qos ? isLatest : history.queuesQos0;
 }
 
 /**
@@ -342,7 +350,7 @@ function sharedMessagesOf(history: History): Message[] {
 /** The retained status of each device is true, and so is the last one that each subscriber has received. */
 function* judgeStatuses(history: History, { retained, drops }: Observation): Iterable<Violation> {
   const round = history.rounds.at(-1)!;
-  const truths = history.devices.flatMap(device => trueStatusOf(round, device) ?? []);
+  const truths = history.devices.flatMap(device => trueStatusOf(history, device) ?? []);
   const tell = (payload = '') => {
     const message = messageOf(history, payload);
     return message === undefined ? 'nothing' : `"${payload}" (${placeOf(message.connection)})`;
@@ -381,7 +389,12 @@ function* judgeStatuses(history: History, { retained, drops }: Observation): Ite
 }
 
 /** Returns the message that tells a device's state, or undefined if the broker need not have published it. */
-function trueStatusOf(round: Round, { profile, connections }: Party): Message | undefined {
+function trueStatusOf(history: History, { profile, connections }: Party): Message | undefined {
+  const round = history.rounds.at(-1)!;
+  // A will that becomes due again does not yield to a connection with another client id.
+  const changesId = profile.hasAssignedId && !profile.isPersistent;
+  if (changesId && connections.slice(0, -1).some(({ will }) => isWillOfLostNode(history, will!)))
+    return undefined;
   const { end, online, will } = connections.at(-1)!;
   if (end === undefined) return online;
   return mayLackWill(round, profile) ? undefined : will;

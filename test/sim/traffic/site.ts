@@ -45,6 +45,7 @@ export class SimSite implements Nodes {
     return new Map(
       this.world.nodes.flatMap(({ id, counters: { values } }) => [
         [`${id}/slow_consumer`, values[DROPS + DROP.SLOW_CONSUMER]!],
+        [`${id}/store_unavailable`, values[DROPS + DROP.STORE_UNAVAILABLE]!],
         [`${id}/link_congested`, values[LINK_DROPS]!],
       ]),
     );

@@ -3,7 +3,7 @@
  * It works in *steps* of one commit each.
  *
  * A step is bounded by its disk operations in the worst case: one for each *scattered* key, which may have a page to itself,
- * and one for each OPERATION_BYTES. Measured times would mislead, because a rented volume is fast until its credit is used up.
+ * and one for each OPERATION_BYTES. Times only shrink it, because a rented volume is fast until its credit is used up.
  */
 import type { ChangeSink, WriteBuffer } from './write-buffer.js';
 
@@ -30,12 +30,12 @@ export class WriteBack {
     return this.writtenKeys / Math.max(1, this.buffer.keys);
   }
 
-  /** Writes the changes of the next step, and calls `commit`. If that throws, the next call repeats them. */
-  step(file: ChangeSink, commit: (isLast: boolean) => void): void {
+  /** Writes the changes of a step with a `share` of the full size, and calls `commit`. If that throws, the next call repeats them. */
+  step(file: ChangeSink, share: number, commit: (isLast: boolean) => void): void {
     const { buffer } = this;
     const { index } = buffer;
     let [end, keys, operations] = [this.slot, 0, 0];
-    while (end < index.end && keys < STEP_KEYS && operations < STEP_OPERATIONS) {
+    while (end < index.end && keys < STEP_KEYS && operations < share * STEP_OPERATIONS) {
       operations +=
         (index.isConsecutive(end) ? 0 : 1) + buffer.sizeAt(index.positionAt(end)) / OPERATION_BYTES;
       end = index.next(end);

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter, u32At } from '../../base/bytes.js';
+import { duplicate } from '../../base/word-copy.js';
 import { ChangeIndex } from './change-index.js';
 import type { EntryVisitor, KvReader, KvWriter } from './engine.js';
 
@@ -74,7 +75,7 @@ export class WriteBuffer implements KvWriter {
         more = slot >= low && slot < high;
       }
       // The visitor gets copies, as it does from the engines, so that it cannot alter a logged change.
-      else more = visit(Buffer.from(this.keyAt(slot)), Buffer.from(value));
+      else more = visit(Buffer.from(this.keyAt(slot)), duplicate(value));
       removal = value === undefined ? slot : -1;
       slot = reverse ? index.previous(slot) : index.next(slot);
     };

@@ -208,11 +208,11 @@ export class LoggedFile {
   }
 
   /** Commits the next step of the write-back. Returns false if there is no space. */
-  step(): boolean {
+  step(share = 1): boolean {
     const log = this.log!;
     return this.attempt(() => {
       this.file.begin();
-      this.writeBack!.step(this.file, isLast => {
+      this.writeBack!.step(this.file, share, isLast => {
         this.commitFormat(log, log.extent, this.closed!.slice(isLast ? this.frozenExtents : 0));
         if (isLast) this.endWriteBack();
       });

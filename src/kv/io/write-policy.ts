@@ -22,10 +22,13 @@ const WAITING_KEYS_MAX = 2048;
 /** A write-back that lags by the first share of a buffer slows the store, and by the second it stops all writes. */
 const SLOWING_LAG = 1 / 8;
 const STOPPING_LAG = 1 / 4;
-/** The two buffers together take at most this many times the size of a full one. */
-const FILL_MAX = 2 * (1 + STOPPING_LAG);
+/** The second share has at least this size in memory, so that one large turn does not reach it. */
+const STOPPING_BYTES_MIN = 2 * SMALL_BUFFER_BYTES;
 /** No further step begins after this time, so that writes and Raft's messages get their turn. */
 const STEPS_MS = 25;
+/** Steps that wait longer for the disk shrink, down to this share, because a round of Raft meets several of them. */
+const STEP_WAIT_MS = 100;
+const STEP_SHARE_MIN = 1 / 4;
 
 /** A write of this size is committed if that is cheap, and is then written only once. */
 const BULK_BYTES = 256 * 1024; // @tiny 2048 16384
@@ -66,6 +69,7 @@ export class WritePolicy {
   private readonly data: LoggedFile;
   private readonly pageBytes: number;
   private readonly bufferBytesMax: number;
+  private stepShare = 1;
   private allowsSteps = false;
   /** The free space as of the last second, without the growth of the reserve since. */
   private diskBytes: number;
@@ -92,7 +96,7 @@ export class WritePolicy {
   /** Writes a replayed buffer back while the store serves. If it is small, or leaves no room for a second one, the log ends. */
   afterReplay(): void {
     const { data } = this;
-    const hasRoom = this.fill < FILL_MAX - SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.largeBuffers;
+    const hasRoom = this.nextDueFill > SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.largeBuffers;
     if (data.isStepped && hasRoom && !fitsOneStep(data.buffer)) this.nextSegment('freeze');
     else data.endLog();
   }
@@ -204,7 +208,7 @@ export class WritePolicy {
 
   /** True if changes arrive faster than the disk takes them. */
   get isBehind(): boolean {
-    return this.lag > SLOWING_LAG;
+    return this.lagAt(this.fill) > SLOWING_LAG;
   }
 
   /** The space that the buffered changes may need in the data file, whose pages are at least half full. */
@@ -215,13 +219,30 @@ export class WritePolicy {
 
   /** The share by which the buffer is full, in memory or in the log. */
   private get fill(): number {
-    const { buffer, bufferLogBytes } = this.data;
-    return Math.max(buffer.bytes / this.bufferBytesMax, bufferLogBytes / (BUFFER_SEGMENTS * LOG_BYTES));
+    return this.fillWithout(0);
   }
 
-  private get lag(): number {
+  /** The fill to which STOPPING_LAG applies. */
+  private get boundedFill(): number {
+    return this.fillWithout(Math.max(0, STOPPING_BYTES_MIN - STOPPING_LAG * this.bufferBytesMax));
+  }
+
+  private fillWithout(bytes: number): number {
+    const { buffer, bufferLogBytes } = this.data;
+    return Math.max(
+      (buffer.bytes - bytes) / this.bufferBytesMax,
+      bufferLogBytes / (BUFFER_SEGMENTS * LOG_BYTES),
+    );
+  }
+
+  /** An oversized buffer leaves less room for the next, so that the two together stay bounded. */
+  private get nextDueFill(): number {
+    return Math.min(1, 2 - this.boundedFill / (1 + STOPPING_LAG));
+  }
+
+  private lagAt(fill: number): number {
     const { writeBack, log } = this.data;
-    return writeBack && log!.takesRecords ? this.fill / this.dueFill - writeBack.progress : 0;
+    return writeBack && log!.takesRecords ? fill / this.dueFill - writeBack.progress : 0;
   }
 
   private takeDueSteps(): void {
@@ -229,10 +250,13 @@ export class WritePolicy {
     if (data.writeBack === undefined || !data.log!.takesRecords) return;
     const untilMs = performance.now() + STEPS_MS;
     for (let isFirst = true; data.writeBack !== undefined; isFirst = false) {
-      const { lag } = this;
-      const isDue = this.isEager || lag > 0 || data.bufferSeconds / BUFFER_SECONDS > data.writeBack.progress;
-      if (!isDue || !(isFirst || lag > STOPPING_LAG || performance.now() < untilMs)) return;
-      if (!data.step()) return data.endLog();
+      const isOld = data.bufferSeconds / BUFFER_SECONDS > data.writeBack.progress;
+      if (!this.isEager && !isOld && this.lagAt(this.fill) <= 0) return;
+      if (!isFirst && performance.now() >= untilMs && this.lagAt(this.boundedFill) <= STOPPING_LAG) return;
+      const { waitedMs } = data;
+      if (!data.step(this.stepShare)) return data.endLog();
+      const growth = Math.min(1.25, STEP_WAIT_MS / (data.waitedMs - waitedMs));
+      this.stepShare = Math.max(STEP_SHARE_MIN, Math.min(1, growth * this.stepShare));
     }
   }
 
@@ -260,7 +284,7 @@ export class WritePolicy {
 
   private nextSegment(action = this.actionAtNextSegment()): void {
     if (action === 'freeze') {
-      this.dueFill = Math.min(1, Math.max(SLOWING_LAG, FILL_MAX - this.fill) / (1 + STOPPING_LAG));
+      this.dueFill = Math.max(SLOWING_LAG, this.nextDueFill);
       this.isEager = this.data.bufferSeconds === Number.POSITIVE_INFINITY || this.fillsItsPages;
     }
     if (!this.data.nextSegment(action)) this.data.endLog();

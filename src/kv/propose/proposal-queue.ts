@@ -25,6 +25,8 @@ export interface ProposalTarget {
   readonly gathers: boolean;
   /** False once the range has split or merged. It then gets no new entries. */
   readonly isCurrent: boolean;
+  /** True while committed entries wait for a saturated disk. */
+  readonly isThrottled?: boolean;
   /** Sends an entry. `ProposalQueue.outcome` may be called from within. */
   send(entry: Entry): void;
   /** Looks for another replica, because the queue makes no progress. */
@@ -352,12 +354,12 @@ export class ProposalQueue<Call = number> {
     const { commands, callers, callIds } = this.inFlight.shift()!;
     this.heldBytes -= commands.length;
     this.assertHeldBytes();
-    this.progressMs = this.waitsSinceMs = this.clock.monotonicMs();
+    this.noteProgress(this.clock.monotonicMs());
     this.pauseMs = RETRY_MS_MIN;
     if (this.inFlight.length === 0) {
       this.reproposeAtMs = Number.POSITIVE_INFINITY;
       this.isRejected = false;
-    } else if (!this.isRejected) this.reproposeAtMs = this.progressMs + SILENCE_MS;
+    }
     let at = 0;
     let outputAt = output?.position ?? 0;
     const outputEnd = output?.end ?? 0;
@@ -378,6 +380,11 @@ export class ProposalQueue<Call = number> {
     }
     assert(at === commands.length, 'a batch has one caller for each command');
     command.over(NO_BYTES);
+  }
+
+  private noteProgress(nowMs: number): void {
+    this.progressMs = this.waitsSinceMs = nowMs;
+    if (!this.isRejected) this.reproposeAtMs = nowMs + SILENCE_MS;
   }
 
   private assertHeldBytes(): void {
@@ -425,6 +432,8 @@ export class ProposalQueue<Call = number> {
   tick(): void {
     const nowMs = this.clock.monotonicMs();
     this.cut();
+    // That wait is no sign of a loss, and repeated batches would only add to the work of the disk.
+    if (this.inFlight.length > 0 && this.target.isThrottled) this.noteProgress(nowMs);
     if (this.heldBytes > 0 && (this.target.route === '' || nowMs - this.waitsSinceMs >= PROBE_MS))
       this.target.probe();
     if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();

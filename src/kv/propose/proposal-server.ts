@@ -75,6 +75,10 @@ export class ProposalServer {
     this.wire!.send(to, GATEWAY_MESSAGE.PROPOSE);
   }
 
+  isThrottled(range: number): boolean {
+    return this.store.replica(range)?.isThrottled === true;
+  }
+
   private receive(from: number, body: ByteReader): void {
     const address = {
       epoch: body.u53(),

@@ -61,6 +61,10 @@ export class RangeTarget implements ProposalTarget {
     return isReachable ? `${range} ${epoch} ${store} ${leader} ${term}` : '';
   }
 
+  get isThrottled(): boolean {
+    return this.route !== '' && this.store === this.self && this.server.isThrottled(this.address!.range);
+  }
+
   send(entry: Entry): void {
     this.server.send(this.store, this.address!, entry);
   }

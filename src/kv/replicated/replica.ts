@@ -111,6 +111,7 @@ export class Replica {
   /** The time at which the replica noticed that it is no longer a member, or 0 while it is one. */
   private removedAtMs = 0;
   private isVerifying = false;
+  private throttledTicks = 0;
   private wasRestoredAlone = false;
   ready: Ready | undefined;
   private readonly host: ReplicaHost;
@@ -274,12 +275,18 @@ export class Replica {
     if (this.host.isClosing && (this.install !== undefined || this.lag.isFar)) return false;
     // Publishers wait for their entries to be applied, so this slows them down, while Raft's messages keep flowing.
     const awaitsDisk = this.host.engine.isBehind === true && !this.host.isClosing;
-    if (awaitsDisk) this.raft.applyBytesMax = APPLY_BYTES_MIN;
+    if (awaitsDisk) this.throttledTicks = THROTTLED_TICKS;
+    if (this.throttledTicks > 0) this.raft.applyBytesMax = APPLY_BYTES_MIN;
     this.raft.isHeldBack = this.state === undefined || this.queue.length > 0 || awaitsDisk;
     this.ready = this.raft.ready();
     if (awaitsDisk) return true;
     // A learner forgets a silent leader without any work. If that went unreported, so would the leader's return.
     return this.ready !== undefined || this.hasBacklog || this.reportedLeader !== this.raft.leader;
+  }
+
+  /** True while committed entries wait for the disk. */
+  get isThrottled(): boolean {
+    return this.throttledTicks > 0 && this.appliedTo < this.raft.commitIndex;
   }
 
   /** True if the work that `take` collected needs a transaction. */
@@ -509,6 +516,7 @@ export class Replica {
   tick(nowMs: number): void {
     this.raft.tick();
     this.silentTicks++;
+    if (this.throttledTicks > 0) this.throttledTicks--;
     this.compactableTo = this.retention.tick(nowMs);
     this.tickInstall();
     this.lag.tick(nowMs);
@@ -633,5 +641,7 @@ const CATCH_UP_BYTES = 1024 * 1024;
  */
 const APPLY_MS = 50;
 const APPLY_BYTES_MIN = 64 * 1024;
+/** Turns stay that small for so long after the disk was behind, so that it does not fall far behind again. */
+const THROTTLED_TICKS = 10;
 const NOTHING = new ByteWriter(0);
 const LEADER = new ByteWriter(16);

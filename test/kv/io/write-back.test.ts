@@ -30,6 +30,8 @@ const engines: LmdbEngine[] = [];
 
 beforeEach(() => {
   root = fs.mkdtempSync(join(tmpdir(), 'shoal-write-back-'));
+  // The number and the size of the steps then do not depend on the speed of the machine.
+  vi.spyOn(performance, 'now').mockReturnValue(1);
   reports = 0;
   states.clear();
 });

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { cases, SEED } from '../../seed.js';
@@ -86,6 +86,29 @@ function logOf(cluster, index = 0) {
 }
 
 describe('a proposal queue', () => {
+  it('neither repeats nor refuses a batch while committed entries wait for a saturated disk', () => {
+    let nowMs = 0;
+    const target = {
+      route: 'a',
+      gathers: false,
+      isCurrent: true,
+      isThrottled: true,
+      send: vi.fn(),
+      probe: vi.fn(),
+    };
+    const owner = { applied: vi.fn(), timedOut: vi.fn() };
+    const queue = new ProposalQueue(1, target, owner, { monotonicMs: () => nowMs });
+    queue.begin(1, 1).u8(1);
+    queue.end(false);
+    queue.flush();
+    for (; nowMs < 2 * REFUSE_AFTER_MS; nowMs += 100) queue.tick();
+    expect([target.send.mock.calls.length, owner.timedOut.mock.calls.length]).toEqual([1, 0]);
+    target.isThrottled = false;
+    for (; nowMs < 3 * REFUSE_AFTER_MS; nowMs += 100) queue.tick();
+    expect(target.send.mock.calls.length).toBeGreaterThan(1);
+    expect(owner.timedOut).toHaveBeenCalled();
+  });
+
   it('applies the commands of a turn in one entry, also from a follower', () => {
     const cluster = begin();
     for (const index of [0, 1, 2]) {

@@ -32,6 +32,7 @@ it.each([1, 3])(
     }
     expect(leader.store.commits - commits).toBe(50);
     expect([raft.commitIndex, leader.outcomeOf(5, 1)]).toEqual([raft.lastIndex, undefined]);
+    expect(leader.store.replica(1)!.isThrottled).toBe(true);
     for (const limit of limits) limit.mockRestore();
     for (const engine of engines) engine.isBehind = false;
     cluster.settle();

@@ -15,6 +15,7 @@ const SMALL = [
   { file: 'src/kv/engine/write-back', from: 'STEP_OPERATIONS = 256', to: 'STEP_OPERATIONS = 32' },
   // The steps then do not depend on the speed of the machine.
   { file: 'src/kv/io/write-policy', from: 'STEPS_MS = 25', to: 'STEPS_MS = 0' },
+  { file: 'src/kv/io/write-policy', from: 'STEP_SHARE_MIN = 1 / 4', to: 'STEP_SHARE_MIN = 1' },
 ];
 
 /** Bundles the file `entry`, and calls `use` with the path of the script. */

@@ -144,7 +144,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a node dropped the replay of a will that a new subscriber lacked',
     file: 'test/sim/devices/scripts.test',
     test: 'has delivered it as a will',
-    edits: [edit('src/mqtt/status/replays', '= deduplicationIds.nextReplay()', '= logged.deduplicationId')],
+    edits: [edit('src/mqtt/status/replays', '!mayKnowId(outage, logged)', 'true')],
   },
   {
     about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',

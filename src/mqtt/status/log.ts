@@ -16,7 +16,7 @@ export class LoggedStatus {
   readonly publishedAtMs: number;
   readonly hash: number;
   readonly isEmpty: boolean;
-  private readonly deduplicationId: number;
+  readonly deduplicationId: number;
   /** The connection, if the status is a will. */
   readonly willStamp: StatusStamp | null;
   /** True if this entry has replaced one, whose status the store may have kept instead. */
@@ -42,6 +42,10 @@ export class LoggedStatus {
   hasReached(peer: number): boolean {
     // The node may have dropped a repeated will, and still lack the predecessor.
     if (this.hasPredecessor && this.deduplicationId !== 0) return false;
+    return this.wasRoutedTo(peer);
+  }
+
+  wasRoutedTo(peer: number): boolean {
     return this.hosts.some(host => host.peer === peer && (this.qos === 0 || (host.wants & WANTS.LIVE) !== 0));
   }
 }

@@ -26,6 +26,8 @@ interface Outage {
   readonly fromTick: number;
   /** Up to this tick, that includes those that were routed to it. */
   lostTick: number;
+  /** The peer numbers of the links that have lost frames. */
+  readonly lostPeers: Set<number>;
   /** The value of the log's counter up to which evictions are accounted for. */
   evictedCount: number;
   dueTick: number;
@@ -116,14 +118,17 @@ export class StatusReplays {
     host.outage ??= {
       fromTick: ticks - TICKS.detection,
       lostTick: -1,
+      lostPeers: new Set(),
       evictedCount,
       dueTick: 0,
       replay: null,
     };
     host.outage.dueTick = ticks + TICKS.delay;
     host.outage.replay = null;
+    if (!hasLostFrames) return;
     // The link may refuse frames until just before the next tick.
-    if (hasLostFrames) host.outage.lostTick = ticks + 1;
+    host.outage.lostTick = ticks + 1;
+    host.outage.lostPeers.add(host.link.peer);
   }
 
   private advance(host: Host, outage: Outage): void {
@@ -155,7 +160,7 @@ export class StatusReplays {
         const stored = statuses[at];
         if (stored === undefined && statuses.length > 0) replay.pending.push(logged);
         else if (!isDecided(logged, stored)) replay.undecided.push(logged);
-        else if (stored) this.send(logged, stored.publication, returned.has(logged), host);
+        else if (stored) this.send(logged, stored.publication, returned.has(logged), host, outage);
       }
       outage.dueTick = this.log.ticks;
       if (replay.pending.length > 0) this.advance(host, outage);
@@ -181,13 +186,21 @@ export class StatusReplays {
   }
 
   /** Sends the stored status, if it may be this thread's and is still the latest news of its topic. */
-  private send(logged: LoggedStatus, stored: Publication, hasReturned: boolean, host: Host): void {
+  private send(
+    logged: LoggedStatus,
+    stored: Publication,
+    hasReturned: boolean,
+    host: Host,
+    outage: Outage,
+  ): void {
     const { router, deduplicationIds } = this.dispatcher;
     const isSame = hashOfPayload(stored) === logged.hash;
     if (isSame ? hasReturned : !logged.hasPredecessor) return;
     const topic = this.topics.find(router.tenant(logged.tenant), stored.topicBytes);
     if (topic !== undefined && isOutdated(topic, stored)) return;
-    stored.deduplicationId = deduplicationIds.nextReplay();
+    // A will that the node has never had goes as a further attempt, so that the node drops the next one of its store.
+    const ownId = isSame && !mayKnowId(outage, logged) ? logged.deduplicationId : 0;
+    stored.deduplicationId = ownId || deduplicationIds.nextReplay();
     this.cluster.egress.replay(stored, logged.tenant, host.link.peer);
   }
 }
@@ -195,6 +208,14 @@ export class StatusReplays {
 /** Returns false if the lookup has failed, or the store has not decided on a status yet. */
 function isDecided(logged: LoggedStatus, stored: DeviceStatus | null | undefined): boolean {
   return stored === null ? logged.isEmpty : stored !== undefined && stored.decidedMs >= logged.publishedAtMs;
+}
+
+/**
+ * Returns true if the node may have got a will just before it was cut off. It would drop a replay with the same deduplication id,
+ * although its replica may have served the previous status to new subscribers since.
+ */
+function mayKnowId({ lostTick, lostPeers }: Outage, logged: LoggedStatus): boolean {
+  return logged.tick <= lostTick && [...lostPeers].some(peer => logged.wasRoutedTo(peer));
 }
 
 /** Removes the statuses for one lookup, which have the same tenant. */

@@ -147,7 +147,8 @@ function mayComeAgain(
     return true;
   // The first attempt at a will may only have retained it, so that its first copy is a repeat.
   const attemptAt = Math.min(firstAt, message.connection.endedAt ?? Infinity);
-  if (isWill(message) && hasEndedSince(attemptAt) && !isStored && had('endsNode')) return true;
+  const isAttemptedAgain = isWill(message) && (had('endsNode') || isWillOfLostNode(history, message));
+  if (isAttemptedAgain && hasEndedSince(attemptAt) && !isStored) return true;
   if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
   // A node resends QoS 1 after the loss of a link. MQTT 3.8.4 allows that also for a subscription at QoS 0.
   const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
@@ -321,6 +322,10 @@ function* judgeSharedTopics(history: History, { retained }: Observation): Iterab
   for (const message of sharedMessagesOf(history).filter(({ retain }) => retain)) {
     const kept = messageOf(history, retained.get(keyOf(message)) ?? '');
     if (kept !== undefined && !isBefore(history, kept, message)) continue;
+    // A message that is no status takes effect when it is stored, which a fault can delay.
+    const isLate =
+      kept !== undefined && !isStatus(kept) && (kept.acceptedAt ?? Infinity) > publishedAt(message);
+    if (isLate && !isCalm(history.rounds.at(-1)!)) continue;
     const evidence = `${kept ? describe(kept) : 'nothing'} is retained instead of ${describe(message)}`;
     yield { rule: 'shared', evidence };
   }
@@ -333,11 +338,13 @@ function sharedMessagesOf(history: History): Message[] {
     .filter(one => one.sentAt >= round.beganAt && rootOf(one) === 'shared' && !isWill(one))
     .filter(one => isTaken(history, one) && (one.qos > 0 || !round.hasGaps));
   const wills = history.panels.flatMap(({ profile, connections }) =>
-    connections.flatMap(({ will, end, endedAt = 0 }, at) => {
+    connections.flatMap(({ node, will, end, endedAt = 0 }, at) => {
       if (will === undefined || end === 'disconnect' || endedAt < (round.rewind?.to ?? round.beganAt))
         return [];
       // A will may yield to a newer connection of its client.
       const next = connections[at + 1];
+      // A kill can interrupt a will, which nobody completes if its client returns or its only copy is lost.
+      if (node === round.killedNode && (next !== undefined || mayLackWill(round, profile))) return [];
       if (next !== undefined) return (will.seenAt ?? Infinity) < next.will!.sentAt ? will : [];
       // A stop defers or drops the unretained will of a clean session.
       const mayLack = mayLackWill(round, profile) || (round.defersWills && !will.retain);

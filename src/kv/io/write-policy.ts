@@ -194,7 +194,7 @@ export class WritePolicy {
     const isLarge = data.isStepped && (writeBack !== undefined || !fitsOneStep(buffer));
     if (isLarge ? this.lacksSpace : buffer.keys > WAITING_KEYS_MAX) this.hurry();
     else if (isLarge || buffer.bytes > 0) data.bufferSeconds += isLarge && isQuiet ? QUIET_WEIGHT : 1;
-    if (writeBack !== undefined) this.takeDueSteps();
+    if (writeBack !== undefined) this.takeDueSteps(data.bufferSeconds / BUFFER_SECONDS);
     else if (data.bufferSeconds >= BUFFER_SECONDS) {
       if (isLarge) this.nextSegment('freeze');
       else if (!data.attempt(() => data.commit())) data.endLog();
@@ -203,6 +203,7 @@ export class WritePolicy {
 
   /** Makes the buffers due, and writes them back as fast as the writes allow. */
   hurry(): void {
+    this.isEager = true;
     this.data.bufferSeconds = Number.POSITIVE_INFINITY;
   }
 
@@ -245,12 +246,13 @@ export class WritePolicy {
     return writeBack && log!.takesRecords ? fill / this.dueFill - writeBack.progress : 0;
   }
 
-  private takeDueSteps(): void {
+  /** Age makes steps due only once a second, so that a burst after a quiet time does not wait for them. */
+  private takeDueSteps(progressByAge = 0): void {
     const { data } = this;
     if (data.writeBack === undefined || !data.log!.takesRecords) return;
     const untilMs = performance.now() + STEPS_MS;
     for (let isFirst = true; data.writeBack !== undefined; isFirst = false) {
-      const isOld = data.bufferSeconds / BUFFER_SECONDS > data.writeBack.progress;
+      const isOld = progressByAge > data.writeBack.progress;
       if (!this.isEager && !isOld && this.lagAt(this.fill) <= 0) return;
       if (!isFirst && performance.now() >= untilMs && this.lagAt(this.boundedFill) <= STOPPING_LAG) return;
       const { waitedMs } = data;

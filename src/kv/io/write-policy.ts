@@ -70,6 +70,8 @@ export class WritePolicy {
   private readonly pageBytes: number;
   private readonly bufferBytesMax: number;
   private stepShare = 1;
+  /** The pages in use, of which a commit can dirty each only once. It is not renewed while the log is stepped. */
+  private filePages = 0;
   private allowsSteps = false;
   /** The free space as of the last second, without the growth of the reserve since. */
   private diskBytes: number;
@@ -112,6 +114,9 @@ export class WritePolicy {
     this.takeDueSteps();
     if (data.segments !== undefined && data.log!.takesRecords) this.makeRoom();
     this.writeValueBytes = 0;
+    if (data.log === undefined || data.isStepped) return;
+    const { fileBytes, unusedBytes } = data.file.sizes();
+    this.filePages = (fileBytes - unusedBytes) / this.pageBytes;
   }
 
   /** Returns true if the buffer takes a change. Otherwise the rest of the write goes to LMDB. */
@@ -145,7 +150,9 @@ export class WritePolicy {
       if ((hasGrown || unloggedBytes >= BULK_BYTES) && this.isCheap()) return data.commit();
       if (hasGrown) buffer.reserve(Math.ceil((1 + STOPPING_LAG) * this.bufferBytesMax));
     } else if (unloggedBytes > 0 && !this.staysSmall(0)) {
-      if (!this.allowsSteps || this.isCheap() || !data.nextSegment('keep')) return data.commit();
+      const isSmallStore = this.filePages <= 2 * COMMIT_PAGES && unloggedBytes <= RECORD_BYTES_MAX;
+      if (!this.allowsSteps || isSmallStore || this.isCheap() || !data.nextSegment('keep'))
+        return data.commit();
     }
     data.append(flushes);
   }
@@ -167,7 +174,8 @@ export class WritePolicy {
   /** Returns the space for the record of the running write, and for a commit of the whole buffer. */
   private logBytesFor(moreBytes: number): number {
     const { buffer, unloggedBytes } = this.data;
-    return unloggedBytes + buffer.bytes + 2 * moreBytes + (buffer.keys + COMMIT_PAGES) * this.pageBytes;
+    const pages = Math.min(buffer.keys, 2 * (this.filePages + buffer.liveBytes / this.pageBytes));
+    return unloggedBytes + buffer.bytes + 2 * moreBytes + (pages + COMMIT_PAGES) * this.pageBytes;
   }
 
   private isCheap(moreBytes = 0): boolean {

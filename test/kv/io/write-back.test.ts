@@ -129,6 +129,11 @@ describe('a write-back', () => {
     expect([logOf(), (await dataFileOf('killed')).format]).toEqual([['redo.log'], 4]);
   });
 
+  it('is not needed by a small store, which thus creates no segments', () => {
+    expectStates(report(open(), 500, 10, 300));
+    expect(logOf()).toEqual(['redo.log']);
+  });
+
   it('takes one step for a write on a slow disk, and says that it is behind', () => {
     const engine = report(open(), 21);
     let nowMs = 0;

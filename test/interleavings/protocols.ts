@@ -302,4 +302,6 @@ export const WITHOUT_PROTOCOL: Readonly<Record<string, string>> = {
     'each word has one writer, and the sums are estimates that are renewed periodically',
   'src/node/process/memory-watch.ts':
     'each size has one writer, and the sums are estimates; a race for the highest pressure affects only one report of a metric',
+  'src/store/shared-slack.ts':
+    'each store writes only its own word, and an outdated one is only an older estimate',
 };

@@ -61,7 +61,7 @@ const WAITS = {
     },
   },
   'its turn': {
-    pause: 'TURN',
+    pause: 'SLOT',
     begin(device, { shards }) {
       const { storeRequests } = shards[0].io.workLimits;
       const tickets = Array.from({ length: storeRequests.limitMin }, () => storeRequests.begin());

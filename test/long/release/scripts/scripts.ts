@@ -93,7 +93,6 @@ export const COMMAND_SCRIPTS: Readonly<Record<string, Script>> = {
       shoalmq kv balancers start merge
       shoalmq traffic set acme =1 --service messages
       shoalmq traffic unset acme --service messages
-      shoalmq node rebalance
       shoalmq node drain --force
       shoalmq node undrain`);
   },
@@ -212,5 +211,5 @@ export const UNPLAYED: Readonly<Record<string, RegExp>> = {
   'They change nothing.':
     /^(shoalmq|start|check-config|config-keys|status|explain|request|refusals|trace|services|dashboard|completion|version)$| (list|show|get|count|receivers|members|doctor|places|ranges|stores|test)$/,
   'They need several nodes, stores or sinks.':
-    /^(cluster (evict|leave)|traffic place|kv (transfer|split|merge|move|recover|recreate|forget)|bridges hand-over)$/,
+    /^(cluster (evict|leave)|node rebalance|traffic place|kv (transfer|split|merge|move|recover|recreate|forget)|bridges hand-over)$/,
 };

@@ -61,8 +61,16 @@ export interface Clients {
   publish(request: Scope & { readonly messages: readonly NewMessage[] }): Promise<PublishResult[]>;
   /** Lists the retained messages that match a filter, by default `#`, in the order of their topics. */
   retained(
-    query: Scope & Paging & Preview & { readonly filter?: string | undefined },
+    query: Scope &
+      Paging &
+      Preview & { readonly filter?: string | undefined; readonly topicContains?: string | undefined },
   ): Promise<Page<MessageView>>;
+  /** Lists the retained messages of a certain age. The page names the time that this age has meant. */
+  staleRetained(
+    query: StaleQuery & Paging & Preview,
+  ): Promise<Page<MessageView> & { readonly publishedBeforeMs: number }>;
+  /** Deletes those messages, but never one that replaces them meanwhile. Returns their number. */
+  deleteStaleRetained(query: StaleQuery): Promise<number>;
   /** Returns a topic's retained message with its whole payload, or fails with `not-found`. */
   getRetained(topic: TopicName): Promise<MessageView>;
   /** Deletes the retained messages that match a topic or filter, without telling subscribers. Returns their number. */
@@ -260,3 +268,10 @@ export type ExplainReason =
   | 'bridge-down'
   | 'bridge-drops'
   | 'node-missing';
+
+/** Selects retained messages by a filter, and by either an age or a time on the cluster's clock. */
+export interface StaleQuery extends Scope {
+  readonly filter: string;
+  readonly olderThanSeconds?: number | undefined;
+  readonly publishedBeforeMs?: number | undefined;
+}

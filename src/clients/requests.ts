@@ -47,6 +47,10 @@ export interface ThreadRequests {
   retained(request: RetainedScan): Outcome<Slice<MessageView>>;
   retainedChildren(request: ChildrenScan): Outcome<Slice<TopicLevel>>;
   deleteRetained(request: RetainedScan): Outcome<Slice<string>>;
+  /** Releases up to 0.9.0 refuse these three, whereas they would ignore a new field of the requests above. */
+  clusterTime(request: { readonly tenant: string }): number;
+  searchRetained(request: RetainedSearch): Outcome<Slice<MessageView>>;
+  deleteStaleRetained(request: RetainedSearch): Outcome<Slice<string>>;
   deleteDelayed(request: { readonly tenant: string; readonly ids: readonly string[] }): Outcome<number>;
 }
 
@@ -62,6 +66,9 @@ export type AnyThreadKind =
   | 'retained'
   | 'retainedChildren'
   | 'deleteRetained'
+  | 'clusterTime'
+  | 'searchRetained'
+  | 'deleteStaleRetained'
   | 'deleteDelayed';
 
 export interface ThreadRequest<K extends Kind = Kind> {
@@ -180,6 +187,12 @@ export interface QueueEdit extends ClientKey {
 export interface RetainedScan extends MessageScan {
   readonly tenant: string;
   readonly filter: string;
+}
+
+export interface RetainedSearch extends RetainedScan {
+  readonly publishedBeforeMs?: number;
+  /** Upper and lower case are alike. */
+  readonly topicContains?: string;
 }
 
 export interface DelayedScan extends MessageScan {

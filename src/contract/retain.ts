@@ -3,7 +3,7 @@ import { NO_BYTES } from '../base/bytes.js';
 import { TIME_MAX_MS } from '../base/common-time.js';
 import { readUtf8 } from '../base/short-text.js';
 import type { Status } from './contract.js';
-import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
+import { type ConnectionStamp, readConnectionStamp, SKEW_MS, writeConnectionStamp } from './fence.js';
 import { Message, readMessage, writeMessage } from './message.js';
 import { readDeduplicationId, writeDeduplicationId } from './will.js';
 
@@ -115,6 +115,23 @@ export function writeRetain(
   if (fence?.aliveMs === undefined) return;
   writer.u53(fence.aliveMs);
   if (fence.dueMs !== undefined) writer.u53(fence.dueMs);
+}
+
+/**
+ * Writes a RETAIN_SET that clears a topic unless its message is later than `publishedAtMs`, which must be at least SKEW_MS.
+ * The request is an empty late will of no client. Every replica from range version 9 on lets that yield to a later message.
+ */
+export function writeClearUnlessLater(
+  writer: ByteWriter,
+  tenant: string,
+  { topic, publishedAtMs }: { readonly topic: string; readonly publishedAtMs: number },
+): void {
+  const empty = new Message();
+  empty.topic = Buffer.from(topic);
+  // A replica takes a message for later only if it is ahead by more than SKEW_MS.
+  empty.publishedAtMs = publishedAtMs - SKEW_MS;
+  const stamp = { connectedMs: 0, client: 0, nonce: 0 };
+  writeRetain(writer, tenant, empty, 0, undefined, { stamp, setBy: SET_BY.LATE_WILL, sentMs: TIME_MAX_MS });
 }
 
 /** Reads RETAIN_SET requests in place. One instance is reused for request after request. */

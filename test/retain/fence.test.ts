@@ -1,8 +1,19 @@
 import { describe, expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
-import { aliveMsWithoutDevice, departureFence, SET_BY, writeRetain } from '../../src/contract/retain.js';
+import {
+  aliveMsWithoutDevice,
+  departureFence,
+  SET_BY,
+  writeClearUnlessLater,
+  writeRetain,
+} from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
-import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../../src/kv/replicated/records.js';
+import {
+  DUE_ORDER_VERSION,
+  FENCE_VERSION,
+  RANGE_VERSION,
+  SUCCESSOR_VERSION,
+} from '../../src/kv/replicated/records.js';
 import { StoreCluster } from '../kv/store-cluster.js';
 import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { page, setRequest } from './retain-calls.js';
@@ -202,3 +213,27 @@ it('a learner retains messages again when the leader that it had lost is back', 
   cluster.pass(1000);
   expect(learner.reply(call)?.u8()).toBe(STATUS.OK);
 });
+
+describe.each([FENCE_VERSION, SUCCESSOR_VERSION, RANGE_VERSION])(
+  'a deletion by age at range version %i',
+  version => {
+    it.each([
+      ['deletes the message that it has found', 0, []],
+      ['keeps a message that is a millisecond later', 1, ['kept', 'kept', 'kept']],
+      ['keeps a message that is a year later', 365 * 86_400_000, ['kept', 'kept', 'kept']],
+    ])('%s', (_, laterMs, kept) => {
+      const store = new StoreCluster(1, version).stores[0];
+      const atMs = FIRST.atMs + laterMs;
+      store.call(1, OP.RETAIN_SET, setRequest('plain', 'kept', { publishedAtMs: atMs }));
+      set(store, 'kept', { atMs }, 'status');
+      set(store, 'kept', { atMs, setBy: WILL }, 'will');
+      for (const topic of ['plain', 'status', 'will', 'absent']) {
+        const found = { topic, publishedAtMs: FIRST.atMs };
+        expect(
+          store.call(1, OP.RETAIN_SET, writer => writeClearUnlessLater(writer, TENANT, found)).u8(),
+        ).toBe(STATUS.OK);
+      }
+      expect(retainedIn(store)).toEqual(kept);
+    });
+  },
+);

@@ -1,10 +1,11 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { countItems } from '../../api/calls.js';
+import { countItems, type InputOf } from '../../api/calls.js';
 import { ShoalError } from '../../base/errors.js';
+import { amountText } from '../../base/units.js';
 import { type MessageView, PUBLISH_BODY_BYTES_MAX } from '../../clients/clients.js';
 import { counted } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
-import { readAll, secondCount } from '../arguments.js';
+import { durationSeconds, readAll, secondCount } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { agrees, print, warnOfNewTenant } from '../node-requests.js';
 import { delayedText, payloadText, retainedText } from '../tables/clients.js';
@@ -41,7 +42,19 @@ Quote a filter, because # begins a comment in a shell. No wildcard matches a fir
   $ shoalmq retained get config/mode                      # the payload, byte for byte
   $ shoalmq retained delete config/mode                   # subscribers are not told
   $ shoalmq retained delete 'test/#' --dry-run            # only counts
-  $ shoalmq retained delete 'test/#' --yes`;
+  $ shoalmq retained delete 'test/#' --yes
+  $ shoalmq retained list --older-than 30d                # the topics that nobody has set for 30 days
+  $ shoalmq retained delete 'sensors/#' --older-than 30d  # counts them, and asks
+
+An old message may still be in use, such as a setting or the status of a device that has stayed connected.`;
+
+const OLDER_THAN = [
+  '--older-than <age>',
+  'only those that are older, such as 12h or 30d',
+  ageSeconds,
+] as const;
+/** A deletion by age reads all messages that match its filter before it answers. */
+const STALE_DELETION_MS_MAX = 600_000;
 
 const DELAYED_HELP = `
 A message for $delayed/SECONDS/TOPIC waits in the cluster, and is then published to TOPIC. A filter concerns TOPIC.
@@ -74,6 +87,10 @@ interface RequestOptions extends Omit<PublishOptions, 'retain' | 'expiry' | 'cor
 interface DeleteOptions extends TenantOptions {
   readonly yes?: true;
   readonly dryRun?: true;
+}
+
+interface AgeOption {
+  readonly olderThan?: number;
 }
 
 export function addMessageCommands(program: Command): void {
@@ -112,6 +129,12 @@ function addProperty(entry: string, all: readonly string[][] = []): string[][] {
   const at = entry.indexOf('=');
   if (at < 0) throw new InvalidArgumentError('It takes NAME=VALUE.');
   return [...all, [entry.slice(0, at), entry.slice(at + 1)]];
+}
+
+/** Refuses `6m`, by which an operator who means months would delete nearly everything. */
+function ageSeconds(words: string): number {
+  if (/m\s*$/i.test(words)) throw new InvalidArgumentError('Write minutes as 6min, and months as 180d.');
+  return durationSeconds(words);
 }
 
 async function publish(
@@ -185,9 +208,14 @@ function addRetained(program: Command, requests: TenantRequests): void {
   retained.addHelpText('after', RETAINED_HELP);
   requests
     .listCommand(retained, 'list [filter]', 'list the retained messages, or those that match a filter')
-    .action(async (filter: string | undefined, options: PageOptions) =>
-      printResult(options, await requests.list(options, 'GET /api/v1/retained', { filter }), retainedText),
-    );
+    .option(...OLDER_THAN)
+    .action(async (filter: string | undefined, options: PageOptions & AgeOption) => {
+      const olderThanSeconds = options.olderThan;
+      const page = await (olderThanSeconds === undefined
+        ? requests.list(options, 'GET /api/v1/retained', { filter })
+        : requests.list(options, 'GET /api/v1/retained/stale', { filter, olderThanSeconds }));
+      printResult(options, page, retainedText);
+    });
   requests
     .command(retained, 'get <topic>', 'print the payload of a retained message')
     .action(async (topic: string, options: TenantOptions) =>
@@ -201,13 +229,46 @@ function addRetained(program: Command, requests: TenantRequests): void {
     )
     .option('-y, --yes', 'do not ask before deleting by a wildcard')
     .option(...DRY_RUN)
-    .action(async (filter: string, options: DeleteOptions) => {
-      const count = () => countMessages(requests, 'retained', filter, options);
+    .option(...OLDER_THAN)
+    .action(async (filter: string, options: DeleteOptions & AgeOption) => {
+      const { messages, count, remove } = await retainedDeletion(requests, filter, options);
       if (options.dryRun) return printDryRun(options, { retainedMessages: await count() });
-      if (!options.yes) await confirmDeletion('retained', filter, count);
-      const response = await requests.request(options, 'DELETE /api/v1/retained', { filter });
-      printResult(options, response, ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`);
+      if (!options.yes) await confirmDeletion(messages, filter, count);
+      printResult(
+        options,
+        await remove(),
+        ({ deleted }) => `deleted ${counted(deleted, 'retained message')}`,
+      );
     });
+}
+
+/** An age is fixed as a time first, so that the deletion takes no message that was too young for the count. */
+async function retainedDeletion(
+  requests: TenantRequests,
+  filter: string,
+  options: TenantOptions & AgeOption,
+) {
+  const olderThanSeconds = options.olderThan;
+  if (olderThanSeconds === undefined)
+    return {
+      messages: 'retained messages',
+      count: () => countMessages(requests, 'retained', filter, options),
+      remove: () => requests.request(options, 'DELETE /api/v1/retained', { filter }),
+    };
+  const list = (query: InputOf<'GET /api/v1/retained/stale'>) =>
+    requests.request(options, 'GET /api/v1/retained/stale', { ...query, filter, payloadBytesMax: 0 });
+  const { publishedBeforeMs } = await list({ olderThanSeconds, limit: 1 });
+  return {
+    messages: `retained messages older than ${amountText(olderThanSeconds, 'seconds')}`,
+    count: () => countItems(page => list({ ...page, publishedBeforeMs })),
+    remove: () =>
+      requests.request(
+        options,
+        'DELETE /api/v1/retained/stale',
+        { filter, publishedBeforeMs },
+        STALE_DELETION_MS_MAX,
+      ),
+  };
 }
 
 function addDelayed(program: Command, requests: TenantRequests): void {
@@ -241,7 +302,7 @@ function addDelayed(program: Command, requests: TenantRequests): void {
           ? requests.request(options, 'GET /api/v1/delayed/:id', { id: id! }).then(() => 1)
           : countMessages(requests, 'delayed', filter, options);
       if (options.dryRun) return printDryRun(options, { delayedMessages: await count() });
-      if (filter !== undefined && !yes) await confirmDeletion('delayed', filter, count);
+      if (filter !== undefined && !yes) await confirmDeletion('delayed messages', filter, count);
       const response = await (filter === undefined
         ? requests.request(options, 'DELETE /api/v1/delayed/:id', { id: id! })
         : requests.request(options, 'DELETE /api/v1/delayed', { filter }));
@@ -268,11 +329,15 @@ function countMessages(
 }
 
 /** Throws unless the filter has no wildcard, or the operator agrees. */
-async function confirmDeletion(kind: string, filter: string, count: () => Promise<number>): Promise<void> {
+async function confirmDeletion(
+  messages: string,
+  filter: string,
+  count: () => Promise<number>,
+): Promise<void> {
   if (!/[+#]/.test(filter)) return;
   if (
     process.stdin.isTTY &&
-    (await agrees(`Delete all ${kind} messages that match ${clean(filter)} (${await count()} now)? [y/N] `))
+    (await agrees(`Delete all ${messages} that match ${clean(filter)} (${await count()} now)? [y/N] `))
   )
     return;
   throw new ShoalError('SHOAL_ADMIN_REFUSED', 'nothing was deleted', {

@@ -3,7 +3,13 @@ import type { Shard } from '../shard.js';
 import { ConnectionReader } from './connection-reader.js';
 import { deleteDelayed } from './delayed-deletion.js';
 import { publish } from './operator-publisher.js';
-import { deleteRetained, readChildren, readRetained } from './retained-reader.js';
+import {
+  deleteRetained,
+  deleteStaleRetained,
+  readChildren,
+  readRetained,
+  searchRetained,
+} from './retained-reader.js';
 import { changeConnected, changeStored, kick } from './session-changes.js';
 import { appendEntries, editQueue } from './stored-queues.js';
 
@@ -34,6 +40,9 @@ export function shardResponder(shard: Shard): Responder<Kind> {
     retained: inTurn(request => readRetained(shard, request)),
     retainedChildren: inTurn(request => readChildren(shard, request)),
     deleteRetained: inTurn(request => deleteRetained(shard, request)),
+    clusterTime: inTurn(() => shard.turns.wallMs()),
+    searchRetained: inTurn(request => searchRetained(shard, request)),
+    deleteStaleRetained: inTurn(request => deleteStaleRetained(shard, request)),
     deleteDelayed: inTurn(request => deleteDelayed(shard, request)),
   };
 }

@@ -1,23 +1,33 @@
 /** Reads and deletes retained messages for an operator, with the requests that serve clients (contract/retain.ts). */
 
-import type { ByteReader } from '../../base/bytes.js';
+import type { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { MessageView, TopicLevel } from '../../clients/clients.js';
 import { viewOf } from '../../clients/message-view.js';
 import {
   type ChildrenScan,
   type Outcome,
   type RetainedScan,
+  type RetainedSearch,
   SLICE_BYTES_MAX,
 } from '../../clients/requests.js';
-import type { Slice } from '../../clients/scan.js';
+import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { OP } from '../../contract/contract.js';
 import { Message, readMessage } from '../../contract/message.js';
-import { cursorAt, readPageCount, readPageEnd, writeLookup, writeRetain } from '../../contract/retain.js';
+import {
+  cursorAt,
+  readPageCount,
+  readPageEnd,
+  writeClearUnlessLater,
+  writeLookup,
+  writeRetain,
+} from '../../contract/retain.js';
 import type { Shard } from '../shard.js';
 import { call, STORE_UNAVAILABLE } from './calls.js';
 
 /** A level may have millions of topics below it, so the search for its siblings reads only this many at a time. */
 const LOOKAHEAD = 8;
+/** A time before this one, the year 2001, comes from a clock that was not set, so the age of its message is unknown. */
+const KNOWN_TIME_MS_MIN = 978_307_200_000;
 
 export async function readRetained(shard: Shard, scan: RetainedScan): Promise<Outcome<Slice<MessageView>>> {
   const value = await lookUp(shard, scan);
@@ -45,30 +55,66 @@ function lookUp(shard: Shard, scan: RetainedScan): Promise<Slice<MessageView> | 
   );
 }
 
+/** Examines one whole slice whatever the limit is, so that a page which lacks one message does not advance one by one. */
+export async function searchRetained(
+  shard: Shard,
+  search: RetainedSearch,
+): Promise<Outcome<Slice<MessageView>>> {
+  const { publishedBeforeMs, limit } = search;
+  const found = await lookUp(shard, { ...search, limit: SLICE_ITEMS_MAX });
+  if (found === undefined) return STORE_UNAVAILABLE;
+  const text = search.topicContains?.toLowerCase() ?? '';
+  const isOldEnough = (atMs: number) =>
+    publishedBeforeMs === undefined || (atMs >= KNOWN_TIME_MS_MIN && atMs < publishedBeforeMs);
+  const items = found.items.filter(
+    one => isOldEnough(one.publishedAtMs) && one.topic.toLowerCase().includes(text),
+  );
+  const next = items.length > limit ? cursorAt(items[limit]!.topic) : found.next;
+  return { kind: 'ok', value: { items: items.slice(0, limit), next } };
+}
+
 /** Deletes one slice of the matching messages, and returns their topics. */
 export async function deleteRetained(shard: Shard, scan: RetainedScan): Promise<Outcome<Slice<string>>> {
   const found = await lookUp(shard, scan);
   if (found === undefined) return STORE_UNAVAILABLE;
-  const topics = found.items.map(({ topic }) => topic);
-  const store = shard.router.retainStoreOf(scan.tenant);
-  const clear = (topic: string) => {
+  return clearAll(shard, scan.tenant, found, (frame, tenant, { topic }) => {
     const empty = Object.assign(new Message(), {
       topic: Buffer.from(topic),
       retain: true,
       publishedAtMs: shard.turns.wallMs(),
     });
-    return call(
+    writeRetain(frame, tenant, empty);
+  });
+}
+
+/** Like `deleteRetained`, but a topic keeps a message that has replaced the one that the search found. */
+export async function deleteStaleRetained(
+  shard: Shard,
+  search: RetainedSearch,
+): Promise<Outcome<Slice<string>>> {
+  const found = await searchRetained(shard, search);
+  return found.kind === 'ok' ? clearAll(shard, search.tenant, found.value, writeClearUnlessLater) : found;
+}
+
+async function clearAll(
+  shard: Shard,
+  tenant: string,
+  { items, next }: Slice<MessageView>,
+  writeClear: (frame: ByteWriter, tenant: string, message: MessageView) => void,
+): Promise<Outcome<Slice<string>>> {
+  const store = shard.router.retainStoreOf(tenant);
+  const clear = (message: MessageView) =>
+    call(
       shard,
       store,
       OP.RETAIN_SET,
-      frame => writeRetain(frame, scan.tenant, empty),
+      frame => writeClear(frame, tenant, message),
       () => true,
     );
-  };
-  const isCleared = await Promise.all(topics.map(clear));
+  const isCleared = await Promise.all(items.map(clear));
   return isCleared.includes(undefined)
     ? STORE_UNAVAILABLE
-    : { kind: 'ok', value: { items: topics, next: found.next } };
+    : { kind: 'ok', value: { items: items.map(({ topic }) => topic), next } };
 }
 
 /** Lists the levels below a parent. Once a level is known to have children, the search skips the rest of them. */

@@ -17,12 +17,14 @@ import { getClient, listClients, listSubscriptions, rankClients } from './listin
 import {
   deleteDelayed,
   deleteRetained,
+  deleteStaleRetained,
   getDelayed,
   getRetained,
   listChildren,
   listDelayed,
   listQueue,
   listRetained,
+  listStaleRetained,
   publish,
 } from './messages.js';
 import { type ClusterAccess, RequestContext, tenantIn } from './request-context.js';
@@ -132,6 +134,10 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       throw new ClientsError('invalid', `message ${at + 1}: ${error.message}`);
     }
   };
+  const checkDeletion = (filter: string) => {
+    checkRetainedFilter(filter, limits);
+    demand(!filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
+  };
   return {
     async publish(request) {
       checkCount('messages', request.messages);
@@ -147,9 +153,16 @@ function messaging(access: ClusterAccess): Omit<Clients, Reading | Steering> {
       return getRetained(begin(access, name), name);
     },
     async deleteRetained(request) {
-      checkRetainedFilter(request.filter, limits);
-      demand(!request.filter.startsWith('$SYS/'), 'only the broker changes the topics below $SYS/');
+      checkDeletion(request.filter);
       return deleteRetained(begin(access, request), request);
+    },
+    async staleRetained(query) {
+      checkRetainedFilter(query.filter, limits);
+      return listStaleRetained(begin(access, query), query);
+    },
+    async deleteStaleRetained(query) {
+      checkDeletion(query.filter);
+      return deleteStaleRetained(begin(access, query), query);
     },
     clearRetained: async scope => deleteRetained(begin(access, scope), { ...scope, filter: EVERY_TOPIC }),
     async delayed(query) {

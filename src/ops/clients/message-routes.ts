@@ -24,7 +24,12 @@ const PUBLISHING = {
 } as const;
 
 export function messageRoutes(clients: Clients) {
-  return [...publishRoutes(clients), ...retainedRoutes(clients), ...delayedRoutes(clients)];
+  return [
+    ...publishRoutes(clients),
+    ...retainedRoutes(clients),
+    ...staleRoutes(clients),
+    ...delayedRoutes(clients),
+  ];
 }
 
 const newMessage = z
@@ -107,6 +112,7 @@ function retainedRoutes(clients: Clients) {
         ...paging,
         ...preview,
         filter: z.string().optional().describe('A topic filter, # by default.'),
+        topicContains: z.string().optional().describe('A part of the topic, in upper or lower case.'),
       }),
       response: clusterPageOf(message),
       handle: ({ query, tenant, caller }) =>
@@ -154,6 +160,46 @@ function retainedRoutes(clients: Clients) {
           .deleteRetained({ ...query, tenant })
           .then(deleted => ({ deleted }))
           .then(ok),
+    }),
+  ];
+}
+
+/** These routes have a path of their own, so that no earlier release can ignore the age and delete everything. */
+function staleRoutes(clients: Clients) {
+  const path = '/api/v1/retained/stale';
+  const age = {
+    olderThanSeconds: z.coerce.number().int().min(1).optional().describe('Give this or publishedBeforeMs.'),
+    publishedBeforeMs: z.coerce
+      .number()
+      .int()
+      .min(0)
+      .optional()
+      .describe('The time that a list has returned.'),
+  };
+  return [
+    route({
+      ...VIEWING,
+      path,
+      summary: 'List the retained messages that are older than an age',
+      query: z.object({ ...paging, ...preview, ...age, filter: z.string().default('#') }),
+      response: clusterPageOf(message).extend({
+        publishedBeforeMs: z
+          .number()
+          .describe('Pass it to later pages and to the deletion, so that all mean the same messages.'),
+      }),
+      handle: ({ query, tenant, caller }) =>
+        refuseNodeTopic(caller, query.filter) ?? clients.staleRetained({ ...query, tenant }).then(ok),
+    }),
+    route({
+      method: 'DELETE',
+      path,
+      summary: 'Delete the retained messages that are older than an age, without telling subscribers',
+      role: 'administrator',
+      scope: 'tenant',
+      query: z.object({ ...age, filter: z.string().describe('A topic, or a topic filter.') }),
+      response: z.object({ deleted: z.number() }),
+      handle: ({ query, tenant }) =>
+        clients.deleteStaleRetained({ ...query, tenant }).then(deleted => ok({ deleted })),
     }),
   ];
 }

@@ -9,13 +9,15 @@ import {
   type Paging,
   type Preview,
   type PublishResult,
+  type StaleQuery,
   type TopicLevel,
   type TopicName,
 } from '../../clients/clients.js';
-import { type DelayedScan, SLICE_BYTES_MAX } from '../../clients/requests.js';
+import { type DelayedScan, type RetainedSearch, SLICE_BYTES_MAX } from '../../clients/requests.js';
 import { SLICE_ITEMS_MAX, type Slice } from '../../clients/scan.js';
 import { quote } from '../../clients/words.js';
 import { idOfText } from '../../contract/delayed.js';
+import { demand } from './checks.js';
 import { describeOne, noSuchClient } from './listing.js';
 import { type RequestContext, tenantIn, unwrap } from './request-context.js';
 
@@ -69,11 +71,38 @@ export async function listQueue(
 }
 
 export function listRetained(context: RequestContext, query: Query<'retained'>): Promise<Page<MessageView>> {
-  const { filter = '#', payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  const { filter = '#', topicContains, payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
   const request = { tenant: tenantIn(query), filter, payloadBytesMax };
   return context.page(query, async scan =>
-    unwrap(await context.requestAny('retained', { ...scan, ...request })),
+    unwrap(
+      topicContains === undefined
+        ? await context.requestAny('retained', { ...scan, ...request })
+        : await context.requestAny('searchRetained', { ...scan, ...request, topicContains }),
+    ),
   );
+}
+
+export async function listStaleRetained(context: RequestContext, query: Query<'staleRetained'>) {
+  const { payloadBytesMax = PREVIEW_BYTES_DEFAULT } = query;
+  const search = await staleSearchOf(context, query);
+  const page = await context.page(query, async scan =>
+    unwrap(await context.requestAny('searchRetained', { ...scan, ...search, payloadBytesMax })),
+  );
+  return { ...page, publishedBeforeMs: search.publishedBeforeMs };
+}
+
+/** An age counts on the clock that has stamped the messages, from which this machine's clock may differ by any amount. */
+async function staleSearchOf(context: RequestContext, query: StaleQuery) {
+  const { filter, olderThanSeconds } = query;
+  demand(
+    (olderThanSeconds === undefined) !== (query.publishedBeforeMs === undefined),
+    'give either olderThanSeconds or publishedBeforeMs',
+  );
+  const tenant = tenantIn(query);
+  const nowMs = await context.requestAny('clusterTime', { tenant });
+  const { publishedBeforeMs = Math.max(0, Math.floor(nowMs) - olderThanSeconds! * 1_000) } = query;
+  demand(publishedBeforeMs <= nowMs, 'publishedBeforeMs is in the future; give milliseconds since 1970');
+  return { tenant, filter, publishedBeforeMs };
 }
 
 export async function getRetained(context: RequestContext, name: TopicName): Promise<MessageView> {
@@ -97,19 +126,23 @@ export function listChildren(
   );
 }
 
-export async function deleteRetained(
+export function deleteRetained(context: RequestContext, query: Query<'deleteRetained'>): Promise<number> {
+  return deleteInSlices(context, 'deleteRetained', { tenant: tenantIn(query), filter: query.filter });
+}
+
+export async function deleteStaleRetained(context: RequestContext, query: StaleQuery): Promise<number> {
+  return deleteInSlices(context, 'deleteStaleRetained', await staleSearchOf(context, query));
+}
+
+async function deleteInSlices(
   context: RequestContext,
-  query: Query<'deleteRetained'>,
+  kind: 'deleteRetained' | 'deleteStaleRetained',
+  search: Pick<RetainedSearch, 'tenant' | 'filter' | 'publishedBeforeMs'>,
 ): Promise<number> {
-  const request = {
-    tenant: tenantIn(query),
-    filter: query.filter,
-    limit: SLICE_ITEMS_MAX,
-    payloadBytesMax: 0,
-  };
+  const request = { ...search, limit: SLICE_ITEMS_MAX, payloadBytesMax: 0 };
   let deleted = 0;
   for (let from: string | undefined = ''; from !== undefined; ) {
-    const slice: Slice<string> = unwrap(await context.requestAny('deleteRetained', { ...request, from }));
+    const slice: Slice<string> = unwrap(await context.requestAny(kind, { ...request, from }));
     deleted += slice.items.length;
     from = slice.next;
   }

@@ -1,4 +1,6 @@
-/** The dry runs of the commands that delete, and the rules that an operator types. */
+/** The dry runs of the commands that delete, the rules that an operator types, and imported users. */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Command } from 'commander';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { commandLine } from '../../src/cli/command-line.js';
@@ -100,5 +102,36 @@ describe('a typed rule', () => {
     expect(await findings()).toContain('may deny nothing, for the client pump');
     expect((await run('acl set --client pump', 'deny all cmd/#')).stderr).toBe('');
     expect(await findings()).not.toContain('pump');
+  });
+});
+
+describe('imported users', () => {
+  const importUsers = (rows: readonly string[]) => {
+    const lines = rows.map(row => `${row},${'0'.repeat(64)}\n`);
+    writeFileSync(join(broker.dataDir, 'users.csv'), `user_id,tenant,password_hash\n${lines.join('')}`);
+    return run('users import users.csv --hash sha256');
+  };
+
+  it('name the tenants that they create', async () => {
+    const rows = ['eve,default', 'eve,DEFAULT'];
+    expect((await importUsers(rows)).stderr).toContain('These tenants are new: "DEFAULT".');
+    expect((await importUsers(rows)).stderr).not.toContain('are new');
+  });
+
+  it('are found by a part of their names, across full and short pages', async () => {
+    const names = Array.from({ length: 2_100 }, (_, at) => `u${1000 + at}${at % 299 === 0 ? '-Pump' : ''}`);
+    await importUsers(names.map(name => `${name},many`));
+    for (const limit of [3, 100]) {
+      const found: string[] = [];
+      for (let cursor = ''; cursor !== undefined; ) {
+        const { body } = await api.send(
+          `GET /api/v1/users?nameContains=pUMP&limit=${limit}&cursor=${cursor}`,
+        );
+        expect(body.items.length).toBeLessThanOrEqual(limit);
+        found.push(...body.items.map(({ name }) => name));
+        cursor = body.cursor;
+      }
+      expect(found).toEqual(names.filter(name => name.endsWith('Pump')));
+    }
   });
 });

@@ -1,9 +1,11 @@
 /** Defines the command `shoalmq users import`. */
 import { type Command, Option } from 'commander';
 import type { ResultOf } from '../../api/calls.js';
-import { streamAdmin } from '../../api/io/client.js';
+import { type AdminPort, callPages, streamAdmin } from '../../api/io/client.js';
 import { HASH_ALGORITHMS, SALT_POSITIONS } from '../../auth/foreign-hashes.js';
 import { ShoalError } from '../../base/errors.js';
+import { clean, list } from '../../control/finding.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, printReport, withNodeOptions } from '../node-requests.js';
 import type { ImportOptions } from '../user-files/user-files.js';
@@ -36,6 +38,20 @@ export function addUserImportCommand(users: Command): void {
     .action(importUsers);
 }
 
+/** Names the tenants that the import creates, because a cell such as `DEFAULT` may not be meant as one. */
+async function newTenantWarnings(
+  port: AdminPort,
+  users: readonly { readonly tenant: string }[],
+): Promise<string[]> {
+  const tenants = new Set(users.map(({ tenant }) => tenant));
+  tenants.delete(DEFAULT_TENANT);
+  if (tenants.size === 0) return [];
+  for (const { name } of (await callPages(port, 'GET /api/v1/tenants', {})).items) tenants.delete(name);
+  if (tenants.size === 0) return [];
+  const names = clean(list([...tenants].map(name => JSON.stringify(name))));
+  return [`These tenants are new: ${names}. Their users log in as TENANT/USER, and have separate topics.`];
+}
+
 async function importUsers(
   file: string,
   options: NodeRequestOptions & ImportOptions & { json?: true },
@@ -43,6 +59,7 @@ async function importUsers(
   const port = portOf(options);
   const { readUsers } = await import('../user-files/user-files.js');
   const { users, warnings } = await readUsers(file, options);
+  const ofTenants = await newTenantWarnings(port, users);
   for await (const outcome of streamAdmin<Outcome>(port, 'POST', '/api/v1/users/import', { users })) {
     const { added, replaced, unchanged, failure } = outcome;
     if (failure !== undefined) {
@@ -51,7 +68,7 @@ async function importUsers(
         remedy: 'Import the file again to add the rest.',
       });
     }
-    const report = { ...outcome, warnings: [...warnings, ...(outcome.warnings ?? [])] };
+    const report = { ...outcome, warnings: [...warnings, ...ofTenants, ...(outcome.warnings ?? [])] };
     printReport(options, report, () => `users: ${added} added, ${replaced} replaced, ${unchanged} unchanged`);
   }
 }

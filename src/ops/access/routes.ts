@@ -46,6 +46,12 @@ export interface AccessSources {
 const TENANT_RECORDS_MAX = 10_000;
 const TENANT_MEBIBYTES_MAX = 8;
 
+type PageQuery = Parameters<typeof readPage>[0];
+
+/** A search examines this many records for one page, so that it does not keep the main thread busy. */
+const EXAMINED_MAX = 2_000;
+
+const nameContains = z.string().optional().describe('A part of the name, in upper or lower case.');
 const name = z.string().min(1).max(NAME_LENGTH_MAX);
 
 const user = model('User', {
@@ -98,10 +104,10 @@ export function userRoutes(sources: AccessSources) {
       summary: 'List the stored users',
       role: 'viewer',
       scope: 'tenant',
-      query: z.object(paging),
+      query: z.object({ ...paging, nameContains }),
       response: pageOf(user),
       handle: request => {
-        const page = list(sources.records, USER, userId, request);
+        const page = search(sources.records, USER, userId, request);
         return ok({ ...page, items: page.items.map(shown), warnings: warningsOf(sources, 'users') });
       },
     }),
@@ -157,10 +163,10 @@ export function ruleRoutes(sources: AccessSources) {
       summary: 'List the stored access rules',
       role: 'viewer',
       scope: 'tenant',
-      query: z.object(paging),
+      query: z.object({ ...paging, nameContains }),
       response: pageOf(ruleList),
       handle: request => {
-        const page = list(sources.records, RULE_LIST, ruleListId, request);
+        const page = search(sources.records, RULE_LIST, ruleListId, request);
         return ok({ ...page, warnings: warningsOf(sources, 'rules', ...typoWarnings(page.items)) });
       },
     }),
@@ -290,11 +296,26 @@ function list<Value>(
   records: Records,
   kind: RecordKind<Value>,
   idOf: (value: Value) => string,
-  { tenant, query }: ApiRequest<unknown, Parameters<typeof readPage>[0]>,
+  { tenant, query }: ApiRequest<unknown, PageQuery>,
 ): { items: Value[]; cursor?: string } {
   // The prefix of a tenant "a/b" would match records of the tenant "a".
   if (tenant !== undefined && tenantError(tenant) !== undefined) return { items: [] };
   return readPage(query, after => records.list(kind, tenant === undefined ? '' : `${tenant}/`, after), idOf);
+}
+
+/** The rules for all clients have no name. They apply to every name, so each search finds them. */
+function search<Value extends { readonly name: string }>(
+  records: Records,
+  kind: RecordKind<Value>,
+  idOf: (value: Value) => string,
+  request: ApiRequest<unknown, PageQuery & { readonly nameContains?: string | undefined }>,
+): { items: Value[]; cursor?: string } {
+  const { query } = request;
+  const text = query.nameContains?.toLowerCase();
+  if (!text) return list(records, kind, idOf, request);
+  const examined = list(records, kind, idOf, { ...request, query: { ...query, limit: EXAMINED_MAX } });
+  const items = examined.items.filter(({ name }) => name === '' || name.toLowerCase().includes(text));
+  return items.length > query.limit ? readPage(query, () => items, idOf) : { ...examined, items };
 }
 
 function invalid(error: string | undefined): Refusal | undefined {

@@ -30,6 +30,12 @@ export function useOneTenant(): string {
   return useSession().tenant ?? DEFAULT_TENANT;
 }
 
+/** Returns whether lists name the node of each row. A key that may not see the cluster cannot count its nodes. */
+export function useHasSeveralNodes(): boolean {
+  const { caller, health } = useSession();
+  return !seesCluster(caller) || (health.data?.nodes.length ?? 0) > 1;
+}
+
 export function seesCluster({ role, tenant }: Caller): boolean {
   return role !== 'publisher' && tenant === undefined;
 }

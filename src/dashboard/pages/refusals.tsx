@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import type { RefusalKind, RefusalsReport, RefusedClient } from '../../clients/refusals.js';
 import { useLoad } from '../loading.js';
 import { goTo, linkTo } from '../location.js';
-import { type PageProps, useSession } from '../session.js';
+import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, plural, visible } from '../values/format.js';
 import { Form, Input, Tabs } from '../widgets/forms.js';
 import { Await, Badge, Card, ClientLink, Empty, Heading, Name, When } from '../widgets/layout.js';
@@ -86,7 +86,7 @@ function Cause({ refusal }: { readonly refusal: Refusal }): VNode {
         </p>
       )}
       <p class="finding accent">{remedy}</p>
-      <Table rows={clients} keyOf={(_, at) => at} columns={columnsOf(refusal)} empty={null} />
+      <Table rows={clients} keyOf={(_, at) => at} columns={useColumns(refusal)} empty={null} />
       {unlisted > 0 && (
         <p class="muted">Other clients had {plural(unlisted, 'more refusal')}. Search to find one of them.</p>
       )}
@@ -94,7 +94,7 @@ function Cause({ refusal }: { readonly refusal: Refusal }): VNode {
   );
 }
 
-function columnsOf({ kind, tenant, clients }: Refusal): (Column<RefusedClient> | false)[] {
+function useColumns({ kind, tenant, clients }: Refusal): (Column<RefusedClient> | false)[] {
   const has = (field: keyof RefusedClient) => clients.some(client => client[field]);
   return [
     has('clientId') && {
@@ -112,7 +112,7 @@ function columnsOf({ kind, tenant, clients }: Refusal): (Column<RefusedClient> |
       cell: ({ detail = '' }) => <span class="prose reason">{visible(detail)}</span>,
     },
     kind === 'connection' && has('listener') && { title: 'Listener', cell: ({ listener }) => listener },
-    { title: 'Node', cell: ({ node }) => node, isOptional: true },
+    useHasSeveralNodes() && { title: 'Node', cell: ({ node }) => node, isOptional: true },
     { title: 'Times', cell: client => count(client.count), isNumber: true },
     { title: 'Last', cell: ({ lastAtMs }) => <When atMs={lastAtMs} />, isNumber: true },
   ];

@@ -99,10 +99,10 @@ function RulesField({ list }: { readonly list?: RuleList }): VNode {
   );
 }
 
-export function Rules(): VNode {
+export function Rules({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
   const firstTenant = useOneTenant();
-  const paged = usePages('GET /api/v1/access-rules', { tenant }, PER_PAGE);
+  const paged = usePages('GET /api/v1/access-rules', { tenant, nameContains }, PER_PAGE);
   const offer = useOffer('rights', paged.data?.items.length ?? 0, paged.reload);
   const set = (subject: Subject, { rules }: Values) => store(subject, rules).finally(paged.reload);
   const actions = (list: RuleList) => (
@@ -161,7 +161,7 @@ export function Rules(): VNode {
           mayChange && { title: '', cell: actions },
         ]}
         empty={
-          <Empty title="There are no stored rules">
+          <Empty title={nameContains ? 'No rules match' : 'There are no stored rules'}>
             The rules of a client id come first, then those of its user, then those for all clients.
           </Empty>
         }

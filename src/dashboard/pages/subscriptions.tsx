@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { NEVER, usePages } from '../loading.js';
-import { type PageProps, useSession } from '../session.js';
+import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { Card, Empty, Heading, Link } from '../widgets/layout.js';
 import { queryOf, SearchForm } from '../widgets/search.js';
 import { keyOfSubscription, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
@@ -50,7 +50,7 @@ export function SubscriptionsPage({ params: { by = 'topic', text = '' } }: PageP
             useTenantColumn(),
             SUBSCRIPTION.qos,
             SUBSCRIPTION.state,
-            { title: 'Node', cell: ({ node }) => node, isOptional: true },
+            useHasSeveralNodes() && { title: 'Node', cell: ({ node }) => node, isOptional: true },
             SUBSCRIPTION.options,
           ]}
           empty={empty}

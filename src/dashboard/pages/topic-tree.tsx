@@ -1,37 +1,45 @@
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
-import { NEVER, usePages } from '../loading.js';
+import { NEVER, useLoadWith, usePages } from '../loading.js';
+import { readList } from '../requests.js';
 import { useOneTenant } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { count, plural } from '../values/format.js';
-import type { LiveLevel, LiveTree } from '../values/live-tree.js';
+import { type LiveLevel, type LiveTree, sortedNames, type TreeOrder } from '../values/live-tree.js';
+import { Input, Select } from '../widgets/forms.js';
 import { Await, Empty, Link, Name } from '../widgets/layout.js';
 import { MessagePreview } from '../widgets/sparkplug.js';
 
 const LEVELS_PER_PAGE = 100;
-const BY_NUMBERS = new Intl.Collator('en', { numeric: true }).compare;
+/** A search may read all retained messages, so it waits this long for the next key. */
+const TYPING_MS = 250;
+const ORDERS: Readonly<Record<TreeOrder, string>> = {
+  name: 'Name',
+  messages: 'Most messages',
+  topics: 'Most live topics',
+};
 
 interface TreeProps {
   readonly tree: LiveTree<TraceEvent>;
   /** The retained levels are loaded again when this number changes. */
   readonly changes: number;
+  readonly order: TreeOrder;
   readonly selected: string | undefined;
   readonly onSelect: (topic: string) => void;
 }
 
-/** Renders the retained and the live topics as one tree, or the live topics that contain a text. */
-export function TopicTree(props: TreeProps): VNode {
+/** Renders the retained and the live topics as one tree, or those that contain a text. */
+export function TopicTree(given: Omit<TreeProps, 'order'>): VNode {
   const [text, setText] = useState('');
+  const [order, setOrder] = useState<TreeOrder>('name');
+  const props = { ...given, order };
   return (
     <>
-      <input
-        type="search"
-        aria-label="Find a live topic"
-        placeholder="Find a live topic"
-        spellcheck={false}
-        onInput={event => setText(event.currentTarget.value)}
-      />
+      <div class="inline">
+        <Input label="Find in the tree" name="text" placeholder="a part of a topic" onInput={setText} />
+        <Select label="Sort by" name="order" options={ORDERS} onChange={one => setOrder(one as TreeOrder)} />
+      </div>
       <div class="tree">
         {text === '' ? (
           <Levels {...props} parent={undefined} live={props.tree.root} />
@@ -44,27 +52,47 @@ export function TopicTree(props: TreeProps): VNode {
 }
 
 function Found({ text, ...props }: TreeProps & { readonly text: string }): VNode {
+  const { tree, order, changes } = props;
+  const query = { topicContains: text, tenant: useOneTenant(), limit: LEVELS_PER_PAGE };
+  const loaded = useLoadWith(JSON.stringify([query, changes]), NEVER, async signal => {
+    await new Promise(resolve => setTimeout(resolve, TYPING_MS));
+    return readList('GET /api/v1/retained', query, signal);
+  });
+  const retained = new Map(
+    loaded.data?.items.map(message => [message.topic, { message, hasChildren: false }]),
+  );
   const wanted = text.toLowerCase();
-  const topics = [...props.tree.topics()].filter(topic => topic.toLowerCase().includes(wanted));
-  if (topics.length === 0)
-    return (
-      <Empty title="No live topic contains this text">
-        It has no wildcards. The page <Link to="retained">Retained</Link> searches the retained topics by a
-        filter.
-      </Empty>
-    );
+  const live = [...tree.topics()].filter(topic => topic.toLowerCase().includes(wanted));
+  const topics = sortedNames(new Set([...live, ...retained.keys()]), order, topic => tree.find(topic));
   return (
-    <ul>
-      {topics
-        .slice(0, LEVELS_PER_PAGE)
-        .sort(BY_NUMBERS)
-        .map(topic => (
-          <Level key={topic} {...props} topic={topic} name={topic} live={props.tree.find(topic)} />
+    <>
+      <ul>
+        {topics.slice(0, LEVELS_PER_PAGE).map(topic => (
+          <Level
+            key={topic}
+            {...props}
+            topic={topic}
+            name={topic}
+            retained={retained.get(topic)}
+            live={tree.find(topic)}
+          />
         ))}
-      {topics.length > LEVELS_PER_PAGE && (
-        <li class="muted">and {count(topics.length - LEVELS_PER_PAGE)} more</li>
-      )}
-    </ul>
+      </ul>
+      <Await loaded={loaded}>
+        {({ cursor }) =>
+          topics.length === 0 ? (
+            <Empty title="No topic contains this text">
+              It has no wildcards, and finds no retained topic that begins with <code>$</code>. The page{' '}
+              <Link to="retained">Retained</Link> searches by a filter.
+            </Empty>
+          ) : (
+            (topics.length > LEVELS_PER_PAGE || cursor !== undefined) && (
+              <p class="muted">These are the first {LEVELS_PER_PAGE}. A longer text finds fewer.</p>
+            )
+          )
+        }
+      </Await>
+    </>
   );
 }
 
@@ -88,7 +116,10 @@ function Levels({
   const [liveMax, setLiveMax] = useState(LEVELS_PER_PAGE);
   const retained = new Map(paged.data?.items.map(level => [level.name, level]));
   const liveNames = [...(live?.children.keys() ?? [])].filter(name => !retained.has(name));
-  const names = [...retained.keys(), ...liveNames.slice(0, liveMax)].sort(BY_NUMBERS);
+  const sorted = (all: readonly string[]) => sortedNames(all, props.order, name => live?.children.get(name));
+  // In the order of names the earliest levels are shown, so that new ones do not displace them.
+  const shownLive = (props.order === 'name' ? liveNames : sorted(liveNames)).slice(0, liveMax);
+  const names = sorted([...retained.keys(), ...shownLive]);
   const more = (label: string, onClick: (() => void) | undefined | false) =>
     onClick && (
       <button type="button" class="small" onClick={onClick}>
@@ -133,7 +164,7 @@ function Levels({
 interface LevelProps extends TreeProps {
   readonly topic: string;
   readonly name: string;
-  readonly retained?: ItemOf<'GET /api/v1/retained/children'> | undefined;
+  readonly retained?: Pick<ItemOf<'GET /api/v1/retained/children'>, 'message' | 'hasChildren'> | undefined;
   readonly live: LiveLevel<TraceEvent> | undefined;
 }
 
@@ -142,7 +173,9 @@ function Level({ topic, name, retained, live, ...props }: LevelProps): VNode {
   const [isOpen, setOpen] = useState(leadsToSelected);
   useEffect(() => void (leadsToSelected && setOpen(true)), [props.selected]);
   const hasChildren = retained?.hasChildren === true || (live?.children.size ?? 0) > 0;
-  const message = live?.values.at(-1) ?? retained?.message;
+  const [seen, stored] = [live?.values.at(-1), retained?.message];
+  // A message may have been retained while the page was closed or paused.
+  const message = seen && stored && stored.publishedAtMs > seen.atMs ? stored : (seen ?? stored);
   const click = () => {
     if (message !== undefined) props.onSelect(topic);
     setOpen(!isOpen);

@@ -20,7 +20,7 @@ import { Payload } from '../widgets/payload.js';
 import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
 import { keyOfSubscription, SUBSCRIPTION } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
-import { RetainedDeletion } from './retained.js';
+import { RetainedDeletion } from './retained-deletion.js';
 
 const RECEIVERS_PER_PAGE = 8;
 const VALUES_PER_STEP = 50;
@@ -72,7 +72,7 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
         {values.length > 0 ? (
           <LiveValues values={values} />
         ) : matches(filter, topic) ? (
-          <p class="muted">No message has been seen since this page opened.</p>
+          <p class="muted">No message has been seen while this page was open.</p>
         ) : (
           <Notice tone="plain">
             The filter <Name text={filter} /> does not match this topic.{' '}

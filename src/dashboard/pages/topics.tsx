@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
+import type { Caller } from '../../control/route.js';
 import { goTo } from '../location.js';
 import { type PageProps, useOneTenant, useSession } from '../session.js';
 import { type TraceEvent, type Tracing, useTrace } from '../tracing.js';
@@ -20,10 +21,24 @@ function weightOf({ sparkplug }: TraceEvent): number {
   return sparkplug === undefined ? 1 : 1 + Math.floor(JSON.stringify(sparkplug).length / 1_000);
 }
 
+/** The last tree of each login. It outlasts the page, but no other login ever sees it. */
+const keptTrees = new WeakMap<Caller, { readonly view: string; readonly tree: LiveTree<TraceEvent> }>();
+
+/** Returns the tree of the last visit if that had the same view, and otherwise an empty one. */
+function useTree(view: string): { readonly tree: LiveTree<TraceEvent>; readonly isResumed: boolean } {
+  const { caller } = useSession();
+  return useMemo(() => {
+    const kept = keptTrees.get(caller);
+    const tree = kept?.view === view ? kept.tree : new LiveTree(weightOf);
+    keptTrees.set(caller, { view, tree });
+    return { tree, isResumed: tree.root.messages > 0 };
+  }, [caller, view]);
+}
+
 export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNode {
   const tenant = useOneTenant();
   const { decode, switchFor } = useDecoding();
-  const tree = useMemo(() => new LiveTree(weightOf), [filter, decode]);
+  const { tree, isResumed } = useTree(JSON.stringify([tenant, filter, decode]));
   tree.watched = topic;
   const [gap, setGap] = useState<{ tree: object; text: string } | undefined>(undefined);
   // The retained levels of the tree are loaded again when this page has changed them.
@@ -42,13 +57,9 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
   );
   const missed =
     gap?.tree === tree ? gap.text : tree.isFull && `the tree holds ${count(LEVELS_MAX)} levels at most`;
-  const { topics, messages } = tree.root;
   return (
     <>
-      <Heading
-        title="Topics"
-        about={`The retained topics, and ${plural(messages, 'message')} on ${plural(topics, 'topic')} since this page opened.`}
-      >
+      <Heading title="Topics" about={summaryOf(tree, isResumed)}>
         <LiveControl live={live} />
         {switchFor([filter, topic, ...tree.root.children.keys()])}
       </Heading>
@@ -88,6 +99,13 @@ export function TopicsPage({ params: { filter = '#', topic } }: PageProps): VNod
       </div>
     </>
   );
+}
+
+function summaryOf({ root: { topics, messages } }: LiveTree<TraceEvent>, isResumed: boolean): string {
+  const when = isResumed
+    ? 'while this page was open. It has missed those in between'
+    : 'since this page opened';
+  return `The retained topics, and ${plural(messages, 'message')} on ${plural(topics, 'topic')} ${when}.`;
 }
 
 function Missed({

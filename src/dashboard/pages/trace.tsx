@@ -1,6 +1,6 @@
 import type { VNode } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import { type PageProps, useSession } from '../session.js';
+import { DEFAULT_TENANT, type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { type TraceEvent, useTrace } from '../tracing.js';
 import { timeOfDay, visible } from '../values/format.js';
 import { Badge, Card, ClientLink, Empty, Heading, Name, Notice, type Tone } from '../widgets/layout.js';
@@ -28,13 +28,15 @@ interface Row extends TraceEvent {
   readonly number: number;
 }
 
-function clientCell({ clientId, tenant, address, node }: Row): VNode {
+function Origin({ row: { clientId, tenant, address, node } }: { readonly row: Row }): VNode {
+  const places = [
+    tenant && tenant !== DEFAULT_TENANT && `tenant ${visible(tenant)}`,
+    useHasSeveralNodes() && `node ${node}`,
+  ];
   return (
     <div>
       {clientId ? <ClientLink clientId={clientId} tenant={tenant} /> : address}
-      <div class="muted origin">
-        {tenant !== undefined && `tenant ${visible(tenant)}, `}node {node}
-      </div>
+      <div class="muted origin">{places.filter(Boolean).join(', ')}</div>
     </div>
   );
 }
@@ -60,7 +62,7 @@ const COLUMNS: readonly Column<Row>[] = [
     title: 'Event',
     cell: ({ kind, packet }) => <Badge tone={TONES[kind]}>{`${packet ?? ''} ${kind}`}</Badge>,
   },
-  { title: 'Client', cell: clientCell },
+  { title: 'Client', cell: row => <Origin row={row} /> },
   { title: 'Message', cell: messageCell },
   { title: 'Details', cell: ({ detail }) => detail !== '' && <bdi class="prose">{visible(detail)}</bdi> },
 ];

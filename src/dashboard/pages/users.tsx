@@ -1,10 +1,12 @@
 import type { VNode } from 'preact';
+import { useRef } from 'preact/hooks';
 import type { ItemOf } from '../../api/calls.js';
 import { joinLogin } from '../../plugin/login-name.js';
 import { usePages } from '../loading.js';
+import { goTo } from '../location.js';
 import { call, readList } from '../requests.js';
-import { useOneTenant, useSession } from '../session.js';
-import { Checkbox, Dialog, Input, type Values } from '../widgets/forms.js';
+import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { Checkbox, Dialog, Form, Input, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name, When } from '../widgets/layout.js';
 import { PagedTable, useTenantColumn } from '../widgets/table.js';
 import { TenantSelect } from '../widgets/tenant-choice.js';
@@ -15,12 +17,24 @@ type User = ItemOf<'GET /api/v1/users'>;
 
 const PER_PAGE = 20;
 
-export function UsersPage(): VNode {
+export function UsersPage({ params: { text } }: PageProps): VNode {
+  const rules = useRef<HTMLDivElement>(null);
   return (
     <>
-      <Heading title="Users and access rules" about="The logins and rights that are stored in the broker." />
-      <Users />
-      <Rules />
+      <Heading title="Users and access rules" about="The logins and rights that are stored in the broker.">
+        <button type="button" onClick={() => rules.current!.scrollIntoView()}>
+          Go to the rules
+        </button>
+      </Heading>
+      <Card>
+        <Form action="Search" onSubmit={values => goTo('users', values)}>
+          <Input label="Find users and rules" name="text" value={text} placeholder="a part of a name" />
+        </Form>
+      </Card>
+      <Users nameContains={text} />
+      <div ref={rules}>
+        <Rules nameContains={text} />
+      </div>
     </>
   );
 }
@@ -59,9 +73,9 @@ function NewUser({ onSubmit }: { readonly onSubmit: (values: Values) => unknown 
   );
 }
 
-function Users(): VNode {
+function Users({ nameContains }: { readonly nameContains: string | undefined }): VNode {
   const { tenant, mayChange } = useSession();
-  const paged = usePages('GET /api/v1/users', { tenant }, PER_PAGE);
+  const paged = usePages('GET /api/v1/users', { tenant, nameContains }, PER_PAGE);
   const offer = useOffer('login', paged.data?.items.length ?? 0, paged.reload);
   const set = async ({ tenant, name = '', password = '', scram }: Values) => {
     const body = { password, scram: scram !== undefined };
@@ -118,7 +132,13 @@ function Users(): VNode {
           { title: 'Changed', cell: ({ changedAtMs }) => <When atMs={changedAtMs} /> },
           mayChange && { title: '', cell: actions },
         ]}
-        empty={<Empty title="There are no stored users">A user of a tenant logs in as TENANT/USER.</Empty>}
+        empty={
+          nameContains ? (
+            <Empty title="No user matches">Search for a part of the name, without the tenant.</Empty>
+          ) : (
+            <Empty title="There are no stored users">A user of a tenant logs in as TENANT/USER.</Empty>
+          )
+        }
       />
     </Card>
   );

@@ -81,3 +81,18 @@ export function matches(filter: string, topic: string): boolean {
   const hasDepth = hasRest ? levels.length >= wanted.length : levels.length === wanted.length;
   return hasDepth && wanted.every((level, at) => level === '+' || level === levels[at]);
 }
+
+export type TreeOrder = 'name' | 'messages' | 'topics';
+
+const BY_NUMBERS = new Intl.Collator('en', { numeric: true }).compare;
+
+/** Sorts names alphabetically, or by a count of their levels, the highest first. */
+export function sortedNames(
+  names: Iterable<string>,
+  order: TreeOrder,
+  levelOf: (name: string) => LiveLevel<unknown> | undefined,
+): string[] {
+  return Array.from(names, name => ({ name, count: order === 'name' ? 0 : (levelOf(name)?.[order] ?? 0) }))
+    .sort((one, other) => other.count - one.count || BY_NUMBERS(one.name, other.name))
+    .map(({ name }) => name);
+}

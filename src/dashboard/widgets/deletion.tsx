@@ -11,7 +11,8 @@ interface DeletionProps<Loss> {
   /** Names what is deleted. A count is shown only for the target for which it was made. */
   readonly target: string;
   readonly count: (signal: AbortSignal) => Promise<Loss>;
-  readonly onSubmit: () => Promise<string>;
+  /** The loss is undefined if the count has failed. */
+  readonly onSubmit: (loss: Loss | undefined) => Promise<string>;
   readonly children: (loss: Loss) => ComponentChildren;
 }
 
@@ -31,6 +32,7 @@ export function Deletion<Loss extends object>({
   return (
     <Dialog
       {...dialog}
+      onSubmit={() => dialog.onSubmit(loaded.data)}
       onToggle={opens => setState({ isOpen: opens, round: round + 1 })}
       isWaiting={loaded.data === undefined && loaded.error === undefined}
       isDangerous

@@ -1,6 +1,6 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Paged } from '../loading.js';
-import { useSession } from '../session.js';
+import { DEFAULT_TENANT, useSession } from '../session.js';
 import { count } from '../values/format.js';
 import { Await, Name } from './layout.js';
 
@@ -11,6 +11,8 @@ export interface Column<Row> {
   readonly isNumber?: boolean;
   /** True if the column is left out where space is short, because a linked page has it too. */
   readonly isOptional?: boolean;
+  /** If this is given, the column appears only while a row needs it. */
+  readonly isNeededBy?: (row: Row) => boolean;
 }
 
 interface TableProps<Row> {
@@ -31,7 +33,9 @@ function classOf<Row>({ title, isNumber, isOptional }: Column<Row>): string {
 
 /** Renders rows. Where space is short, each row becomes a block with the columns' titles as labels. */
 export function Table<Row>(props: TableProps<Row> & { readonly rows: readonly Row[] }): VNode {
-  const columns = props.columns.filter(column => column !== false);
+  const columns = props.columns
+    .filter(column => column !== false)
+    .filter(({ isNeededBy }) => isNeededBy === undefined || props.rows.some(isNeededBy));
   if (props.rows.length === 0) return <div>{props.empty}</div>;
   return (
     <div class={columns.length > NARROW_COLUMNS_MAX ? 'table wide' : 'table'}>
@@ -96,6 +100,7 @@ export function useTenantColumn(): Column<{ readonly tenant?: string | undefined
   return (
     useSession().tenant === undefined && {
       title: 'Tenant',
+      isNeededBy: ({ tenant = DEFAULT_TENANT }) => tenant !== DEFAULT_TENANT,
       cell: ({ tenant }) => tenant !== undefined && <Name text={tenant} />,
     }
   );

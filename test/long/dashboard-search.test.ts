@@ -1,0 +1,173 @@
+/**
+ * Looks for stale topics, busy topics and users on a lone node in Chromium. With `SHOALMQ_SCREENSHOTS=FOLDER` the pages are
+ * saved there as pictures, of which `topics-1280.png` is docs/pictures/topics.png.
+ */
+import { join } from 'node:path';
+import { type Browser, chromium, type Page } from 'playwright-core';
+import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
+import { Broker } from '../e2e/broker.js';
+import { connect, cutAllClients, sleep } from '../e2e/client/client.js';
+import { DEADLINE_MS, eventually } from '../e2e/deadline.js';
+import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
+import { findProgram, lacksProgram } from '../requirements.js';
+import { QUIET } from './browser.js';
+
+describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => {
+  const broker = new Broker({ set: { 'admin.port': 0 } });
+  const api = new ApiClient(broker);
+  const faults: string[] = [];
+  let browser: Browser;
+  let page: Page;
+
+  const button = (name: string) => page.getByRole('button', { name, exact: true });
+  const sees = (text: string) => page.getByText(text).first().waitFor();
+  const visit = (address: string) => page.goto(new URL(`#/${address}`, page.url()).href);
+  const shows = (selector: string, texts: readonly string[]) =>
+    eventually(async () => expect(await page.locator(selector).allTextContents()).toEqual(texts));
+
+  async function follow(query: string): Promise<void> {
+    await visit(`topics?${query}`);
+    await page.getByText('live', { exact: true }).waitFor();
+  }
+
+  async function expectToFit(name: string): Promise<void> {
+    const folder = process.env.SHOALMQ_SCREENSHOTS;
+    for (const width of [390, 1280]) {
+      await page.setViewportSize({ width, height: 800 });
+      if (folder !== undefined)
+        await page.screenshot({ path: join(folder, `${name}-${width}.png`), animations: 'disabled' });
+      await eventually(async () =>
+        expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBe(width),
+      );
+    }
+  }
+
+  beforeAll(async () => {
+    await broker.start();
+    await restartBehind(broker, 40 * DAY_MS);
+    await retain(broker, ['meters/1', 'meters/2', 'meters/3']);
+    await restartBehind(broker, 0);
+    browser = await chromium.launch({ executablePath: findProgram('chromium')!, args: QUIET });
+    page = await browser.newPage();
+    page.setDefaultTimeout(DEADLINE_MS);
+    page.on('pageerror', error => faults.push(error.message));
+    await page.goto(/http\S+#login=\S+/.exec((await api.run('dashboard')).stdout)![0]);
+    await sees('Healthy');
+  });
+  afterEach(async () => {
+    cutAllClients();
+    await visit('bans');
+    await sees('Nobody is banned');
+    expect(faults).toEqual([]);
+  });
+  afterAll(async () => {
+    await Promise.all([browser?.close(), broker.kill9()]);
+    broker.removeFiles();
+  });
+
+  it('lists stale topics, and deletes by the chosen age even before a search', async () => {
+    await retain(broker, ['meters/4']);
+    await visit('retained?olderThan=2592000');
+    await shows('td:first-child', ['meters/1', 'meters/2', 'meters/3']);
+    await expectToFit('stale');
+    await visit('retained');
+    await sees('meters/4');
+    await page.getByLabel('Older than').selectOption('7 d');
+    await button('Delete all that match').click();
+    await sees('This deletes 3 retained messages');
+    await expectToFit('deletion');
+    await retain(broker, ['meters/2']);
+    const request = page.waitForRequest(one => one.method() === 'DELETE');
+    await page.getByRole('dialog').locator(button('Delete all that match')).click();
+    expect((await request).url()).toContain('publishedBeforeMs');
+    await sees('Deleted 2 retained messages');
+    await page.getByLabel('Older than').selectOption('Any age');
+    await button('Search').click();
+    await shows('td:first-child', ['meters/2', 'meters/4']);
+  });
+
+  it('keeps the values of topics during a visit to another page, and finds retained topics', async () => {
+    const device = await connect(broker, { version: 5, clientId: 'oven-1' });
+    const publish = (topic: string, payload: string) =>
+      device.publish(`plant/${topic}`, payload, { qos: 1, retain: true });
+    await publish('line-2/Recipe', 'rye bread');
+    await page.reload();
+    await follow('topic=plant/line-1/oven');
+    for (let at = 0; at < 40; at++) {
+      await publish(
+        'line-1/oven',
+        `{"celsius":${(220 - 60 * 0.9 ** at * Math.cos(at / 3)).toFixed(1)},"fan":"on"}`,
+      );
+      if (at % 2 === 0) await publish('line-1/belt', '{"speed":0.4}');
+      if (at % 5 === 0) await publish('line-2/mixer', '{"rpm":90}');
+      await sleep(25); // The chart needs distinct times.
+    }
+    await publish('line-1/door', 'closed');
+    await sees('69 messages');
+    await page.getByLabel('Sort by').selectOption('Most messages');
+    await page.getByRole('button', { name: 'line-2' }).click();
+    await sees('rye bread');
+    await expectToFit('topics');
+    await visit('bans');
+    await sees('Nobody is banned');
+    await publish('line-1/door', 'ajar');
+    await follow('topic=plant/line-1/oven');
+    await sees('Last values (40)');
+    await sees('It has missed those in between');
+    await sees('ajar');
+    await page.getByLabel('Find in the tree').fill('rECIPE');
+    await shows('.level > bdi', ['plant/line-2/Recipe']);
+    await follow('tenant=other');
+    await sees('0 messages');
+  });
+
+  it('sorts the tree by its counts, also beyond the levels that it shows', async () => {
+    const device = await connect(broker, { version: 5 });
+    await follow('filter=fleet/%23');
+    const quiet = Array.from({ length: 120 }, (_, at) => `sensor-${at}`);
+    for (const name of [...quiet, 'wide/a', 'wide/b', 'talker', 'talker', 'talker'])
+      await device.publish(`fleet/${name}`, '1', { qos: 1 });
+    await sees('125 messages');
+    await page.getByRole('button', { name: 'fleet' }).click();
+    for (const [label, first] of Object.entries({
+      Name: 'sensor-0',
+      'Most live topics': 'wide',
+      'Most messages': 'talker',
+    })) {
+      await page.getByLabel('Sort by').selectOption({ label });
+      await shows('.tree ul ul > li:first-child > .level > bdi', [first]);
+    }
+    await expectToFit('sorted');
+  });
+
+  it('finds users with their rules, and names tenants only once there is a second', async () => {
+    const rules = [{ permission: 'allow', action: 'all', topic: 'a' }];
+    await api.send('PUT /api/v1/access-rules/all', { rules });
+    for (const name of ['lamp-1', 'pump-1']) {
+      await api.send(`PUT /api/v1/users/${name}`, { password: 'secret' });
+      await api.send(`PUT /api/v1/access-rules/users/${name}`, { rules });
+    }
+    await visit('users');
+    await page.getByLabel('Find users and rules').fill('PUMP');
+    await button('Search').click();
+    await shows('td:first-child', ['pump-1', 'All clients ', 'User pump-1']);
+    await shows('th:text-is("Tenant")', []);
+    await expectToFit('users');
+    await api.send('PUT /api/v1/users/pump-2?tenant=acme', { password: 'secret' });
+    await shows('td[data-title="Tenant"]', ['acme', 'default']);
+  });
+
+  it('has no column for the node', async () => {
+    await (await connect(broker, { version: 5 })).subscribe('alerts/#');
+    await visit('subscriptions');
+    await sees('alerts/#');
+    await shows('th:text-is("Node")', []);
+  });
+
+  it('asks a device on a phone', async () => {
+    await visit('request');
+    await sees('How the device responds');
+    await expectToFit('request');
+  });
+});

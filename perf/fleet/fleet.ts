@@ -14,6 +14,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError } from 'commander';
 import { type Certificate, makeCertificate } from '../certificate.js';
 import { describeMachine } from '../machine.js';
@@ -102,7 +103,12 @@ function commandOf(): Command {
     )
     .option('--rounds <n>', 'runs of each row on each broker', upTo(100), 3)
     .option('--seconds <s>', 'measured seconds of a run', upTo(SECONDS_MAX), 5)
-    .option('--warmup <s>', 'seconds before them', upTo(SECONDS_MAX), 8)
+    .option(
+      '--warmup <s>',
+      'seconds before them; a broker idles twice as long before connections',
+      upTo(SECONDS_MAX),
+      8,
+    )
     .option('--out <file>', 'the HTML page; the JSON goes beside it (default: in perf/results)')
     .addHelpText('after', EXAMPLES);
 }
@@ -154,6 +160,8 @@ async function runOnce(row: Row, broker: Broker, { warmup, seconds }: Options): 
   const run = { row: row.name, broker: broker.name, variant: broker.variant };
   try {
     const endpoint = await broker.start(row.transport);
+    // A new node frees the garbage of its start when it is idle, which would hide the memory of the clients.
+    if (row.scene === 'connections') await sleep(2 * warmup * 1000);
     const times = ['--warmup', warmup, '--seconds', seconds, '--keep-alive', KEEP_ALIVE_SECONDS].map(String);
     const load = [...row.load, ...TRANSPORT_ARGUMENTS[row.transport], ...endpoint.load, ...times];
     return { ...run, result: await runLoad(load).finally(endpoint.stop) };

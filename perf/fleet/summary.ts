@@ -46,7 +46,7 @@ const GENERATOR_CORES_MAX = 0.9;
 
 function rangeOf(runs: readonly Run[], { path, factor }: Figure): Range | undefined {
   const values = runs.flatMap(run => metric(run.result, path) ?? []).map(value => value * factor);
-  if (values.length === 0) return undefined;
+  if (values.length === 0 || values.some(value => value < 0)) return undefined;
   return { median: median(values), low: Math.min(...values), high: Math.max(...values) };
 }
 
@@ -68,6 +68,8 @@ function remarksOn(runs: readonly Run[]): string[] {
   if (wrong > 0) remarks.push(`${wrong} messages or connections were lost, repeated, reordered or refused`);
   const unsent = sum(result => metric(result, 'accounts.throttled'));
   if (unsent > 0) remarks.push(`${unsent} messages were not sent, because the broker fell behind`);
+  if (runs.some(({ result }) => metric(result, 'bytesPerConnection.pss')! < 0))
+    remarks.push('the broker freed more memory than the clients took: raise --warmup or --scale');
   const isPaced = (result: unknown) => metric(result, 'load.ratePerPublisher') !== undefined;
   if (
     runs.some(({ result }) => isPaced(result) && metric(result, 'generator.cores')! > GENERATOR_CORES_MAX)

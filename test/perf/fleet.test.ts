@@ -39,6 +39,12 @@ describe('the fleet benchmark', () => {
     expect(text).toContain('c: failed: no CONNACK');
   });
 
+  it('gives no size for a broker whose memory has shrunk', () => {
+    const connections = rowOf('connections', 'tcp', 1, 20_000);
+    const runs = [{ row: connections.name, broker: 'a', result: { bytesPerConnection: { pss: -700 } } }];
+    expect(textOf(summarize([connections], runs)[0]!)).toMatch(/a +- +- +-\n.*raise --warmup/);
+  });
+
   it("takes the better median of a broker's variants", () => {
     const runsOf = (variant: string, ...costs: number[]) =>
       costs.map(cost => ({ ...run('b', cost), variant }));

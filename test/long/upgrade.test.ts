@@ -4,9 +4,12 @@
  */
 import { basename, join } from 'node:path';
 import { describe, expect, it } from 'vitest';
+import { DataFile } from '../../src/kv/io/data-file.js';
+import { PAGE_BYTES } from '../../src/kv/io/page-size.js';
 import { logFilesIn } from '../../src/kv/io/redo-log.js';
 import { RANGE_VERSION } from '../../src/kv/replicated/records.js';
 import type { RangesReport } from '../../src/ops/storage/ranges.js';
+import { runInProcess } from '../cli/in-process.js';
 import { RoamingClients } from '../cluster/roaming-clients.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { connect, sleep } from '../e2e/client/client.js';
@@ -160,6 +163,24 @@ describe.each(releasesSince(SIXTH_RELEASE))('a lone node of release %s', release
         }
       },
     );
+
+  it.skipIf(lacksCommit(release))('goes back after a compaction into large pages', async () => {
+    const broker = new Broker({ set: { 'admin.port': 0 } });
+    brokers.push(broker);
+    broker.cli = commandOf(release);
+    await broker.start();
+    const state = 'on'.padEnd(20_000);
+    await (await connect(broker, { version: 5 })).publish('state', state, { qos: 1, retain: true });
+    await broker.stop();
+    await runInProcess(['storage', 'compact', '--set', 'storage.pages=large'], broker.dataDir);
+    const file = new DataFile(join(broker.dataDir, 'data/ranges'), true, { isReadOnly: true });
+    expect(file.sizes().pageBytes).toBe(PAGE_BYTES.large);
+    await file.close();
+    await broker.launch();
+    const reader = await connect(broker, { version: 5 });
+    await reader.subscribe('state', { qos: 1 });
+    expect(await reader.receiveTexts(1)).toEqual([state]);
+  });
 
   it.skipIf(lacksCommit(release))(
     'goes back after a kill under a load that gives a new node segments',

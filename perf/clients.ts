@@ -1,6 +1,7 @@
 /**
  * `npm run perf -- clients` measures an operator's requests on three nodes with many connections and stored sessions:
- * at a tenth of the size and at the full size, each at last with one node frozen.
+ * at a tenth of the size and at the full size, each at last with one node frozen. The rankings of devices also read the
+ * records of devices that have connected, published and lost their socket, and then as many connected devices on a lone node.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -10,25 +11,33 @@ import { Command } from 'commander';
 import { withQuery } from '../src/api/calls.js';
 import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js';
 import type { Client as ClientRow, Page } from '../src/clients/clients.js';
+import type { DeviceRanking } from '../src/clients/devices.js';
 import { loadConfig } from '../src/config/config.js';
 import { ClusterNode } from './cluster-node.js';
+import { Day } from './fleet-day/day.js';
+import { FleetNode } from './fleet-day/fleet-node.js';
 import { describeMachine, machineLine } from './machine.js';
 import { alignedTable, formatNumber } from './report.js';
 import { restoreSessions } from './restored-sessions.js';
+import { shapeOf } from './shape.js';
 import { median } from './statistics.js';
 import { Client, publish, topicOf } from './stored.js';
+import { ROOT } from './targets.js';
 import { type LongestTurn, TurnProbe } from './turn-probe.js';
 
 const NODES = 3;
 const REPEATS = 21;
 const CONNECTS_AT_ONCE = 100;
 const QUEUED = 1_000;
+const PROBE_PAUSE_MS = 5;
 /** The nodes get this long to meet, and to finish the work that loading them has left. */
 const SETTLE_MS = 3_000;
 
 interface Size {
   readonly connections: number;
   readonly sessions: number;
+  readonly devices: number;
+  readonly visits: number;
 }
 
 /** A row of the table: its title, its goal, and its figure in milliseconds. */
@@ -117,6 +126,31 @@ class Bench {
     ];
   }
 
+  /** Lets each device publish on `visits` nodes, and resets its sockets. */
+  private async visit({ devices, visits }: Size): Promise<void> {
+    let next = 0;
+    const visitInTurn = async () => {
+      for (let at = next++; at < devices * visits; at = next++) {
+        const number = at % devices;
+        const { port } = this.nodes[(number + Math.floor(at / devices)) % NODES]!;
+        const client = new Client(port, `device-${number}-gone`, true);
+        await roundTrip(client);
+        client.socket.resetAndDestroy();
+      }
+    };
+    await Promise.all(Array.from({ length: CONNECTS_AT_ONCE }, visitInTurn));
+    await sleep(SETTLE_MS);
+  }
+
+  async measureDevices(size: Size): Promise<Figure[]> {
+    for (const client of this.connected) await roundTrip(client);
+    await this.visit(size);
+    return [
+      ...(await measureRankings('gone', size.devices, this.port, this.nodes[0]!.port)),
+      ['history of one device', 200, await this.medianMs('/devices/device-1-gone')],
+    ];
+  }
+
   async measureFrozen(): Promise<Figure> {
     const { pid } = this.nodes.at(-1)!;
     process.kill(pid, 'SIGSTOP');
@@ -135,11 +169,96 @@ class Bench {
   }
 }
 
+/** Ranks `count` devices in each way, while another client of the asked node connects and publishes again and again. */
+async function measureRankings(
+  state: 'gone' | 'connected',
+  count: number,
+  admin: AdminPort,
+  mqttPort: number,
+): Promise<Figure[]> {
+  const figures: Figure[] = [];
+  let [isDone, connectMs, publishMs] = [false, 0, 0];
+  const rank = async () => {
+    for (const view of ['gone', 'silent', 'reconnecting', 'messages-in']) {
+      const startMs = performance.now();
+      const { total, warnings = [] } = await requestAdmin<DeviceRanking>(
+        admin,
+        'GET',
+        `/api/v1/devices?view=${view}`,
+      );
+      figures.push([`ranking "${view}" of ${state} devices`, 2_000, performance.now() - startMs]);
+      const expected = view === (state === 'gone' ? 'gone' : 'silent') ? count : 0;
+      if (total < expected || warnings.length > 0)
+        throw new Error(`"${view}" has ${total} devices. ${warnings.join(' ')}`);
+    }
+  };
+  const probe = async () => {
+    for (; !isDone; await sleep(PROBE_PAUSE_MS)) {
+      const client = new Client(mqttPort, 'probe', true);
+      connectMs = Math.max(connectMs, await timed(() => client.atMost(0)));
+      publishMs = Math.max(publishMs, await timed(() => roundTrip(client)));
+      client.end();
+    }
+  };
+  await Promise.all([rank().finally(() => (isDone = true)), probe()]);
+  return [
+    ...figures,
+    ['  longest wait for a CONNACK meanwhile', 100, connectMs],
+    ['  longest wait for a PUBACK meanwhile', 100, publishMs],
+  ];
+}
+
+/** Ranks devices that are all connected to one node. They have no sockets, and so need no open files. */
+async function measureConnected({ devices }: Size): Promise<Figure[]> {
+  const fleetFile = path.join(import.meta.dirname, 'fleet-day/thread-fleet.js');
+  const shape = shapeOf(2);
+  const node = await FleetNode.start({ root: ROOT, bundle: 'dist/bundle', fleetFile, shape, settings: [] });
+  try {
+    const devicesPerThread = Math.ceil(devices / shape.mqtt);
+    const day = await Day.begin(node, {
+      devicesPerThread,
+      threads: shape.mqtt,
+      atOnce: 1_000,
+      stepSecondsMax: 300,
+    });
+    await day.connect();
+    await day.report();
+    await day.end();
+    await sleep(SETTLE_MS);
+    return await measureRankings(
+      'connected',
+      devices,
+      adminOf(path.join(node.directory, 'data')),
+      node.ports.own,
+    );
+  } finally {
+    await node.stop();
+    rmSync(node.directory, { recursive: true, force: true });
+  }
+}
+
+function adminOf(dataDir: string): AdminPort {
+  return findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {});
+}
+
 function turnFigures(when: string, goalMs: number | undefined, { cpuMs, wallMs }: LongestTurn): Figure[] {
   return [
     [`longest turn ${when}`, goalMs, cpuMs],
     ['  with the wait for a free core', undefined, wallMs],
   ];
+}
+
+function roundTrip(client: Client): Promise<void> {
+  client.send({
+    cmd: 'publish',
+    topic: 'unheard',
+    payload: 'x',
+    qos: 1,
+    messageId: 1,
+    dup: false,
+    retain: false,
+  });
+  return client.atMost(0);
 }
 
 async function timed(work: () => Promise<unknown>): Promise<number> {
@@ -156,9 +275,9 @@ async function measureAt(size: Size, directory: string, turns: TurnProbe): Promi
   try {
     await Promise.all(nodes.map(node => node.start()));
     await sleep(SETTLE_MS);
-    bench = new Bench(nodes, findAdmin(loadConfig({ set: [`node.dataDir=${dataDir}`], env: {} }), {}), turns);
+    bench = new Bench(nodes, adminOf(dataDir), turns);
     await bench.load(size, dataDir);
-    return [...(await bench.measure()), await bench.measureFrozen()];
+    return [...(await bench.measure()), ...(await bench.measureDevices(size)), await bench.measureFrozen()];
   } finally {
     bench?.close();
     await Promise.all(nodes.map(node => node.stop()));
@@ -170,15 +289,24 @@ export async function measureClients(args: readonly string[]): Promise<void> {
     .description("Measures an operator's requests on three nodes. It needs an open file for each connection.")
     .option('--connections <n>', 'connected clients', Number, 15_000)
     .option('--sessions <n>', 'stored sessions without a connection', Number, 500_000)
+    .option('--devices <n>', 'devices in the rankings', Number, 200_000)
+    .option('--visits <n>', 'nodes on which each gone device has been', Number, 1)
     .parse(args, { from: 'user' })
     .opts<Size>();
   const directory = mkdtempSync(path.join(tmpdir(), 'shoalmq-perf-clients-'));
   const turns = new TurnProbe(directory);
   const machine = machineLine(describeMachine());
   try {
-    const small = { connections: Math.ceil(size.connections / 10), sessions: Math.ceil(size.sessions / 10) };
+    const small = {
+      ...size,
+      devices: Math.ceil(size.devices / 10),
+      connections: Math.ceil(size.connections / 10),
+      sessions: Math.ceil(size.sessions / 10),
+    };
     const tenth = await measureAt(small, path.join(directory, 'tenth'), turns);
     const full = await measureAt(size, path.join(directory, 'full'), turns);
+    tenth.push(...(await measureConnected(small)));
+    full.push(...(await measureConnected(size)));
     const rows = full.map(([title, goalMs, ms], at) => [
       title,
       ...[tenth[at]![2], ms, goalMs].map(figure => (figure === undefined ? '' : formatNumber(figure))),

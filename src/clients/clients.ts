@@ -13,6 +13,7 @@
  * | steering.ts | kicking clients, ending sessions and changing subscriptions |
  * | messages.ts, message-view.ts | publishing, and retained and queued messages |
  * | explain.ts | whether a client would get a message, in plain words |
+ * | devices.ts, device-views.ts, device-record.ts | the answers about gone, silent and loud devices, and the record behind them |
  * | words.ts | shared phrases |
  * | checks.ts | the checks of an operator's input |
  * | cluster-clients.ts | the implementation of `Clients`, which joins these files |

@@ -2,6 +2,13 @@
 import { BRIDGE_ID_PREFIX } from '../contract/bridges.js';
 import type { SubscriptionView } from './clients.js';
 
+/** A client may have sent 65,535 bytes of user name, which would make a page too large for RPC. */
+const USER_LENGTH_MAX = 256;
+
+export function shortened(user: string): string {
+  return user.length > USER_LENGTH_MAX ? `${user.slice(0, USER_LENGTH_MAX)}…` : user;
+}
+
 /** Quotes a name that a client has chosen, so that its ends are clear. */
 export function quote(text: string): string {
   return JSON.stringify(text);

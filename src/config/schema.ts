@@ -499,6 +499,21 @@ export const configSchema = z.strictObject({
       ),
     })
     .prefault({}),
+  devices: z
+    .strictObject({
+      keepDays: whole(
+        14,
+        0,
+        3_650,
+        'how long the past connections of devices are kept, with their addresses; 0 keeps none, and deletes the file',
+      ),
+      bytesMax: optionalWhole(
+        2 ** 18,
+        2 ** 30,
+        "memory for these records; by default 1/128 of the node's memory, and at most 64 MiB",
+      ),
+    })
+    .prefault({}),
   metrics: z
     .strictObject({
       enabled: flag(true, 'serve /metrics, /healthz and /readyz'),

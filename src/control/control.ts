@@ -92,6 +92,8 @@ export interface FeatureContext {
 }
 
 export interface LocalNode {
+  /** True if the broker runs inside another program. */
+  readonly isEmbedded: boolean;
   status(): NodeStatus;
   hasQuorum(): boolean;
   /** Describes the disk of the data directory while it is full. */

@@ -65,7 +65,7 @@ import { authSettingsOf } from '../config/listeners.js';
 import { memoryBytesOf, memoryLimitOf, usableMemoryBytesOf } from '../config/memory.js';
 import type { ReloadReport } from '../config/reload.js';
 import type { NodeStop } from '../contract/stop.js';
-import type { NodeStatus } from '../control/control.js';
+import type { LocalNode, NodeStatus } from '../control/control.js';
 import { DataDir } from '../kv/io/data-dir.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { withStoredChains } from '../ops/definitions/stored.js';
@@ -140,7 +140,7 @@ const SAMPLE_MS = 1000;
 /**
  * Starts a node. If it cannot serve, it closes everything again and throws a ShoalError.
  *
- * @param openPool creates the pool that runs the threads' tasks. The default uses worker threads.
+ * @param openPool creates the pool that runs the tasks of an embedded broker. The default uses worker threads.
  * @param read loads the configuration again, for a reload.
  */
 export async function startNode(
@@ -149,7 +149,8 @@ export async function startNode(
   openPool?: OpenPool,
   read?: () => Config,
 ): Promise<RunningNode> {
-  const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool, read);
+  const isEmbedded = openPool !== undefined;
+  const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool, read, isEmbedded);
   try {
     return await node.start();
   } catch (error) {
@@ -197,7 +198,13 @@ class Node {
   private readonly env: Env;
   private time!: PersistentClock;
 
-  constructor(config: Config, log: Log, openPool: OpenPool, read: (() => Config) | undefined) {
+  constructor(
+    config: Config,
+    log: Log,
+    openPool: OpenPool,
+    read: (() => Config) | undefined,
+    isEmbedded: boolean,
+  ) {
     this.openPool = openPool;
     const stores = groupsOf(config).map(group => configOf(config, group));
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
@@ -247,15 +254,7 @@ class Node {
         storePeer: 1 + mqtt + match,
         threads: this.threads,
         sendToLinkedThreads: control => this.inputs.broadcast(control),
-        node: {
-          status: () => this.status(),
-          hasQuorum: () => this.noQuorumReason === undefined,
-          fullDisk: () => this.disk?.error(),
-          sharedMemory: () => this.ownMemoryWatch?.crowded,
-          loopDelayMs: () => this.vitals.loopDelayMs(),
-          listeners: () => this.listeners.all,
-          watchedFiles: [],
-        },
+        node: this.forFeatures(isEmbedded),
         setRefusing: isRefusing => this.control.threads.publish(REFUSING, isRefusing),
         evicted: () => {
           for (const thread of this.threadsOf('mqtt')) thread.send({ kind: 'evicted' });
@@ -265,6 +264,19 @@ class Node {
     this.listeners = new NodeListeners(this.control.threads, log);
     this.reloads = this.openReloads(config, read);
     this.supervisor = this.openSupervisor();
+  }
+
+  private forFeatures(isEmbedded: boolean): LocalNode {
+    return {
+      isEmbedded,
+      status: () => this.status(),
+      hasQuorum: () => this.noQuorumReason === undefined,
+      fullDisk: () => this.disk?.error(),
+      sharedMemory: () => this.ownMemoryWatch?.crowded,
+      loopDelayMs: () => this.vitals.loopDelayMs(),
+      listeners: () => this.listeners.all,
+      watchedFiles: [],
+    };
   }
 
   private openSupervisor(): Supervisor {

@@ -43,6 +43,7 @@ import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
 import { deadLettersFeature } from './dead-letters/feature.js';
 import { definitionsFeature } from './definitions/feature.js';
+import { devicesFeature } from './devices/feature.js';
 import { eventsFeature } from './events/feature.js';
 import { formatFeature } from './format/feature.js';
 import { healthFeature } from './health/feature.js';
@@ -77,6 +78,7 @@ export const FEATURES = [
   mapFeature,
   backupsFeature,
   placesFeature,
+  devicesFeature,
   clientsFeature,
   requestsFeature,
   accessFeature,

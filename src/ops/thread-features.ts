@@ -3,6 +3,7 @@ import { backupsInThread } from './backups/thread.js';
 import { bridgesInThread } from './bridges/thread.js';
 import { clientsInThread } from './clients/thread.js';
 import { definitionsInThread } from './definitions/thread.js';
+import { devicesInThread } from './devices/thread.js';
 import { maintenanceInThread } from './maintenance/thread.js';
 import { monitorInThread } from './monitor/thread.js';
 import { placesInThread } from './places/thread.js';
@@ -22,6 +23,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   bridgesInThread,
   clientsInThread,
   definitionsInThread,
+  devicesInThread,
   maintenanceInThread,
   monitorInThread,
   placesInThread,

@@ -18,6 +18,17 @@ export class SortedKeys {
     return chunk?.[indexIn(chunk, from)];
   }
 
+  /** Returns the least `countMax` keys that are not below `from`. */
+  someFrom(from: string, countMax: number): string[] {
+    const { chunks } = this;
+    const keys: string[] = [];
+    for (let at = this.chunkOf(from); at < chunks.length && keys.length < countMax; at++) {
+      const start = keys.length === 0 ? indexIn(chunks[at]!, from) : 0;
+      keys.push(...chunks[at]!.slice(start, start + countMax - keys.length));
+    }
+    return keys;
+  }
+
   /** Adds a key that the set does not have. */
   add(key: string): void {
     const { chunks } = this;

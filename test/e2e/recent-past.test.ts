@@ -1,4 +1,4 @@
-/** A real node tells an operator what has happened lately: its refusals, and its figures from before a restart. */
+/** A real node tells an operator what has happened lately: its refusals, its devices, and its figures from before a restart. */
 import { writeFileSync } from 'node:fs';
 import { connect as openTcp } from 'node:net';
 import { join } from 'node:path';
@@ -77,6 +77,24 @@ it('says why a client is absent by who asks, whether or not a tenant is named', 
     expect((await api.send(line, body)).body.error, line).toContain('refused its CONNECT');
     expect((await key.send(line, body)).body.error, line).toMatch(/no connection or session "absent"$/);
   }
+});
+
+it("lists and forgets gone devices by command, and gives a tenant's key only its own", async () => {
+  for (const tenant of ['north', 'south']) await (await logIn(tenant)).disconnect();
+  const key = await api.newKey('northern', 'administrator', 'north');
+  expect((await key.send('GET /api/v1/devices')).body).toMatchObject({
+    items: [{ clientId: 'of-north', state: 'disconnected' }],
+    counts: { gone: 1 },
+  });
+  expect(await key.status('GET /api/v1/devices/of-south')).toBe(404);
+  expect((await key.send('DELETE /api/v1/devices/of-south')).body.wasKnown).toBe(false);
+  expect((await api.run('clients', 'list', 'of-s', '--gone')).stdout).toMatch(
+    /^TENANT .*\nsouth +of-south +disconnected +127\.0\.0\.1 .* ago +the client sent DISCONNECT\n$/,
+  );
+  expect((await api.run('clients', 'forget', 'of-south', '--tenant', 'south')).stdout).toContain(
+    'are forgotten',
+  );
+  expect((await api.send('GET /api/v1/clients/of-south?tenant=south')).body.error).toMatch(/"of-south"$/);
 });
 
 it('keeps the charts through a restart, and starts with a damaged file', LONG, async () => {

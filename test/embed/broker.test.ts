@@ -289,6 +289,7 @@ describe('storage', () => {
         expect(existsSync(dataDir)).toBe('storage' in options);
         if ('storage' in options) {
           await broker.close();
+          expect(existsSync(join(dataDir, 'devices.bin'))).toBe(false);
           broker = await start({ ...options, dataDir });
         }
         // The queued message may arrive together with the CONNACK, before an awaited connect returns.

@@ -1,12 +1,15 @@
 import { type Command, Option } from 'commander';
+import { type DeviceView, TRAFFIC_VIEWS, type TrafficView } from '../../clients/device-views.js';
 import { clean } from '../../control/finding.js';
 import { byteCount } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
 import { printReport, warnOfNewTenant } from '../node-requests.js';
+import { complain } from '../report.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
+import { historyText, rankingText } from '../tables/devices.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
 
-/** Defines the commands `shoalmq clients list`, `show`, `kick` and `receivers`, and `shoalmq explain`. */
+/** Defines the commands `shoalmq clients list`, `show`, `history`, `forget`, `kick` and `receivers`, and `shoalmq explain`. */
 
 const HELP = `
 Any node answers for the whole cluster. Without --tenant, a list covers all tenants and a client id means the default tenant.
@@ -14,7 +17,9 @@ Any node answers for the whole cluster. Without --tenant, a list covers all tena
   $ shoalmq clients list                        # connected clients and stored sessions
   $ shoalmq clients list sensor- --connected    # the connected clients whose ids begin with sensor-
   $ shoalmq clients list --largest-queues
+  $ shoalmq clients list --gone                 # also --silent, --reconnecting and --loudest
   $ shoalmq clients show sensor-17
+  $ shoalmq clients history sensor-17           # its last connections, and why they ended
   $ shoalmq clients kick sensor-17
   $ shoalmq clients receivers home/kitchen/temperature
   $ shoalmq explain sensor-17 home/kitchen/temperature    # would it get a message there, and if not, why?`;
@@ -38,6 +43,12 @@ interface ListOptions extends PageOptions {
   readonly node?: string;
   readonly largestQueues?: true;
   readonly slowest?: true;
+  readonly gone?: true;
+  readonly silent?: true;
+  readonly neverPublished?: true;
+  readonly reconnecting?: true;
+  readonly loudest?: true;
+  readonly by?: TrafficView;
 }
 
 interface KickOptions extends TenantOptions {
@@ -57,6 +68,7 @@ export function addClientCommands(program: Command): void {
     .action(async (id: string, options: TenantOptions) =>
       printResult(options, await requests.request(options, 'GET /api/v1/clients/:id', { id }), detailsText),
     );
+  addHistory(clients, requests);
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
     .addOption(
@@ -118,7 +130,11 @@ function addList(clients: Command, requests: TenantRequests): void {
     .addOption(
       new Option('--slowest', 'the subscribers whose messages have been waiting longest').conflicts(filters),
     );
+  addViewOptions(list, [...filters, 'largestQueues', 'slowest']);
   list.action(async (prefix: string | undefined, options: ListOptions) => {
+    if (options.by !== undefined && !options.loudest) list.error('error: --by needs --loudest');
+    const view = viewOf(options);
+    if (view !== undefined) return listDevices(requests, view, prefix, options);
     const { contains, user, address, node, limit, largestQueues, slowest } = options;
     if (!largestQueues && !slowest) {
       const connected = options.connected ?? (options.disconnected && false);
@@ -134,6 +150,87 @@ function addList(clients: Command, requests: TenantRequests): void {
     const page = await requests.request(options, name, { limit });
     printResult(options, page, ({ items }) => clientsText(items, 'No message is waiting.'));
   });
+}
+
+/** Adds the options of the rankings of devices. Each excludes the others, and those named in `excluded`. */
+function addViewOptions(list: Command, excluded: readonly string[]): void {
+  const views = [
+    new Option('--gone', 'the devices that have left, first those without a DISCONNECT'),
+    new Option('--silent', 'the connected clients whose last PUBLISH is oldest'),
+    new Option('--never-published', 'the connected clients without any PUBLISH on record'),
+    new Option('--reconnecting', 'the devices that keep losing their connection, or share a client id'),
+    new Option('--loudest', 'the clients with the most traffic in about the last five minutes'),
+  ];
+  for (const [at, view] of views.entries())
+    list.addOption(view.conflicts([...excluded, ...views.slice(0, at).map(one => one.attributeName())]));
+  list.addOption(
+    new Option('--by <figure>', 'the figure for --loudest, messages-in by default').choices(
+      Object.keys(TRAFFIC_VIEWS),
+    ),
+  );
+}
+
+function viewOf({
+  gone,
+  silent,
+  neverPublished,
+  reconnecting,
+  loudest,
+  by,
+}: ListOptions): DeviceView | undefined {
+  if (gone) return 'gone';
+  if (silent) return 'silent';
+  if (neverPublished) return 'never-published';
+  if (reconnecting) return 'reconnecting';
+  return loudest && (by ?? 'messages-in');
+}
+
+async function listDevices(
+  requests: TenantRequests,
+  view: DeviceView,
+  prefix: string | undefined,
+  options: ListOptions,
+): Promise<void> {
+  const ranking = await requests.request(options, 'GET /api/v1/devices', {
+    view,
+    prefix,
+    limit: options.limit,
+  });
+  const { items, total } = ranking;
+  if (total === 0) await warnOfNewTenant(options);
+  printReport(options, ranking, () => rankingText(view, ranking));
+  if (total > items.length && !options.json)
+    complain(`these are the first ${items.length} of ${total}: raise --limit, or give a prefix`);
+}
+
+function addHistory(clients: Command, requests: TenantRequests): void {
+  requests
+    .command(
+      clients,
+      'history <id>',
+      'show the state of a device and its last connections, also if it is gone',
+    )
+    .action(async (id: string, options: TenantOptions) =>
+      printReport(options, await requests.request(options, 'GET /api/v1/devices/:id', { id }), historyText),
+    );
+  requests
+    .command(clients, 'forget <id>', "delete the records of a device's past connections; its session stays")
+    .action(async (id: string, options: TenantOptions) =>
+      printReport(
+        options,
+        await requests.request(options, 'DELETE /api/v1/devices/:id', { id }),
+        ({ wasKnown, missing }) => {
+          const done = wasKnown
+            ? `the past connections of ${id} are forgotten`
+            : `no past connection of ${id} was found`;
+          return clean(
+            missing.length === 0
+              ? done
+              : `${done}; ${missing.join(', ')} did not answer, and will forget it later`,
+          );
+        },
+      ),
+    );
 }
 
 async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {

@@ -4,13 +4,14 @@ import type { RefusalKind } from '../../clients/refusals.js';
 import { REASON } from '../../codec/codec.js';
 import { DROP_TEXTS } from '../../contract/drops.js';
 import type { Action, Identity } from '../../plugin/plugin.js';
-import type { ClientSocket, OnRejected } from '../../transport/transport.js';
+import type { ClientSocket, CloseCause, OnRejected } from '../../transport/transport.js';
 import type { ListenerAccess } from './listener-access.js';
 import { RecentRefusals } from './recent-refusals.js';
 
 /** Each thread has these limits. They are separate, so that a flood of denied packets hides no refused client. */
 const REFUSALS_PER_SECOND_MAX = 50;
 const DENIALS_PER_SECOND_MAX = 10;
+const LOSSES_PER_SECOND_MAX = 10;
 /** A longer topic is cut off in the log. */
 const TOPIC_LENGTH_MAX = 256;
 const REASON_LENGTH_MAX = 512;
@@ -43,6 +44,7 @@ interface Logged {
   readonly access: ListenerAccess;
   readonly identity: Identity | null;
   readonly client: ClientName;
+  readonly isInternal: boolean;
 }
 
 /** Identifies a client in the log and in traces. */
@@ -53,7 +55,7 @@ export interface ClientName {
 }
 
 /**
- * Logs refused and disconnected clients and denied packets at level info, and ordinary connects and disconnects at
+ * Logs refused, disconnected and lost clients and denied packets at level info, and ordinary connects and disconnects at
  * level debug. Info lines are rate-limited, so that thousands of retrying clients cannot fill the disk. `recent`
  * counts every refusal, also those without a line.
  */
@@ -62,6 +64,7 @@ export class ClientLog {
   private readonly log: Log;
   private readonly refusals: LimitedLog;
   private readonly denials: LimitedLog;
+  private readonly losses: LimitedLog;
   private readonly warnings: LimitedLog;
 
   constructor(log: Log, nowMs: () => number) {
@@ -70,6 +73,7 @@ export class ClientLog {
     this.recent = new RecentRefusals(nowMs);
     this.refusals = new LimitedLog(info, REFUSALS_PER_SECOND_MAX, nowMs);
     this.denials = new LimitedLog(info, DENIALS_PER_SECOND_MAX, nowMs);
+    this.losses = new LimitedLog(info, LOSSES_PER_SECOND_MAX, nowMs);
     this.warnings = new LimitedLog((fields, message) => log.warn(fields, message), 1, nowMs);
   }
 
@@ -86,6 +90,22 @@ export class ClientLog {
     if (ORDINARY_ENDS.has(reasonCode)) return;
     const isMessage = connection.identity !== null && ENDS_BY_MESSAGE.has(reasonCode);
     this.count(connection, isMessage ? 'message' : 'connection', reasonCode, reason);
+  }
+
+  /** Logs a socket that has closed without a DISCONNECT, and returns the reason. */
+  lost(connection: Logged, cause: CloseCause | undefined): string {
+    if (cause?.kind === 'protocol')
+      this.count(
+        connection,
+        'connection',
+        undefined,
+        `the listener cannot use the client's input: ${cause.reason}`,
+      );
+    const failure = cause?.kind === 'error' ? `the socket failed with ${cause.code}` : cause?.reason;
+    const reason = failure ?? 'the client closed its socket without a DISCONNECT';
+    if (connection.identity !== null && !connection.isInternal)
+      this.losses.write(() => nameOf(connection), reason);
+    return reason;
   }
 
   /** Logs a connection that a listener rejected before any MQTT packet was read. */

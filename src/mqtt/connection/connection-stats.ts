@@ -1,10 +1,11 @@
 import type { Throttle } from '../policy/throttle.js';
+import { Activity } from './activity.js';
 
 /**
  * The statistics of one connection that operators can see. `Connection` inherits them, so that counting a message touches
  * no further object.
  */
-export class ConnectionStats {
+export class ConnectionStats extends Activity {
   sentBytes = 0;
   sentQos0 = 0;
   sentQos1 = 0;
@@ -27,7 +28,6 @@ export class ConnectionStats {
   meteredBytesOut = 0;
   /** Null unless the client or its tenant has a rate limit. */
   throttle: Throttle | null = null;
-  connectedAtMs = 0;
   cleanStart = false;
   /** The latest filter that was refused, with its reason code. */
   refusedFilter: { readonly filter: string; readonly reasonCode: number } | null = null;

@@ -83,7 +83,7 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
   wantsProblems = true;
   /** Null until the tenant's quota of connections has admitted the client. */
   account: TenantAccount | null = null;
-  /** The reason why the connection ends, for the observer. */
+  /** The reason why the connection ends, for the observer and the device's record. */
   ending: DisconnectReason = UNEXPLAINED;
   /** The connection's position in its part of the `ConnectionTable`. */
   index = -1;
@@ -116,6 +116,11 @@ export abstract class Connection extends ConnectionOutput implements SocketHandl
     const { bridge } = this.socket;
     this.policy = bridge === undefined ? policy : internalPolicyOf(policy, bridge);
     this.decoder.limits = policy.decoderLimits;
+  }
+
+  /** True if the client runs inside this process. */
+  get isInternal(): boolean {
+    return this.socket.bridge !== undefined || this.socket.isProgram === true;
   }
 
   // -- the protocol ------------------------------------------------------------------------------------------

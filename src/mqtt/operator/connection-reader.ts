@@ -24,6 +24,7 @@ import type {
   SubscriptionScan,
 } from '../../clients/requests.js';
 import { type ClientKey, compareText, lookUpSlice, readSlice, type Slice } from '../../clients/scan.js';
+import { shortened } from '../../clients/words.js';
 import { REASON } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
 import type { Identity } from '../../plugin/plugin.js';
@@ -39,8 +40,6 @@ import { Forecaster } from './forecast.js';
 import { filterResult } from './session-changes.js';
 
 const INFLIGHT_LISTED_MAX = 100;
-/** A client may have sent 65,535 bytes of user name, which would make a page too large for RPC. */
-const USER_LENGTH_MAX = 256;
 const NO_PACKET_LIMIT = 0xffff_ffff;
 
 interface Connected extends ClientKey {
@@ -131,24 +130,15 @@ export class ConnectionReader {
   describe({ clients, seesAllTenants }: DescribeRequest): Slice<Described> {
     const { sessions, links } = this.shard;
     const { disconnects } = this.shard.server;
+    // The main thread adds the last disconnects, so it must have them before this response.
+    disconnects.ended?.flush();
     return lookUpSlice(clients, this.shard.turns, key => {
       const session = sessions.get(key);
       const last = disconnects.last(key, seesAllTenants);
       if (session === undefined && last === undefined) return undefined;
       const { tenant, clientId } = key;
       const live = session && liveSessionOf(session);
-      if (last === undefined) return { tenant, clientId, live };
-      const { atMs, by, reasonCode, reason, user, address } = last;
-      const lastDisconnect = {
-        atMs,
-        by,
-        reasonCode,
-        reason,
-        node: links.node,
-        user: shortened(user),
-        address,
-      };
-      return { tenant, clientId, live, lastDisconnect };
+      return { tenant, clientId, live, lastDisconnect: last && { ...last, node: links.node } };
     });
   }
 
@@ -169,9 +159,9 @@ export class ConnectionReader {
   inspect({ probe, ...key }: RequestOf<'inspect'>): Inspection {
     const { shard } = this;
     const session = shard.sessions.get(key);
-    const last = shard.server.disconnects.lastDisconnect(key);
+    const last = shard.server.disconnects.lastLogin(key);
     const identity = session?.identity ?? last?.identity;
-    const login = identity && { identity, access: session?.connection.access ?? last!.access! };
+    const login = identity && { identity, access: session?.connection.access ?? last!.access };
     const refused = session?.connection.refusedFilter ?? undefined;
     const forecaster =
       probe && new Forecaster(shard, key.tenant, probe, { clientId: key.clientId, session, login });
@@ -295,8 +285,4 @@ function inflightOf({ queue }: Session): InflightMessage[] {
       awaiting: state === AWAITING.PUBACK ? 'PUBACK' : state === AWAITING.PUBREC ? 'PUBREC' : 'PUBCOMP',
     };
   });
-}
-
-function shortened(user: string): string {
-  return user.length > USER_LENGTH_MAX ? `${user.slice(0, USER_LENGTH_MAX)}…` : user;
 }

@@ -177,7 +177,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
         session.onControl(new Subscribing(session, packet, this.decoder.packetBytes));
     } else if (packet.kind === 'unsubscribe')
       session.onControl(new Unsubscribing(session, packet, this.decoder.packetBytes));
-    else if (packet.kind === 'disconnect') onDisconnect(session, packet, this.server.disconnects);
+    else if (packet.kind === 'disconnect') onDisconnect(session, packet);
     else reauthenticate(session, packet);
   }
 
@@ -285,7 +285,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     otherServer = this.server.serverReference,
   ): void {
     if (this.openSocket === null) return;
-    this.server.disconnects.ended(this, by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, reason);
+    this.ending = { by: by === ENDED_BY.TAKEOVER ? 'takeover' : 'server', reasonCode, reason };
     if (this.version === 5 && this.session !== null) {
       const reasonString = this.wantsProblems ? reason : undefined;
       const serverReference = pointsElsewhere(reasonCode) ? otherServer : undefined;
@@ -313,7 +313,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     // A transport may report the close of a socket that is not being read.
     if (this.session !== null && this.decoder.holds) this.keepInput(this.session);
     if (this.readAhead !== null) return this.readAhead.onClose(cause);
-    this.server.disconnects.closed(this, cause);
+    this.ending = { by: 'network', reasonCode: undefined, reason: this.io.clientLog.lost(this, cause) };
     this.io.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
     this.onClosed('keep-will');
     this.turns.endTurn();
@@ -332,6 +332,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.server.connections.remove(this);
     this.sessions.tenants.release(this);
     if (session !== null) {
+      this.server.disconnects.closed(this, session.identity, session.hasAssignedId);
       // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
       if (session.queue.isStored) session.beginSteps();
       endSession(session, discardsWill ? 'drop-will' : willPolicy);
@@ -363,7 +364,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.io.counters.values[VIOLATIONS + VIOLATION.CONNECT_TIMEOUT]! += 1;
     const reason = 'no session was opened within limits.connectTimeoutMs';
     this.io.clientLog.rejected(this, {}, reason);
-    this.server.disconnects.ended(this, 'server', undefined, reason);
+    this.ending = { by: 'server', reasonCode: undefined, reason };
     this.close();
   }
 }

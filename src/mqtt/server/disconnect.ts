@@ -1,11 +1,10 @@
 import { DISCONNECTS, ENDED_BY } from '../../base/metrics.js';
 import { type DisconnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
-import type { DisconnectLog } from '../connection/disconnect-log.js';
 import type { Session } from '../session/session.js';
 import { detach } from '../subscriptions/attach.js';
 
 /** Handles a client's DISCONNECT. The will is discarded unless the reason code asks for it to be published. */
-export function onDisconnect(session: Session, packet: DisconnectPacket, disconnects: DisconnectLog): void {
+export function onDisconnect(session: Session, packet: DisconnectPacket): void {
   const { connection, io } = session;
   const { sessionExpirySeconds: expiry } = packet;
   const { sessionExpirySecondsMax } = connection.policy.limits;
@@ -20,7 +19,7 @@ export function onDisconnect(session: Session, packet: DisconnectPacket, disconn
   if (expiry >= 0) session.expirySeconds = clampExpiry(expiry, sessionExpirySecondsMax);
   io.counters.values[DISCONNECTS + ENDED_BY.CLIENT]! += 1;
   connection.sentDisconnect = true;
-  disconnects.ended(connection, 'client', packet.reasonCode, 'the client sent DISCONNECT');
+  connection.ending = { by: 'client', reasonCode: packet.reasonCode, reason: 'the client sent DISCONNECT' };
   // Only a normal disconnection discards the will [MQTT-3.14.4-3].
   if (packet.reasonCode !== REASON.success) return connection.close('keep-will');
   // A client that sees the socket close may rely on the will being gone, so a stored will is deleted first.

@@ -3,6 +3,7 @@ import { z } from 'zod';
 import { ClientsError } from '../../clients/clients.js';
 import {
   condense,
+  type DescribeRequest,
   isForStores,
   RESPONSE_MS_MAX,
   type ThreadRequest,
@@ -12,6 +13,7 @@ import type { Config } from '../../config/config.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { nodeRequest, objectOf } from '../../control/nodes.js';
 import type { Threads, WorkerThread } from '../../control/threads.js';
+import { devicesFeature } from '../devices/feature.js';
 import { absentHolders } from '../storage/holes.js';
 import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
@@ -41,13 +43,17 @@ const REQUEST_SCHEMAS = {
   isOnce: true,
 };
 
-function connect({ config, env, nodes, threads, groups }: FeatureContext): ClusterAccess {
+function connect({ config, env, nodes, threads, groups, use }: FeatureContext): ClusterAccess {
   const ofAllThreads = async (requested: ThreadRequest) => {
     const responses = await requestFromThreads(
       threads,
       [...threads.mqtt, ...(isForStores(requested) ? threads.stores : [])],
       requested,
     );
+    if (requested.kind === 'describe') {
+      const { clients } = requested.request as DescribeRequest;
+      responses?.push({ items: use(devicesFeature).lastDisconnects(clients) });
+    }
     return responses && condense(requested, responses);
   };
   // All messages of operators pass through the first mqtt thread, which keeps them in order.

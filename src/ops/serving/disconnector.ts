@@ -72,7 +72,7 @@ export class Disconnector {
 
   private isUnserved({ connection, subscriptions, storedQueue, tenant, clientId }: Session): boolean {
     // A client inside this process has no other node to go to.
-    if (connection.socket.bridge !== undefined || connection.socket.isProgram) return false;
+    if (connection.isInternal) return false;
     if (subscriptions.where(({ qos }) => qos > 0).length === 0) return false;
     if (storedQueue === null) return connection.connectedAtMs < this.gapEndMs;
     const key = latin1(this.keys.client(tenant.name, clientId));

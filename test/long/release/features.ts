@@ -202,6 +202,11 @@ export function featureSuite(projectOf: () => string): void {
       expect((await api.send('GET /api/v1/history?seconds=604800')).body.atMs).toHaveLength(336);
     });
 
+    it('remembers a device that has left', async () => {
+      await (await connect(broker, { ...ANN, clientId: 'departed' })).disconnect();
+      expect(await run('clients', 'history', 'departed')).toContain('the client sent DISCONNECT');
+    });
+
     it('applies an ACL file and a plugin', async () => {
       const client = await subscribed('plugin');
       client.post('forbidden', '', { qos: 1 });

@@ -68,6 +68,7 @@ export const COMMAND_SCRIPTS: Readonly<Record<string, Script>> = {
     await site.logIn({ clientId: 'lamp' });
     await site.run(`
       shoalmq clients kick lamp
+      shoalmq clients forget lamp
       shoalmq publish home/lamp on --retain --qos 1
       shoalmq retained delete 'home/#' --yes
       shoalmq delayed delete --filter '#' --yes
@@ -209,7 +210,7 @@ export const INTENDED_FAILURES: Readonly<Record<string, string>> = {
 /** No script has these commands. */
 export const UNPLAYED: Readonly<Record<string, RegExp>> = {
   'They change nothing.':
-    /^(shoalmq|start|check-config|config-keys|status|explain|request|refusals|trace|services|dashboard|completion|version)$| (list|show|get|count|receivers|members|doctor|places|ranges|stores|test)$/,
+    /^(shoalmq|start|check-config|config-keys|status|explain|request|refusals|trace|services|dashboard|completion|version)$| (list|show|history|get|count|receivers|members|doctor|places|ranges|stores|test)$/,
   'They need several nodes, stores or sinks.':
     /^(cluster (evict|leave)|node rebalance|traffic place|kv (transfer|split|merge|move|recover|recreate|forget)|bridges hand-over)$/,
 };

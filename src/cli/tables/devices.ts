@@ -1,0 +1,90 @@
+/** Formats the rankings of devices and the history of one. `alignedTable` cleans all text from clients. */
+import { duration } from '../../base/duration.js';
+import {
+  type DeviceView,
+  isTrafficView,
+  noDeviceText,
+  sharingText,
+  TRAFFIC_VIEWS,
+} from '../../clients/device-views.js';
+import type { Device, DeviceRanking } from '../../clients/devices.js';
+import { counted } from '../../clients/words.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { alignedTable } from './cluster.js';
+
+const CELL_MAX = 160;
+
+/** A column whose cells are numbers is aligned to the right. */
+type Columns<Row> = Readonly<Record<string, (row: Row) => string | number | undefined>>;
+
+function tableOf<Row>(items: readonly Row[], columns: Columns<Row>): string {
+  const rows = items.map(item => Object.values(columns).map(cell => cell(item) ?? '-'));
+  const numbers = rows[0]!.flatMap((cell, at) => (typeof cell === 'number' ? at : []));
+  return alignedTable(
+    [Object.keys(columns), ...rows.map(row => row.map(String))],
+    new Set(numbers),
+    CELL_MAX,
+  );
+}
+
+function ago(atMs: number | undefined): string | undefined {
+  return atMs === undefined ? undefined : `${duration(Date.now() - atMs)} ago`;
+}
+
+export function rankingText(view: DeviceView, { items, traffic }: DeviceRanking): string {
+  if (items.length === 0) return `${noDeviceText(view)}.`;
+  const hasTenants = items.some(({ tenant }) => tenant !== DEFAULT_TENANT);
+  const hasNodes = new Set(items.map(({ connections }) => connections[0]!.node)).size > 1;
+  return tableOf(items, {
+    ...(hasTenants && { TENANT: ({ tenant }) => tenant }),
+    CLIENT: ({ clientId }) => clientId,
+    STATE: ({ state }) => state,
+    ...(hasNodes && { NODE: ({ connections }) => connections[0]!.node }),
+    ADDRESS: ({ connections }) => connections[0]!.address,
+    ...columnsOf(view, traffic),
+  });
+}
+
+function columnsOf(view: DeviceView, total: Device['traffic']): Columns<Device> {
+  const lastEnd = ({ connections }: Device) => connections.find(({ by }) => by !== undefined);
+  if (isTrafficView(view)) {
+    const figure = TRAFFIC_VIEWS[view];
+    return {
+      'MESSAGES IN': ({ traffic }) => traffic.messagesIn,
+      'BYTES IN': ({ traffic }) => traffic.bytesIn,
+      'MESSAGES OUT': ({ traffic }) => traffic.messagesOut,
+      'BYTES OUT': ({ traffic }) => traffic.bytesOut,
+      PERCENT: ({ traffic }) => Math.round(100 * Math.min(1, traffic[figure] / total[figure])),
+    };
+  }
+  if (view === 'gone')
+    return { LEFT: one => ago(lastEnd(one)?.endedAtMs), REASON: one => lastEnd(one)?.reason };
+  if (view === 'reconnecting')
+    return { RECONNECTS: one => one.reconnects, REASON: one => sharingText(one) ?? lastEnd(one)?.reason };
+  return {
+    CONNECTED: ({ connections }) => ago(connections[0]!.connectedAtMs),
+    'LAST PUBLISH': ({ lastPublishAtMs }) => ago(lastPublishAtMs),
+  };
+}
+
+export function historyText(device: Device): string {
+  const { messagesIn, bytesIn, messagesOut, bytesOut } = device.traffic;
+  const facts = [
+    ['client', device.clientId],
+    ['tenant', device.tenant],
+    ['state', [device.state, sharingText(device)].filter(Boolean).join('; ')],
+    ['last publish', ago(device.lastPublishAtMs) ?? 'none is on record'],
+    ['reconnects', `${device.reconnects} in about an hour`],
+    ['from client', `${counted(messagesIn, 'message')}, ${bytesIn} bytes in about 5 min`],
+    ['to client', `${counted(messagesOut, 'message')}, ${bytesOut} bytes in about 5 min`],
+  ];
+  const connections = tableOf(device.connections, {
+    CONNECTED: ({ connectedAtMs }) => ago(connectedAtMs),
+    FOR: ({ connectedAtMs, endedAtMs = Date.now() }) => duration(endedAtMs - connectedAtMs),
+    NODE: ({ node }) => node,
+    USER: ({ user }) => user || undefined,
+    ADDRESS: ({ address }) => address,
+    END: ({ reason }) => reason,
+  });
+  return `${alignedTable(facts, new Set(), Number.POSITIVE_INFINITY)}\n\n${connections}`;
+}

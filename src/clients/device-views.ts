@@ -1,0 +1,43 @@
+/** The names of the rankings of devices, and the phrases that the command and the dashboard share. */
+import type { Device } from './devices.js';
+
+/** The rankings by traffic, each with its figure. */
+export const TRAFFIC_VIEWS = {
+  'messages-in': 'messagesIn',
+  'bytes-in': 'bytesIn',
+  'messages-out': 'messagesOut',
+  'bytes-out': 'bytesOut',
+} as const;
+
+export type TrafficView = keyof typeof TRAFFIC_VIEWS;
+
+export const DEVICE_VIEWS = [
+  'gone',
+  'silent',
+  'never-published',
+  'reconnecting',
+  ...(Object.keys(TRAFFIC_VIEWS) as TrafficView[]),
+] as const;
+
+export type DeviceView = (typeof DEVICE_VIEWS)[number];
+
+export const SILENT_SECONDS_DEFAULT = 300;
+
+export function isTrafficView(view: string): view is TrafficView {
+  return Object.hasOwn(TRAFFIC_VIEWS, view);
+}
+
+/** Says that a ranking is empty. */
+export function noDeviceText(view: DeviceView): string {
+  if (isTrafficView(view)) return 'No client has recent traffic of this kind';
+  return {
+    gone: 'No device is known to be gone',
+    silent: 'No connected client has published',
+    'never-published': 'No connected client is without a PUBLISH',
+    reconnecting: 'No device keeps reconnecting',
+  }[view];
+}
+
+export function sharingText({ sharedBy }: Device): string | undefined {
+  return sharedBy && `probably several devices with one id, at ${sharedBy.join(' and ')}`;
+}

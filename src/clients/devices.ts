@@ -1,0 +1,67 @@
+/** The answers to an operator's questions about devices (ops/devices/feature.ts). */
+import { z } from 'zod';
+import { type Data, missing, model, texts, time, warnings } from '../base/data.js';
+
+const deviceConnection = model('DeviceConnection', {
+  node: z.string(),
+  user: z.string(),
+  address: z.string(),
+  port: z.int(),
+  connectedAtMs: time,
+  endedAtMs: time
+    .optional()
+    .describe('This and the following fields are absent while the connection is open.'),
+  by: z.enum(['client', 'server', 'network', 'takeover']).optional(),
+  reasonCode: z.int().optional().describe('As in MQTT 5.'),
+  reason: z.string().optional(),
+});
+
+/** Older traffic counts less and less, so that each figure is that of about the last five minutes. */
+const recentTraffic = model('RecentTraffic', {
+  messagesIn: z.number().describe('The messages from the client in about the last five minutes.'),
+  bytesIn: z.number(),
+  messagesOut: z.number(),
+  bytesOut: z.number(),
+});
+
+const device = model('Device', {
+  tenant: z.string(),
+  clientId: z.string(),
+  state: z
+    .enum(['connected', 'lost', 'sent-away', 'disconnected', 'unknown'])
+    .describe(
+      'A `lost` device has left without a DISCONNECT. A stop, a drain or a kick leaves it `sent-away`. It is `unknown` if it may be connected to a missing node.',
+    ),
+  lastPublishAtMs: time.optional().describe('It is absent if no PUBLISH is on record.'),
+  reconnects: z.int().describe('The connects after a loss or a takeover, in about the last hour.'),
+  sharedBy: texts.optional().describe('The addresses of the devices that appear to share this client id.'),
+  traffic: recentTraffic,
+  connections: z.array(deviceConnection).describe('The last connections to any node, newest first.'),
+});
+
+const coverage = {
+  recordedSinceMs: time.describe('The records of all answering nodes reach back to this time.'),
+  missing,
+  warnings,
+};
+
+export const deviceHistory = model('DeviceHistory', { ...device.shape, ...coverage });
+
+export const deviceRanking = model('DeviceRanking', {
+  items: z.array(device),
+  total: z.int().describe('The length of the whole ranking.'),
+  counts: model('DeviceCounts', {
+    gone: z.int().describe('The devices that have left, and are connected to no answering node.'),
+    lost: z.int().describe('The gone devices without a DISCONNECT, apart from ids that look random.'),
+    silent: z.int().describe('The connected devices whose last PUBLISH is older than `silentSeconds`.'),
+    neverPublished: z.int(),
+    reconnecting: z.int().describe('The devices with three or more `reconnects`.'),
+  }),
+  traffic: recentTraffic,
+  ...coverage,
+});
+
+export type DeviceConnection = Data<typeof deviceConnection>;
+export type Device = Data<typeof device>;
+export type DeviceHistory = Data<typeof deviceHistory>;
+export type DeviceRanking = Data<typeof deviceRanking>;

@@ -1,0 +1,69 @@
+import { OUTCOME, STANDING, type Summary, trafficWeight } from '../../clients/device-record.js';
+
+const TICK_MS = 100;
+const NEVER = -1;
+
+const float = new Float32Array(1);
+const floatBits = new Int32Array(float.buffer);
+
+function bitsOf(value: number): number {
+  float[0] = value;
+  return floatBits[0]!;
+}
+
+function numberOf(bits: number): number {
+  floatBits[0] = bits;
+  return float[0]!;
+}
+
+/**
+ * The recent traffic of a connection, and the time of its last PUBLISH. The meter of the tenant's usage supplies them about
+ * once a second, so a message costs nothing here.
+ *
+ * A field with a fraction takes three times the memory of a small integer. The counts are therefore kept as the bits of
+ * 32-bit floats, and the times as ticks since the CONNACK.
+ */
+export class Activity {
+  connectedAtMs = 0;
+  private countedTick = 0;
+  private publishedTick = NEVER;
+  private recentMessagesIn = 0;
+  private recentBytesIn = 0;
+  private recentMessagesOut = 0;
+  private recentBytesOut = 0;
+
+  /** Adds the traffic since the last call. */
+  addTraffic(
+    nowMs: number,
+    messagesIn: number,
+    bytesIn: number,
+    messagesOut: number,
+    bytesOut: number,
+  ): void {
+    const tick = Math.max(0, (nowMs - this.connectedAtMs) / TICK_MS) | 0;
+    const weight = trafficWeight((tick - this.countedTick) * TICK_MS);
+    this.countedTick = tick;
+    if (messagesIn > 0) this.publishedTick = tick;
+    this.recentMessagesIn = bitsOf(numberOf(this.recentMessagesIn) * weight + messagesIn);
+    this.recentBytesIn = bitsOf(numberOf(this.recentBytesIn) * weight + bytesIn);
+    this.recentMessagesOut = bitsOf(numberOf(this.recentMessagesOut) * weight + messagesOut);
+    this.recentBytesOut = bitsOf(numberOf(this.recentBytesOut) * weight + bytesOut);
+  }
+
+  /** Returns the summary of this connection while it is open. */
+  summaryAt(nowMs: number): Summary {
+    const { connectedAtMs, publishedTick } = this;
+    const weight = trafficWeight(nowMs - connectedAtMs - this.countedTick * TICK_MS);
+    return {
+      outcome: OUTCOME.CONNECTED,
+      standing: STANDING.ESTABLISHED,
+      atMs: nowMs,
+      publishedAtMs: publishedTick === NEVER ? 0 : connectedAtMs + publishedTick * TICK_MS,
+      breaks: 0,
+      messagesIn: numberOf(this.recentMessagesIn) * weight,
+      bytesIn: numberOf(this.recentBytesIn) * weight,
+      messagesOut: numberOf(this.recentMessagesOut) * weight,
+      bytesOut: numberOf(this.recentBytesOut) * weight,
+    };
+  }
+}

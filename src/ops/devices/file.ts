@@ -1,0 +1,119 @@
+/**
+ * The file of a node's records of devices. One byte says whether the node has stopped in order. Blocks follow, each
+ * compressed and behind its length: the head as JSON, batches of records, and an empty one that marks the end. The checksums
+ * of gzip reveal damage. Nothing else depends on the file, so each failure is only a warning.
+ */
+import { readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { gunzipSync, gzip } from 'node:zlib';
+import { z } from 'zod';
+import { ByteWriter, NO_BYTES } from '../../base/bytes.js';
+import type { Data } from '../../base/data.js';
+import type { Log } from '../../base/env.js';
+import { writeDurably } from '../../base/io/durable-file.js';
+import { readRecords, writeByteString } from '../../clients/device-record.js';
+import { deletion } from './deletions.js';
+import { type DeviceTable, positionAfter } from './table.js';
+
+const FILE = 'devices.bin';
+const NODE = { RUNNING: 0, STOPPED: 1 } as const;
+const BLOCK_RECORDS = 2_048;
+
+const fileHead = z.object({
+  format: z.literal(1),
+  beganAtMs: z.number(),
+  gapUntilMs: z.number(),
+  evictedUntilMs: z.number(),
+  deletions: z.array(deletion),
+});
+
+export type FileHead = Data<typeof fileHead>;
+
+export class DeviceFile {
+  /** The size of the file, or 0 if there is no valid one. */
+  bytes = 0;
+  private readonly path: string;
+  private readonly log: Log;
+  private hasFailed = false;
+
+  constructor(dataDir: string, log: Log) {
+    this.path = join(dataDir, FILE);
+    this.log = log;
+  }
+
+  /** Fills an empty table with the records before any damage. `hasGap` is true if the last run had further ones. */
+  async read(table: DeviceTable): Promise<{ head: FileHead | undefined; hasGap: boolean }> {
+    let head: FileHead | undefined;
+    try {
+      const bytes = await readFile(this.path);
+      for (const block of blocksOf(bytes)) {
+        if (head === undefined) head = fileHead.parse(JSON.parse(block.toString()));
+        else for (const record of readRecords(block)) table.restore(record);
+      }
+      this.bytes = bytes.length;
+      return { head, hasGap: bytes[0] !== NODE.STOPPED };
+    } catch (error) {
+      const { code, message: reason } = error as NodeJS.ErrnoException;
+      if (code === 'ENOENT') return { head, hasGap: false };
+      this.log.warn(
+        { file: this.path, reason },
+        'the records of devices cannot be read, so they begin anew; nothing else is lost',
+      );
+      return { head, hasGap: true };
+    }
+  }
+
+  /** Replaces the file, and returns whether it could. The table may change meanwhile. */
+  write(head: FileHead, table: DeviceTable): Promise<boolean> {
+    return this.attempt(async () => {
+      const file = new ByteWriter().u8(NODE.RUNNING);
+      const block = new ByteWriter();
+      const append = async (bytes: Buffer) => file.blob(await promisify(gzip)(bytes, { level: 1 }));
+      await append(Buffer.from(JSON.stringify(head)));
+      for (let records = table.read('', '', BLOCK_RECORDS); records.length > 0; block.reset()) {
+        for (const record of records) writeByteString(block.u32(record.length), record);
+        await append(block.view());
+        records = table.read('', positionAfter(records.at(-1)!), BLOCK_RECORDS);
+      }
+      await append(NO_BYTES);
+      await writeDurably(this.path, file.view());
+      this.bytes = file.length;
+    });
+  }
+
+  /** Changes the first byte in place. It needs no flush, because it only decides on a warning. */
+  mark(state: keyof typeof NODE): Promise<boolean> {
+    return this.attempt(() => writeFile(this.path, Uint8Array.of(NODE[state]), { flag: 'r+' }));
+  }
+
+  async remove(): Promise<void> {
+    this.bytes = 0;
+    for (const path of [this.path, `${this.path}.new`]) await rm(path, { force: true }).catch(this.warn);
+  }
+
+  private async attempt(change: () => Promise<void>): Promise<boolean> {
+    await change().then(() => (this.hasFailed = false), this.warn);
+    return !this.hasFailed;
+  }
+
+  private readonly warn = ({ message: reason }: Error): void => {
+    if (!this.hasFailed)
+      this.log.warn(
+        { file: this.path, reason },
+        "the records of devices cannot be saved; check the disk's free space and permissions",
+      );
+    this.hasFailed = true;
+  };
+}
+
+/** @throws if the file is damaged or cut off. */
+function* blocksOf(file: Buffer): Iterable<Buffer> {
+  for (let at = 1; ; ) {
+    const end = at + 4 + file.readUInt32LE(at);
+    const block = gunzipSync(file.subarray(at + 4, end));
+    if (block.length === 0) return;
+    yield block;
+    at = end;
+  }
+}

@@ -1,0 +1,78 @@
+/** The questions about devices that a node answers for the others, from its records and its mqtt threads. */
+import { z } from 'zod';
+import type { Data } from '../../base/data.js';
+import { NOTHING, type Nodes, nodeRequest, objectOf } from '../../control/nodes.js';
+import type { Threads } from '../../control/threads.js';
+import type { ThreadMessage } from '../../control/worker.js';
+import { deletion } from './deletions.js';
+import type { NodeRecords } from './node-records.js';
+import {
+  FLUSH_ENDED,
+  FORGET_LOGINS,
+  LOOK_UP_CONNECTED,
+  SCAN_CONNECTED,
+  type Sighting,
+} from './thread-messages.js';
+
+const THREAD_TIMEOUT_MS = 1_200;
+/** A node removes the records of a large tenant in many short steps. */
+const DELETION_DEADLINE_MS = 5_000;
+
+const nodeState = z.object({
+  nowMs: z.number(),
+  mqttThreads: z.int(),
+  /** It is 0 if the node keeps no records. */
+  keepMs: z.number(),
+  beganAtMs: z.number(),
+  gapUntilMs: z.number(),
+  evictedUntilMs: z.number(),
+  deletions: z.array(deletion).readonly(),
+});
+
+export type NodeState = Data<typeof nodeState>;
+export type DeviceService = ReturnType<typeof serveDevices>;
+
+export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecords) {
+  const ofAllThreads = <Value, Response>(name: ThreadMessage<Value, Response>, value: Value) =>
+    Promise.all(threads.mqtt.map(one => threads.request(one, name, value, THREAD_TIMEOUT_MS))).catch(
+      () => undefined,
+    );
+  return nodes.serve('devices', {
+    state: nodeRequest<object, NodeState>({
+      request: NOTHING,
+      response: nodeState,
+      async handle() {
+        await ofAllThreads(FLUSH_ENDED, undefined);
+        const { nowMs, keepMs } = records.options;
+        return { ...records.state, nowMs: nowMs(), keepMs, mqttThreads: threads.mqtt.length };
+      },
+    }),
+    scan: nodeRequest({
+      // Without a thread, the rows are those of the records.
+      request: z.object({ thread: z.int().optional(), prefix: z.string(), from: z.string() }),
+      response: z.object({ rows: z.string(), next: z.string().optional() }),
+      handle: ({ thread, ...scan }) =>
+        thread === undefined
+          ? records.scan(scan)
+          : threads
+              .request(threads.mqtt[thread]!, SCAN_CONNECTED, scan, THREAD_TIMEOUT_MS)
+              .catch(() => undefined),
+    }),
+    find: nodeRequest({
+      request: z.object({ keys: z.array(z.string()) }),
+      response: z.array(objectOf<Sighting>()),
+      handle: async ({ keys }) =>
+        (await ofAllThreads(LOOK_UP_CONNECTED, keys))?.flat().concat(records.lookUp(keys)),
+    }),
+    forget: nodeRequest({
+      request: z.object({ deletions: z.array(deletion.readonly()) }),
+      response: NOTHING,
+      deadlineMs: DELETION_DEADLINE_MS,
+      async handle({ deletions }) {
+        for (const [prefix] of await records.delete(deletions))
+          for (const thread of threads.mqtt) threads.send(thread, FORGET_LOGINS, prefix);
+        return {};
+      },
+    }),
+  });
+}

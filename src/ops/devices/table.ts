@@ -1,0 +1,245 @@
+import { ByteWriter } from '../../base/bytes.js';
+import {
+  addressAt,
+  CONNECTIONS_KEPT,
+  connectionEnd,
+  isBreak,
+  joinSummaries,
+  keyEnd,
+  readConnections,
+  readSummary,
+  STANDING,
+  SUMMARY_BYTES,
+  type Summary,
+  writeByteString,
+  writeConnection,
+  writeRow,
+} from '../../clients/device-record.js';
+import { SortedKeys } from '../../records/sorted-keys.js';
+
+/** The memory of a record beyond its bytes, and that of a tenant's accounts. */
+const RECORD_OVERHEAD_BYTES = 36;
+const TENANT_OVERHEAD_BYTES = 768;
+/** Each new record evicts a little from this share of the bound on, so that no single one has to search for long. */
+const EVICTION_SHARE = 15 / 16;
+/** Ids that are not established may keep this share of a full table, so that new devices can become established. */
+const NEWCOMERS_SHARE = 1 / 8;
+/** A tier with less than this share of the candidates is not worth a search of its own. */
+const TIER_SHARE_MIN = 1 / 8;
+const EVICTION_STEP_RECORDS = 64;
+const EXPIRY_STEP_RECORDS = 1_024;
+/** An address may bring this many ids that are seen once. Further ones are taken for random. */
+const IDS_PER_ADDRESS = 32;
+const ADDRESSES_MAX = 1_024;
+
+/** The records of a tenant that have the same value. */
+class Tier {
+  count = 0;
+  bytes = 0;
+  /** The sum of their times, which gives their mean age. */
+  seconds = 0;
+}
+
+class TenantUse {
+  readonly prefix: string;
+  /** The tiers in the order of eviction: one for each standing, and then the established devices that are lost. */
+  readonly tiers = [new Tier(), new Tier(), new Tier(), new Tier()];
+  /** The place at which the next eviction goes on. */
+  next: string;
+  count = 0;
+
+  constructor(prefix: string) {
+    this.prefix = this.next = prefix;
+  }
+
+  /** The memory that would be free without the ids that are not established. */
+  get newcomerBytes(): number {
+    return (
+      this.bytesFrom(STANDING.RANDOM) +
+      (this.bytesFrom(STANDING.ESTABLISHED) === 0 ? TENANT_OVERHEAD_BYTES : 0)
+    );
+  }
+
+  /** Returns the bytes of a tier and the following one. */
+  bytesFrom(tier: number): number {
+    return this.tiers[tier]!.bytes + this.tiers[tier + 1]!.bytes;
+  }
+}
+
+function tierOf({ standing, outcome }: Summary): number {
+  return standing === STANDING.ESTABLISHED && isBreak(outcome) ? standing + 1 : standing;
+}
+
+function secondsOf({ atMs }: Summary): number {
+  return Math.floor(atMs / 1000);
+}
+
+/**
+ * The records of one node, in the order of their keys and within a bound of bytes.
+ *
+ * A full table evicts newcomers while they exceed their share, and otherwise established devices. It takes them from the
+ * tenants that have most, and there from the older half of the lower tier.
+ */
+export class DeviceTable {
+  bytes = 0;
+  /** Rises with each change. */
+  version = 0;
+  /** The latest time of an established device's record that was evicted, or 0. */
+  evictedUntilMs = 0;
+  private readonly bytesMax: number;
+  private readonly records = new SortedKeys([]);
+  private readonly tenants = new Map<string, TenantUse>();
+  private readonly idsByAddress = new Map<string, number>();
+  private readonly writer = new ByteWriter();
+  /** The tenants that each owe one step of eviction, with the lower of the two tiers from which it takes. */
+  private victims: [TenantUse, number][] = [];
+
+  constructor(bytesMax: number) {
+    this.bytesMax = bytesMax;
+  }
+
+  get(key: string): string | undefined {
+    const record = this.records.firstFrom(key);
+    return record?.startsWith(key) ? record : undefined;
+  }
+
+  /** Returns up to `countMax` records that begin with `prefix` and are not below `from`. */
+  read(prefix: string, from: string, countMax: number): string[] {
+    const records = this.records.someFrom(from < prefix ? prefix : from, countMax);
+    return records.at(-1)?.startsWith(prefix) ? records : records.filter(one => one.startsWith(prefix));
+  }
+
+  /** Adds the record of a connection that has ended to that of its device. */
+  add(ended: string): void {
+    const key = ended.slice(0, keyEnd(ended));
+    const known = this.get(key);
+    if (known === undefined) return this.restore(this.withStanding(key, ended));
+    const start = key.length + SUMMARY_BYTES;
+    let end = start;
+    for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++)
+      end = connectionEnd(known, end);
+    const writer = writeRow(this.writer.reset(), key, joinSummaries(readSummary(known), readSummary(ended)));
+    writeByteString(writeByteString(writer, ended, start), known, start, end);
+    this.remove(known);
+    this.restore(this.written());
+  }
+
+  /** Adds the record of a device that has none. */
+  restore(record: string): void {
+    this.insert(record);
+    if (this.bytes > this.bytesMax * EVICTION_SHARE) this.evictSome();
+    while (this.bytes > this.bytesMax) this.evictSome();
+  }
+
+  /**
+   * Removes the connections that ended until `untilMs` from the records that begin with `prefix`, and the records that
+   * have no later one. The table may change between the steps.
+   */
+  *removeUntil(prefix: string, untilMs: number): Generator<void> {
+    for (let from = prefix; ; yield) {
+      const records = this.read(prefix, from, EXPIRY_STEP_RECORDS);
+      for (const record of records) this.trim(record, untilMs);
+      if (records.length < EXPIRY_STEP_RECORDS) return;
+      from = positionAfter(records.at(-1)!);
+    }
+  }
+
+  /** Lets each address bring new ids again. */
+  forgetAddresses(): void {
+    this.idsByAddress.clear();
+  }
+
+  private trim(record: string, untilMs: number): void {
+    const connections = readConnections(record);
+    const kept = connections.filter(({ atMs }) => atMs > untilMs);
+    if (kept.length === connections.length) return;
+    this.remove(record);
+    if (kept.length === 0) return;
+    const writer = writeByteString(this.writer.reset(), record, 0, keyEnd(record) + SUMMARY_BYTES);
+    for (const connection of kept) writeConnection(writer, connection);
+    this.insert(this.written());
+  }
+
+  /** Lowers the standing of a device's first record if its address has brought too many ids that ended alike. */
+  private withStanding(key: string, record: string): string {
+    const summary = readSummary(record, key.length);
+    if (summary.standing !== STANDING.ONCE) return record;
+    const { idsByAddress } = this;
+    const start = key.length + SUMMARY_BYTES;
+    const source = `${tenantPrefixOf(key)}${summary.outcome} ${addressAt(record, start)}`;
+    const count = idsByAddress.get(source) ?? 0;
+    if (count < IDS_PER_ADDRESS) {
+      if (idsByAddress.size === ADDRESSES_MAX) this.forgetAddresses();
+      idsByAddress.set(source, count + 1);
+      return record;
+    }
+    summary.standing = STANDING.RANDOM;
+    writeByteString(writeRow(this.writer.reset(), key, summary), record, start);
+    return this.written();
+  }
+
+  private written(): string {
+    return this.writer.bytes.toString('latin1', 0, this.writer.length);
+  }
+
+  private insert(record: string): void {
+    this.records.add(record);
+    this.count(record, 1);
+  }
+
+  private remove(record: string): void {
+    this.records.delete(record);
+    this.count(record, -1);
+  }
+
+  private count(record: string, sign: 1 | -1): void {
+    const prefix = tenantPrefixOf(record);
+    const summary = readSummary(record);
+    const bytes = sign * (record.length + RECORD_OVERHEAD_BYTES);
+    const tenant = this.tenants.get(prefix) ?? new TenantUse(prefix);
+    const tier = tenant.tiers[tierOf(summary)]!;
+    const tenantCount = this.tenants.size;
+    if (tenant.count === 0) this.tenants.set(prefix, tenant);
+    tenant.count += sign;
+    if (tenant.count === 0) this.tenants.delete(prefix);
+    tier.count += sign;
+    tier.bytes += bytes;
+    tier.seconds += sign * secondsOf(summary);
+    this.bytes += bytes + (this.tenants.size - tenantCount) * TENANT_OVERHEAD_BYTES;
+    this.version++;
+  }
+
+  private evictSome(): void {
+    if (this.victims.length === 0) this.victims = this.chooseVictims();
+    const [tenant, lower] = this.victims.pop()!;
+    const isLowerWorthwhile = tenant.tiers[lower]!.bytes >= tenant.bytesFrom(lower) * TIER_SHARE_MIN;
+    const chosen = isLowerWorthwhile ? lower : lower + 1;
+    const { seconds, count } = tenant.tiers[chosen]!;
+    const records = this.read(tenant.prefix, tenant.next, EVICTION_STEP_RECORDS);
+    tenant.next = records.length < EVICTION_STEP_RECORDS ? tenant.prefix : positionAfter(records.at(-1)!);
+    for (const record of records) {
+      const summary = readSummary(record);
+      if (tierOf(summary) !== chosen || count === 0 || secondsOf(summary) > seconds / count) continue;
+      if (lower === STANDING.ESTABLISHED) this.evictedUntilMs = Math.max(this.evictedUntilMs, summary.atMs);
+      this.remove(record);
+    }
+  }
+
+  /** Chooses all tenants that have nearly as much as the largest, so that many small ones need no choice each. */
+  private chooseVictims(): [TenantUse, number][] {
+    const tenants = [...this.tenants.values()];
+    const newcomerBytes = tenants.reduce((sum, tenant) => sum + tenant.newcomerBytes, 0);
+    const lower = newcomerBytes > this.bytes * NEWCOMERS_SHARE ? STANDING.RANDOM : STANDING.ESTABLISHED;
+    const most = tenants.reduce((max, tenant) => Math.max(max, tenant.bytesFrom(lower)), 0);
+    return tenants.filter(one => one.bytesFrom(lower) >= most * EVICTION_SHARE).map(one => [one, lower]);
+  }
+}
+
+function tenantPrefixOf(record: string): string {
+  return record.slice(0, record.indexOf('\0') + 1);
+}
+
+/** Returns the lowest position above all records of a device. It takes a record or a key. */
+export function positionAfter(record: string): string {
+  return `${record.slice(0, keyEnd(record) - 1)}\x01`;
+}

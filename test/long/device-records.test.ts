@@ -1,0 +1,166 @@
+/** The records of devices on real nodes that stop, crash, run an older release, or are flooded with random ids. */
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { connect as openTcp } from 'node:net';
+import { join } from 'node:path';
+import { generate } from 'mqtt-packet';
+import { describe, expect, it } from 'vitest';
+import type { DeviceRanking } from '../../src/clients/devices.js';
+import { ApiClient } from '../e2e/api-client.js';
+import { Broker, type Settings, useBrokers } from '../e2e/broker.js';
+import { connect } from '../e2e/client/client.js';
+import {
+  BACKEND,
+  ClusterHost,
+  expectReplicated,
+  expectWhole,
+  FRONTEND,
+  startAll,
+  useCluster,
+} from '../e2e/cluster-host.js';
+import { eventually } from '../e2e/deadline.js';
+import { randomFor } from '../seed.js';
+import { commandOf, lacksCommit, NINTH_RELEASE } from './old-releases.js';
+
+/** Returns the gone devices, each also as a text with its id and its state. */
+async function gone(broker: Broker, query = '') {
+  const ranking: DeviceRanking = (await new ApiClient(broker).send(`GET /api/v1/devices?${query}`)).body;
+  return {
+    warnings: undefined,
+    ...ranking,
+    rows: ranking.items.map(({ clientId, state }) => `${clientId} ${state}`).sort(),
+  };
+}
+
+const expectGone = (broker: Broker, query: string, expected: object) =>
+  eventually(async () => expect(await gone(broker, query)).toMatchObject(expected));
+
+/** Connects a device and resets its socket. */
+async function lose({ host, ports }: Broker, clientId: string, username?: string): Promise<void> {
+  const socket = openTcp(ports.tcp, host);
+  socket.write(generate({ cmd: 'connect', clientId, username }));
+  await once(socket, 'data');
+  socket.resetAndDestroy();
+}
+
+describe('three nodes', () => {
+  const hosts = useCluster({ 'threads.mqtt': 2 });
+  const brokersOf = () => hosts.map(({ broker }) => broker);
+
+  it('delete on a returning node what was forgotten or deleted while it was down', async () => {
+    const [a, , c] = brokersOf();
+    const api = new ApiClient(a);
+    for (const node of [a, c]) {
+      for (const id of ['past-kept', 'past-forgotten']) await lose(node, id);
+      await lose(node, 'past-of-acme', 'acme/ann');
+    }
+    await expectGone(a, 'prefix=past', { total: 3, warnings: undefined });
+    await c.stop();
+    await expectGone(a, '', { warnings: [expect.stringMatching(/Node c has left|node c did not answer/)] });
+    await api.send('DELETE /api/v1/devices/past-forgotten');
+    await eventually(async () =>
+      expect((await api.send('DELETE /api/v1/tenants/acme')).body.deleted).toBe(true),
+    );
+    await c.launch();
+    await expectWhole(hosts);
+    await expectGone(c, '', { missing: [] });
+    expect((await gone(c, 'prefix=past')).items).toMatchObject([
+      { clientId: 'past-kept', connections: [{ node: 'c' }, { node: 'a' }] },
+    ]);
+  });
+
+  it('call no device gone that has moved, also while its node is frozen or killed', async () => {
+    const [a, b, c] = brokersOf();
+    await lose(a, 'moving');
+    await expectGone(b, 'prefix=moving', { rows: ['moving lost'] });
+    for (const node of [b, a, b, c]) {
+      await connect(node, { clientId: 'moving' });
+      expect((await gone(a, 'prefix=moving')).rows).toEqual([]);
+    }
+    await lose(a, 'roaming');
+    await connect(c, { clientId: 'roaming' });
+    const unknown = { rows: ['roaming unknown'], missing: ['c'] };
+    hosts[2].signal('SIGSTOP');
+    expect(await gone(a, 'prefix=roaming')).toMatchObject(unknown);
+    await c.kill9();
+    expect(await gone(b, 'prefix=roaming')).toMatchObject(unknown);
+    expect(await new ApiClient(a).status('GET /api/v1/devices/never-seen')).toBe(503);
+    await c.launch();
+    await expectGone(a, '', { missing: [], warnings: [expect.stringContaining('Node c has lost records')] });
+  });
+});
+
+describe('other setups', () => {
+  const brokers = useBrokers();
+  const hasFile = (broker: Broker) =>
+    existsSync(join(String(broker.settings()['node.dataDir']), 'devices.bin'));
+
+  async function started(set: Settings = {}): Promise<Broker> {
+    const broker = new Broker({ set });
+    brokers.push(broker);
+    await broker.start();
+    return broker;
+  }
+
+  it('a node in 256 MiB lists ten dead devices after 100,000 random ids from their address', {
+    timeout: 300_000,
+  }, async () => {
+    const broker = await started({ 'node.memoryBytesMax': 2 ** 28 });
+    const dead = Array.from({ length: 10 }, (_, at) => `sensor-${at}`);
+    for (const id of dead) await lose(broker, id);
+    const random = randomFor('random ids');
+    const flood = async () => {
+      for (let count = 0; count < 2_000; count++)
+        await lose(broker, `${random.u32().toString(36)}${random.u32()}`);
+    };
+    await Promise.all(Array.from({ length: 50 }, flood));
+    await broker.restart();
+    const { rows, total } = await gone(broker, 'limit=50');
+    expect(rows).toEqual(expect.arrayContaining(dead.map(id => `${id} lost`)));
+    expect(total).toBeLessThan(20_000);
+  });
+
+  it('a node in memory has no file, and the key that turns the records off deletes it', async () => {
+    const [inMemory, onDisk] = [
+      await started({ 'storage.kind': 'memory', 'admin.enabled': true }),
+      await started(),
+    ];
+    for (const broker of brokers) {
+      await lose(broker, 'lamp');
+      await expectGone(broker, '', { rows: ['lamp lost'] });
+      await broker.stop();
+    }
+    expect([hasFile(inMemory), hasFile(onDisk)]).toEqual([false, true]);
+    onDisk.changed = { 'devices.keepDays': 0 };
+    await onDisk.launch();
+    await (await connect(onDisk)).disconnect();
+    expect((await gone(onDisk)).rows).toEqual([]);
+    await onDisk.stop();
+    expect(hasFile(onDisk)).toBe(false);
+  });
+
+  it.skipIf(lacksCommit(NINTH_RELEASE))(
+    'a node without clients answers for one that goes back to 0.9.0 and returns',
+    async () => {
+      const store = await ClusterHost.make('store', undefined, BACKEND);
+      const hosts = [store, await ClusterHost.make('front', store, FRONTEND)];
+      brokers.push(...hosts.map(({ broker }) => broker));
+      await startAll(hosts);
+      await expectReplicated([store], 1);
+      const front = hosts[1].broker;
+      const current = front.cli;
+      await lose(front, 'lamp');
+      await expectGone(store.broker, '', { rows: ['lamp lost'] });
+      front.cli = commandOf(NINTH_RELEASE);
+      await front.restart();
+      await expectWhole(hosts);
+      await expectGone(store.broker, '', {
+        missing: ['front'],
+        warnings: [expect.stringContaining('older release')],
+      });
+      front.cli = current;
+      await front.restart();
+      await expectGone(store.broker, '', { rows: ['lamp lost'], missing: [] });
+    },
+  );
+});

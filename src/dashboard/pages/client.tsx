@@ -27,6 +27,7 @@ import { PayloadPreview } from '../widgets/payload.js';
 import { ClientState, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
 import { NewBan } from './bans.js';
+import { DeviceHistory } from './device-history.js';
 
 type ClientDetails = ResultOf<'GET /api/v1/clients/:id'>;
 type Traffic = NonNullable<ClientDetails['connection']>['sent'];
@@ -66,6 +67,7 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
         </Link>
         {useSession().mayChange && <Actions {...name} client={client} onChange={loaded.reload} />}
       </Heading>
+      <DeviceHistory {...name} />
       <Explain key={JSON.stringify(name)} {...name} />
       {loaded.error?.status === 404 ? (
         <Card>

@@ -1,10 +1,11 @@
 import type { VNode } from 'preact';
 import type { ItemOf } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { DEVICE_VIEWS } from '../../clients/device-views.js';
 import { useInternalSessions } from '../internal-sessions.js';
 import { NEVER, REFRESH_MS, useLoad, usePages } from '../loading.js';
 import { linkTo } from '../location.js';
-import { type PageProps, useSession } from '../session.js';
+import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { connectionsText } from '../values/connections.js';
 import { count, plural, protocolName, size } from '../values/format.js';
 import { Select, Tabs } from '../widgets/forms.js';
@@ -12,11 +13,20 @@ import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../wi
 import { queryOf, SearchForm } from '../widgets/search.js';
 import { ClientState } from '../widgets/subscriptions.js';
 import { type Column, PagedTable, Table, useTenantColumn } from '../widgets/table.js';
+import { DeviceList, tabOf } from './devices.js';
 
 type Client = ItemOf<'GET /api/v1/clients'>;
 
 const PER_PAGE = 50;
-const VIEWS = { all: 'All', queues: 'Largest queues', slow: 'Slowest' };
+const VIEWS = {
+  all: 'All',
+  gone: 'Gone',
+  silent: 'Silent',
+  reconnecting: 'Reconnecting',
+  'messages-in': 'Loudest',
+  queues: 'Largest queues',
+  slow: 'Slowest',
+};
 const CONDITIONS = {
   prefix: { label: 'Client id begins with', example: 'sensor-' },
   contains: { label: 'Client id contains', example: 'boiler' },
@@ -28,17 +38,19 @@ const CONDITIONS = {
 export function ClientsPage({ params }: PageProps): VNode {
   const { tenant } = useSession();
   const view = params.view === 'queues' || params.view === 'slow' ? params.view : 'all';
+  const deviceView = DEVICE_VIEWS.find(one => one === params.view);
+  const list = view === 'all' ? <Search params={params} /> : <Ranking isByDelay={view === 'slow'} />;
   return (
     <>
       <Heading title="Clients" about={<Total />}>
         <Tabs
           label="View"
           options={VIEWS}
-          current={view}
+          current={deviceView ? tabOf(deviceView) : view}
           linkOf={one => linkTo('clients', { view: one, tenant })}
         />
       </Heading>
-      {view === 'all' ? <Search params={params} /> : <Ranking isByDelay={view === 'slow'} />}
+      {deviceView ? <DeviceList view={deviceView} params={params} /> : list}
     </>
   );
 }
@@ -88,7 +100,7 @@ function useColumns(): (Column<Client> | false)[] {
     { title: 'Since', cell: since, isOptional: true },
     { title: 'User', cell: connected(({ user }) => user !== '' && <Name text={user} />), isOptional: true },
     { title: 'Address', cell: connected(({ address }) => address), isOptional: true },
-    { title: 'Node', cell: connected(({ node }) => node), isOptional: true },
+    useHasSeveralNodes() && { title: 'Node', cell: connected(({ node }) => node), isOptional: true },
     {
       title: 'Protocol',
       cell: connected(one => `${protocolName(one.protocolVersion)}, ${one.transport}`),
@@ -117,6 +129,15 @@ function Search({ params }: PageProps): VNode {
     ) : (
       <NoMatch by={by} text={text} />
     );
+  const found = paged.data?.items ?? [];
+  // An id comes before all longer ones that begin with it, so the first page would have it.
+  const isDecided = by === 'prefix' || (by === 'contains' && paged.next === undefined);
+  const lacksExactId =
+    text !== '' &&
+    isDecided &&
+    paged.skipped === 0 &&
+    found.length > 0 &&
+    !found.some(one => one.clientId === text);
   return (
     <Card>
       <SearchForm page="clients" conditions={CONDITIONS} by={by} text={text} onSearch={paged.reload}>
@@ -127,8 +148,30 @@ function Search({ params }: PageProps): VNode {
           options={{ '': 'Any', true: 'Connected', false: 'Offline' }}
         />
       </SearchForm>
+      {lacksExactId && (
+        <p class="muted">
+          None of these has exactly that id. <AbsenceLink id={text} />.
+        </p>
+      )}
+      {connected === false && (
+        <p class="muted">
+          These are stored sessions.{' '}
+          <Link to="clients" params={{ view: 'gone' }}>
+            The devices that have left
+          </Link>{' '}
+          include those with clean sessions.
+        </p>
+      )}
       <PagedTable paged={paged} columns={useColumns()} keyOf={keyOf} empty={empty} />
     </Card>
+  );
+}
+
+function AbsenceLink({ id }: { readonly id: string }): VNode {
+  return (
+    <Link to="client" params={{ id }}>
+      Ask why this client id is absent
+    </Link>
   );
 }
 
@@ -149,11 +192,8 @@ function NoMatch({ by, text }: { readonly by: string; readonly text: string }): 
     <Empty title="No client matches">
       {text !== '' && isAboutId && (
         <>
-          Upper and lower case differ.{' '}
-          <Link to="client" params={{ id: text }}>
-            Ask why this client id is absent
-          </Link>
-          , or see the <Link to="refusals">recent refusals</Link>.
+          Upper and lower case differ. <AbsenceLink id={text} />, or see the{' '}
+          <Link to="refusals">recent refusals</Link>.
         </>
       )}
       {text !== '' && !isAboutId && 'Only connected clients have a user, an address and a node.'}

@@ -8,6 +8,7 @@ import type { PageProps } from '../session.js';
 import { subscribeCommand } from '../values/first-steps.js';
 import { compact, count, percent, plural, size } from '../values/format.js';
 import { Chart, RED, TEAL, VIOLET } from '../widgets/chart.js';
+import { DeviceCounts } from '../widgets/devices.js';
 import { Tabs } from '../widgets/forms.js';
 import { HealthPanel } from '../widgets/health.js';
 import { Await, Badge, Card, Empty, Heading, Link, Notice } from '../widgets/layout.js';
@@ -69,6 +70,7 @@ export function OverviewPage({ params: { seconds = '900', tenant } }: PageProps)
         {report => (
           <>
             {steps.card || (report.total.connections === 0 && <FirstClient report={report} />)}
+            <DeviceCounts />
             <Tiles total={report.total} bridgeDrops={bridgeDrops} />
             {history.error && history.error.status !== NO_RESPONSE && (
               <Notice tone="bad">{history.error.message}</Notice>

@@ -1,0 +1,80 @@
+import type { VNode } from 'preact';
+import { duration } from '../../base/duration.js';
+import { sharingText } from '../../clients/device-views.js';
+import type { Device } from '../../clients/devices.js';
+import { useLoad } from '../loading.js';
+import { call } from '../requests.js';
+import { useHasSeveralNodes, useSession } from '../session.js';
+import { plural, visible } from '../values/format.js';
+import { DeviceState } from '../widgets/devices.js';
+import { Dialog } from '../widgets/forms.js';
+import { Await, Card, Name, Notice, When } from '../widgets/layout.js';
+import { Table } from '../widgets/table.js';
+
+/** Renders the state of a device and its last connections to any node. */
+export function DeviceHistory({ id, tenant }: { readonly id: string; readonly tenant: string }): VNode {
+  const loaded = useLoad('GET /api/v1/devices/:id', { id, tenant });
+  const { mayChange } = useSession();
+  const forget = async () => {
+    const { missing } = await call('DELETE /api/v1/devices/:id', { id, tenant });
+    loaded.reload();
+    const later =
+      missing.length === 0 ? '' : ` ${missing.join(', ')} did not answer, and will forget them later.`;
+    return `The past connections of ${id} are forgotten.${later}`;
+  };
+  const forgetting = mayChange && loaded.data?.connections.some(({ by }) => by) && (
+    <Dialog action="Forget" title="Forget this device?" tenant={tenant} onSubmit={forget} isDangerous>
+      <p>
+        All nodes delete its past connections with their addresses. Its session stays, and it may connect
+        again.
+      </p>
+    </Dialog>
+  );
+  return (
+    <Card title="Last connections" aside={forgetting}>
+      {loaded.error?.status === 404 ? (
+        <p class="muted">No connection of this client id is on record.</p>
+      ) : (
+        <Await loaded={loaded}>{device => <History device={device} />}</Await>
+      )}
+    </Card>
+  );
+}
+
+function History({ device }: { readonly device: Device }): VNode {
+  const { connections, lastPublishAtMs, reconnects, sharedBy } = device;
+  const { connectedAtMs, endedAtMs } = connections[0]!;
+  return (
+    <>
+      <p>
+        <DeviceState device={device} /> It {endedAtMs === undefined ? 'connected' : 'left'}{' '}
+        <When atMs={endedAtMs ?? connectedAtMs} />, and{' '}
+        {lastPublishAtMs === undefined ? (
+          'has no PUBLISH on record'
+        ) : (
+          <>
+            last published <When atMs={lastPublishAtMs} />
+          </>
+        )}
+        .{reconnects > 0 && ` It has had ${plural(reconnects, 'reconnect')} in about the last hour.`}
+      </p>
+      {sharedBy && <Notice tone="warn">These are {sharingText(device)}. Give each its own client id.</Notice>}
+      <Table
+        rows={connections}
+        keyOf={(_, index) => index}
+        columns={[
+          { title: 'Began', cell: one => <When atMs={one.connectedAtMs} /> },
+          { title: 'Lasted', cell: one => duration((one.endedAtMs ?? Date.now()) - one.connectedAtMs) },
+          { title: 'Address', cell: ({ address }) => address },
+          connections.some(({ user }) => user !== '') && {
+            title: 'User',
+            cell: ({ user }) => <Name text={user} />,
+          },
+          useHasSeveralNodes() && { title: 'Node', cell: ({ node }) => node },
+          { title: 'End', cell: ({ reason = 'still open' }) => <span class="prose">{visible(reason)}</span> },
+        ]}
+        empty={null}
+      />
+    </>
+  );
+}

@@ -47,3 +47,7 @@ it('every heading that the product names exists', () => {
     [],
   );
 });
+
+it('no page installs a packed file by a wildcard, with which npm prefers 0.9.0 to 0.10.0', () => {
+  expect(PAGES.filter(page => /npm install.*\*\.tgz/.test(readFileSync(page, 'utf8')))).toEqual([]);
+});

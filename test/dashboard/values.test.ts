@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { amountText, parseAmount } from '../../src/base/units.js';
 import { connectionsText } from '../../src/dashboard/values/connections.js';
-import { certificateCommands, isHost } from '../../src/dashboard/values/first-steps.js';
+import { certificateCommands, isHost, TLS_LINES } from '../../src/dashboard/values/first-steps.js';
 import { findingsText } from '../../src/dashboard/values/format.js';
 import { jsonLines, numbersIn } from '../../src/dashboard/values/json.js';
 import { LEVELS_MAX, LiveTree, matches, VALUES_PER_TOPIC_MAX } from '../../src/dashboard/values/live-tree.js';
@@ -117,5 +117,6 @@ it('the first steps take only a host name or an IPv4 address', () => {
 });
 
 it("the first steps show the manual's commands, which long/renewals.test.ts runs", () => {
+  expect(blocks('docs/setup.md', 'yaml')).toEqual([`${TLS_LINES}\n`]);
   expect(blocks('docs/setup.md')).toContain(`${certificateCommands('192.168.1.20')}\n`);
 });

@@ -13,6 +13,8 @@ import { DAY_MS, restartBehind, retain } from '../e2e/past-messages.js';
 import { findProgram, lacksProgram } from '../requirements.js';
 import { QUIET } from './browser.js';
 
+const PICTURES = process.env.SHOALMQ_SCREENSHOTS;
+
 describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => {
   const broker = new Broker({ set: { 'admin.port': 0 } });
   const api = new ApiClient(broker);
@@ -32,11 +34,10 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
   }
 
   async function expectToFit(name: string): Promise<void> {
-    const folder = process.env.SHOALMQ_SCREENSHOTS;
     for (const width of [390, 1280]) {
-      await page.setViewportSize({ width, height: 800 });
-      if (folder !== undefined)
-        await page.screenshot({ path: join(folder, `${name}-${width}.png`), animations: 'disabled' });
+      await page.setViewportSize({ width, height: 900 });
+      if (PICTURES !== undefined)
+        await page.screenshot({ path: join(PICTURES, `${name}-${width}.png`), animations: 'disabled' });
       await eventually(async () =>
         expect(await page.evaluate('document.documentElement.scrollWidth'), name).toBe(width),
       );
@@ -101,7 +102,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
       );
       if (at % 2 === 0) await publish('line-1/belt', '{"speed":0.4}');
       if (at % 5 === 0) await publish('line-2/mixer', '{"rpm":90}');
-      await sleep(25); // The chart needs distinct times.
+      // A chart spans at least ten seconds.
+      if (PICTURES !== undefined) await sleep(250);
     }
     await publish('line-1/door', 'closed');
     await sees('69 messages');

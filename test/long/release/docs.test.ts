@@ -116,6 +116,34 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     },
   );
 
+  it('setup: a broker moves to the folders of a service with its user, its data and its certificate', async () => {
+    const [certificate, move, renewal] = blocks('docs/setup.md');
+    const ours = (text: string) =>
+      text
+        .replace(/\/(etc|var\/lib)\//g, `${directory}$&`)
+        .replace('/usr/lib/node_modules/shoalmq', resolve('.'))
+        .replace(/(-g|-R) shoalmq/g, '$1 root');
+    writeFileSync(join(directory, 'shoalmq.yaml'), blocks('docs/setup.md', 'yaml')[0]!.trim());
+    // The test adds no user to the machine, and starts the unit's command in the unit's folder without systemd.
+    const output = await paste(`set -em
+      mkdir -p etc/systemd/system var/lib; ip addr add 192.168.1.20/32 dev lo
+      shoalmq() { npx shoalmq "$@"; }
+      useradd() { :; }
+      unit() { sed -n "s|/usr/bin/||; s|/etc/|${directory}&|; s/^$1=//p" ${directory}/etc/systemd/system/shoalmq.service; }
+      systemctl() { (cd $(unit WorkingDirectory); $(unit ExecStart)) >service.log 2>&1 & up; }
+      ann='-h 192.168.1.20 -p 8883 --cafile ca.pem -u ann -P secret -t demo'
+      ${certificate}
+      SHOALMQ_CONFIG=shoalmq.yaml npm start >broker.log 2>&1 &
+      up
+      printf secret | shoalmq users set ann --stdin
+      mosquitto_pub $ann -q 1 -r -m moved
+      kill -INT $!; wait $!
+      ${ours(move)}${certificate}${ours(renewal)}
+      until openssl s_client -connect 192.168.1.20:8883 </dev/null 2>/dev/null | openssl x509 | cmp -s - host.pem; do sleep 0.2; done
+      mosquitto_sub $ann -C 1`);
+    expect(output).toMatch(/^Health: green.*#login=.*^moved$/ms);
+  });
+
   it('deployments: a session is kept by a node that serves no clients', async () => {
     const output = await paste(blocks('docs/deployments.md')[0]!);
     expect(output).toMatch(/^kept for you$/m);

@@ -4,6 +4,10 @@ import { NAMESPACE } from './topics.js';
 
 const METRIC_NAME = 'Node Control/Rebirth';
 const BOOLEAN_TYPE = 11;
+/** The field numbers of Sparkplug B's messages `Payload` and `Metric`, and the wire types of protobuf. */
+const PAYLOAD_FIELD = { timestamp: 1, metrics: 2 };
+const METRIC_FIELD = { name: 1, timestamp: 3, datatype: 4, booleanValue: 14 };
+const WIRE_TYPE = { varint: 0, bytes: 2 };
 const BYTES_MAX = 4 * 1024 * 1024;
 const ENTRY_BYTES = 200;
 /** The first request waits this long, because the birth may already be on its way. */
@@ -15,14 +19,25 @@ const FORGET_MS = 3_600_000;
 
 /** Returns the NCMD for `GROUP/EDGE_NODE`. It is encoded here, so that no caller loads the protobuf library. */
 export function rebirthRequest(edgeNode: string, nowMs: number): { topic: string; payload: Buffer } {
-  const number = (field: number, value: number) => [field << 3, ...varint(value)];
-  const bytes = (field: number, value: number[]) => [(field << 3) | 2, ...varint(value.length), ...value];
-  const name = bytes(1, [...Buffer.from(METRIC_NAME)]);
-  const metric = [name, number(3, nowMs), number(4, BOOLEAN_TYPE), number(14, 1)].flat();
-  return {
-    topic: NAMESPACE + edgeNode.replace('/', '/NCMD/'),
-    payload: Buffer.from([...number(1, nowMs), ...bytes(2, metric)]),
-  };
+  const metric = [
+    ...bytesField(METRIC_FIELD.name, [...Buffer.from(METRIC_NAME)]),
+    ...varintField(METRIC_FIELD.timestamp, nowMs),
+    ...varintField(METRIC_FIELD.datatype, BOOLEAN_TYPE),
+    ...varintField(METRIC_FIELD.booleanValue, Number(true)),
+  ];
+  const payload = [
+    ...varintField(PAYLOAD_FIELD.timestamp, nowMs),
+    ...bytesField(PAYLOAD_FIELD.metrics, metric),
+  ];
+  return { topic: NAMESPACE + edgeNode.replace('/', '/NCMD/'), payload: Buffer.from(payload) };
+}
+
+function varintField(field: number, value: number): number[] {
+  return [(field << 3) | WIRE_TYPE.varint, ...varint(value)];
+}
+
+function bytesField(field: number, value: readonly number[]): number[] {
+  return [(field << 3) | WIRE_TYPE.bytes, ...varint(value.length), ...value];
 }
 
 function varint(value: number): number[] {

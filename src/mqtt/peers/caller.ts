@@ -64,8 +64,8 @@ interface Watch {
 
 /** Requests to other threads and their replies (the layout is in contract/contract.ts). */
 export class Caller {
-  /** While this is above 0, a message that finds no majority fails as UNAVAILABLE, so that it is not repeated. */
-  repeatBlocks = 0;
+  /** The number of running calls of `withoutRepeats`. */
+  private repeatBlocks = 0;
   private readonly wire: Wire;
   private readonly writer = new ByteWriter(4096);
   private readonly reader = new ByteReader();
@@ -214,6 +214,16 @@ export class Caller {
   whenStored(done: () => void): void {
     if (this.openMessages === 0) done();
     else this.watches = [...this.watches, { last: this.sentMessages, count: this.openMessages, done }];
+  }
+
+  /** While `work` runs, a message that finds no majority fails as UNAVAILABLE, so that it is not repeated. */
+  async withoutRepeats<T>(work: () => Promise<T>): Promise<T> {
+    this.repeatBlocks++;
+    try {
+      return await work();
+    } finally {
+      this.repeatBlocks--;
+    }
   }
 
   /** `watches` are those from before the call was forgotten, because later ones have not counted it. */

@@ -76,26 +76,42 @@ export async function removeEntries(
   removal: Removal,
 ): Promise<{ readonly count: number; readonly rest?: SeqSpan }> {
   const { clock } = context.access;
-  const { from, to } = removal;
   const dueMs = clock.monotonicMs() + REMOVAL_MS_MAX;
-  let { fromSeq, endSeq } = removal;
+  let span: SeqSpan = removal;
   let count = 0;
   do {
-    const scan = { from: String(fromSeq), limit: SLICE_ITEMS_MAX, payloadBytesMax: to ? WHOLE : 0 };
-    const slice = await readEntries(context, from, scan);
-    endSeq ??= slice.endSeq;
-    const end = slice.entries.findIndex(one => one.seq >= endSeq! || removal.endsAt?.(one));
-    const entries = slice.entries.slice(0, end < 0 ? undefined : end).filter(one => !removal.skips?.(one));
-    const results = await copy(context, removal, entries);
-    const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
-    if (removedSeqs.length > 0) unwrap(await context.requestAny('editQueue', { ...from, removedSeqs }));
-    count += to ? [...results.values()].filter(isQueued).length : entries.length;
-    if ((end >= 0 || slice.next === undefined) && removedSeqs.length === entries.length) return { count };
-    const problem = [...results.values()].find(result => result !== 'queued');
-    if (problem !== undefined) throw refusalOf(problem, to!.clientId);
-    fromSeq = Number(slice.next);
+    const slice = await removeSlice(context, removal, span);
+    count += slice.count;
+    if (slice.kind === 'finished') return { count };
+    span = slice.rest;
   } while (clock.monotonicMs() < dueMs);
-  return { count, rest: { fromSeq, endSeq } };
+  return { count, rest: span };
+}
+
+type RemovedSlice =
+  | { readonly kind: 'finished'; readonly count: number }
+  | { readonly kind: 'unfinished'; readonly count: number; readonly rest: SeqSpan };
+
+/** Moves or removes the first entries of `span`. Throws if entries remain, and the new queue takes no more. */
+async function removeSlice(context: RequestContext, removal: Removal, span: SeqSpan): Promise<RemovedSlice> {
+  const { from, to } = removal;
+  const scan = { from: String(span.fromSeq), limit: SLICE_ITEMS_MAX, payloadBytesMax: to ? WHOLE : 0 };
+  const slice = await readEntries(context, from, scan);
+  const endSeq = span.endSeq ?? slice.endSeq;
+  const firstBeyond = slice.entries.findIndex(one => one.seq >= endSeq || removal.endsAt?.(one));
+  const isLastSlice = firstBeyond >= 0 || slice.next === undefined;
+  const within = firstBeyond < 0 ? slice.entries : slice.entries.slice(0, firstBeyond);
+  const entries = within.filter(one => !removal.skips?.(one));
+
+  const results = await copy(context, removal, entries);
+  const removedSeqs = entries.map(({ seq }) => seq).filter(seq => isQueued(results.get(seq) ?? 'queued'));
+  if (removedSeqs.length > 0) unwrap(await context.requestAny('editQueue', { ...from, removedSeqs }));
+
+  const count = to ? [...results.values()].filter(isQueued).length : entries.length;
+  if (isLastSlice && removedSeqs.length === entries.length) return { kind: 'finished', count };
+  const problem = [...results.values()].find(result => result !== 'queued');
+  if (problem !== undefined) throw refusalOf(problem, to!.clientId);
+  return { kind: 'unfinished', count, rest: { fromSeq: Number(slice.next), endSeq } };
 }
 
 /** Returns the result for each entry that the new queue needs, by its sequence number. */

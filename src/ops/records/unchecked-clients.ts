@@ -9,7 +9,11 @@ import type { ThreadContext } from '../../control/worker.js';
 import type { Shard } from '../../mqtt/shard.js';
 
 const UNCHECKED = 'this node has not read the stored logins and rights yet';
-/** A will, or a message that follows a refused one, may reach the store only after the first round. */
+/**
+ * The first round awaits the messages that the stores have. Their refusals release the wills and messages that
+ * waited behind them, which the second round awaits. Nothing follows those, because the clients' input has been
+ * dropped, and no refusal is repeated.
+ */
 const ROUNDS = 2;
 /** The node must join its cluster in the end, even if a store never answers. */
 const WAIT_MS_MAX = 6 * TIMINGS.refuseAfterMs;
@@ -35,9 +39,9 @@ export async function endUncheckedClients(
     { listeners },
     `${UNCHECKED}, so it ends its clients, and drops their wills and unstored messages`,
   );
-  shard.router.caller.repeatBlocks++;
-  const isLate = await Promise.race([awaitStores(shard), sleep(WAIT_MS_MAX, true, { ref: false })]);
-  shard.router.caller.repeatBlocks--;
+  const isLate = await shard.router.caller.withoutRepeats(() =>
+    Promise.race([awaitStores(shard), sleep(WAIT_MS_MAX, true, { ref: false })]),
+  );
   if (isLate)
     env.log.error({}, 'a store still holds messages of those clients, and may pass them to the cluster');
 }

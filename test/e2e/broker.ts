@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readlinkSync, rmSync, writeFileSyn
 import http from 'node:http';
 import net from 'node:net';
 import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { afterAll, afterEach, beforeAll, describe, expect } from 'vitest';
 import { NODE_FLAGS } from '../node-flags.js';
 import { HAS_PROC, IS_POSIX } from '../requirements.js';
@@ -48,6 +48,11 @@ const LAZY_THREADS = 4;
 const LAZY_FILES = 8;
 /** A busy store adds segments to its redo log, and keeps them for reuse. A deleted one does not match. */
 const LOG_SEGMENT = /\/redo\.\d+$/;
+/**
+ * A store's two buffers hold at most 7.5 segments of records each (kv/io/write-policy.ts). A segment may end with an eighth
+ * unused, so each buffer takes up to nine, and one more that it has just begun.
+ */
+const STORE_SEGMENTS_MAX = 20;
 const PORT_FIRST = 10_000;
 const PORT_LAST = 32_000;
 const SLICE_PORTS = 100;
@@ -323,10 +328,11 @@ export class Broker implements Target {
         sessions: await this.metric('shoalmq_sessions', /kind="(transient|persistent_online)"/),
         sockets: Math.max(0, now.sockets - atStart.sockets),
         files: Math.max(0, now.files - atStart.files - LAZY_FILES),
+        segments: Math.max(0, now.segments - STORE_SEGMENTS_MAX),
         threads: Math.max(0, now.threads - atStart.threads - LAZY_THREADS),
       };
     };
-    const nothing = { connections: 0, sessions: 0, sockets: 0, files: 0, threads: 0 };
+    const nothing = { connections: 0, sessions: 0, sockets: 0, files: 0, segments: 0, threads: 0 };
     await eventually(async () =>
       expect(await excess(), 'left in the broker without clients').toEqual(nothing),
     );
@@ -368,24 +374,29 @@ export class Broker implements Target {
 interface Resources {
   readonly sockets: number;
   readonly files: number;
+  /** The open segments of the store that has the most. */
+  readonly segments: number;
   readonly threads: number;
 }
 
 /** Counts nothing on a system without /proc, where only the broker's metrics show a leak. */
 function resourcesOf(pid: number): Resources {
-  if (!HAS_PROC) return { sockets: 0, files: 0, threads: 0 };
+  if (!HAS_PROC) return { sockets: 0, files: 0, segments: 0, threads: 0 };
   let [sockets, files] = [0, 0];
+  const segmentsByStore = new Map<string, number>();
   for (const descriptor of readdirSync(`/proc/${pid}/fd`)) {
     try {
       const target = readlinkSync(`/proc/${pid}/fd/${descriptor}`);
+      const folder = dirname(target);
       if (target.startsWith('socket:')) sockets++;
-      else if (!LOG_SEGMENT.test(target)) files++;
+      else if (LOG_SEGMENT.test(target)) segmentsByStore.set(folder, (segmentsByStore.get(folder) ?? 0) + 1);
+      else files++;
     } catch {
       // closed since it was listed
     }
   }
   const threads = readdirSync(`/proc/${pid}/task`).length;
-  return { sockets, files, threads };
+  return { sockets, files, segments: Math.max(0, ...segmentsByStore.values()), threads };
 }
 
 /** Runs `shoalmq` with `args` until it exits. */

@@ -32,6 +32,8 @@ export class Inserts implements InsertSender {
   gathering: Publication | null = null;
   /** The sessions of removed bridges, as tenant, U+0000 and client id. Their full queues refuse no publisher. */
   leftovers: ReadonlySet<string> | null = null;
+  /** The messages whose inserts are deferred, each with the flush that waits for it to be sent (publish/flusher.ts). */
+  readonly deferred = new Map<Publication, (() => void) | null>();
   readonly drops: Drops;
   readonly gates: QueueGates;
   private readonly dropLog: DropLog;
@@ -64,13 +66,13 @@ export class Inserts implements InsertSender {
     if (spans === null && mark === 0 && chosen.length === 0) return;
     const call = new InsertCall(this, publication, source, mark, spans);
     while (chosen.length > 0) call.add(chosen.shift()!);
-    if (isDeferred) publication.deferredInsert = call;
+    if (isDeferred) this.defer(publication, call);
     else begin(publication, call);
   }
 
   insertDelayed(publication: Publication, source: Source, isDeferred: boolean): void {
     const call = new DelayedCall(this, publication, source);
-    if (isDeferred) publication.deferredInsert = call;
+    if (isDeferred) this.defer(publication, call);
     else begin(publication, call);
   }
 
@@ -104,12 +106,20 @@ export class Inserts implements InsertSender {
     begin(publication, call);
   }
 
+  private defer(publication: Publication, call: DeferredInsert): void {
+    publication.deferredInsert = call;
+    this.deferred.set(publication, null);
+  }
+
   /** Sends a message's deferred insert, now that the replies that had to precede it have arrived. */
   sendDeferred(publication: Publication): void {
     const call = publication.deferredInsert!;
+    const continueFlush = this.deferred.get(publication);
     publication.deferredInsert = null;
+    this.deferred.delete(publication);
     if (publication.mustBeResent) call.drop();
     else begin(publication, call);
+    continueFlush?.();
   }
 
   /** Returns the most messages that a source's next request for the topic may carry. */

@@ -145,6 +145,7 @@ export class Flusher {
     this.requestFromNodes(this.otherNodes?.egress.takeUsedLinks() ?? [], FLUSH.LINK, all);
     this.ringRounds.after(all.add());
     this.flushStores(all.add());
+    for (const publication of this.inserts.deferred.keys()) this.inserts.deferred.set(publication, all.add());
     this.qos0Inserts.watch(() => all.add());
     all.close();
   }

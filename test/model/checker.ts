@@ -335,14 +335,7 @@ class Checker {
           .map(({ isOnline, subscriptions }) => isOnline && subscriptions.has(key));
         return isMember.some((was, at) => was && isMember[at + 1] === false);
       });
-    // A message that was routed for an absent member is not stored if that member has returned and asked for QoS 0.
-    const returnsAtQos0 = (key: string) =>
-      this.timelines.some(timeline => {
-        const during = timeline.statesDuring(message).map(at => timeline.states[at]!);
-        const away = during.findIndex(({ isOnline, subscriptions }) => !isOnline && subscriptions.has(key));
-        return away >= 0 && during.slice(away).some(({ subscriptions }) => subscriptions.get(key)?.qos === 0);
-      });
-    return needed.filter(key => (message.qos > 0 ? !returnsAtQos0(key) : !hasLeft(key)));
+    return needed.filter(key => message.qos > 0 || !hasLeft(key));
   }
 
   /** Returns the number of copies that a client must have got as the only member of its groups. */

@@ -14,24 +14,31 @@ export class SubscriptionChange {
   private readonly stored: {
     readonly queue: InboxQueue;
     readonly replaced: Map<string, Subscription | undefined>;
+    /** The shared filters that had QoS 1 or 2. */
+    readonly storedGroups: string[];
   } | null;
 
   constructor({ storedQueue: queue }: Session) {
-    this.stored = queue && { queue, replaced: new Map() };
+    this.stored = queue && { queue, replaced: new Map(), storedGroups: [] };
   }
 
-  /** Notes a filter's subscription before it is changed. Only ordinary subscriptions matter. */
+  /** Notes a filter's subscription before it is changed. */
   note(text: string, { kind }: Filter): void {
     const { stored } = this;
-    if (stored !== null && kind !== 'shared' && !stored.replaced.has(text))
-      stored.replaced.set(text, stored.queue.session.subscriptions.get(text));
+    if (stored === null || stored.replaced.has(text)) return;
+    const old = stored.queue.session.subscriptions.get(text);
+    if (kind !== 'shared') stored.replaced.set(text, old);
+    else if (old !== undefined && old.qos > 0) stored.storedGroups.push(text);
   }
 
   /** The shard's index must have the change already. Calls `done` when the routes and the inbox have it too. */
   commit(addRoutes: Effect, store: Store, done: () => void): void {
     if (this.stored === null) return addRoutes(done);
-    const { queue, replaced } = this.stored;
-    if (needsHandover(queue.session, replaced))
+    const { queue, replaced, storedGroups } = this.stored;
+    const { subscriptions, connection } = queue.session;
+    // The inbox stores nothing for a member at QoS 0, so it must first get what was routed while that member was away.
+    const lowersGroup = storedGroups.some(text => subscriptions.get(text)?.qos === 0);
+    if ((lowersGroup && connection.openSocket !== null) || needsHandover(queue.session, replaced))
       return new Handover(queue, replaced, next => store(queue, next)).run(addRoutes, done);
     const both = new WaitGroup(done);
     store(queue, both.add());

@@ -14,7 +14,7 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant,
  *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs]]]]]
- *   reply:   u8 STATUS, [u8 the exceeded quota]
+ *   reply:   u8 STATUS, [after LIMIT, u8 the exceeded quota; after OK, u53 the time of an earlier attempt at this will]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The reply is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
@@ -56,6 +56,7 @@ export type RetainQuota = (typeof QUOTAS)[number];
 
 /** A LATE_WILL has waited for its turn or for a majority. It does not replace what others have published meanwhile. */
 export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
+const SET_BY_NOBODY = 3;
 
 /** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
 export const OVERLAP_MS_MAX = 15_000;
@@ -91,6 +92,18 @@ export function departureFence({ client, nonce }: ConnectionStamp): RetainFence 
 
 export function isDeparture({ sentMs, dueMs }: RetainFence): boolean {
   return sentMs === TIME_MAX_MS && dueMs === 0;
+}
+
+/**
+ * Returns the fence of a delayed message that is no status. It names no connection, and only tells the time. A store adds it
+ * for ranges from version 14 on.
+ */
+export function plainFence(sentMs: number): RetainFence {
+  return { stamp: { connectedMs: 0, client: 0, nonce: 0 }, setBy: SET_BY_NOBODY, sentMs };
+}
+
+export function isPlain(fence: RetainFence | undefined): boolean {
+  return fence === undefined || fence.setBy === SET_BY_NOBODY;
 }
 
 export function writeRetain(
@@ -196,6 +209,11 @@ export function writeExceededQuota(writer: ByteWriter, quota: RetainQuota): void
 /** Reads the rest of a reply with the status LIMIT. Returns undefined if a limit of the whole cluster was reached. */
 export function readExceededQuota(reader: ByteReader): RetainQuota | undefined {
   return reader.remaining > 0 ? QUOTAS[reader.u8()] : undefined;
+}
+
+/** Reads the rest of a reply with the status OK. Returns undefined unless the store has had the will before. */
+export function readFirstAttemptMs(reader: ByteReader): number | undefined {
+  return reader.remaining > 0 ? reader.u53() : undefined;
 }
 
 export interface LookupRequest {

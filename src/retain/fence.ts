@@ -6,7 +6,7 @@
  */
 import { ByteReader } from '../base/bytes.js';
 import { isNewer, ORDER_SKEW_MS } from '../contract/fence.js';
-import { Message, readMessage } from '../contract/message.js';
+import { Message, MessageHead, readMessage } from '../contract/message.js';
 import { aliveMsWithoutDevice, type RetainFence, SET_BY } from '../contract/retain.js';
 import { readSetter, type Setter } from './setter.js';
 import { laterOfWills, yieldsOnDeviceTopic } from './successors.js';
@@ -31,6 +31,7 @@ export interface Decision {
 }
 
 const READER = new ByteReader();
+const HEAD = new MessageHead();
 const STORED = new Message();
 
 /** Decides on a status for a topic that has the stored value `previous`. A repeated will never replaces it. */
@@ -51,6 +52,19 @@ export function decide(
   // Subscribers may get the refused message all the same, and wait until the store has decided on it.
   const decidedMs = Math.max(setter?.decidedMs ?? 0, message.publishedAtMs);
   return { verdict, setter: setter && { ...setter, decidedMs, isConcurrent } };
+}
+
+/** Returns true if a message that is no status was published before the stored status was due, and so must not replace it. */
+export function precedesStatus(
+  { publishedAtMs }: Message,
+  sentMs: number,
+  previous: Uint8Array,
+  { aheadMsMax, skewMs }: ClockBounds,
+): boolean {
+  HEAD.read(READER.over(previous));
+  const setter = readSetter(READER, HEAD.publishedAtMs);
+  if (setter === undefined || HEAD.publishedAtMs > sentMs + aheadMsMax) return false;
+  return dueMsOf(setter, HEAD) > publishedAtMs + skewMs;
 }
 
 function verdictOn(
@@ -97,7 +111,7 @@ function wasDueEarlier(
 }
 
 /** Returns the earliest time at which the stored message can have been due. */
-function dueMsOf(setter: Setter | undefined, stored: Message): number {
+function dueMsOf(setter: Setter | undefined, stored: Message | MessageHead): number {
   if (setter === undefined || !isWill(setter)) return stored.publishedAtMs;
   return setter.dueMs ?? setter.stamp.connectedMs;
 }

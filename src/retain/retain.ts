@@ -9,6 +9,7 @@ import {
   beginPage,
   endPage,
   isDeparture,
+  isPlain,
   isStatusLookup,
   type RetainFence,
   RetainReader,
@@ -41,11 +42,17 @@ import {
   type RangeSplit,
   wholeService,
 } from '../kv/kv.js';
-import { DUE_ORDER_VERSION, FENCE_VERSION, SUCCESSOR_VERSION } from '../kv/replicated/records.js';
+import {
+  DUE_ORDER_VERSION,
+  FENCE_VERSION,
+  FIRST_ATTEMPT_VERSION,
+  PLAIN_ORDER_VERSION,
+  SUCCESSOR_VERSION,
+} from '../kv/replicated/records.js';
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
-import { CLUSTER_CLOCKS, decide, LONE_CLOCK } from './fence.js';
+import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStatus } from './fence.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
@@ -139,8 +146,12 @@ export class RetainCoprocessor implements Coprocessor {
     const command = input.u8();
     if (command === RETAIN_COMMAND.SET) {
       const limits = readSetLimits(input);
-      const { tenant } = this.request.over(input);
-      output.u8(this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, writer));
+      const { tenant, deduplicationId } = this.request.over(input);
+      const firstAttempt = deduplicationId === 0 ? undefined : this.seenIds.get(deduplicationId, writer);
+      const firstMs = firstAttempt?.length ? this.reader.over(firstAttempt).u53() : undefined;
+      const status = this.placements.isMovedOut(tenant) ? STATUS.NO_QUORUM : this.set(limits, tenant, writer);
+      output.u8(status);
+      if (status === STATUS.OK && firstMs !== undefined) output.u53(firstMs);
     } else if (command === RETAIN_COMMAND.ADD) output.u8(this.add(input, writer));
     else if (command === RETAIN_COMMAND.PLACE) this.applyPlacement(readPlacement(input), writer);
     else for (const { tenant, key } of readExpire(input)) this.expire(tenant, key, writer);
@@ -164,25 +175,19 @@ export class RetainCoprocessor implements Coprocessor {
   /** Applies `request` to its topic. Without `limits` it is an import, which never replaces a newer message. */
   private set(limits: RetainLimits | undefined, tenant: string, writer: KvWriter): number {
     const request = this.request.readRest();
-    const { message, deduplicationId } = request;
+    const { message } = request;
     const fence = this.supported(request.fence);
     const key = topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, message.topic).view();
-    const isRepeated = this.isRepeated(deduplicationId, message, writer);
+    const isRepeated = this.isRepeated(request, writer);
     const previous = writer.get(key);
     if (fence !== undefined && isDeparture(fence)) return this.depart(tenant, key, fence, writer);
-    const decision =
-      fence && decide(fence, message, previous, isRepeated, this.isLone ? LONE_CLOCK : CLUSTER_CLOCKS);
+    const decision = fence && decide(fence, message, previous, isRepeated, this.clocks);
     if (isRepeated || (decision !== undefined && decision.verdict !== 'replace')) {
       if (decision?.setter !== undefined && this.knows(SUCCESSOR_VERSION))
         this.replaceSetter(tenant, key, previous!, decision.setter, writer);
       return decision?.verdict === 'superseded' ? STATUS.GONE : STATUS.OK;
     }
-    if (
-      previous !== undefined &&
-      limits === undefined &&
-      this.read(previous).publishedAtMs >= message.publishedAtMs
-    )
-      return STATUS.OK;
+    if (previous !== undefined && this.isOutdated(request, previous, limits === undefined)) return STATUS.OK;
     const previousBytes = previous === undefined ? 0 : key.length + previous.length;
     if (message.payload.length === 0) {
       if (previous === undefined) return STATUS.OK;
@@ -214,6 +219,17 @@ export class RetainCoprocessor implements Coprocessor {
     return STATUS.OK;
   }
 
+  private get clocks(): ClockBounds {
+    return this.isLone ? LONE_CLOCK : CLUSTER_CLOCKS;
+  }
+
+  /** Returns true if an import, or a message that is no status, must leave the stored value as it is. */
+  private isOutdated({ message, fence }: RetainReader, previous: Uint8Array, isImport: boolean): boolean {
+    if (isImport) return this.read(previous).publishedAtMs >= message.publishedAtMs;
+    if (!isPlain(fence) || this.version < PLAIN_ORDER_VERSION) return false;
+    return precedesStatus(message, fence?.sentMs ?? message.publishedAtMs, previous, this.clocks);
+  }
+
   /** A lone node keeps its range version, but has no replica of an older release that could decide otherwise. */
   private knows(version: number): boolean {
     return this.isLone || this.version >= version;
@@ -221,7 +237,7 @@ export class RetainCoprocessor implements Coprocessor {
 
   /** Returns the part of a fence that all replicas understand. */
   private supported(fence: RetainFence | undefined): RetainFence | undefined {
-    if (fence === undefined || this.version < FENCE_VERSION) return undefined;
+    if (fence === undefined || isPlain(fence) || this.version < FENCE_VERSION) return undefined;
     if (this.knows(DUE_ORDER_VERSION)) return fence;
     return { ...fence, aliveMs: this.knows(SUCCESSOR_VERSION) ? fence.aliveMs : undefined, dueMs: undefined };
   }
@@ -258,10 +274,12 @@ export class RetainCoprocessor implements Coprocessor {
    * Returns true for a will that was retained before. Retaining it again could overwrite a message from the returned
    * client.
    */
-  private isRepeated(deduplicationId: number, { publishedAtMs }: Message, writer: KvWriter): boolean {
+  private isRepeated({ deduplicationId, message, fence }: RetainReader, writer: KvWriter): boolean {
     if (deduplicationId === 0 || this.replay?.ignoresDeduplicationIds) return false;
     if (this.seenIds.get(deduplicationId, writer) !== undefined) return true;
-    this.seenIds.put(deduplicationId, publishedAtMs, NO_BYTES, writer);
+    const keepsTime = fence?.dueMs !== undefined && this.version >= FIRST_ATTEMPT_VERSION;
+    const note = keepsTime ? this.value.reset().u53(message.publishedAtMs).view() : NO_BYTES;
+    this.seenIds.put(deduplicationId, message.publishedAtMs, note, writer);
     return false;
   }
 

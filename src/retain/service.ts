@@ -8,7 +8,9 @@ import { isNewer } from '../contract/fence.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import {
+  plainFence,
   RetainReader,
+  readFirstAttemptMs,
   readLookup,
   SET_BY,
   writeExceededQuota,
@@ -32,7 +34,7 @@ import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
-import { FENCE_VERSION } from '../kv/replicated/records.js';
+import { FENCE_VERSION, PLAIN_ORDER_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import type { RetainLimits } from './commands.js';
 import {
@@ -238,13 +240,14 @@ export class RetainService implements RangeProposerOwner {
     const { tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = this.request
       .over(body)
       .readRest();
-    // A status that has waited in its ring would take a later one for a sign that the time has gone back (fence.ts).
-    if (fence !== undefined && isNewer(this.options.nowMs(), fence.sentMs)) {
+    const { version } = proposer.directory;
+    const nowMs = this.options.nowMs();
+    const isOrdered = fence !== undefined || version >= PLAIN_ORDER_VERSION;
+    // A message that has waited would take a later status for a sign that the time has gone back (fence.ts).
+    if (isOrdered && isNewer(nowMs, fence?.sentMs ?? message.publishedAtMs)) {
       const renewed = new ByteWriter(body.end - at);
-      writeRetain(renewed, tenant, message, deduplicationId, quotas, {
-        ...fence,
-        sentMs: this.options.nowMs(),
-      });
+      const dated = fence === undefined ? plainFence(nowMs) : { ...fence, sentMs: nowMs };
+      writeRetain(renewed, tenant, message, deduplicationId, quotas, dated);
       return this.set(peer, callId, new ByteReader(renewed.view()));
     }
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
@@ -261,7 +264,6 @@ export class RetainService implements RangeProposerOwner {
     }
     if (proposer.isFull) return this.reply(peer, callId, STATUS.NO_QUORUM);
 
-    const { version } = proposer.directory;
     // Nothing in an older range would keep a will that has outlasted an outage from replacing the state of a newer connection.
     const isStale =
       fence?.setBy === SET_BY.LATE_WILL && fence.sentMs - message.publishedAtMs >= TIMINGS.refuseAfterMs;
@@ -359,7 +361,7 @@ export class RetainService implements RangeProposerOwner {
     if (peer === SELF) return;
     const status = output === undefined ? this.inferStatus(command) : (output.u8() as Status);
     if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, TIMINGS.refuseAfterMs);
-    else this.reply(peer, callId, status);
+    else this.reply(peer, callId, status, output && readFirstAttemptMs(output));
   }
 
   /** Infers the status of a SET that was applied but whose output was lost. */
@@ -384,7 +386,7 @@ export class RetainService implements RangeProposerOwner {
     this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
-  private reply(peer: number, callId: number, status: Status): void {
+  private reply(peer: number, callId: number, status: Status, firstAttemptMs?: number): void {
     if (callId === 0) return;
     const refusal = this.refusals.get(peer)?.get(callId);
     if (refusal !== undefined) this.refusals.get(peer)!.delete(callId);
@@ -395,6 +397,7 @@ export class RetainService implements RangeProposerOwner {
       .u32(callId)
       .u8(isRefused ? STATUS.LIMIT : status);
     if (isRefused && refusal !== 'limit') writeExceededQuota(frame, refusal);
+    if (!isRefused && firstAttemptMs !== undefined) frame.u53(firstAttemptMs);
     this.options.send(peer, frame.bytes, 0, frame.length);
   }
 

@@ -32,7 +32,14 @@ import { type Message, writeMessage } from '../../src/contract/message.js';
 import { PHASE } from '../../src/contract/placement.js';
 import { QOS0_MODE, writeQos0Change } from '../../src/contract/qos0.js';
 import { writeTargetPart } from '../../src/contract/queue-entry.js';
-import { aliveMsWithoutDevice, SET_BY, writeLookup, writeRetain } from '../../src/contract/retain.js';
+import {
+  aliveMsWithoutDevice,
+  plainFence,
+  type RetainFence,
+  SET_BY,
+  writeLookup,
+  writeRetain,
+} from '../../src/contract/retain.js';
 import { writeInsertSpans, writeSpans } from '../../src/contract/spans.js';
 import {
   RECORD as EXPORTED,
@@ -877,3 +884,47 @@ world.step(
   },
   storedStatuses,
 );
+
+/** Each of these messages meets a will that was due at 100 s. Its topic names its own time, and that of its fence. */
+function proposePlainMessages(): void {
+  for (const [afterMs, sentAfterMs] of [[99_989], [99_990], [1000], [1000, 2000], [1000, 101_000]]) {
+    const topic = `${afterMs}/${sentAfterMs ?? 'none'}`;
+    proposeStatus(topic, 'will', STAMP, SET_BY.WILL, 100_000, atMs => [aliveMsWithoutDevice(atMs), atMs]);
+    const plain = message(topic, 'plain', { publishedAtMs: STAMP.connectedMs + afterMs! });
+    proposeRetained(
+      plain,
+      0,
+      sentAfterMs === undefined ? undefined : plainFence(STAMP.connectedMs + sentAfterMs),
+    );
+  }
+}
+
+function proposeRetained(sent: ReturnType<typeof message>, id: number, fence: RetainFence | undefined): void {
+  const command = new ByteWriter().u8(RETAIN_COMMAND.SET).u53(4005).u53(5_000_006);
+  writeRetain(command, TENANT, sent, id, undefined, fence);
+  holder.ranges.raft.propose(RETAINED_RANGE, 1, 79, ++statusCommands, command.view());
+  world.settle();
+}
+
+function proposeWillTwice(): void {
+  const dueMs = STAMP.connectedMs + 1000;
+  for (const sentMs of [dueMs, dueMs + 9000]) {
+    const fence = { stamp: STAMP, setBy: SET_BY.WILL, sentMs, aliveMs: aliveMsWithoutDevice(dueMs), dueMs };
+    proposeRetained(message('state', 'will', { publishedAtMs: sentMs }), WILL_ID_MIN + 14, fence);
+  }
+}
+
+world.step('a second attempt at a will is not told of the first, and an older message replaces it', () => {
+  startAnew(0xbc, 13);
+  proposeWillTwice();
+  proposeRetained(message('state', 'plain', { publishedAtMs: STAMP.connectedMs }), 0, undefined);
+});
+
+// -- Range version 14 --------------------------------------------------------------------------------------------
+
+world.step('a second attempt at a will learns the time of the first', () => {
+  startAnew(0xbd, 14);
+  proposeWillTwice();
+});
+
+world.step('messages that are no statuses meet a later will', proposePlainMessages);

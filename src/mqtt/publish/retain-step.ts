@@ -1,6 +1,7 @@
 import type { ByteReader } from '../../base/bytes.js';
 import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS, type Status } from '../../contract/contract.js';
+import { readFirstAttemptMs } from '../../contract/retain.js';
 import { countRefusal, statusForRepeat } from '../dispatch/ack-call.js';
 import { FAILURE } from '../message/failure.js';
 import type { Publication } from '../message/publication.js';
@@ -62,7 +63,8 @@ export class RetainStep extends Step {
   private store(publication: Publication, done: () => void): void {
     const { drops, retains, statusWrites } = this.publisher.dispatcher;
     const onReply = (status: Status, body: ByteReader) => {
-      if (status !== STATUS.OK) countRefusal(drops, status, this.publisher);
+      if (status === STATUS.OK) backdate(publication, readFirstAttemptMs(body));
+      else countRefusal(drops, status, this.publisher);
       if (status === STATUS.NO_QUORUM) statusWrites.retainDelivered(publication);
       if (status === STATUS.GONE) publication.supersede();
       else if (status !== STATUS.OK && status !== STATUS.LIMIT)
@@ -78,4 +80,15 @@ export class RetainStep extends Step {
     };
     retains.send(publication, { onReply, onLost });
   }
+}
+
+/**
+ * Gives a will the time of its first attempt, without shortening its life. A session that has got the retained will as a
+ * repeat recognizes it by that time (status/repeat.ts).
+ */
+function backdate(will: Publication, firstMs: number | undefined): void {
+  if (firstMs === undefined) return;
+  const lateSeconds = Math.max(0, Math.ceil((will.publishedAtMs - firstMs) / 1000));
+  if (will.expirySeconds >= 0) will.expirySeconds = Math.min(0xffff_ffff, will.expirySeconds + lateSeconds);
+  will.publishedAtMs = firstMs;
 }

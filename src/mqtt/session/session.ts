@@ -407,7 +407,7 @@ export class Session extends Publisher implements WatchedSession {
   }
 
   /**
-   * Appends a PUBLISH to the output. Returns false if it is expired, too large for the client or an outdated repeat,
+   * Appends a PUBLISH to the output. Returns false if it is expired, too large for the client or a needless copy of a status,
    * and so counts as delivered unsent.
    */
   write(
@@ -419,9 +419,9 @@ export class Session extends Publisher implements WatchedSession {
     ids: readonly number[] | null,
   ): boolean {
     const { overflow } = this.connection;
-    // A message without a topic comes from a queue or from the store.
-    if (publication.topic === null && !this.sessions.statuses.admits(this, publication, retain, dup))
-      return false;
+    if (publication.retain) {
+      if (dup === 0 && !this.sessions.statuses.admits(this, publication, qos, ids)) return false;
+    } else if (publication.topic === null && retain === 0) this.onQueuedUnretained(publication);
     const isSent =
       overflow === null
         ? this.io.sender.send(publication, this.connection, qos, packetId, dup, retain, ids)
@@ -429,6 +429,14 @@ export class Session extends Publisher implements WatchedSession {
     if (isSent && (publication.retain || retain === 1))
       this.onRetainedSent(publication, ids, qos === 2 && dup === 1);
     return isSent;
+  }
+
+  /** A message without a topic comes from a queue. The dispatcher reports the others. */
+  private onQueuedUnretained(publication: Publication): void {
+    const { topics } = this.sessions.statuses;
+    if (topics.isEmpty) return;
+    const { topicBytes, publishedAtMs } = publication;
+    topics.onUnretained(this.tenant, topicBytes, 0, topicBytes.length, publishedAtMs);
   }
 
   /** Like `write`, for a message that is still in the frame of its push. Returns false if it needs a `Publication`. */

@@ -27,8 +27,8 @@ export interface StatusBounds {
   readonly scans: number;
   /** The oldest topics without a check are forgotten. */
   readonly topics: number;
-  /** The older half is forgotten, so that a replay can repeat those statuses. */
-  readonly settled: number;
+  /** For settled statuses, and again for repeated ones. The older half is forgotten, and can then come twice. */
+  readonly notes: number;
   /** The oldest entries are evicted, and are counted as dropped if a node has missed them. */
   readonly log: number;
   /** Further statuses are looked up again later. */
@@ -45,7 +45,7 @@ export function statusBoundsFor(memoryBytes = Number.POSITIVE_INFINITY): StatusB
     checks: Math.min(64 * MIB, memoryBytes / 16),
     scans: Math.min(32 * MIB, memoryBytes / 64),
     topics: Math.min(16 * MIB, memoryBytes / 64),
-    settled: Math.min(32 * MIB, memoryBytes / 64),
+    notes: Math.min(32 * MIB, memoryBytes / 64),
     log: Math.min(16 * MIB, memoryBytes / 64),
     repeats: Math.min(REPEATED_BYTES_MAX, memoryBytes / 256),
     writes: Math.min(64 * MIB, memoryBytes / 8),

@@ -5,22 +5,25 @@ import type { WaitOutcome } from '../../base/wait-group.js';
 import { isNewer } from '../../contract/fence.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
-import { TICKS } from './bounds.js';
+import { type StatusBounds, TICKS } from './bounds.js';
 import { addTo, type DeviceStatus, type LookupResult, type StatusLookups } from './lookup.js';
 import {
   type Copies,
   checkCaughtUp,
+  digestOf,
   isOutdated,
   lowestOf,
   type RepeatResult,
-  repeatStatus,
+  Repeats,
 } from './repeat.js';
-import type { SettledStatuses } from './settled.js';
+import { SessionNotes } from './session-notes.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
 import type { Sent, StatusIo, Watch, WatchedSession, Watches } from './watches.js';
 
-/** The approximate memory of a check. */
-const CHECK_BYTES = 250;
+/** The approximate memory of a check, and of the note that it leaves. */
+const CHECK_BYTES = 300;
+const SETTLED_BYTES = 60;
+const NEWEST_HASHES_MAX = 16;
 const CHECKS_PER_TICK = 32_768; // @tiny 16 64
 
 /**
@@ -44,6 +47,8 @@ class Check implements Copies {
   state: State = 'waiting';
   /** The latest time of publication among the messages. */
   newestMs = 0;
+  /** The payloads that were sent with that time, which does not order them. A full list stands for any payload. */
+  newestHashes: number[] = [];
   /** The hash of the last payload that the client has taken. It is 'ambiguous' if the client may have taken either of two. */
   hash: Sent['hash'] | 'ambiguous' = 'none';
   isLastLive = false;
@@ -64,10 +69,12 @@ class Check implements Copies {
   }
 
   note({ hash, mayBeDiscarded, publishedAtMs, isLive, sentTick }: Sent): void {
-    this.newestMs = Math.max(this.newestMs, publishedAtMs);
+    if (publishedAtMs > this.newestMs) [this.newestMs, this.newestHashes] = [publishedAtMs, []];
     this.dueTick = sentTick + TICKS.settle;
     if (this.state === 'comparing') this.state = 'outdated';
     if (hash === 'none') return;
+    if (publishedAtMs === this.newestMs && this.newestHashes.length < NEWEST_HASHES_MAX)
+      this.newestHashes = this.newestHashes.concat(hash);
     this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? 'ambiguous' : hash;
     this.isLastLive = isLive;
     this.expectedTick = 0;
@@ -97,12 +104,13 @@ type Mismatch = readonly [Check, DeviceStatus];
  * A repeated status is checked like any other message.
  */
 export class StatusChecks {
+  readonly repeats: Repeats;
   private readonly io: StatusIo;
   private readonly topics: NotedTopics;
   private readonly watches: Watches;
   private readonly lookups: StatusLookups;
-  /** Null on a standalone node, which gets no replays. */
-  private readonly settled: SettledStatuses | null;
+  /** The status with which each comparison has ended, so that its replay repeats nothing. A standalone node gets no replays. */
+  private readonly settled: SessionNotes<number> | null;
   private readonly repeatedBytesMax: number;
   private readonly bySession = new Map<WatchedSession, Map<string, Check>>();
   private readonly queue = new Fifo<Check>();
@@ -113,15 +121,16 @@ export class StatusChecks {
     topics: NotedTopics,
     watches: Watches,
     lookups: StatusLookups,
-    settled: SettledStatuses | null,
-    repeatedBytesMax: number,
+    bounds: StatusBounds,
+    isInCluster: boolean,
   ) {
     this.io = io;
     this.topics = topics;
     this.watches = watches;
     this.lookups = lookups;
-    this.settled = settled;
-    this.repeatedBytesMax = repeatedBytesMax;
+    this.settled = isInCluster ? new SessionNotes(bounds.notes, SETTLED_BYTES) : null;
+    this.repeats = new Repeats(bounds.notes);
+    this.repeatedBytesMax = bounds.repeats;
   }
 
   add(session: WatchedSession, topic: NotedTopic, sent: Sent): void {
@@ -131,11 +140,11 @@ export class StatusChecks {
 
   /** Notes that a session needs no repeat of a stored status. */
   settle(session: WatchedSession, { topic, ids }: Copies, status: Publication): void {
-    this.settled?.set(session, keyOf(topic, ids), status);
+    this.settled?.set(session, keyOf(topic, ids), digestOf(status));
   }
 
   isSettled(session: WatchedSession, { topic, ids }: Copies, status: Publication): boolean {
-    return this.settled?.has(session, keyOf(topic, ids), status) === true;
+    return this.settled?.get(session, keyOf(topic, ids)) === digestOf(status);
   }
 
   private open(session: WatchedSession, topic: NotedTopic, sent: Sent): Check | undefined {
@@ -237,7 +246,7 @@ export class StatusChecks {
     if ((isConcurrent && check.isLastLive) || isOutdated(check.topic, publication)) return 'close';
     // The status was overtaken or missed.
     if (!isStillToCome(publication, check)) return 'repeat';
-    // The next connection gets it from the queue.
+    // The next connection gets it from the queue, unless it has QoS 0.
     if (session.ended) return 'close';
     // A link may have lost the status, or this thread may have dropped it as a repeated will.
     check.expectedTick ||= ticks;
@@ -257,7 +266,7 @@ export class StatusChecks {
       for (const [check, status] of mismatches) {
         const end = (result: RepeatResult) => this.endRepeat(check, status, result);
         if (isCaughtUp && this.mayConclude(check, 'repeat', flush === 'timed-out'))
-          repeatStatus(session, check, status, end);
+          this.repeats.send(session, check, status, end);
         else end('failed');
       }
     };
@@ -274,12 +283,13 @@ export class StatusChecks {
 }
 
 /** Returns true if a session should yet get a status in the ordinary way. */
-function isStillToCome(status: Publication, { newestMs, openedMs, watch }: Check): boolean {
+function isStillToCome(status: Publication, { newestMs, newestHashes, openedMs, watch }: Check): boolean {
   const { publishedAtMs, qos } = status;
-  if (publishedAtMs <= newestMs) return false;
-  if (!watch.session.ended || qos === 0) return publishedAtMs > openedMs;
-  // An ended connection cannot catch up, so a status that may be in its queue is left to that queue.
-  return !isNewer(Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
+  if (!watch.session.ended) return publishedAtMs > Math.max(newestMs, openedMs);
+  const wasSent = newestHashes.length === NEWEST_HASHES_MAX || newestHashes.includes(hashOfPayload(status));
+  if (publishedAtMs < newestMs || (publishedAtMs === newestMs && wasSent)) return false;
+  // An ended connection cannot catch up, so a status that may have been on its way is left to the queue.
+  return !isNewer(qos === 0 ? openedMs : Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
 }
 
 /** A subscription with an identifier gets its own copies, which may take another path. */

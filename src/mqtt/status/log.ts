@@ -8,8 +8,7 @@ import type { HostTarget } from '../message/receivers.js';
 const ENTRY_BYTES = 300;
 
 export class LoggedStatus {
-  readonly tenant: string;
-  readonly topic: string;
+  readonly topic: { readonly tenant: string; readonly name: string };
   readonly tick: number;
   /** The tick in which the status was published, or a later one in which it was stored. */
   lastTick: number;
@@ -26,8 +25,7 @@ export class LoggedStatus {
 
   constructor(status: Publication, tick: number) {
     const { tenant, name, receivers } = status.topic!;
-    this.tenant = tenant.name;
-    this.topic = name;
+    this.topic = { tenant: tenant.name, name };
     this.tick = this.lastTick = tick;
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);
@@ -42,10 +40,6 @@ export class LoggedStatus {
   hasReached(peer: number): boolean {
     // The node may have dropped a repeated will, and still lack the predecessor.
     if (this.hasPredecessor && this.deduplicationId !== 0) return false;
-    return this.wasRoutedTo(peer);
-  }
-
-  wasRoutedTo(peer: number): boolean {
     return this.hosts.some(host => host.peer === peer && (this.qos === 0 || (host.wants & WANTS.LIVE) !== 0));
   }
 }

@@ -14,18 +14,13 @@ import type { Turns } from '../thread/turns.js';
 
 /** No check begins while this many lookups are unanswered. */
 const LOOKUPS_MAX = 256; // @tiny 1 4
-const LOOKUP_TOPICS_MAX = 256; // @tiny 1 2
+export const LOOKUP_TOPICS_MAX = 256; // @tiny 1 2
 const LOOKUP_LENGTH_MAX = 64 * 1024; // @tiny 8 32
 const REPLY_BYTES_MAX = 256 * 1024; // @tiny 128 2048
 
 /** The retained message of a status topic (contract/fence.ts). */
 export interface DeviceStatus extends StatusHead {
   readonly publication: Publication;
-}
-
-/** Returns true if a lookup of this many topics, with this total length, takes no further one. */
-export function isLookupFull(count: number, length: number): boolean {
-  return count >= LOOKUP_TOPICS_MAX || length >= LOOKUP_LENGTH_MAX;
 }
 
 interface OfTopic {
@@ -66,7 +61,7 @@ export class StatusLookups {
       let length = 0;
       for (const item of ofTenant) {
         length += item.topic.name.length;
-        if (!isLookupFull(batch.push(item), length)) continue;
+        if (batch.push(item) < LOOKUP_TOPICS_MAX && length < LOOKUP_LENGTH_MAX) continue;
         this.runBatch(batch.splice(0), done);
         length = 0;
       }
@@ -74,42 +69,33 @@ export class StatusLookups {
     }
   }
 
+  /** A reply may cover only the first topics, and the others are then asked for again. */
   private runBatch<Item extends OfTopic>(batch: readonly Item[], done: OnResults<Item>): void {
+    const { router, turns } = this;
+    const { tenant } = batch[0]!.topic;
     const topics = batch.map(({ topic }) => topic.name);
-    this.unanswered++;
-    this.request(batch[0]!.topic.tenant, topics, (statuses, isPartial = false) => {
+    const end = (statuses: readonly (DeviceStatus | null)[], isPartial = false) => {
       const count = statuses.length || batch.length;
       this.unanswered--;
       done(batch.slice(0, count).map((item, at) => ({ item, status: statuses[at], isPartial })));
       if (count < batch.length) this.runBatch(batch.slice(count), done);
-    });
-  }
-
-  /**
-   * Sends one lookup. `done` gets the statuses of the first topics, with null for a topic that has none. The list is
-   * empty if the lookup has failed.
-   */
-  request(
-    tenant: string,
-    topics: readonly string[],
-    done: (statuses: readonly (DeviceStatus | null)[], isPartial?: boolean) => void,
-  ): void {
-    const { router, turns } = this;
+    };
     const call = callback(
       (status, reply) => {
-        if (status !== STATUS.OK) return done([]);
-        if (!hasStatuses(reply)) return done(topics.map(() => null));
+        if (status !== STATUS.OK) return end([]);
+        if (!hasStatuses(reply)) return end(topics.map(() => null));
         const statuses: (DeviceStatus | null)[] = [];
         while (reply.remaining > 0 && !isAtPartialMark(reply)) {
           const head = readStatusHead(reply);
           statuses.push(head && { ...head, publication: Publication.read(reply) });
         }
-        done(statuses, isAtPartialMark(reply));
+        end(statuses, isAtPartialMark(reply));
       },
-      () => done([]),
+      () => end([]),
     );
     const limits = { messagesMax: topics.length, bytesMax: REPLY_BYTES_MAX };
     const request = { tenant, nowMs: turns.wallMs(), cursor: NO_BYTES, ...limits };
+    this.unanswered++;
     writeStatusLookup(router.caller.begin(OP.RETAIN_LOOKUP, call), request, topics);
     router.caller.send(router.retainStoreOf(tenant));
   }

@@ -11,7 +11,11 @@ import { merge, type Subscription } from '../message/subscription.js';
 import { callback } from '../peers/caller.js';
 import type { OrderedSession } from '../retained/output-order.js';
 import type { DeviceStatus } from './lookup.js';
-import type { NotedTopic, Repeat } from './topics.js';
+import { SessionNotes } from './session-notes.js';
+import type { NotedTopic } from './topics.js';
+
+/** The approximate memory of a `Repeat`. */
+const REPEAT_BYTES = 300;
 
 /** Reports whether a connected session has been sent all messages that are queued for it now. */
 export function checkCaughtUp(session: OrderedSession, done: (isCaughtUp: boolean) => void): void {
@@ -51,53 +55,83 @@ export function isOutdated({ unretainedMs }: NotedTopic, { publishedAtMs }: Publ
   return unretainedMs >= publishedAtMs;
 }
 
-/** Sends or queues a status, if the session still subscribes to it. */
-export function repeatStatus(
-  session: OrderedSession,
-  copies: Copies,
-  status: DeviceStatus,
-  done: (result: RepeatResult) => void,
-): void {
-  const { publication } = status;
-  const { topic } = copies;
-  if (isOutdated(topic, publication)) return done('unwanted');
-  session.router.setTopic(publication, session.tenant);
-  const isOwn = status.client === recipientOf(session.tenant.name, session.clientId);
-  // This thread cannot see the later messages in the queue of an ended connection, so the topic must have only statuses.
-  if (session.ended)
-    return isOwn || topic.unretainedMs > 0 ? done('unwanted') : insert(session, publication, done);
-  const subscription = subscriptionFor(session, copies, isOwn);
-  if (subscription === undefined) return done('unwanted');
-  if (session.queue.isStored && publication.qos > 0 && subscription.qos > 0) {
-    topic.queuedRepeat = withReceiver(topic.queuedRepeat, session, status);
-    return insert(session, publication, done);
+/** Identifies a status. All attempts at a stored will have the same time (publish/retain-step.ts). */
+export function digestOf(status: Publication): number {
+  return hashOfPayload(status) ^ status.publishedAtMs;
+}
+
+/** The last status that was repeated to a session on a topic. */
+interface Repeat {
+  readonly digest: number;
+  /** The store's `decidedMs` while the repeat is on its way through the session's queue, and otherwise null. */
+  queuedAtMs: number | null;
+  /** The copies that have been sent, each by its lowest identifier. */
+  readonly sent: Set<number>;
+}
+
+/** Sends repeats. The original of a repeat may only have been delayed, so a session gets whichever of the two comes first. */
+export class Repeats {
+  readonly notes: SessionNotes<Repeat>;
+
+  constructor(bytesMax: number) {
+    this.notes = new SessionNotes(bytesMax, REPEAT_BYTES);
   }
-  done(session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed');
-}
 
-function withReceiver(
-  last: Repeat | null,
-  session: OrderedSession,
-  { publication, decidedMs }: DeviceStatus,
-): Repeat {
-  const sessions = isRepeatOf(last, publication) ? last!.sessions : new WeakSet();
-  const { publishedAtMs } = publication;
-  return { publishedAtMs, hash: hashOfPayload(publication), decidedMs, sessions: sessions.add(session) };
-}
+  /** Sends or queues a status, if the session still subscribes to it. */
+  send(
+    session: OrderedSession,
+    copies: Copies,
+    status: DeviceStatus,
+    done: (result: RepeatResult) => void,
+  ): void {
+    const { publication } = status;
+    const { topic } = copies;
+    if (isOutdated(topic, publication)) return done('unwanted');
+    session.router.setTopic(publication, session.tenant);
+    const isOwn = status.client === recipientOf(session.tenant.name, session.clientId);
+    const subscription = subscriptionFor(session, copies, isOwn);
+    // This thread cannot see the later messages in the queue of an ended connection, so the topic must have only statuses.
+    if (session.ended ? isOwn || topic.unretainedMs > 0 : subscription === undefined) return done('unwanted');
+    const repeat = this.expect(session, copies, digestOf(publication));
+    if (
+      subscription !== undefined &&
+      !(session.queue.isStored && publication.qos > 0 && subscription.qos > 0)
+    )
+      return done(
+        session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed',
+      );
+    // One insert serves all subscriptions of the session.
+    if (repeat.queuedAtMs !== null) return done('unwanted');
+    repeat.queuedAtMs = status.decidedMs;
+    insert(session, publication, result => {
+      if (result !== 'sent') repeat.queuedAtMs = null;
+      done(result);
+    });
+  }
 
-function isRepeatOf(repeat: Repeat | null, publication: Publication): boolean {
-  return repeat?.publishedAtMs === publication.publishedAtMs && repeat.hash === hashOfPayload(publication);
-}
+  private expect(session: OrderedSession, { topic, ids }: Copies, digest: number): Repeat {
+    const last = this.notes.get(session, topic.name);
+    const repeat = last?.digest === digest ? last : { digest, queuedAtMs: null, sent: new Set<number>() };
+    repeat.sent.delete(lowestOf(ids));
+    this.notes.set(session, topic.name, repeat);
+    return repeat;
+  }
 
-/** Returns false for a repeat that a later message has passed on its way through the session's queue. */
-export function admitsQueued(
-  session: OrderedSession,
-  topic: NotedTopic | undefined,
-  publication: Publication,
-): boolean {
-  if (topic === undefined || !isRepeatOf(topic.queuedRepeat, publication)) return true;
-  const { sessions, decidedMs } = topic.queuedRepeat!;
-  return !sessions.delete(session) || (topic.retainedMs <= decidedMs && !isOutdated(topic, publication));
+  /** Returns false for the second of a repeat and its original, and for a repeat that a later message has passed in the queue. */
+  admits(session: OrderedSession, { topic, ids }: Copies, publication: Publication, qos: number): boolean {
+    const repeat = this.notes.get(session, topic.name);
+    if (repeat?.digest !== digestOf(publication)) return true;
+    const { queuedAtMs, sent } = repeat;
+    if (qos > 0 && queuedAtMs !== null) {
+      repeat.queuedAtMs = null;
+      if (topic.retainedMs > queuedAtMs || isOutdated(topic, publication)) return false;
+    }
+    // The copy for a shared group or a job queue looks like the original.
+    if (sent.delete(lowestOf(ids)))
+      return subscriptionsTo(session, topic.name).some(({ group }) => group !== null);
+    sent.add(lowestOf(ids));
+    return true;
+  }
 }
 
 /** A member of a shared group gets only some messages of a topic, so only ordinary subscriptions count. */

@@ -6,7 +6,7 @@ import type { Publication } from '../message/publication.js';
 import type { Cluster } from '../publish/cluster.js';
 import { TICKS } from './bounds.js';
 import type { LoggedStatus, StatusLog } from './log.js';
-import { type DeviceStatus, isLookupFull, type StatusLookups } from './lookup.js';
+import { type DeviceStatus, LOOKUP_TOPICS_MAX, type LookupResult, type StatusLookups } from './lookup.js';
 import { isOutdated } from './repeat.js';
 import type { NotedTopics } from './topics.js';
 
@@ -26,8 +26,6 @@ interface Outage {
   readonly fromTick: number;
   /** Up to this tick, that includes those that were routed to it. */
   lostTick: number;
-  /** The peer numbers of the links that have lost frames. */
-  readonly lostPeers: Set<number>;
   /** The value of the log's counter up to which evictions are accounted for. */
   evictedCount: number;
   dueTick: number;
@@ -118,17 +116,14 @@ export class StatusReplays {
     host.outage ??= {
       fromTick: ticks - TICKS.detection,
       lostTick: -1,
-      lostPeers: new Set(),
       evictedCount,
       dueTick: 0,
       replay: null,
     };
     host.outage.dueTick = ticks + TICKS.delay;
     host.outage.replay = null;
-    if (!hasLostFrames) return;
     // The link may refuse frames until just before the next tick.
-    host.outage.lostTick = ticks + 1;
-    host.outage.lostPeers.add(host.link.peer);
+    if (hasLostFrames) host.outage.lostTick = ticks + 1;
   }
 
   private advance(host: Host, outage: Outage): void {
@@ -145,39 +140,38 @@ export class StatusReplays {
     outage.evictedCount = log.evictedCount;
     const pending = log
       .since(outage.fromTick)
-      .filter(status => status.tick <= outage.lostTick || !status.hasReached(peer))
-      .sort((one, other) => Number(one.tenant > other.tenant) - Number(one.tenant < other.tenant));
+      .filter(status => status.tick <= outage.lostTick || !status.hasReached(peer));
     return { pending, undecided: [], rounds: 0 };
   }
 
   private lookUp(host: Host, outage: Outage, replay: Replay): void {
-    const batch = takeBatch(replay.pending);
+    const batch = replay.pending.splice(-LOOKUP_TOPICS_MAX);
     const returned = new Set<LoggedStatus>();
+    let unanswered = batch.length;
     outage.dueTick = Number.POSITIVE_INFINITY;
-    const onStatuses = (statuses: readonly (DeviceStatus | null)[]) => {
+    const onResults = (results: readonly LookupResult<LoggedStatus>[]) => {
       if (outage.replay !== replay) return;
-      for (const [at, logged] of batch.entries()) {
-        const stored = statuses[at];
-        if (stored === undefined && statuses.length > 0) replay.pending.push(logged);
-        else if (!isDecided(logged, stored)) replay.undecided.push(logged);
-        else if (stored) this.send(logged, stored.publication, returned.has(logged), host, outage);
+      for (const { item: logged, status } of results) {
+        if (!isDecided(logged, status)) replay.undecided.push(logged);
+        else if (this.cluster.remote.congested(host.link.peer)) replay.pending.push(logged);
+        else if (status) this.send(logged, status.publication, returned.has(logged), host);
       }
+      if ((unanswered -= results.length) > 0) return;
       outage.dueTick = this.log.ticks;
       if (replay.pending.length > 0) this.advance(host, outage);
       else outage.dueTick += endRound(replay);
     };
-    const topics = batch.map(({ topic }) => topic);
-    this.findReturned(batch, returned, () => this.lookups.request(batch[0]!.tenant, topics, onStatuses));
+    this.findReturned(batch, returned, () => this.lookups.run(batch, onResults));
   }
 
   /** Adds the wills whose clients have connected again to `returned`. */
   private findReturned(batch: readonly LoggedStatus[], returned: Set<LoggedStatus>, done: () => void): void {
     const all = new WaitGroup(done);
     for (const logged of batch) {
-      const { tenant, willStamp } = logged;
+      const { topic, willStamp } = logged;
       if (willStamp === null) continue;
       const answered = all.add();
-      this.cluster.fence.findNewer(tenant, willStamp.clientId, willStamp, isFound => {
+      this.cluster.fence.findNewer(topic.tenant, willStamp.clientId, willStamp, isFound => {
         if (isFound) returned.add(logged);
         answered();
       });
@@ -186,48 +180,24 @@ export class StatusReplays {
   }
 
   /** Sends the stored status, if it may be this thread's and is still the latest news of its topic. */
-  private send(
-    logged: LoggedStatus,
-    stored: Publication,
-    hasReturned: boolean,
-    host: Host,
-    outage: Outage,
-  ): void {
+  private send(logged: LoggedStatus, stored: Publication, hasReturned: boolean, host: Host): void {
     const { router, deduplicationIds } = this.dispatcher;
     const isSame = hashOfPayload(stored) === logged.hash;
     if (isSame ? hasReturned : !logged.hasPredecessor) return;
-    const topic = this.topics.find(router.tenant(logged.tenant), stored.topicBytes);
+    const topic = this.topics.find(router.tenant(logged.topic.tenant), stored.topicBytes);
     if (topic !== undefined && isOutdated(topic, stored)) return;
-    // A will that the node has never had goes as a further attempt, so that the node drops the next one of its store.
-    const ownId = isSame && !mayKnowId(outage, logged) ? logged.deduplicationId : 0;
-    stored.deduplicationId = ownId || deduplicationIds.nextReplay();
-    this.cluster.egress.replay(stored, logged.tenant, host.link.peer);
+    // A stored will first goes as a further attempt, so that a node which has never had it drops the next one of its store.
+    const ownIds = isSame && logged.deduplicationId !== 0 ? [logged.deduplicationId] : [];
+    for (const id of [...ownIds, deduplicationIds.nextReplay()]) {
+      stored.deduplicationId = id;
+      this.cluster.egress.replay(stored, logged.topic.tenant, host.link.peer);
+    }
   }
 }
 
 /** Returns false if the lookup has failed, or the store has not decided on a status yet. */
 function isDecided(logged: LoggedStatus, stored: DeviceStatus | null | undefined): boolean {
   return stored === null ? logged.isEmpty : stored !== undefined && stored.decidedMs >= logged.publishedAtMs;
-}
-
-/**
- * Returns true if the node may have got a will just before it was cut off. It would drop a replay with the same deduplication id,
- * although its replica may have served the previous status to new subscribers since.
- */
-function mayKnowId({ lostTick, lostPeers }: Outage, logged: LoggedStatus): boolean {
-  return logged.tick <= lostTick && [...lostPeers].some(peer => logged.wasRoutedTo(peer));
-}
-
-/** Removes the statuses for one lookup, which have the same tenant. */
-function takeBatch(pending: LoggedStatus[]): LoggedStatus[] {
-  const { tenant } = pending.at(-1)!;
-  const batch: LoggedStatus[] = [];
-  let length = 0;
-  while (pending.at(-1)?.tenant === tenant && !isLookupFull(batch.length, length)) {
-    length += pending.at(-1)!.topic.length;
-    batch.push(pending.pop()!);
-  }
-  return batch;
 }
 
 /** Prepares the next round, and returns the ticks until it or the end of the outage is due. */

@@ -41,10 +41,9 @@ import { Candidates } from './candidates.js';
 import { StatusChecks } from './checks.js';
 import { StatusLog } from './log.js';
 import { StatusLookups } from './lookup.js';
-import { admitsQueued, isOutdated } from './repeat.js';
+import { isOutdated } from './repeat.js';
 import { StatusReplays } from './replays.js';
 import { StatusScans } from './scans.js';
-import { SettledStatuses } from './settled.js';
 import { type NotedTopic, NotedTopics } from './topics.js';
 import { type Sent, type StatusIo, type WatchedSession, Watches } from './watches.js';
 
@@ -79,8 +78,7 @@ export class Statuses implements StatusListener {
     this.prefixes = dispatcher.router.retainedPrefixes;
     this.topics = topics;
     this.watches = new Watches(io, topics, bounds.checks);
-    const settled = cluster && new SettledStatuses(bounds.settled);
-    this.checks = new StatusChecks(io, topics, this.watches, lookups, settled, bounds.repeats);
+    this.checks = new StatusChecks(io, topics, this.watches, lookups, bounds, cluster !== null);
     this.candidates = new Candidates(topics, this.watches, lookups, this.checks);
     this.scans = new StatusScans(io, bounds.scans, (session, topicBytes, ids) =>
       this.add(session, topics.of(session.tenant, topicBytes), this.sentOf('none', 0, ids, false, false)),
@@ -131,19 +129,12 @@ export class Statuses implements StatusListener {
     });
   }
 
-  /** Notes a message from a session's queue. Returns false for a repeat that a later message has passed. */
-  admits(session: WatchedSession, publication: Publication, retain: number, dup: number): boolean {
-    const { topics } = this;
-    if (topics.isEmpty) return true;
-    const { topicBytes, publishedAtMs } = publication;
-    if (publication.retain)
-      return (
-        dup === 1 ||
-        session.storedQueue === null ||
-        admitsQueued(session, topics.find(session.tenant, topicBytes), publication)
-      );
-    if (retain === 0) topics.onUnretained(session.tenant, topicBytes, 0, topicBytes.length, publishedAtMs);
-    return true;
+  /** Returns false if a message that was published with RETAIN must not be sent, because of a repeat. */
+  admits(session: WatchedSession, publication: Publication, qos: number, ids: Sent['ids']): boolean {
+    const { repeats } = this.checks;
+    if (!repeats.notes.hasAny(session)) return true;
+    const topic = this.topics.find(session.tenant, publication.topicBytes);
+    return topic === undefined || repeats.admits(session, { topic, ids }, publication, qos);
   }
 
   /** Notes a message that was published or sent with RETAIN. A client may discard one that is resent at QoS 2. */

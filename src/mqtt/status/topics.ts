@@ -7,14 +7,6 @@ import { TICKS } from './bounds.js';
 /** The approximate memory of a topic without its name. */
 const TOPIC_BYTES = 250;
 
-/** A status that some sessions have got again. */
-export interface Repeat {
-  readonly publishedAtMs: number;
-  readonly hash: number;
-  readonly decidedMs: number;
-  readonly sessions: WeakSet<object>;
-}
-
 /** A topic on which this thread has recently delivered a message with RETAIN. */
 export class NotedTopic {
   readonly tenant: string;
@@ -30,8 +22,6 @@ export class NotedTopic {
   /** The latest times of publication among the messages with RETAIN, and among those without. */
   retainedMs = 0;
   unretainedMs = 0;
-  /** The last repeat that was inserted into queues. */
-  queuedRepeat: Repeat | null = null;
 
   constructor(tenant: string, name: string, key: number) {
     this.tenant = tenant;

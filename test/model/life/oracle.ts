@@ -52,8 +52,6 @@ export interface Violation {
 
 /** The reasons for which a connected subscriber may miss a message that is not stored for it. */
 const LIVE_DROPS = ['slow_consumer', 'link_congested'];
-/** A check takes a status for lost after this time. */
-const LOST_STATUS_MS = 5000;
 const STOP_GRACE_MS = 60_000;
 
 export function isFinal({ rule }: Violation): boolean {
@@ -181,9 +179,6 @@ function mayFollowDelay(
   const round = roundAt(history, first.at);
   const { profile, connections } = receiver;
   const isLatest = isLatestStatus(history, message, before);
-  // A repeat has preceded the copy that was held up on its way to the queue.
-  const isHeldUp = isStoredFor(profile, message) && first.at - publishedAt(message) > LOST_STATUS_MS;
-  if (isLatest && isHeldUp && round.hasTimeouts) return true;
   // A replay follows the retained copy of a client that has subscribed again.
   const hasResubscribed = connections.some(({ readyAt = 0 }) => first.at < readyAt && readyAt < second.at);
   if (!profile.isPersistent) return isLatest && hasResubscribed && !isCalm(roundAt(history, second.at));
@@ -322,13 +317,21 @@ function* judgeSharedTopics(history: History, { retained }: Observation): Iterab
   for (const message of sharedMessagesOf(history).filter(({ retain }) => retain)) {
     const kept = messageOf(history, retained.get(keyOf(message)) ?? '');
     if (kept !== undefined && !isBefore(history, kept, message)) continue;
-    // A message that is no status takes effect when it is stored, which a fault can delay.
-    const isLate =
-      kept !== undefined && !isStatus(kept) && (kept.acceptedAt ?? Infinity) > publishedAt(message);
-    if (isLate && !isCalm(history.rounds.at(-1)!)) continue;
+    if (kept !== undefined && mayBeAcknowledgedLast(history, kept, message)) continue;
     const evidence = `${kept ? describe(kept) : 'nothing'} is retained instead of ${describe(message)}`;
     yield { rule: 'shared', evidence };
   }
+}
+
+/**
+ * Returns whether a fault can have delayed `kept` behind `message` or its successor. Of two messages that are no statuses, a
+ * topic keeps the one that is acknowledged last.
+ */
+function mayBeAcknowledgedLast(history: History, kept: Message, message: Message): boolean {
+  if (isStatus(kept) || isCalm(history.rounds.at(-1)!)) return false;
+  return history.messages
+    .filter(one => one.retain && !isStatus(one) && keyOf(one) === keyOf(kept))
+    .some(one => one.sentAt < (kept.acceptedAt ?? Infinity) && !isBefore(history, one, message));
 }
 
 /** Returns the messages and wills of the panels that must have taken effect in the last round. */

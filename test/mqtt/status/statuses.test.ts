@@ -133,6 +133,39 @@ describe.each([
     expect(settled(subscriber)).toEqual(['online', 'busy']);
   });
 
+  it('gets one repeat for each of three identifiers', () => {
+    const subscriber = open(options, { qos: 1, id: 1 });
+    subscriber.subscribe('+', { qos: 1, id: 2 });
+    subscriber.subscribe('#', { qos: 1, id: 3 });
+    returnBeforeWill();
+    subscriber.receive();
+    expect(settled(subscriber)).toEqual(['online', 'online', 'online']);
+  });
+
+  it.each([false, true])(
+    'does not get a delayed original behind its repeat (in a group too: %s)',
+    isMember => {
+      const subscriber = open(options);
+      const device = announce();
+      const { dispatcher, turns } = broker.shards[1];
+      const delayed = [];
+      vi.spyOn(dispatcher, 'dispatch').mockImplementationOnce((status, source) => {
+        status.waits++;
+        dispatcher.retain(status, source);
+        delayed.push(() => {
+          dispatcher.dispatch(status, source, false);
+          source.settle(status);
+        });
+      });
+      if (isMember) subscriber.subscribe('$share/group/state', { qos: 1 });
+      broker.advance(100);
+      device.sendPublish('state', 'busy', { qos: 1, retain: true });
+      expect(settled(subscriber, 12)).toEqual(['online', 'busy']);
+      turns.atNextTick(delayed[0]);
+      expect(settled(subscriber).includes('busy')).toBe(isMember);
+    },
+  );
+
   it('gets no repeat after it has unsubscribed', () => {
     const subscriber = open(options);
     returnBeforeWill();
@@ -348,6 +381,29 @@ describe('a resumed session', () => {
     expect(subscriber.receive().at(-1)).toBe('offline');
     subscriber.cut();
     expect(settled(broker.connect({ ...PERSISTENT, shard: 1 }))).toEqual(['online']);
+  });
+
+  it.each([0, 1])(
+    'gets no repeat of a status at QoS %i that has followed its end within a millisecond',
+    qos => {
+      const subscriber = open(PERSISTENT);
+      const device = announce({}, qos);
+      expect(subscriber.receive()).toEqual(['online']);
+      subscriber.cut();
+      device.publish('state', 'busy', { qos, retain: true });
+      broker.advance(2000);
+      expect(settled(broker.connect(PERSISTENT))).toEqual(qos === 0 ? [] : ['busy']);
+    },
+  );
+
+  it('gets a status again that has passed others of the same millisecond', () => {
+    const subscriber = open(PERSISTENT);
+    const device = broker.connect({ will: WILL });
+    for (const [at, qos] of [1, 1, 0].entries()) device.sendPublish('state', `${at}`, { qos, retain: true });
+    broker.pump();
+    expect(subscriber.receive()).toEqual(['2', '0', '1']);
+    subscriber.cut();
+    expect(settled(broker.connect(PERSISTENT))).toEqual(['2']);
   });
 
   it('gets a QoS 2 status anew that it may have discarded behind a resent will', () => {

@@ -1,6 +1,6 @@
 /** The faults of old connections, step by step on three whole nodes. All times are virtual. */
 import { describe, expect, it, vi } from 'vitest';
-import { DROP, DROPS } from '../../../src/base/metrics.js';
+import { DROP, DROPS, WILLS } from '../../../src/base/metrics.js';
 import type { AnyPacket } from '../../mqtt/fake-socket.js';
 import { PEER } from '../sessions/front.js';
 import { STEADY_DELAYS } from './delays.js';
@@ -16,6 +16,12 @@ function begin(deviceTopics = []) {
   const world = new DeviceWorld(1, 3, undefined, { deviceTopics }).form();
   const [sick, well, third] = world.nodes as [WholeNode, WholeNode, WholeNode];
   return { world, time: world.time, sick, well, third };
+}
+
+/** Returns a node that leads no range, and then the others. */
+function followerFirst({ nodes }: DeviceWorld): WholeNode[] {
+  const leads = ({ store }: WholeNode) => [...store.ranges.raft.replicas].some(({ isLeader }) => isLeader);
+  return nodes.toSorted((one, other) => Number(leads(one)) - Number(leads(other)));
 }
 
 const packetsOf = ({ received }: ClientSocket, kind: string) => received.filter(({ cmd }) => cmd === kind);
@@ -103,6 +109,40 @@ describe('the will of an old connection', () => {
       'b offline',
       'b online',
     ]);
+  });
+
+  it('is queued before a takeover is accepted, also if it has waited for a shared group', () => {
+    const { world, time } = begin();
+    const [slow, first, second] = followerFirst(world);
+    const watcher = watch(second, 'watcher', PERSISTENT);
+    answered(connect(slow, 'member', PERSISTENT), 'connack').up(subscription('$share/group/a'));
+    answered(connect(first, 'a', willOn('a')), 'connack');
+    time.run(1000);
+    slow.store.thread.block(300);
+    announce(connect(second, 'a'), 'a');
+    time.run(1000);
+    expect(heardBy(watcher)).toEqual(['a offline', 'a online']);
+  });
+
+  it.each([
+    ['clean', {}],
+    ['persistent', PERSISTENT],
+  ])('reaches a %s subscriber once if its first attempt has only retained it', (_, options) => {
+    const { world, time } = begin();
+    const [sick, well] = followerFirst(world);
+    const watcher = watch(well, 'watcher', options);
+    const device = announce(connect(sick, 'a', { ...PERSISTENT, ...willOn('a') }), 'a');
+    time.run(100);
+    vi.spyOn(sick.shard.dispatcher, 'dispatch').mockImplementationOnce(will => will.waits++);
+    device.hangUp();
+    world.until(() => (heardBy(watcher).includes('a offline') ? undefined : 'no repeat'), 20_000);
+    world.kill(sick);
+    world.until(
+      () => (world.others([sick]).some(one => one.counters.values[WILLS]) ? undefined : 'no attempt'),
+      30_000,
+    );
+    time.run(2000);
+    expect(heardBy(watcher)).toEqual(['a online', 'a offline']);
   });
 
   it('is followed by the true status if both have waited for the node of a subscriber', () => {
@@ -292,6 +332,45 @@ it('a will that has waited in the ring of a lone store does not replace a later 
   expect(world.retained('a')).toEqual(['online']);
 });
 
+it.each([1, 3])(
+  'a retained message that has waited for its store does not replace a later status (nodes: %i)',
+  size => {
+    const delays = { ...STEADY_DELAYS, shuffle: sources => sources.toReversed() };
+    const shapes = Array.from({ length: size }, () => ({ mqtt: 2, stores: 1 }));
+    const world = new DeviceWorld(1, size, undefined, { shapes, delays }).form();
+    const [slow, other = slow] = followerFirst(world);
+    const panel = answered(connect(slow, 'panel'), 'connack');
+    const device = answered(connect(other, 'device', { ...willOn('a'), thread: 1 }), 'connack');
+    slow.store.thread.block(3000);
+    panel.up(online('a'));
+    world.time.run(2000);
+    device.hangUp();
+    answered(panel, 'puback');
+    world.time.run(500);
+    expect(world.retained('a')).toEqual(['offline']);
+  },
+);
+
+it('a shared group gets a message that is being stored while its only member returns and asks for QoS 0', () => {
+  const { world, time } = begin();
+  const [slow, well] = followerFirst(world);
+  const topic = '$share/group/a';
+  const join = (qos: number) => {
+    const member = answered(connect(well, 'member', PERSISTENT), 'connack');
+    member.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic, qos }] });
+    return answered(member, 'suback');
+  };
+  join(1).hangUp();
+  const publisher = answered(connect(slow, 'publisher'), 'connack');
+  time.run(3000);
+  slow.store.thread.block(300);
+  publisher.up({ ...online('a'), retain: false });
+  time.run(10);
+  const member = join(0);
+  time.run(1000);
+  expect(heardBy(member)).toEqual(['a online']);
+});
+
 it('a first status that is stored late reaches each new subscriber once', () => {
   const { world, time, well, third } = begin();
   const earlier = announce(connect(well, 'earlier', willOn('earlier')), 'earlier');
@@ -414,6 +493,28 @@ describe('a status that is published during a cut', () => {
     repair();
     time.run(20_000);
     expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
+  });
+
+  it('is replayed as a stored will under its own id, so that a further attempt is dropped', () => {
+    const { world, time, sick, well } = begin();
+    const device = announce(connect(well, 'device', { ...PERSISTENT, ...willOn('state') }), 'state');
+    const watcher = answered(connect(sick, 'watcher'), 'connack');
+    watcher.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: 'state', qos: 0 }] });
+    time.run(4000);
+    const repair = world.cut([sick]);
+    time.run(15_000);
+    const { dispatcher, turns } = well.shard;
+    const dispatch = vi.spyOn(dispatcher, 'dispatch');
+    device.hangUp();
+    time.run(1000);
+    repair();
+    world.until(() => (heardBy(watcher).includes('state offline') ? undefined : 'no replay'), 20_000);
+    // An attempt has a time of its own if it finds no majority, or a range below version 14.
+    const [[will, source]] = dispatch.mock.calls;
+    will.publishedAtMs = turns.wallMs();
+    turns.atNextTick(() => source.submit(will));
+    time.run(2000);
+    expect([dispatch.mock.calls.length, heardBy(watcher)]).toEqual([2, ['state online', 'state offline']]);
   });
 
   it('is not replayed as a will behind the unretained announcement of its returned device', () => {

@@ -56,7 +56,7 @@ export async function measureWear(args: readonly string[]): Promise<void> {
     .description('Measures what a lone node writes to the disk of TMPDIR. Exits with 1 if a goal is missed.')
     .option(
       '--seconds <s>',
-      'measured seconds; the default includes a commit of the data file',
+      'measured seconds; the default includes a commit of the data file, which an idle node does not repeat',
       positive,
       320,
     )

@@ -75,6 +75,8 @@ it('imports the configuration, sessions and retained messages of a mosquitto', a
   await broker.waitFor(/^tcp .*\n/m);
   const port = Number(/^tcp {2}127\.0\.0\.1:(\d+)/m.exec(broker.stdout)![1]);
   const back = { clean: false, properties: { sessionExpiryInterval: 1000 } };
+  const byAge = await run('retained', 'delete', '#', '--older-than', '1h', '--yes').outcome();
+  expect(byAge.stdout).toBe('deleted 0 retained messages\n');
   expect(await received(port, 3, {}, 'home/#')).toEqual([
     'home/küche: warm ☀',
     'home/temp: 21.5',

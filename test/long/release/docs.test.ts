@@ -262,6 +262,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       set -e
       ${blocks(page)[0]}
       ${commands.join('\n')}
+      ${blocks(page)[1]}
       cat broker.log`);
     expect(output).toMatch(/^tcp +0\.0\.0\.0:1883 /m);
     expect(output).toContain('until the client has been away for 7 days');

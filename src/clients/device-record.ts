@@ -2,10 +2,10 @@
  * The record of a device: its key, a summary of fixed length, and its last connections, newest first. A *row* is a record
  * without connections. Threads, nodes and the file all use these bytes (ops/devices/feature.ts).
  *
- * In memory a record is a string with one character for each byte. That takes a fifth of the space of objects, and such
+ * In memory a record is a string with one character for each byte. That is far smaller than objects, and such
  * strings sort like the lists of clients.
  */
-import { ByteReader, type ByteWriter } from '../base/bytes.js';
+import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { DisconnectReason } from '../plugin/plugin.js';
 import type { ClientKey } from './scan.js';
 
@@ -76,7 +76,10 @@ const COMMON_REASONS = [
 ];
 const CAUSES = ['client', 'server', 'network', 'takeover'] as const;
 const NONE = 0xff;
+/** A loop copies this many bytes faster than a native call. */
+const LOOP_BYTES_MAX = 48;
 
+const keyWriter = new ByteWriter();
 const summaryBytes = new Uint8Array(SUMMARY_BYTES);
 const fields = new DataView(summaryBytes.buffer);
 
@@ -132,11 +135,19 @@ export function keyEnd(record: string, start = 0): number {
   return record.indexOf('\0', record.indexOf('\0', start) + 1) + 1;
 }
 
+/** Returns a copy of the key that begins at `start`. A part of a string would compare slowly, and keep the whole alive. */
+export function keyOf(record: string, start = 0): string {
+  const { bytes, length } = writeByteString(keyWriter.reset(), record, start, keyEnd(record, start));
+  return bytes.toString('latin1', 0, length);
+}
+
 // -- Writers and readers -------------------------------------------------------------------------------------
 
 export function writeByteString(writer: ByteWriter, text: string, start = 0, end = text.length): ByteWriter {
   writer.reserve(end - start);
-  writer.length += writer.bytes.write(text.slice(start, end), writer.length, 'latin1');
+  if (end - start > LOOP_BYTES_MAX) writer.bytes.write(text.slice(start, end), writer.length, 'latin1');
+  else for (let at = start, to = writer.length; at < end; ) writer.bytes[to++] = text.charCodeAt(at++);
+  writer.length += end - start;
   return writer;
 }
 

@@ -1,5 +1,5 @@
 /** A chunk is divided when it exceeds this many keys, which bounds the keys that a change moves. */
-const CHUNK_KEYS_MAX = 1024; // @tiny 2 4
+const CHUNK_KEYS_MAX = 256; // @tiny 2 4
 
 /** A set of strings in ascending order. Each operation takes a logarithmic number of comparisons. */
 export class SortedKeys {
@@ -31,12 +31,17 @@ export class SortedKeys {
 
   /** Adds a key that the set does not have. */
   add(key: string): void {
-    const { chunks } = this;
-    if (chunks.length === 0) return void chunks.push([key]);
-    const at = Math.min(this.chunkOf(key), chunks.length - 1);
-    const chunk = chunks[at]!;
-    chunk.splice(indexIn(chunk, key), 0, key);
-    if (chunk.length > CHUNK_KEYS_MAX) chunks.splice(at + 1, 0, chunk.splice(chunk.length >> 1));
+    const at = Math.min(this.chunkOf(key), this.chunks.length - 1);
+    this.insert(at, indexIn(this.chunks[at] ?? [], key), key);
+  }
+
+  /** Replaces the only key that begins with `prefix`, or adds one, in a single search. `change` must keep the prefix. */
+  update(prefix: string, change: (present: string | undefined) => string): void {
+    const at = Math.min(this.chunkOf(prefix), this.chunks.length - 1);
+    const chunk = this.chunks[at] ?? [];
+    const index = indexIn(chunk, prefix);
+    if (chunk[index]?.startsWith(prefix)) chunk[index] = change(chunk[index]);
+    else this.insert(at, index, change(undefined));
   }
 
   /** Deletes a key that the set has. */
@@ -45,6 +50,14 @@ export class SortedKeys {
     const chunk = this.chunks[at]!;
     chunk.splice(indexIn(chunk, key), 1);
     if (chunk.length === 0) this.chunks.splice(at, 1);
+  }
+
+  private insert(at: number, index: number, key: string): void {
+    const { chunks } = this;
+    if (chunks.length === 0) return void chunks.push([key]);
+    const chunk = chunks[at]!;
+    chunk.splice(index, 0, key);
+    if (chunk.length > CHUNK_KEYS_MAX) chunks.splice(at + 1, 0, chunk.splice(chunk.length >> 1));
   }
 
   /** Returns the index of the first chunk whose last key is not below `key`. */

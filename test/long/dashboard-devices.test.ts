@@ -94,10 +94,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a fleet on %i nodes', no
   }
 
   async function askAllQuestions(when: string): Promise<void> {
-    await expectCounts({ gone: 10, silent: 3, reconnecting: 1 });
+    await expectCounts({ gone: 10, lost: 10, silent: 3, reconnecting: 1 });
     await page.goto('about:blank');
     await page.goto((await api().run('dashboard')).stdout.trim());
-    await sees('10 gone without a DISCONNECT');
+    await sees('without a DISCONNECT');
+expect(await page.getByRole('navigation', { name: 'Devices' }).textContent()).toContain('10 gone');
     await picture(`${when}-overview`);
     await follow('10 gone');
     expect((await ids()).sort()).toEqual([...DEAD_AS_SHOWN].sort());
@@ -140,7 +141,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a fleet on %i nodes', no
     for (const last of [2, 3]) sensors.push(new Sensor('twin', brokers, last, `127.0.0.${last}`));
     for (const sensor of sensors) {
       if (DEAD.includes(sensor.clientId)) sensor.die();
-      if (SILENT.includes(sensor.clientId)) sensor.messages = 0;
+      if ([...SILENT, 'twin'].includes(sensor.clientId)) sensor.messages = 0;
     }
     browser = await chromium.launch({ executablePath: findProgram('chromium'), args: QUIET });
     page = await browser.newPage();

@@ -31,7 +31,7 @@ export class Ranking {
   private readonly limit: number;
   private readonly nowMs: number;
   private readonly silentUntilMs: number;
-  private readonly top: { key: string; readonly score: number }[] = [];
+  private readonly top: { readonly key: string; readonly score: number }[] = [];
   /** A device needs a higher score to enter `top`. */
   private scoreMin = Number.NEGATIVE_INFINITY;
 
@@ -48,9 +48,7 @@ export class Ranking {
     if (score === undefined) return;
     this.total++;
     if (score <= this.scoreMin) return;
-    // The key is copied, because a part of a string keeps its whole slice of rows in memory.
-    const copy = Buffer.from(key, 'latin1').toString('latin1');
-    if (this.top.push({ key: copy, score }) === 2 * this.limit) this.scoreMin = this.cut().at(-1)!.score;
+    if (this.top.push({ key, score }) === 2 * this.limit) this.scoreMin = this.cut().at(-1)!.score;
   }
 
   keys(): string[] {

@@ -2,7 +2,7 @@
 import { ByteWriter } from '../../base/bytes.js';
 import {
   joinSummaries,
-  keyEnd,
+  keyOf,
   readSummary,
   SUMMARY_BYTES,
   type Summary,
@@ -34,13 +34,13 @@ const writer = new ByteWriter();
 export function sliceOfRows<Item>(
   items: Iterable<Item>,
   prefix: string,
-  keyOf: (item: Item) => string,
+  keyOfItem: (item: Item) => string,
   write: (writer: ByteWriter, key: string, item: Item) => unknown,
 ): RowSlice {
   let count = 0;
   writer.reset();
   for (const item of items) {
-    const key = keyOf(item);
+    const key = keyOfItem(item);
     if (!key.startsWith(prefix)) break;
     if (count++ === SLICE_ROWS_MAX || writer.length >= SLICE_BYTES)
       return { rows: writer.view().toString('base64'), next: key };
@@ -81,7 +81,7 @@ class Cursor {
 
   private moveTo(at: number): void {
     this.at = at;
-    this.key = at < this.rows.length ? this.rows.slice(at, keyEnd(this.rows, at)) : undefined;
+    this.key = at < this.rows.length ? keyOf(this.rows, at) : undefined;
   }
 }
 

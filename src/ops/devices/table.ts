@@ -6,6 +6,7 @@ import {
   isBreak,
   joinSummaries,
   keyEnd,
+  keyOf,
   readConnections,
   readSummary,
   STANDING,
@@ -111,24 +112,18 @@ export class DeviceTable {
 
   /** Adds the record of a connection that has ended to that of its device. */
   add(ended: string): void {
-    const key = ended.slice(0, keyEnd(ended));
-    const known = this.get(key);
-    if (known === undefined) return this.restore(this.withStanding(key, ended));
-    const start = key.length + SUMMARY_BYTES;
-    let end = start;
-    for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++)
-      end = connectionEnd(known, end);
-    const writer = writeRow(this.writer.reset(), key, joinSummaries(readSummary(known), readSummary(ended)));
-    writeByteString(writeByteString(writer, ended, start), known, start, end);
-    this.remove(known);
-    this.restore(this.written());
+    const key = keyOf(ended);
+    const summary = readSummary(ended, key.length);
+    this.records.update(key, known =>
+      known === undefined ? this.first(key, summary, ended) : this.extended(key, summary, ended, known),
+    );
+    this.evict();
   }
 
   /** Adds the record of a device that has none. */
   restore(record: string): void {
     this.insert(record);
-    if (this.bytes > this.bytesMax * EVICTION_SHARE) this.evictSome();
-    while (this.bytes > this.bytesMax) this.evictSome();
+    this.evict();
   }
 
   /**
@@ -160,22 +155,41 @@ export class DeviceTable {
     this.insert(this.written());
   }
 
-  /** Lowers the standing of a device's first record if its address has brought too many ids that ended alike. */
-  private withStanding(key: string, record: string): string {
-    const summary = readSummary(record, key.length);
-    if (summary.standing !== STANDING.ONCE) return record;
-    const { idsByAddress } = this;
+  /** Returns the first record of a device, and counts it. */
+  private first(key: string, summary: Summary, ended: string): string {
     const start = key.length + SUMMARY_BYTES;
-    const source = `${tenantPrefixOf(key)}${summary.outcome} ${addressAt(record, start)}`;
-    const count = idsByAddress.get(source) ?? 0;
-    if (count < IDS_PER_ADDRESS) {
-      if (idsByAddress.size === ADDRESSES_MAX) this.forgetAddresses();
-      idsByAddress.set(source, count + 1);
-      return record;
-    }
-    summary.standing = STANDING.RANDOM;
-    writeByteString(writeRow(this.writer.reset(), key, summary), record, start);
+    const isRandom =
+      summary.standing === STANDING.ONCE &&
+      !this.admitsId(`${tenantPrefixOf(key)}${summary.outcome} ${addressAt(ended, start)}`);
+    if (isRandom) summary.standing = STANDING.RANDOM;
+    this.count(ended, 1, summary);
+    if (!isRandom) return ended;
+    writeByteString(writeRow(this.writer.reset(), key, summary), ended, start);
     return this.written();
+  }
+
+  /** Returns the record that replaces `known`, and counts it instead. */
+  private extended(key: string, summary: Summary, ended: string, known: string): string {
+    const start = key.length + SUMMARY_BYTES;
+    let end = start;
+    for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++) end = connectionEnd(known, end);
+    const earlier = readSummary(known, key.length);
+    this.count(known, -1, earlier);
+    const joined = joinSummaries(earlier, summary);
+    const writer = writeRow(this.writer.reset(), key, joined);
+    writeByteString(writeByteString(writer, ended, start), known, start, end);
+    const record = this.written();
+    this.count(record, 1, joined);
+    return record;
+  }
+
+  /** Counts a new id, unless its tenant has had too many that came from its address and ended alike. */
+  private admitsId(source: string): boolean {
+    const count = this.idsByAddress.get(source) ?? 0;
+    if (count === IDS_PER_ADDRESS) return false;
+    if (this.idsByAddress.size === ADDRESSES_MAX) this.forgetAddresses();
+    this.idsByAddress.set(source, count + 1);
+    return true;
   }
 
   private written(): string {
@@ -192,9 +206,8 @@ export class DeviceTable {
     this.count(record, -1);
   }
 
-  private count(record: string, sign: 1 | -1): void {
+  private count(record: string, sign: 1 | -1, summary = readSummary(record)): void {
     const prefix = tenantPrefixOf(record);
-    const summary = readSummary(record);
     const bytes = sign * (record.length + RECORD_OVERHEAD_BYTES);
     const tenant = this.tenants.get(prefix) ?? new TenantUse(prefix);
     const tier = tenant.tiers[tierOf(summary)]!;
@@ -207,6 +220,11 @@ export class DeviceTable {
     tier.seconds += sign * secondsOf(summary);
     this.bytes += bytes + (this.tenants.size - tenantCount) * TENANT_OVERHEAD_BYTES;
     this.version++;
+  }
+
+  private evict(): void {
+    if (this.bytes > this.bytesMax * EVICTION_SHARE) this.evictSome();
+    while (this.bytes > this.bytesMax) this.evictSome();
   }
 
   private evictSome(): void {

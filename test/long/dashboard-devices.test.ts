@@ -98,7 +98,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a fleet on %i nodes', no
     await page.goto('about:blank');
     await page.goto((await api().run('dashboard')).stdout.trim());
     await sees('without a DISCONNECT');
-expect(await page.getByRole('navigation', { name: 'Devices' }).textContent()).toContain('10 gone');
+    expect(await page.getByRole('navigation', { name: 'Devices' }).textContent()).toContain('10 gone');
     await picture(`${when}-overview`);
     await follow('10 gone');
     expect((await ids()).sort()).toEqual([...DEAD_AS_SHOWN].sort());

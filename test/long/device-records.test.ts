@@ -36,23 +36,25 @@ const expectGone = (broker: Broker, query: string, expected: object) =>
   eventually(async () => expect(await gone(broker, query)).toMatchObject(expected));
 
 /** Connects a device and resets its socket. */
-async function lose({ host, ports }: Broker, clientId: string, username?: string): Promise<void> {
+async function lose({ host, ports }: Broker, clientId: string, login = {}): Promise<void> {
   const socket = openTcp(ports.tcp, host);
-  socket.write(generate({ cmd: 'connect', clientId, username }));
-  await once(socket, 'data');
+  socket.write(generate({ cmd: 'connect', clientId, ...login }));
+  const [connack] = await once(socket, 'data');
   socket.resetAndDestroy();
+  if (connack[3] !== 0) throw new Error(`${clientId} is refused`);
 }
 
 describe('three nodes', () => {
-  const hosts = useCluster({ 'threads.mqtt': 2 });
+  const hosts = useCluster({ 'threads.mqtt': 2, 'auth.login': '[{kind: users}]', 'auth.anonymous': true });
   const brokersOf = () => hosts.map(({ broker }) => broker);
 
   it('delete on a returning node what was forgotten or deleted while it was down', async () => {
     const [a, , c] = brokersOf();
     const api = new ApiClient(a);
+    await api.send('PUT /api/v1/users/ann?tenant=acme', { password: 'right' });
     for (const node of [a, c]) {
       for (const id of ['past-kept', 'past-forgotten']) await lose(node, id);
-      await lose(node, 'past-of-acme', 'acme/ann');
+      await eventually(() => lose(node, 'past-of-acme', { username: 'acme/ann', password: 'right' }));
     }
     await expectGone(a, 'prefix=past', { total: 3, warnings: undefined });
     await c.stop();

@@ -172,7 +172,8 @@ export class DeviceTable {
   private extended(key: string, summary: Summary, ended: string, known: string): string {
     const start = key.length + SUMMARY_BYTES;
     let end = start;
-    for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++) end = connectionEnd(known, end);
+    for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++)
+      end = connectionEnd(known, end);
     const earlier = readSummary(known, key.length);
     this.count(known, -1, earlier);
     const joined = joinSummaries(earlier, summary);

@@ -50,8 +50,7 @@ export function DeviceList({
   const limit = more ? ROWS.MORE : ROWS.FIRST;
   const loaded = useLoad('GET /api/v1/devices', { view, prefix, limit, tenant }, RANKING_REFRESH_MS);
   const { title, views } = TABS[tabOf(view)];
-  const tenantColumn = useTenantColumn();
-  const hasNodes = useHasSeveralNodes();
+  const names = useNameColumns();
   const search = (values: Values) => {
     goTo('clients', { view, ...values });
     loaded.reload();
@@ -81,20 +80,7 @@ export function DeviceList({
             <Table
               rows={items}
               keyOf={one => `${one.tenant}\0${one.clientId}`}
-              columns={[
-                {
-                  title: 'Client id',
-                  cell: one => <ClientLink clientId={one.clientId} tenant={one.tenant} />,
-                },
-                tenantColumn,
-                { title: 'Address', cell: ({ connections }) => connections[0]!.address, isOptional: true },
-                hasNodes && {
-                  title: 'Node',
-                  cell: ({ connections }) => connections[0]!.node,
-                  isOptional: true,
-                },
-                ...columnsOf(view, traffic),
-              ]}
+              columns={[...names, ...columnsOf(view, traffic)]}
               empty={
                 <Empty title={noDeviceText(view)}>
                   {prefix !== '' && 'Only the ids with this beginning were searched.'}
@@ -115,6 +101,22 @@ export function DeviceList({
       </Await>
     </Card>
   );
+}
+
+function useNameColumns(): (Column<Device> | false)[] {
+  return [
+    {
+      title: 'Client id',
+      cell: one => <ClientLink clientId={one.clientId} tenant={one.tenant} />,
+    },
+    useTenantColumn(),
+    { title: 'Address', cell: ({ connections }) => connections[0]!.address, isOptional: true },
+    useHasSeveralNodes() && {
+      title: 'Node',
+      cell: ({ connections }) => connections[0]!.node,
+      isOptional: true,
+    },
+  ];
 }
 
 function columnsOf(view: DeviceView, total: Device['traffic']): Column<Device>[] {

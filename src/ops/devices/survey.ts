@@ -102,7 +102,10 @@ export class Survey {
     const serving = this.states.filter(({ value }) => value.mqttThreads > 0);
     const beginnings = serving.map(({ value }) => Math.max(value.beganAtMs, nowMs - value.keepMs));
     const warnings = [
-      ...this.departed.map(name => `Node ${name} has left, and its records are missing until it returns.`),
+      ...this.departed.map(
+        name =>
+          `Node ${name} has left the cluster, so its records are missing. If it still runs, devices that seem gone may be connected to it.`,
+      ),
       ...serving.flatMap(({ name, value }) => gapsOf(name, value)),
     ];
     if (missing.length > 0)

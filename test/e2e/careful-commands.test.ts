@@ -1,8 +1,12 @@
 /** The dry runs of the commands that delete, the rules that an operator types, and imported users. */
+
+import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
+import { createServer, request } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { commandLine } from '../../src/cli/command-line.js';
 import { runInProcess } from '../cli/in-process.js';
 import { ApiClient } from './api-client.js';
@@ -106,16 +110,28 @@ describe('a typed rule', () => {
 });
 
 describe('imported users', () => {
-  const importUsers = (rows: readonly string[]) => {
+  const importUsers = (rows: readonly string[], ...more: string[]) => {
     const lines = rows.map(row => `${row},${'0'.repeat(64)}\n`);
     writeFileSync(join(broker.dataDir, 'users.csv'), `user_id,tenant,password_hash\n${lines.join('')}`);
-    return run('users import users.csv --hash sha256');
+    return run('users import users.csv --hash sha256', ...more);
   };
 
   it('name the tenants that they create', async () => {
     const rows = ['eve,default', 'eve,DEFAULT'];
     expect((await importUsers(rows)).stderr).toContain('These tenants are new: "DEFAULT".');
     expect((await importUsers(rows)).stderr).not.toContain('are new');
+  });
+
+  it('pass a proxy that refuses the list of tenants', async () => {
+    const proxy = createServer((incoming, outgoing) => {
+      const { method, url: path, headers } = incoming;
+      if (method === 'GET') return void outgoing.writeHead(403).end();
+      incoming.pipe(request(api.url, { method, path, headers, agent: false }, reply => reply.pipe(outgoing)));
+    });
+    onTestFinished(() => proxy.close().closeAllConnections());
+    await once(proxy.listen(0, '127.0.0.1'), 'listening');
+    const url = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+    expect((await importUsers(['eve,proxied'], '--url', url)).stdout).toContain('1 added');
   });
 
   it('are found by a part of their names, across full and short pages', async () => {

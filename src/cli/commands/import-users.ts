@@ -46,7 +46,10 @@ async function newTenantWarnings(
   const tenants = new Set(users.map(({ tenant }) => tenant));
   tenants.delete(DEFAULT_TENANT);
   if (tenants.size === 0) return [];
-  for (const { name } of (await callPages(port, 'GET /api/v1/tenants', {})).items) tenants.delete(name);
+  // A proxy may pass only the import, which must not fail for the sake of a warning.
+  const known = await callPages(port, 'GET /api/v1/tenants', {}).catch(() => undefined);
+  if (known === undefined) return [];
+  for (const { name } of known.items) tenants.delete(name);
   if (tenants.size === 0) return [];
   const names = clean(list([...tenants].map(name => JSON.stringify(name))));
   return [`These tenants are new: ${names}. Their users log in as TENANT/USER, and have separate topics.`];

@@ -200,6 +200,8 @@ async function measureRankings(
       client.end();
     }
   };
+  // The first request to a node loads its API.
+  await requestAdmin(admin, 'GET', '/api/v1/session');
   await Promise.all([rank().finally(() => (isDone = true)), probe()]);
   return [
     ...figures,

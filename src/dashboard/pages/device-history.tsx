@@ -43,11 +43,12 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
 
 function History({ device }: { readonly device: Device }): VNode {
   const { connections, lastPublishAtMs, reconnects, sharedBy } = device;
-  const { connectedAtMs, endedAtMs } = connections[0]!;
+  const { connectedAtMs, endedAtMs, by } = connections[0]!;
+  const end = by === 'takeover' ? 'was taken over' : 'left';
   return (
     <>
       <p>
-        <DeviceState device={device} /> It {endedAtMs === undefined ? 'connected' : 'left'}{' '}
+        <DeviceState device={device} /> It {endedAtMs === undefined ? 'connected' : end}{' '}
         <When atMs={endedAtMs ?? connectedAtMs} />, and{' '}
         {lastPublishAtMs === undefined ? (
           'has no PUBLISH on record'

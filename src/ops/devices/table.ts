@@ -139,9 +139,12 @@ export class DeviceTable {
     }
   }
 
-  /** Lets each address bring new ids again. */
+  /** Lets each address bring new ids again, unless it has brought too many since the last call. */
   forgetAddresses(): void {
-    this.idsByAddress.clear();
+    for (const [source, count] of this.idsByAddress) {
+      if (count > 2 * IDS_PER_ADDRESS) this.idsByAddress.set(source, IDS_PER_ADDRESS);
+      else this.idsByAddress.delete(source);
+    }
   }
 
   private trim(record: string, untilMs: number): void {
@@ -184,13 +187,12 @@ export class DeviceTable {
     return record;
   }
 
-  /** Counts a new id, unless its tenant has had too many that came from its address and ended alike. */
+  /** Counts a new id. Returns false if its tenant has had too many that came from its address and ended alike. */
   private admitsId(source: string): boolean {
     const count = this.idsByAddress.get(source) ?? 0;
-    if (count === IDS_PER_ADDRESS) return false;
-    if (this.idsByAddress.size === ADDRESSES_MAX) this.forgetAddresses();
+    if (this.idsByAddress.size === ADDRESSES_MAX) this.idsByAddress.clear();
     this.idsByAddress.set(source, count + 1);
-    return true;
+    return count < IDS_PER_ADDRESS;
   }
 
   private written(): string {

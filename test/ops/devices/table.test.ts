@@ -3,6 +3,7 @@ import { ByteWriter } from '../../../src/base/bytes.js';
 import {
   deviceKey,
   OUTCOME,
+  readSummary,
   STANDING,
   writeConnection,
   writeRow,
@@ -71,6 +72,16 @@ it("keeps a device's brief first visit through a flood from its own address", ()
     add(table, count, () => ({ standing: STANDING.ONCE })),
   );
   expect([first(), last(), table.evictedUntilMs]).toEqual([10, 50, 0]);
+});
+
+it('takes the ids of an address for random for as long as its flood lasts', () => {
+  const table = new DeviceTable(BYTES_MAX);
+  const admitted = [100, 100, 0, 1].map(count => {
+    add(table, count, () => ({ standing: STANDING.ONCE }));
+    table.forgetAddresses();
+    return table.read('', '', FLOOD).filter(one => readSummary(one).standing === STANDING.ONCE).length;
+  });
+  expect(admitted).toEqual([32, 32, 32, 33]);
 });
 
 it('admits newcomers and another tenant to a full table, and notes the loss', () => {

@@ -421,7 +421,9 @@ function isStatusOwed(history: History, receiver: Receiver, status: Message): bo
   if (isOwed(history, receiver, status)) return true;
   const { node, end } = status.connection;
   const isLostWithNode = node === killedNode && end === 'cut';
-  return !isLostWithNode && isConnectedSince(receiver, publishedAt(status));
+  // The will of a node that was given up is published before its client notices the end.
+  const at = Math.min(publishedAt(status), status.seenAt ?? Infinity);
+  return !isLostWithNode && isConnectedSince(receiver, at);
 }
 
 /** Returns whether a will belongs to a persistent device that an orderly stop has sent away, and that has not returned. */

@@ -153,6 +153,12 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/status/replays', '...ownIds, ', '')],
   },
   {
+    about: 'a status outlasted the will of its connection',
+    file: 'test/sim/devices/scripts.test',
+    test: 'does not outlast the will',
+    edits: [edit('src/mqtt/status/replays', 'if (!isStored)', 'if (false)')],
+  },
+  {
     about: 'a will followed its own repeat',
     file: 'test/sim/devices/scripts.test',
     test: 'clean subscriber once if its first attempt',

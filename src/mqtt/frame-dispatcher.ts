@@ -17,6 +17,7 @@ import { respondHasMember } from './publish/group-probes.js';
 import { publishReturned } from './publish/returned-messages.js';
 import type { Router } from './routing/router.js';
 import type { Server } from './server/server.js';
+import { endAfterWill } from './server/session-end.js';
 import type { ShardSessions } from './session/sessions.js';
 import type { StandaloneIds } from './session/standalone-ids.js';
 
@@ -123,6 +124,7 @@ export class FrameDispatcher {
     closing.hurry(id);
     if (connection === undefined) return;
     if (reason === KICK.TAKEN_OVER) connection.yieldClientId();
+    else if (reason === KICK.HELD_FOR_DEAD && connection.session !== null) endAfterWill(connection.session);
     else connection.declaredDead(reason === KICK.HELD_FOR_DEAD ? 'drop-will' : 'keep-will');
   }
 

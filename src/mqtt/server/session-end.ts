@@ -213,6 +213,21 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
   );
 }
 
+/** Ends a session whose will another node has published, because it took this node for dead. */
+export function endAfterWill(session: Session): void {
+  const { will, stamp, tenant, turns, sessions } = session;
+  session.connection.declaredDead('drop-will');
+  if (!will?.retain || stamp === null) return;
+  session.whenDispatched(() => {
+    const publication = will.toPublication(turns.wallMs());
+    session.router.setTopic(publication, tenant);
+    sessions.statuses.replays?.retainAgain(
+      publication,
+      session.stampAt(stamp.connectedMs, stamp.connectedMs)!,
+    );
+  });
+}
+
 /** Tells a device topic that its connection has ended without the will, behind that connection's statuses. */
 function reportDeparture(session: Session): void {
   const { will, stamp, tenant, dispatcher } = session;

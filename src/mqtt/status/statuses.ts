@@ -57,7 +57,7 @@ export class Statuses implements StatusListener {
   private readonly checks: StatusChecks;
   private readonly scans: StatusScans;
   /** Null on a standalone node. */
-  private readonly replays: StatusReplays | null;
+  readonly replays: StatusReplays | null;
   /** Undefined in a cluster, where only a lookup tells whether a topic has a status. */
   private readonly prefixes: RetainedPrefixes | undefined;
   private lastSent: Sent | null = null;

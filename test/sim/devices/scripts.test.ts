@@ -495,6 +495,27 @@ describe('a status that is published during a cut', () => {
     expect(heardBy(subscriber)).toEqual(['state online', 'state offline']);
   });
 
+  it('does not outlast the will of its connection, also if that will has yielded to another client', () => {
+    const { world, time } = begin();
+    const [sick, well] = followerFirst(world);
+    const watcher = watch(well, 'watcher', PERSISTENT);
+    const [panel, other] = [sick, well].map((at, id) =>
+      answered(connect(at, `${id}`, willOn('pump')), 'connack'),
+    );
+    time.run(2000);
+    const repair = world.cut([sick]);
+    time.run(6000);
+    other.up({ ...online('pump'), payload: 'slow' });
+    world.until(() => (heardBy(watcher).includes('pump offline') ? undefined : 'no will'), 20_000);
+    expect(world.retained('pump')).toContain('slow');
+    panel.up({ ...online('pump'), payload: 'fast', qos: 0 });
+    time.run(100);
+    repair();
+    time.run(15_000);
+    expect([panel.ended, world.retained('pump')]).toEqual([true, ['offline']]);
+    expect(heardBy(watcher).at(-1)).toBe('pump offline');
+  });
+
   it('is replayed as a stored will under its own id, so that a further attempt is dropped', () => {
     const { world, time, sick, well } = begin();
     const device = announce(connect(well, 'device', { ...PERSISTENT, ...willOn('state') }), 'state');

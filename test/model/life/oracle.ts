@@ -179,10 +179,11 @@ function mayFollowDelay(
   const round = roundAt(history, first.at);
   const { profile, connections } = receiver;
   const isLatest = isLatestStatus(history, message, before);
-  // A replay follows the retained copy of a client that has subscribed again.
-  const hasResubscribed = connections.some(({ readyAt = 0 }) => first.at < readyAt && readyAt < second.at);
-  if (!profile.isPersistent) return isLatest && hasResubscribed && !isCalm(roundAt(history, second.at));
-  if (!hasReturnedSlowly(round, connections, round.beganAt, second.at)) return false;
+  // A replay after a cut or a freeze does not know what an earlier connection has got, unless the status was queued.
+  const hasReturned = connections.some(({ readyAt = 0 }) => first.at < readyAt && readyAt < second.at);
+  if (isLatest && hasReturned && !isStoredFor(profile, message) && !isCalm(roundAt(history, second.at)))
+    return true;
+  if (!profile.isPersistent || !hasReturnedSlowly(round, connections, round.beganAt, second.at)) return false;
   // The queue can hold a repeat for the earlier connection, and a QoS 0 message whose live copy is late.
   return first.qos || second.qos ? isLatest : history.queuesQos0;
 }

@@ -194,7 +194,8 @@ function mayFollowDelay(
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
   // An earlier message without RETAIN does not change which status the subscriber is left with.
-  const last = before.findLast(one => one.retain || isWill(one) || one.sentAt >= publishedAt(status))!;
+  const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < publishedAt(status);
+  const last = before.findLast(one => one.retain || !isEarlier(one))!;
   return last !== status && last.retain && isLatestStatus(history, status, before);
 }
 

@@ -10,7 +10,7 @@ const ENTRY_BYTES = 300;
 export class LoggedStatus {
   readonly topic: { readonly tenant: string; readonly name: string };
   /** Identifies the connection that has published it. */
-  readonly nonce: number;
+  readonly nonce: number | undefined;
   readonly tick: number;
   /** The tick in which the status was published, or a later one in which it was stored. */
   lastTick: number;
@@ -28,7 +28,7 @@ export class LoggedStatus {
   constructor(status: Publication, tick: number) {
     const { tenant, name, receivers } = status.topic!;
     this.topic = { tenant: tenant.name, name };
-    this.nonce = status.stamp!.nonce;
+    this.nonce = status.stamp?.nonce;
     this.tick = this.lastTick = tick;
     this.publishedAtMs = status.publishedAtMs;
     this.hash = hashOfPayload(status);

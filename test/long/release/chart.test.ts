@@ -258,8 +258,9 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
       const [recipe, kubectl] = blocks('docs/install.md').at(-1)!.split('kubectl') as [string, string];
       execFileSync('sh', ['-ec', recipe], { cwd: folder, stdio: 'pipe' });
       const files = kubectl
-        .match(/(?<=--from-file=)[^\s=]+/g)!
-        .map(name => [name, readFileSync(join(folder, name), 'utf8')]);
+        .match(/(?<=--from-file=)\S+/g)!
+        .map(option => option.split('='))
+        .map(([name, file = name]) => [name, readFileSync(join(folder, file), 'utf8')]);
       const keys = { kind: 'Secret', metadata: { name: 'keys' }, stringData: Object.fromEntries(files) };
       const all = parsed(render(...set)).concat(keys as KubernetesObject);
       const { metadata, spec } = all.find(({ kind }) => kind === 'StatefulSet')!;

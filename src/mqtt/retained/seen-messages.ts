@@ -78,7 +78,7 @@ export class SeenMessages {
     const last = seen.copies.at(-1)!;
     if (publication.publishedAtMs < seen.atMs) return true;
     // Within one millisecond the time gives no order, but a lookup has seen all that preceded its subscription.
-    if (own !== last.hash) return start === undefined || !precedes(last, start);
+    if (own !== last.hash && (start === undefined || !precedes(last, start))) return true;
     if (start === undefined) return false;
     const { liveCount, firstSeq = Number.POSITIVE_INFINITY } = start;
     const { subscription } = start;

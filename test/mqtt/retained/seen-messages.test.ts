@@ -16,5 +16,13 @@ it.each([
 ])('a message of the same millisecond that was %s the subscription', (_, seq, start, isSkipped) => {
   const seen = new SeenMessages();
   seen.note(messageOf('received'), null, seq);
-  expect(seen.supersedes(messageOf('found'), start)).toBe(isSkipped);
+  expect(seen.supersedes(messageOf('found'), { ...start, subscription: {} })).toBe(isSkipped);
+});
+
+it('skips a message that was received live, although an older one of its millisecond has followed from the queue', () => {
+  const seen = new SeenMessages();
+  seen.note(messageOf('found'), [13]);
+  seen.note(messageOf('older'), [6], 7);
+  const start = { liveCount: 0, firstSeq: 8, subscription: { ids: [13] } };
+  expect(seen.supersedes(messageOf('found'), start)).toBe(true);
 });

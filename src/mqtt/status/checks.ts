@@ -51,7 +51,8 @@ class Check implements Copies {
   newestHashes: number[] = [];
   /** The hash of the last payload that the client has taken. It is 'ambiguous' if the client may have taken either of two. */
   hash: Sent['hash'] | 'ambiguous' = 'none';
-  isLastLive = false;
+  /** The digest of the last message, if that was a live one. */
+  liveDigest: number | undefined;
   /** The tick from which a newer status has been expected in the ordinary way, or 0. */
   expectedTick = 0;
   /** True once a message was sent that the client cannot discard as a duplicate. */
@@ -76,7 +77,7 @@ class Check implements Copies {
     if (publishedAtMs === this.newestMs && this.newestHashes.length < NEWEST_HASHES_MAX)
       this.newestHashes = this.newestHashes.concat(hash);
     this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? 'ambiguous' : hash;
-    this.isLastLive = isLive;
+    this.liveDigest = isLive ? hash ^ publishedAtMs : undefined;
     this.expectedTick = 0;
     this.hasCertainMessage ||= !mayBeDiscarded;
     this.sentTick = sentTick;
@@ -109,8 +110,8 @@ export class StatusChecks {
   private readonly topics: NotedTopics;
   private readonly watches: Watches;
   private readonly lookups: StatusLookups;
-  /** The status with which each comparison has ended, so that its replay repeats nothing. A standalone node gets no replays. */
-  private readonly settled: SessionNotes<number> | null;
+  /** The statuses with which each comparison has ended, so that their replays repeat nothing. A standalone node gets no replays. */
+  private readonly settled: SessionNotes<number | readonly number[]> | null;
   private readonly repeatedBytesMax: number;
   private readonly bySession = new Map<WatchedSession, Map<string, Check>>();
   private readonly queue = new Fifo<Check>();
@@ -138,13 +139,16 @@ export class StatusChecks {
     check?.note(sent);
   }
 
-  /** Notes that a session needs no repeat of a stored status. */
-  settle(session: WatchedSession, { topic, ids }: Copies, status: Publication): void {
-    this.settled?.set(session, keyOf(topic, ids), digestOf(status));
+  /** Notes that a session needs no repeat of a stored status, nor of its last message, which may be stored later. */
+  settle(session: WatchedSession, { topic, ids }: Copies, status: Publication, lastDigest?: number): void {
+    const digest = digestOf(status);
+    const hasOther = lastDigest !== undefined && lastDigest !== digest;
+    this.settled?.set(session, keyOf(topic, ids), hasOther ? [digest, lastDigest] : digest);
   }
 
   isSettled(session: WatchedSession, { topic, ids }: Copies, status: Publication): boolean {
-    return this.settled?.get(session, keyOf(topic, ids)) === digestOf(status);
+    const note = this.settled?.get(session, keyOf(topic, ids));
+    return typeof note === 'object' ? note.includes(digestOf(status)) : note === digestOf(status);
   }
 
   private open(session: WatchedSession, topic: NotedTopic, sent: Sent): Check | undefined {
@@ -211,7 +215,8 @@ export class StatusChecks {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
-        if (status && verdict === 'close') this.settle(check.watch.session, check, status.publication);
+        if (status && verdict === 'close')
+          this.settle(check.watch.session, check, status.publication, check.liveDigest);
         if (verdict === 'retry' || !this.mayConclude(check, verdict, isPartial)) this.retry(check);
         else if (verdict === 'close') this.close(check);
         else if (this.reserve(status!)) addTo(mismatches, check.watch, [check, status!]);
@@ -243,7 +248,8 @@ export class StatusChecks {
     if (hashOfPayload(publication) === check.hash) return 'close';
     if (check.hash === 'none' && this.isSettled(session, check, publication)) return 'close';
     // The session has a message that is as recent, or more so.
-    if ((isConcurrent && check.isLastLive) || isOutdated(check.topic, publication)) return 'close';
+    if (isConcurrent && check.liveDigest !== undefined) return 'close';
+    if (isOutdated(check.topic, publication)) return 'close';
     // The status was overtaken or missed.
     if (!isStillToCome(publication, check)) return 'repeat';
     // The next connection gets it from the queue, unless it has QoS 0.

@@ -192,7 +192,25 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a delayed retained message replaced a later status',
     file: 'test/sim/devices/scripts.test',
     test: 'nodes: 1',
-    edits: [edit('src/retain/service', ' || version >= PLAIN_ORDER_VERSION', '')],
+    edits: [edit('src/retain/request-times', '? plainFence(nowMs)', '? undefined')],
+  },
+  {
+    about: "the delayed retained message of an old connection replaced the new connection's",
+    file: 'test/sim/devices/scripts.test',
+    test: 'does not replace that of the next connection',
+    edits: [edit('src/retain/fence', 'plainSkewMs: SKEW_MS', 'plainSkewMs: 1e9')],
+  },
+  {
+    about: 'a retained message was ignored after the time had gone back',
+    file: 'test/sim/devices/scripts.test',
+    test: 'after the time has gone back',
+    edits: [edit('src/retain/request-times', 'this.hasGoneBack(request, nowMs)', 'false')],
+  },
+  {
+    about: 'a replay repeated a status that was stored behind a concurrent one',
+    file: 'test/sim/devices/scripts.test',
+    test: 'behind a concurrent one',
+    edits: [edit('src/mqtt/status/checks', ', check.liveDigest)', ')')],
   },
   {
     about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',
@@ -216,7 +234,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a will that had waited for a lone store replaced a later status',
     file: 'test/sim/devices/scripts.test',
     test: 'in the ring of a lone store',
-    edits: [edit('src/retain/service', 'isOrdered && isNewer', 'false && isNewer')],
+    edits: [edit('src/retain/request-times', 'isNewer(nowMs, fence.sentMs)', 'false')],
   },
   {
     about: 'a lookup that had skipped a stalled store was trusted',

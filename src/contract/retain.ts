@@ -95,8 +95,8 @@ export function isDeparture({ sentMs, dueMs }: RetainFence): boolean {
 }
 
 /**
- * Returns the fence of a delayed message that is no status. It names no connection, and only tells the time. A store adds it
- * for ranges from version 14 on.
+ * Returns the fence of a message that is no status. It names no connection, and only tells the time. With the time 0, the
+ * message yields to no other. A store adds it for ranges from version 14 on, after a delay or when the time has gone back.
  */
 export function plainFence(sentMs: number): RetainFence {
   return { stamp: { connectedMs: 0, client: 0, nonce: 0 }, setBy: SET_BY_NOBODY, sentMs };

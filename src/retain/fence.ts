@@ -3,9 +3,10 @@
  *
  * Statuses reach the store in any order. The topic ends as it would on a broker that handles them in the order
  * in which they were due. On a device topic, the order of the connections decides instead (successors.ts).
+ * Other messages apply as they arrive, unless they have been delayed behind a later one.
  */
 import { ByteReader } from '../base/bytes.js';
-import { isNewer, ORDER_SKEW_MS } from '../contract/fence.js';
+import { isNewer, ORDER_SKEW_MS, SKEW_MS } from '../contract/fence.js';
 import { Message, MessageHead, readMessage } from '../contract/message.js';
 import { aliveMsWithoutDevice, type RetainFence, SET_BY } from '../contract/retain.js';
 import { readSetter, type Setter } from './setter.js';
@@ -16,10 +17,16 @@ export interface ClockBounds {
   readonly aheadMsMax: number;
   /** Statuses of different clients that are closer than this apply as they arrive. */
   readonly skewMs: number;
+  /** The same bound for two messages that are no statuses. */
+  readonly plainSkewMs: number;
 }
 
-export const CLUSTER_CLOCKS: ClockBounds = { aheadMsMax: 60_000, skewMs: ORDER_SKEW_MS };
-export const LONE_CLOCK: ClockBounds = { aheadMsMax: 1000, skewMs: 0 };
+export const CLUSTER_CLOCKS: ClockBounds = {
+  aheadMsMax: 60_000,
+  skewMs: ORDER_SKEW_MS,
+  plainSkewMs: SKEW_MS,
+};
+export const LONE_CLOCK: ClockBounds = { aheadMsMax: 1000, skewMs: 0, plainSkewMs: Number.POSITIVE_INFINITY };
 
 /** With 'keep', the topic has a later message. With 'superseded', the client id has a newer connection. */
 export type Verdict = 'replace' | 'keep' | 'superseded';
@@ -54,17 +61,23 @@ export function decide(
   return { verdict, setter: setter && { ...setter, decidedMs, isConcurrent } };
 }
 
-/** Returns true if a message that is no status was published before the stored status was due, and so must not replace it. */
-export function precedesStatus(
+/** Returns true if a message that is no status was published before the stored message was due, and so must not replace it. */
+export function precedesStored(
   { publishedAtMs }: Message,
   sentMs: number,
   previous: Uint8Array,
-  { aheadMsMax, skewMs }: ClockBounds,
+  { aheadMsMax, skewMs, plainSkewMs }: ClockBounds,
 ): boolean {
   HEAD.read(READER.over(previous));
   const setter = readSetter(READER, HEAD.publishedAtMs);
-  if (setter === undefined || HEAD.publishedAtMs > sentMs + aheadMsMax) return false;
-  return dueMsOf(setter, HEAD) > publishedAtMs + skewMs;
+  if (HEAD.publishedAtMs > sentMs + aheadMsMax) return false;
+  return dueMsOf(setter, HEAD) > publishedAtMs + (setter === undefined ? plainSkewMs : skewMs);
+}
+
+/** Returns true if a stored message is dated after the present, which shows that the time has gone back. */
+export function isPostdated(stored: Uint8Array, nowMs: number): boolean {
+  HEAD.read(READER.over(stored));
+  return isNewer(HEAD.publishedAtMs, nowMs);
 }
 
 function verdictOn(

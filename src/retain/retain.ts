@@ -52,7 +52,7 @@ import {
 import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
-import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStatus } from './fence.js';
+import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
@@ -227,7 +227,7 @@ export class RetainCoprocessor implements Coprocessor {
   private isOutdated({ message, fence }: RetainReader, previous: Uint8Array, isImport: boolean): boolean {
     if (isImport) return this.read(previous).publishedAtMs >= message.publishedAtMs;
     if (!isPlain(fence) || this.version < PLAIN_ORDER_VERSION) return false;
-    return precedesStatus(message, fence?.sentMs ?? message.publishedAtMs, previous, this.clocks);
+    return precedesStored(message, fence?.sentMs ?? message.publishedAtMs, previous, this.clocks);
   }
 
   /** A lone node keeps its range version, but has no replica of an older release that could decide otherwise. */

@@ -4,11 +4,9 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
-import { isNewer } from '../contract/fence.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import {
-  plainFence,
   RetainReader,
   readFirstAttemptMs,
   readLookup,
@@ -34,7 +32,7 @@ import { contains, wholeService } from '../kv/kv.js';
 import { type DueJob, type DueWork, STEP_UNITS } from '../kv/propose/due-work.js';
 import type { RangeProposer, RangeProposerOwner, RangeRequest } from '../kv/propose/range-proposer.js';
 import type { WriteBarrier } from '../kv/propose/write-barrier.js';
-import { FENCE_VERSION, PLAIN_ORDER_VERSION } from '../kv/replicated/records.js';
+import { FENCE_VERSION } from '../kv/replicated/records.js';
 import { Admissions, type Refusal, UNLIMITED } from './admission.js';
 import type { RetainLimits } from './commands.js';
 import {
@@ -47,6 +45,7 @@ import {
   writeExpire,
 } from './commands.js';
 import { Expiry } from './expiry.js';
+import { RequestTimes } from './request-times.js';
 import { RetainCoprocessor } from './retain.js';
 import { isBridgeState, isSys, withBridgeStates } from './sys-topics.js';
 import { topicKey } from './topic-key.js';
@@ -121,6 +120,7 @@ export class RetainService implements RangeProposerOwner {
     DELAYED_REFUSALS_MAX,
   );
   private readonly admissions: Admissions;
+  private readonly times: RequestTimes;
   /** The refused messages whose topics are being cleared, by peer and call id. Each has a command in the proposer. */
   private readonly refusals = new Map<number, Map<number, Refusal>>();
   private readonly frame = new ByteWriter(64 * 1024);
@@ -131,6 +131,7 @@ export class RetainService implements RangeProposerOwner {
   constructor(options: RetainServiceOptions) {
     this.options = options;
     this.admissions = new Admissions(options.engine, options.limits);
+    this.times = new RequestTimes(options.nowMs, options.isInCluster ? this.storedOn.bind(this) : null);
     this.sys = new RetainCoprocessor(0, options.clock);
     this.sys.reset(wholeService(SERVICE.RETAINED), this.sysEngine);
   }
@@ -174,8 +175,11 @@ export class RetainService implements RangeProposerOwner {
 
   /** Returns true if the local replicas hold a retained message for the topic. */
   has(tenant: string, topic: Uint8Array): boolean {
-    const key = topicKey(new ByteWriter(256), SERVICE.RETAINED, tenant, KIND_TOPIC, topic);
-    return this.options.engine.get(key.view()) !== undefined;
+    return this.storedOn(tenant, topic) !== undefined;
+  }
+
+  private storedOn(tenant: string, topic: Uint8Array): Uint8Array | undefined {
+    return this.options.engine.get(topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, topic).view());
   }
 
   get bytes(): number {
@@ -235,27 +239,26 @@ export class RetainService implements RangeProposerOwner {
   // -- Writes --------------------------------------------------------------------------------------------------
 
   private set(peer: number, callId: number, body: ByteReader): void {
-    const { proposer } = this;
     const at = body.position;
-    const { tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = this.request
-      .over(body)
-      .readRest();
+    const request = this.request.over(body).readRest();
+    const fence = this.times.correctedFence(request, this.proposer.directory.version);
+    if (fence === undefined) return this.propose(peer, callId, request, at, body.end);
+    const renewed = new ByteWriter(body.end - at);
+    writeRetain(renewed, request.tenant, request.message, request.deduplicationId, request.quotas, fence);
+    this.propose(peer, callId, request.over(new ByteReader(renewed.view())).readRest(), 0, renewed.length);
+  }
+
+  /** Proposes the request whose bytes lie between `at` and `end`. */
+  private propose(peer: number, callId: number, set: RetainReader, at: number, end: number): void {
+    const { proposer } = this;
+    const { bytes, tenant, message, messageAt, messageEnd, deduplicationId, quotas, fence } = set;
     const { version } = proposer.directory;
-    const nowMs = this.options.nowMs();
-    const isOrdered = fence !== undefined || version >= PLAIN_ORDER_VERSION;
-    // A message that has waited would take a later status for a sign that the time has gone back (fence.ts).
-    if (isOrdered && isNewer(nowMs, fence?.sentMs ?? message.publishedAtMs)) {
-      const renewed = new ByteWriter(body.end - at);
-      const dated = fence === undefined ? plainFence(nowMs) : { ...fence, sentMs: nowMs };
-      writeRetain(renewed, tenant, message, deduplicationId, quotas, dated);
-      return this.set(peer, callId, new ByteReader(renewed.view()));
-    }
     const writeSet = (writer: ByteWriter, limits: RetainLimits) =>
-      beginSet(writer, limits).raw(body.bytes, at, body.end);
+      beginSet(writer, limits).raw(bytes, at, end);
     const writeClear = (writer: ByteWriter) => {
       message.payload = message.properties = NO_BYTES;
       writeMessage(beginSet(writer, this.options.limits).text(tenant), message);
-      return writer.raw(body.bytes, messageEnd, body.end);
+      return writer.raw(bytes, messageEnd, end);
     };
     if (this.isOwn(message.topic)) {
       const status = this.setSys(writeSet(new ByteWriter(256), this.options.limits));

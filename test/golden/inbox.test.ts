@@ -928,3 +928,13 @@ world.step('a second attempt at a will learns the time of the first', () => {
 });
 
 world.step('messages that are no statuses meet a later will', proposePlainMessages);
+
+world.step('messages that are no statuses meet a later one', () => {
+  const { connectedMs: laterMs } = STAMP;
+  for (const [beforeMs, sentMs] of [[250], [251], [251, 0]]) {
+    const topic = `plain/${beforeMs}/${sentMs ?? 'none'}`;
+    const earlier = message(topic, 'earlier', { publishedAtMs: laterMs - beforeMs! });
+    proposeRetained(message(topic, 'later', { publishedAtMs: laterMs }), 0, undefined);
+    proposeRetained(earlier, 0, sentMs === undefined ? undefined : plainFence(sentMs));
+  }
+});

@@ -351,6 +351,63 @@ it.each([1, 3])(
   },
 );
 
+it('a retained message that has waited for a leader does not replace that of the next connection', () => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const old = answered(connect(sick, 'meter'), 'connack');
+  const repair = world.cut([sick]);
+  old.up({ ...online('a'), payload: 'outdated' });
+  time.run(10);
+  announce(connect(well, 'meter'), 'a');
+  repair();
+  time.run(5000);
+  expect(world.retained('a')).toEqual(['online']);
+});
+
+it.each([
+  ['is stored', 500, 1],
+  ['is being stored', 20, 0],
+])('a retained message replaces one that %s after the time has gone back', (_, waitMs, second) => {
+  const { world, time } = begin();
+  const clients = world.nodes.map((at, index) => answered(connect(at, `meter-${index}`), 'connack'));
+  for (const node of world.nodes) world.delayFlushes(node, 100);
+  clients[0].up({ ...online('a'), payload: 'outdated' });
+  time.run(waitMs);
+  for (const { host } of world.nodes) {
+    const nowMs = host.time.nowMs.bind(host.time);
+    vi.spyOn(host.time, 'tell').mockReturnValue(host.time.tell());
+    vi.spyOn(host.time, 'nowMs').mockImplementation(() => nowMs() - 30_000);
+  }
+  clients[second].up({ ...online('a'), messageId: 2 });
+  time.run(1500);
+  expect(world.retained('a')).toEqual(['online']);
+});
+
+it('a subscriber does not get its last status again if that is stored behind a concurrent one', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well, third] = followerFirst(world);
+  const watcher = watch(well, 'watcher');
+  const patient = { ...PERSISTENT, will: { ...willOn('a').will, properties: { willDelayInterval: 600 } } };
+  const panels = [third, well, sick].map((at, index) =>
+    answered(connect(at, `panel-${index}`, patient), 'connack'),
+  );
+  const command = index => panels[index].up({ ...online('a'), payload: `command-${index}`, qos: 0 });
+  time.run(1000);
+  third.store.thread.block(50);
+  sick.store.thread.block(50);
+  command(0);
+  time.run(4);
+  command(1);
+  command(2);
+  time.run(10);
+  const repair = world.cut([sick]);
+  time.run(15_000);
+  repair();
+  time.run(20_000);
+  expect(world.retained('a')).toEqual(['command-2']);
+  expect(heardBy(watcher)).toEqual(['a command-0', 'a command-1', 'a command-2']);
+});
+
 it('a shared group gets a message that is being stored while its only member returns and asks for QoS 0', () => {
   const { world, time } = begin();
   const [slow, well] = followerFirst(world);

@@ -145,6 +145,7 @@ export class StoreThread {
       rings: NO_RINGS,
       services: this.#services,
       isLone: standalone !== undefined,
+      isInCluster: standalone === undefined,
       hasSiblings,
       isExtra: this.#number > 0,
       ...(standalone && tablesOfStore(standalone, keys, this.#number)),

@@ -90,7 +90,10 @@ export interface Seen {
 export async function serve(answer: (request: Seen, response: ServerResponse) => unknown) {
   const seen: Seen[] = [];
   const state = { url: '', seen, connections: 0, stop: () => server.close().closeAllConnections() };
+  const used = new Set();
   const server = createServer((request, response) => {
+    // A probe connects without a request, and is not part of the pool.
+    state.connections = used.add(request.socket).size;
     let text = '';
     request.setEncoding('utf8').on('data', piece => (text += piece));
     request.on('end', async () => {
@@ -99,7 +102,7 @@ export async function serve(answer: (request: Seen, response: ServerResponse) =>
       if (typeof result === 'number') response.writeHead(result).end();
       else if (result !== undefined) response.end(JSON.stringify(result));
     });
-  }).on('connection', () => state.connections++);
+  });
   await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
   onTestFinished(state.stop);
   state.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

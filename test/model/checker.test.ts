@@ -152,6 +152,21 @@ describe('the checker', () => {
     expect(returned().receive('off').receive('on').receive('on').broken).toEqual(['surplus']);
   });
 
+  it('allows a repeat for an overlapping subscription only beside one that is needed', () => {
+    const OTHER = { ids: [7] };
+    const overtaken = () =>
+      subscribed()
+        .publish('off', { ...WILL, qos: 2 })
+        .publish('on', STATUS)
+        .receive('on')
+        .receive('off')
+        .subscribe({ filter: '#', id: 7 })
+        .receive('on', { ...OTHER, retain: true });
+    expect(overtaken().receive('on').receive('on', OTHER).broken).toEqual([]);
+    expect(overtaken().receive('on', OTHER).broken).toContain('surplus');
+    expect(overtaken().receive('on').receive('on', OTHER).receive('on', OTHER).broken).toContain('surplus');
+  });
+
   it('demands QoS 0 for an absent session only if the server queues it', () => {
     const missed = subscribed().close('b').nextRound().publish('m', QOS_0).nextRound().open('b');
     expect(missed.broken).toEqual([]);

@@ -166,9 +166,21 @@ class Checker {
   /** Returns the copies of a status that correct the server's own disorder. */
   private statusRepeats(timeline: Timeline, message: Sent): Due[] {
     if (!message.isStatus || !this.profile.repeatsStatuses) return [];
-    return this.copiesOf(timeline, message)
-      .filter(copy => this.corrects(copy, message))
-      .map(({ qos, retain, ids = [] }) => ({ qos, retain, ids, isOptional: true }));
+    const copies = this.copiesOf(timeline, message);
+    const needed = copies.filter(copy => this.corrects(copy, message));
+    // A repeat through a stored queue also reaches the session's other subscriptions, like any message.
+    const isQueued =
+      timeline.states.some(({ isPersistent }) => isPersistent) && needed.some(({ qos }) => qos > 0);
+    const accompanies = (copy: Received) =>
+      copy.qos > 0 &&
+      copy === copies.findLast(other => isSameStream(other, copy)) &&
+      !needed.some(other => isSameStream(other, copy));
+    return [...needed, ...(isQueued ? copies.filter(accompanies) : [])].map(({ qos, retain, ids = [] }) => ({
+      qos,
+      retain,
+      ids,
+      isOptional: true,
+    }));
   }
 
   /**

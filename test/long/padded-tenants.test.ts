@@ -50,7 +50,7 @@ it.skipIf(lacksPostgres() || lacksCommit(EIGHTH_RELEASE))(
     expect((await connect(broker, DEVICE)).connack.sessionPresent).toBe(false);
     await eventually(async () => expect(await padded()).toMatchObject([{ severity: 'note' }]));
     const [, column] = /select "(.*?)"/.exec((await padded())[0].remedy)!;
-    expect(readFileSync('docs/logins.md', 'utf8')).toContain(column);
+    expect(readFileSync('docs/upgrade.md', 'utf8')).toContain(column);
 
     broker.changed = selecting(column);
     await broker.restart();

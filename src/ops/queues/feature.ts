@@ -118,9 +118,10 @@ export class QueueControl implements Hooks, QueueSources {
     if (this.declared.size > 0) await this.election.awaitStart(() => this.haveAllStarted());
   }
 
+  /** Nodes that start together may take a queue's session from each other, so an unavailable queue may not have subscribed. */
   private async haveAllStarted(): Promise<boolean> {
     const all = (await this.requestAll(undefined)).responses.flatMap(({ value }) => value);
-    const started = all.filter(({ status }) => status !== undefined && status.state !== 'starting');
+    const started = all.filter(({ status }) => status?.state === 'running');
     const keys = new Set(started.map(({ queue }) => queueKey(queue)));
     return [...this.declared.keys()].every(key => keys.has(key));
   }

@@ -126,7 +126,7 @@ function latestOf(history: History, message: Message): number {
 }
 
 /** A clean session ends with its connection, and so does the delay of its will. */
-function delayMsOf({ from, delaySeconds = 0 }: Message): number {
+export function delayMsOf({ from, delaySeconds = 0 }: Message): number {
   return from.isPersistent ? 1000 * delaySeconds : 0;
 }
 

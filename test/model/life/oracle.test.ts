@@ -367,6 +367,24 @@ describe('a shared topic', () => {
     expect(scene.receive(stop, run, note, stop).retain(stop).broken()).toEqual([]);
   });
 
+  it.each([
+    [1500, []],
+    [2500, ['twice']],
+  ])('judges the repeat of a will that was due at 2000 behind a message from %i', (sentAt, rules) => {
+    const { scene, run, stop } = pump(500, 1);
+    const note = scene.send({ ...run, retain: false, sentAt }, 'note');
+    expect(scene.receive(stop, run, note, stop).retain(stop).broken()).toEqual(rules);
+  });
+
+  it('lets a will yield to an unanswered CONNECT of its client only during an outage', () => {
+    const { scene, run, stop } = pump(500);
+    stop.seenAt = 3000;
+    expect(scene.receive(run).retain(stop).broken({ hasGaps: true })).toEqual(['loss']);
+    const connection: Connection = { node: 1 };
+    connection.will = scene.send({ ...stop, connection, sentAt: 2000 }, 'stop');
+    expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['loss'], []]);
+  });
+
   it('finds a repeat behind a later message without RETAIN', () => {
     const { scene, run, stop } = pump(1500);
     const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');

@@ -5,6 +5,7 @@
 
 import { describe, nameOf, placeOf, timeOf } from './evidence.js';
 import {
+  delayMsOf,
   isBefore,
   isCalm,
   isConnectedSince,
@@ -193,8 +194,9 @@ function mayFollowDelay(
  * `before` it.
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
+  const dueAt = publishedAt(status) + delayMsOf(status);
   // An earlier message without RETAIN does not change which status the subscriber is left with.
-  const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < publishedAt(status);
+  const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < dueAt;
   const last = before.findLast(one => one.retain || !isEarlier(one))!;
   return last !== status && last.retain && isLatestStatus(history, status, before);
 }
@@ -350,6 +352,7 @@ function sharedMessagesOf(history: History): Message[] {
       const next = connections[at + 1];
       // A kill can interrupt a will, which nobody completes if its client returns or its only copy is lost.
       if (node === round.killedNode && (next !== undefined || mayLackWill(round, profile))) return [];
+      if (round.hasGaps && hasUnansweredSuccessor(history, will)) return [];
       if (next !== undefined) return (will.seenAt ?? Infinity) < next.will!.sentAt ? will : [];
       // A stop defers or drops the unretained will of a clean session.
       const mayLack = mayLackWill(round, profile) || (round.defersWills && !will.retain);
@@ -357,6 +360,13 @@ function sharedMessagesOf(history: History): Message[] {
     }),
   );
   return [...sent, ...wills];
+}
+
+/** Returns whether a client sent another CONNECT before its will was seen. That can take effect without a CONNACK. */
+function hasUnansweredSuccessor({ messages }: History, { from, sentAt, seenAt = 0 }: Message): boolean {
+  return messages
+    .filter(one => one.from === from && isWill(one) && one.connection.readyAt === undefined)
+    .some(one => sentAt < one.sentAt && one.sentAt < seenAt);
 }
 
 /** The retained status of each device is true, and so is the last one that each subscriber has received. */

@@ -213,6 +213,18 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/status/checks', ', check.liveDigest)', ')')],
   },
   {
+    about: 'a replay repeated the first status of a topic',
+    file: 'test/sim/devices/scripts.test',
+    test: 'stored after a cut',
+    edits: [edit('src/mqtt/status/candidates', 'if (candidate.wasDelayed)', 'if (false)')],
+  },
+  {
+    about: 'a repeat preceded the resent original of a QoS 2 status',
+    file: 'test/sim/devices/scripts.test',
+    test: 'only its first attempt was retained',
+    edits: [edit('src/mqtt/status/checks', 'publication.qos === 2', 'false')],
+  },
+  {
     about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',
     file: 'test/mqtt/delivery/handover.test',
     test: 'gains an identifier',

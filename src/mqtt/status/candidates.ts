@@ -4,6 +4,7 @@ import { hashOfPayload } from '../message/payload-hash.js';
 import { TICKS } from './bounds.js';
 import type { StatusChecks } from './checks.js';
 import type { LookupResult, StatusLookups } from './lookup.js';
+import { digestOf, toDigest } from './repeat.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
 import type { Sent, WatchedSession, Watches } from './watches.js';
 
@@ -34,6 +35,8 @@ interface Candidate {
   /** The number of deliveries that precede the running lookup. */
   coveredCount: number;
   queuedTick: number;
+  /** True if the previous lookup has failed or timed out. */
+  wasDelayed: boolean;
 }
 
 /**
@@ -90,7 +93,7 @@ export class Candidates {
     receivers.uses++;
     this.watches.bytes += DELIVERY_BYTES;
     if (this.byTopic.get(topic)?.deliveries.push(delivery) !== undefined) return delivery;
-    const candidate = { topic, deliveries: [delivery], coveredCount: 0, queuedTick: 0 };
+    const candidate = { topic, deliveries: [delivery], coveredCount: 0, queuedTick: 0, wasDelayed: false };
     this.topics.use(topic);
     this.byTopic.set(topic, candidate);
     this.enqueue(candidate);
@@ -158,14 +161,25 @@ export class Candidates {
       const isSettled = !isPartial && deliveries.every(isStored);
       for (const { sent, receivers, count } of deliveries)
         for (const session of receivers.sessions.slice(0, count))
-          if (isSettled) this.checks.settle(session, { topic, ids: sent.ids }, status.publication);
+          if (isSettled) this.checks.settle(session, { topic, ids: sent.ids }, digestOf(status.publication));
           else this.checks.add(session, topic, sent);
       this.forget(candidate, deliveries.length);
-    } else if (status === null && (!isPartial || this.hasWaitedLong(candidate)))
+    } else if (status === null && (!isPartial || this.hasWaitedLong(candidate))) {
+      if (candidate.wasDelayed) this.settleLatest(candidate);
       this.forget(candidate, candidate.coveredCount);
+    }
+    candidate.wasDelayed = isPartial || status === undefined;
     if (deliveries.length > 0) return this.enqueue(candidate);
     this.byTopic.delete(topic);
     this.topics.release(topic);
+  }
+
+  /** A node that has been cut off may yet store the latest message as a status, and replay it. */
+  private settleLatest({ topic, deliveries }: Candidate): void {
+    for (const { sent, receivers, count } of deliveries)
+      if (sent.hash !== 'none' && sent.publishedAtMs === topic.retainedMs)
+        for (const session of receivers.sessions.slice(0, count))
+          this.checks.settle(session, { topic, ids: sent.ids }, toDigest(sent.hash, sent.publishedAtMs));
   }
 
   private hasWaitedLong({ deliveries }: Candidate): boolean {

@@ -12,9 +12,12 @@ import {
   checkCaughtUp,
   digestOf,
   isOutdated,
+  isQueued,
   lowestOf,
   type RepeatResult,
   Repeats,
+  subscriptionFor,
+  toDigest,
 } from './repeat.js';
 import { SessionNotes } from './session-notes.js';
 import type { NotedTopic, NotedTopics } from './topics.js';
@@ -77,7 +80,7 @@ class Check implements Copies {
     if (publishedAtMs === this.newestMs && this.newestHashes.length < NEWEST_HASHES_MAX)
       this.newestHashes = this.newestHashes.concat(hash);
     this.hash = mayBeDiscarded && this.hasCertainMessage && hash !== this.hash ? 'ambiguous' : hash;
-    this.liveDigest = isLive ? hash ^ publishedAtMs : undefined;
+    this.liveDigest = isLive ? toDigest(hash, publishedAtMs) : undefined;
     this.expectedTick = 0;
     this.hasCertainMessage ||= !mayBeDiscarded;
     this.sentTick = sentTick;
@@ -139,11 +142,9 @@ export class StatusChecks {
     check?.note(sent);
   }
 
-  /** Notes that a session needs no repeat of a stored status, nor of its last message, which may be stored later. */
-  settle(session: WatchedSession, { topic, ids }: Copies, status: Publication, lastDigest?: number): void {
-    const digest = digestOf(status);
-    const hasOther = lastDigest !== undefined && lastDigest !== digest;
-    this.settled?.set(session, keyOf(topic, ids), hasOther ? [digest, lastDigest] : digest);
+  /** Notes that a session needs no repeat of a status, nor of its last message, which may be stored later. */
+  settle(session: WatchedSession, { topic, ids }: Copies, digest: number, lastDigest = digest): void {
+    this.settled?.set(session, keyOf(topic, ids), lastDigest === digest ? digest : [digest, lastDigest]);
   }
 
   isSettled(session: WatchedSession, { topic, ids }: Copies, status: Publication): boolean {
@@ -215,8 +216,9 @@ export class StatusChecks {
       if (status !== undefined && !isPartial) item.topic.isStatus = status !== null;
       for (const check of item.checks) {
         const verdict = status === undefined ? 'retry' : this.judge(check, status);
-        if (status && verdict === 'close')
-          this.settle(check.watch.session, check, status.publication, check.liveDigest);
+        const digest = status ? digestOf(status.publication) : check.liveDigest;
+        if (digest !== undefined && verdict === 'close')
+          this.settle(check.watch.session, check, digest, check.liveDigest);
         if (verdict === 'retry' || !this.mayConclude(check, verdict, isPartial)) this.retry(check);
         else if (verdict === 'close') this.close(check);
         else if (this.reserve(status!)) addTo(mismatches, check.watch, [check, status!]);
@@ -254,6 +256,9 @@ export class StatusChecks {
     if (!isStillToCome(publication, check)) return 'repeat';
     // The next connection gets it from the queue, unless it has QoS 0.
     if (session.ended) return 'close';
+    // The queue gets it when its publisher resends it, and would not recognize a repeat.
+    if (publication.qos === 2 && isQueued(session, subscriptionFor(session, check, false), publication))
+      return 'close';
     // A link may have lost the status, or this thread may have dropped it as a repeated will.
     check.expectedTick ||= ticks;
     return ticks - check.expectedTick < TICKS.delay ? 'retry' : 'repeat';

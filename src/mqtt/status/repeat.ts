@@ -55,10 +55,21 @@ export function isOutdated({ unretainedMs }: NotedTopic, { publishedAtMs }: Publ
   return unretainedMs >= publishedAtMs;
 }
 
+/** Returns true if a subscription gets a status through its session's stored queue. */
+export function isQueued(
+  { queue }: OrderedSession,
+  to: Subscription | undefined,
+  status: Publication,
+): boolean {
+  return queue.isStored && status.qos > 0 && to !== undefined && to.qos > 0;
+}
+
 /** Identifies a status. All attempts at a stored will have the same time (publish/retain-step.ts). */
 export function digestOf(status: Publication): number {
-  return hashOfPayload(status) ^ status.publishedAtMs;
+  return toDigest(hashOfPayload(status), status.publishedAtMs);
 }
+
+export const toDigest = (payloadHash: number, publishedAtMs: number): number => payloadHash ^ publishedAtMs;
 
 /** The last status that was repeated to a session on a topic. */
 interface Repeat {
@@ -93,10 +104,7 @@ export class Repeats {
     // This thread cannot see the later messages in the queue of an ended connection, so the topic must have only statuses.
     if (session.ended ? isOwn || topic.unretainedMs > 0 : subscription === undefined) return done('unwanted');
     const repeat = this.expect(session, copies, digestOf(publication));
-    if (
-      subscription !== undefined &&
-      !(session.queue.isStored && publication.qos > 0 && subscription.qos > 0)
-    )
+    if (subscription !== undefined && !isQueued(session, subscription, publication))
       return done(
         session.canWrite() && session.deliver(publication, subscription, false) ? 'sent' : 'failed',
       );
@@ -135,7 +143,7 @@ export class Repeats {
 }
 
 /** A member of a shared group gets only some messages of a topic, so only ordinary subscriptions count. */
-function subscriptionFor(
+export function subscriptionFor(
   session: OrderedSession,
   { topic: { name: topic }, ids }: Copies,
   isOwn: boolean,

@@ -33,6 +33,10 @@ const subscription = (topic: string) => ({
   subscriptions: [{ topic, qos: 1 }],
 });
 const willOn = (topic: string, retain = true) => ({ will: { topic, payload: 'offline', qos: 1, retain } });
+const WITH_DELAYED_WILL = {
+  ...PERSISTENT,
+  will: { ...willOn('a').will, properties: { willDelayInterval: 600 } },
+};
 const online = (topic: string) => ({
   cmd: 'publish',
   messageId: 1,
@@ -387,9 +391,8 @@ it('a subscriber does not get its last status again if that is stored behind a c
   const { world, time } = begin();
   const [sick, well, third] = followerFirst(world);
   const watcher = watch(well, 'watcher');
-  const patient = { ...PERSISTENT, will: { ...willOn('a').will, properties: { willDelayInterval: 600 } } };
   const panels = [third, well, sick].map((at, index) =>
-    answered(connect(at, `panel-${index}`, patient), 'connack'),
+    answered(connect(at, `panel-${index}`, WITH_DELAYED_WILL), 'connack'),
   );
   const command = index => panels[index].up({ ...online('a'), payload: `command-${index}`, qos: 0 });
   time.run(1000);
@@ -406,6 +409,41 @@ it('a subscriber does not get its last status again if that is stored behind a c
   time.run(20_000);
   expect(world.retained('a')).toEqual(['command-2']);
   expect(heardBy(watcher)).toEqual(['a command-0', 'a command-1', 'a command-2']);
+});
+
+it('a subscriber does not get the first status of a topic again if that is stored after a cut', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const watcher = watch(well, 'watcher');
+  const panel = answered(connect(sick, 'panel', WITH_DELAYED_WILL), 'connack');
+  time.run(1000);
+  sick.store.thread.block(50);
+  panel.up({ ...online('a'), qos: 0 });
+  time.run(10);
+  const repair = world.cut([sick]);
+  time.run(15_000);
+  expect(heardBy(watcher)).toEqual(['a online']);
+  repair();
+  time.run(20_000);
+  expect([world.retained('a'), heardBy(watcher)]).toEqual([['online'], ['a online']]);
+});
+
+it('a persistent subscriber gets a QoS 2 status once if only its first attempt was retained', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well, third] = followerFirst(world);
+  const watcher = watch(well, 'watcher', PERSISTENT);
+  const panel = answered(connect(sick, 'panel', WITH_DELAYED_WILL), 'connack');
+  announce(connect(third, 'other', WITH_DELAYED_WILL), 'a');
+  time.run(100);
+  const command = { ...online('a'), payload: 'command', qos: 2 };
+  for (const node of world.nodes) world.delayFlushes(node, 50);
+  panel.up(command);
+  time.run(20);
+  world.freeze(sick);
+  time.run(20_000);
+  answered(connect(third, 'panel', WITH_DELAYED_WILL), 'connack').up({ ...command, dup: true });
+  time.run(5000);
+  expect(heardBy(watcher)).toEqual(['a online', 'a command']);
 });
 
 it('a shared group gets a message that is being stored while its only member returns and asks for QoS 0', () => {

@@ -90,7 +90,7 @@ class Batch<Call> {
 }
 
 interface Waiter {
-  /** The number of the last batch that must be applied before `run` is called. */
+  /** The number of the last batch that must be applied before `run` is called. With Infinity, the queue must be empty. */
   readonly upTo: number;
   readonly dueMs: number;
   run(): void;
@@ -131,6 +131,8 @@ const PROGRESS_MS = 250;
 const RETRY_MS_MIN = 20;
 const RETRY_MS_MAX = 2_000;
 const SILENCE_MS = 1_000;
+/** A caller that repeats a command after its time-out does so within this time. */
+const RESEND_MS = 250;
 /** A queue that has waited this long for a response looks for another leader. */
 const PROBE_MS = 2 * TIMINGS.raftHeartbeatMs;
 
@@ -180,6 +182,8 @@ export class ProposalQueue<Call = number> {
    * progress.
    */
   private isRejected = false;
+  /** Until this time, commands that have timed out may be on their way back. */
+  private resendsUntilMs = Number.NEGATIVE_INFINITY;
   private readonly waiters = new BoundedWait<Waiter>(({ run }) => run());
   private readonly command = new ByteReader();
   private readonly output = new ByteReader();
@@ -457,7 +461,9 @@ export class ProposalQueue<Call = number> {
    * command that its caller sends again. Commands that timed out earlier and must still be applied stay at the front.
    */
   private timeOutAll(): void {
-    const { inFlight, waiting } = this;
+    const { inFlight, waiting, waiters } = this;
+    this.resendsUntilMs = this.clock.monotonicMs() + RESEND_MS;
+    for (const waiter of waiters.take()) waiters.push({ ...waiter, upTo: Number.POSITIVE_INFINITY });
     for (const batch of inFlight) if (!batch.isTimedOut) this.timeOutBatch(batch);
     for (let left = waiting.length; left > 0; left--) {
       const batch = waiting.shift()!;
@@ -515,18 +521,27 @@ export class ProposalQueue<Call = number> {
     return rest;
   }
 
-  /** Calls `run` once all commands submitted so far are applied, or after `timeoutMs`. The call may be synchronous. */
+  /**
+   * Calls `run` once all commands submitted so far are applied, or after `timeoutMs`. The call may be synchronous. It also
+   * waits for the commands that time out and are sent again.
+   */
   whenDone(run: () => void, timeoutMs: number): void {
     this.cut();
-    if (this.inFlight.length + this.waiting.length === 0) return run();
-    this.waiters.push({ upTo: this.lastNumber, dueMs: this.clock.monotonicMs() + timeoutMs, run });
+    const nowMs = this.clock.monotonicMs();
+    if (this.isIdleAt(nowMs)) return run();
+    const upTo = nowMs < this.resendsUntilMs ? Number.POSITIVE_INFINITY : this.lastNumber;
+    this.waiters.push({ upTo, dueMs: nowMs + timeoutMs, run });
+  }
+
+  private isIdleAt(nowMs: number): boolean {
+    return this.isEmpty && nowMs >= this.resendsUntilMs;
   }
 
   private wakeWaiters(): void {
     if (this.waiters.length === 0) return;
     const nowMs = this.clock.monotonicMs();
     const next = (this.inFlight[0] ?? this.waiting.at(0))?.number ?? this.lastNumber + 1;
-    for (const { run } of this.waiters.take(({ upTo }) => upTo < next)) run();
+    for (const { run } of this.waiters.take(({ upTo }) => upTo < next || this.isIdleAt(nowMs))) run();
     this.waiters.refuseOverdue(nowMs);
   }
 }

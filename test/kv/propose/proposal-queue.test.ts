@@ -86,6 +86,31 @@ function logOf(cluster, index = 0) {
 }
 
 describe('a proposal queue', () => {
+  it.each(['before', 'after'])('makes a reader from %s a time-out wait for the resent command', when => {
+    let nowMs = 0;
+    const target = { route: '', gathers: false, isCurrent: true, send() {}, probe() {} };
+    const owner = { applied() {}, timedOut: () => false };
+    const queue = new ProposalQueue(1, target, owner, { monotonicMs: () => nowMs });
+    const read = vi.fn();
+    const submit = () => {
+      queue.begin(1, 1).u8(1);
+      queue.end();
+      queue.flush();
+    };
+    submit();
+    nowMs = REFUSE_AFTER_MS;
+    if (when === 'before') queue.whenDone(read, 1000);
+    queue.tick();
+    if (when === 'after') queue.whenDone(read, 1000);
+    target.route = 'a';
+    submit();
+    nowMs += 500;
+    queue.tick();
+    expect(read).not.toHaveBeenCalled();
+    queue.outcome(1, OUTCOME.DONE_BEFORE, Buffer.alloc(0), 0, 0);
+    expect(read).toHaveBeenCalledOnce();
+  });
+
   it('neither repeats nor refuses a batch while committed entries wait for a saturated disk', () => {
     let nowMs = 0;
     const target = {

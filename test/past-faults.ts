@@ -225,6 +225,18 @@ const OF_PRODUCT: readonly Fault[] = [
     edits: [edit('src/mqtt/status/checks', 'publication.qos === 2', 'false')],
   },
   {
+    about: 'a cut-off node queued an outdated repeat',
+    file: 'test/sim/devices/scripts.test',
+    test: 'queues no outdated repeat',
+    edits: [edit('src/mqtt/status/checks', 'hasTimedOut && verdict', 'false && verdict')],
+  },
+  {
+    about: 'a status that an earlier connection had got was left to the queue',
+    file: 'test/sim/devices/scripts.test',
+    test: 'the next one a late will',
+    edits: [edit('src/mqtt/status/checks', 'watch.endedMs', '0')],
+  },
+  {
     about: 'a filter that gained an identifier left its RETAIN flag in the copy of another',
     file: 'test/mqtt/delivery/handover.test',
     test: 'gains an identifier',

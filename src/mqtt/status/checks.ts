@@ -5,7 +5,7 @@ import type { WaitOutcome } from '../../base/wait-group.js';
 import { isNewer } from '../../contract/fence.js';
 import { hashOfPayload } from '../message/payload-hash.js';
 import type { Publication } from '../message/publication.js';
-import { type StatusBounds, TICKS } from './bounds.js';
+import { type StatusBounds, TICK_MS, TICKS } from './bounds.js';
 import { addTo, type DeviceStatus, type LookupResult, type StatusLookups } from './lookup.js';
 import {
   type Copies,
@@ -230,10 +230,12 @@ export class StatusChecks {
 
   /** A wrong repeat is checked again, and a wrong end is final, so a repeat trusts a time-out sooner. */
   private mayConclude(
-    { state, sentTick }: Check,
+    { state, sentTick, watch }: Check,
     verdict: 'close' | 'repeat',
     hasTimedOut: boolean,
   ): boolean {
+    // This node may be cut off, and a queued repeat would then follow the messages of the client's next connection.
+    if (hasTimedOut && verdict === 'repeat' && watch.session.ended) return false;
     const waitTicks = verdict === 'close' ? TICKS.slowStore : TICKS.delay;
     return state === 'comparing' && (!hasTimedOut || this.topics.ticks - sentTick > waitTicks);
   }
@@ -296,11 +298,13 @@ export class StatusChecks {
 /** Returns true if a session should yet get a status in the ordinary way. */
 function isStillToCome(status: Publication, { newestMs, newestHashes, openedMs, watch }: Check): boolean {
   const { publishedAtMs, qos } = status;
-  if (!watch.session.ended) return publishedAtMs > Math.max(newestMs, openedMs);
+  const isLater = publishedAtMs > Math.max(newestMs, openedMs);
+  if (isLater || !watch.session.ended) return isLater;
   const wasSent = newestHashes.length === NEWEST_HASHES_MAX || newestHashes.includes(hashOfPayload(status));
   if (publishedAtMs < newestMs || (publishedAtMs === newestMs && wasSent)) return false;
   // An ended connection cannot catch up, so a status that may have been on its way is left to the queue.
-  return !isNewer(qos === 0 ? openedMs : Math.min(openedMs, watch.unsentFromMs), publishedAtMs);
+  const arrivedMs = Math.max(openedMs, watch.endedMs - TICKS.settle * TICK_MS);
+  return !isNewer(qos === 0 ? arrivedMs : Math.min(arrivedMs, watch.unsentFromMs), publishedAtMs);
 }
 
 /** A subscription with an identifier gets its own copies, which may take another path. */

@@ -34,6 +34,7 @@ export interface Sent {
 export class Watch {
   readonly session: WatchedSession;
   uses = 0;
+  endedMs = 0;
   /** The time of the first message that was left in the queue when the connection ended. */
   unsentFromMs = Number.POSITIVE_INFINITY;
 
@@ -91,6 +92,7 @@ export class Watches {
     if (statusWatch === null) return;
     this.bytes += SESSION_BYTES;
     if (storedQueue === null) return;
+    statusWatch.endedMs = this.io.turns.wallMs();
     statusWatch.unsentFromMs =
       storedQueue.nextPublishedAtMs ?? (storedQueue.hasResumed ? Number.POSITIVE_INFINITY : 0);
   }

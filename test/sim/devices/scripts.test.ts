@@ -446,6 +446,57 @@ it('a persistent subscriber gets a QoS 2 status once if only its first attempt w
   expect(heardBy(watcher)).toEqual(['a online', 'a command']);
 });
 
+it.each([7, 93])('a node that is cut off for %i s queues no outdated repeat', LONG, seconds => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const watcher = watch(sick, 'watcher', PERSISTENT);
+  const panel = answered(connect(well, 'panel', WITH_DELAYED_WILL), 'connack');
+  time.run(1000);
+  for (const node of world.nodes) world.delayFlushes(node, 50);
+  panel.up(online('a'));
+  time.run(20);
+  panel.up({ ...online('a'), payload: 'outdated', qos: 0 });
+  time.run(300);
+  expect(heardBy(watcher)).toEqual(['a outdated', 'a online']);
+  const repair = world.cut([sick]);
+  watcher.hangUp();
+  time.run(3000);
+  const returned = answered(connect(well, 'watcher', PERSISTENT), 'connack');
+  answered(connect(well, 'operator'), 'connack').up({ ...online('a'), payload: 'latest' });
+  time.run(1000 * seconds - 3000);
+  repair();
+  time.run(20_000);
+  expect(heardBy(returned).at(-1)).toBe('a latest');
+});
+
+it('a status is repeated if one connection has got it, and the next one a late will', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const first = watch(well, 'watcher', PERSISTENT);
+  const old = announce(connect(sick, 'old-id', willOn('a')), 'a');
+  const device = answered(connect(well, 'new-id', willOn('a')), 'connack');
+  time.run(2000);
+  sick.store.thread.block(150);
+  old.hangUp();
+  time.run(30);
+  device.up(online('a'));
+  time.run(30);
+  for (const { messageId } of packetsOf(first, 'publish')) first.up({ cmd: 'puback', messageId });
+  time.run(10);
+  const second = connect(well, 'watcher', PERSISTENT);
+  time.run(200);
+  expect(heardBy(second)).toEqual(['a offline']);
+  for (const { messageId } of packetsOf(second, 'publish')) second.up({ cmd: 'puback', messageId });
+  // The stalled node delays the check until that connection has ended.
+  time.after(2000, world.freeze(sick));
+  time.run(1000);
+  second.hangUp();
+  time.run(10_000);
+  const third = connect(well, 'watcher', PERSISTENT);
+  time.run(100);
+  expect(heardBy(third)).toEqual(['a online']);
+});
+
 it('a shared group gets a message that is being stored while its only member returns and asks for QoS 0', () => {
   const { world, time } = begin();
   const [slow, well] = followerFirst(world);

@@ -1,3 +1,4 @@
+import { TIMINGS } from '../base/timings.js';
 import type { OutboundLink } from './links.js';
 import { MESSAGE } from './messages.js';
 import type { Registrars } from './registrars.js';
@@ -15,8 +16,8 @@ class Will {
   previousEpochs: readonly number[] = NONE;
   /** The last link that has closed without confirming the will. */
   unconfirmed: OutboundLink | null = null;
-  /** True if one of the earlier backups has confirmed the will. */
-  wasCopied = false;
+  /** Those of `previousEpochs` in which a backup has confirmed the will. */
+  confirmedEpochs: readonly number[] = NONE;
 
   constructor(message: string, sinceMs: number) {
     this.message = message;
@@ -39,6 +40,8 @@ export class OwnWills {
   private unchecked: string[] = [];
   private next = 0;
   private readonly publishedEpochs = new Set<number>();
+  /** The wills that one backup may have published, each with the time until which another backup can confirm that. */
+  private readonly uncertain = new Map<string, number>();
 
   /** `onPublishedElsewhere` is called for a connected client whose will a backup has, or may have, published. */
   constructor(
@@ -81,6 +84,7 @@ export class OwnWills {
     const will = this.wills.get(key);
     if (will === undefined) return;
     this.wills.delete(key);
+    this.uncertain.delete(key);
     this.quota.release(key, will.message);
     if (will.backup !== null) this.notify(will.backup, key, will, '');
   }
@@ -117,6 +121,10 @@ export class OwnWills {
   }
 
   tick(): void {
+    for (const [key, dueMs] of this.uncertain) {
+      if (dueMs > this.registrars.nowMs) break;
+      this.onPublishedElsewhere(key, false);
+    }
     if (this.added.length === 0) return;
     this.unchecked = [...this.unchecked.slice(this.next), ...this.added];
     this.next = 0;
@@ -140,16 +148,25 @@ export class OwnWills {
     const will = this.wills.get(key);
     if (will === undefined) return;
     const { backup, previousEpochs } = will;
-    if (backup?.isClosed && backup !== will.unconfirmed) will.wasCopied = true;
-    const epochs =
-      backup === null ? previousEpochs : [backup.epoch, ...previousEpochs.slice(0, PREVIOUS_EPOCHS_MAX - 1)];
-    if (this.publishedEpochs.size > 0 && epochs.some(epoch => this.publishedEpochs.has(epoch))) {
-      this.onPublishedElsewhere(key, will.wasCopied);
-      return;
+    if (backup?.isClosed && backup !== will.unconfirmed)
+      will.confirmedEpochs = withEpochOf(backup, will.confirmedEpochs);
+    const epochs = backup === null ? previousEpochs : withEpochOf(backup, previousEpochs);
+    if (this.isAnyPublished(epochs)) {
+      const isCertain = this.isAnyPublished(will.confirmedEpochs);
+      if (isCertain || will.confirmedEpochs.length === 0) return this.onPublishedElsewhere(key, isCertain);
+      if (!this.uncertain.has(key)) this.uncertain.set(key, this.registrars.nowMs + TIMINGS.reconnectGraceMs);
     }
     if (backup?.isClosed === false) return;
     will.previousEpochs = epochs;
     will.backup = this.registrars.willBackupOf(key);
     if (will.backup !== null) this.notify(will.backup, key, will, will.message);
   }
+
+  private isAnyPublished(epochs: readonly number[]): boolean {
+    return this.publishedEpochs.size > 0 && epochs.some(epoch => this.publishedEpochs.has(epoch));
+  }
+}
+
+function withEpochOf({ epoch }: OutboundLink, earlier: readonly number[]): readonly number[] {
+  return [epoch, ...earlier.slice(0, PREVIOUS_EPOCHS_MAX - 1)];
 }

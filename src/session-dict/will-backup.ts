@@ -59,6 +59,8 @@ export class WillBackup {
   private cursor: Iterator<[string, WillCopy]> | undefined;
   /** True if some wills may be void or due for publication. */
   private needsSweep = false;
+  /** The sweep waits while a host that has returned closes its old connections, which would refuse the claims of their wills. */
+  private pausedUntilMs = Number.NEGATIVE_INFINITY;
 
   constructor(quota: WillQuota, clock: Clock, grace: GraceSettings, defer: Defer) {
     this.clock = clock;
@@ -76,8 +78,14 @@ export class WillBackup {
   /** Handles a WILL message. */
   onWill(inbound: InboundLink, { key, will, sinceMs }: WillMessage): void {
     const copy = this.wills.get(key);
+    // A host that has returned sends its old wills again. It is about to drop them, so their due copies must stay.
+    if (copy !== undefined && this.isDueFrom(inbound.host, copy) && sinceMs < copy.inbound.endedMs) return;
     if (will !== '') this.store(key, { inbound, message: will, sinceMs });
     else if (copy?.inbound === inbound) this.drop(key, copy);
+  }
+
+  private isDueFrom(host: number, { inbound }: WillCopy): boolean {
+    return inbound.host === host && this.dead.has(inbound);
   }
 
   /** Stores a will. If two hosts sent one for the same client id, the younger connection's will wins. */
@@ -131,6 +139,7 @@ export class WillBackup {
     }
     this.wasCutOff = false;
     this.dueMs = nowMs + TIMINGS.reconnectGraceMs;
+    if ([...this.dead].some(({ host }) => ids.includes(host))) this.pausedUntilMs = this.dueMs;
   }
 
   /** Voids the wills of a closed link. If the host `isAbsent` from the view, they are kept until its fate is known. */
@@ -209,7 +218,7 @@ export class WillBackup {
    * left to check. `isRetry` is true if an earlier publication failed.
    */
   sweep(count: number, publish: (key: string, message: string, isRetry: boolean) => void): boolean {
-    if (!this.needsSweep) return false;
+    if (!this.needsSweep || this.clock.monotonicMs() < this.pausedUntilMs) return false;
     this.cursor ??= this.wills.entries();
     for (let left = count; left > 0; left--) {
       const { done, value } = this.cursor.next();

@@ -239,6 +239,26 @@ describe('the will of a client of this node', () => {
       expect(node.kicks).toEqual([{ connection: 1, why: KICK.HELD_FOR_DEAD_KEEP_WILL }]);
     },
   );
+
+  it.each([
+    [true, KICK.HELD_FOR_DEAD],
+    [false, KICK.HELD_FOR_DEAD_KEEP_WILL],
+  ])('counts as published only by the backup that has confirmed it: %s', (hasPublished, why) => {
+    const node = new Node(OTHER);
+    node.claim('device', 1, 'off');
+    node.run(100);
+    node.sees(OTHER, THIRD);
+    node.silent.add(THIRD);
+    node.loses(OTHER, [THIRD]);
+    node.loses(THIRD, []);
+    node.silent.clear();
+    node.sees(OTHER, THIRD);
+    node.receive(THIRD, [{ kind: MESSAGE.WILLS_PUBLISHED, epoch: 2 }]);
+    node.run(500);
+    if (hasPublished) node.receive(OTHER, [{ kind: MESSAGE.WILLS_PUBLISHED, epoch: 1 }]);
+    node.run(GRACE_MS);
+    expect(node.kicks).toEqual([{ connection: 1, why }]);
+  });
 });
 
 describe('copies of the wills of other nodes', () => {

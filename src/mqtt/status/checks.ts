@@ -303,7 +303,9 @@ function isStillToCome(status: Publication, { newestMs, newestHashes, openedMs, 
   const wasSent = newestHashes.length === NEWEST_HASHES_MAX || newestHashes.includes(hashOfPayload(status));
   if (publishedAtMs < newestMs || (publishedAtMs === newestMs && wasSent)) return false;
   // An ended connection cannot catch up, so a status that may have been on its way is left to the queue.
-  const arrivedMs = Math.max(openedMs, watch.endedMs - TICKS.settle * TICK_MS);
+  // If the status is older than the connection, an earlier one has more likely got it.
+  const isOlder = publishedAtMs < watch.session.connection.connectedAtMs;
+  const arrivedMs = isOlder ? Math.max(openedMs, watch.endedMs - TICKS.settle * TICK_MS) : openedMs;
   return !isNewer(qos === 0 ? arrivedMs : Math.min(arrivedMs, watch.unsentFromMs), publishedAtMs);
 }
 

@@ -497,6 +497,44 @@ it('a status is repeated if one connection has got it, and the next one a late w
   expect(heardBy(third)).toEqual(['a online']);
 });
 
+it('no will is lost if its node returns while the others publish its wills', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const watcher = answered(connect(well, 'watcher'), 'connack');
+  watcher.up({ ...subscription('#'), subscriptions: [{ topic: '#', qos: 0 }] });
+  const ids = Array.from({ length: 1500 }, (_, index) => `device-${index}`);
+  for (const id of ids) connect(sick, id, willOn(id));
+  time.run(2000);
+  for (const node of world.nodes) world.delayFlushes(node, 300);
+  const repair = world.cut([sick]);
+  world.until(() => (heardBy(watcher).length > 0 ? undefined : 'no will'), 20_000);
+  repair();
+  time.run(20_000);
+  expect(heardBy(watcher).sort()).toEqual(ids.map(id => `${id} offline`).sort());
+});
+
+it('a persistent subscriber that has left gets no repeat of a status that a cut has delayed', LONG, () => {
+  const { world, time } = begin();
+  const [sick, well] = followerFirst(world);
+  const watcher = watch(well, 'watcher', PERSISTENT);
+  const [near, far] = [well, sick].map((at, index) =>
+    answered(connect(at, `panel-${index}`, WITH_DELAYED_WILL), 'connack'),
+  );
+  time.run(1000);
+  const repair = world.cut([sick]);
+  near.up(online('a'));
+  time.run(2);
+  far.up({ ...online('a'), payload: 'delayed' });
+  time.run(1500);
+  for (const { messageId } of packetsOf(watcher, 'publish')) watcher.up({ cmd: 'puback', messageId });
+  watcher.hangUp();
+  repair();
+  time.run(10_000);
+  const returned = connect(well, 'watcher', PERSISTENT);
+  time.run(1000);
+  expect([heardBy(watcher), heardBy(returned)]).toEqual([['a online'], ['a delayed']]);
+});
+
 it('a shared group gets a message that is being stored while its only member returns and asks for QoS 0', () => {
   const { world, time } = begin();
   const [slow, well] = followerFirst(world);

@@ -12,11 +12,17 @@ import { FAULTS } from './past-faults.js';
 import { ROOT } from './project-files.js';
 import { applyEdits, bundle } from './sim/bundle.js';
 
+const escaped = (text: string) => text.replace(/\W/g, '\\$&');
+/** An edited bundle runs only the test of its own fault. */
+const NAMES = FAULTS.map(
+  ({ about, file, test }) => `(${escaped(about)}|${escaped(file)}) .*${escaped(test)}`,
+);
+
 /** Node.js loads the bundles itself, because vitest would transform each of them. */
 const CONFIG = `{
   strictTags: false,
   testTimeout: ${HUNG_MS},
-  testNamePattern: /${FAULTS.map(({ test }) => test.replace(/\W/g, '\\$&')).join('|')}/,
+  testNamePattern: /${NAMES.join('|')}/,
   server: { deps: { external: [/bundle-/] } },
   reporters: 'json',
   outputFile: 'report.json',

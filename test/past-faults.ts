@@ -86,7 +86,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'the retained will of a clean MQTT 5 session was not queued after ten seconds without a majority',
     file: 'test/sim/devices/scripts.test',
     test: 'right after it is retained',
-    edits: [edit('src/mqtt/dispatch/ack-call', 'retain && kind.isWill', 'false')],
+    edits: [edit('src/mqtt/dispatch/ack-call', '(kind.isWill && !kind.isRepeatedBySource)', 'false')],
   },
   {
     about: 'a client that subscribed between two attempts at a stored will kept the old status',
@@ -203,7 +203,7 @@ const OF_PRODUCT: readonly Fault[] = [
   {
     about: 'a retained message was ignored after the time had gone back',
     file: 'test/sim/devices/scripts.test',
-    test: 'after the time has gone back',
+    test: 'that is stored after the time has gone back',
     edits: [edit('src/retain/request-times', 'this.hasGoneBack(request, nowMs)', 'false')],
   },
   {
@@ -227,7 +227,7 @@ const OF_PRODUCT: readonly Fault[] = [
   {
     about: 'a cut-off node queued an outdated repeat',
     file: 'test/sim/devices/scripts.test',
-    test: 'queues no outdated repeat',
+    test: '7 s queues no outdated repeat',
     edits: [edit('src/mqtt/status/checks', 'hasTimedOut && verdict', 'false && verdict')],
   },
   {

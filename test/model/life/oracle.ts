@@ -194,7 +194,9 @@ function mayFollowDelay(
  * `before` it.
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
-  const dueAt = publishedAt(status) + delayMsOf(status);
+  // A node that has stood still notices the end of a connection only when it continues.
+  const isLate = isWill(status) && isWillOfLostNode(history, status);
+  const dueAt = isLate ? status.seenAt! : publishedAt(status) + delayMsOf(status);
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < dueAt;
   const last = before.findLast(one => one.retain || !isEarlier(one))!;

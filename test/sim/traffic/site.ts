@@ -52,7 +52,8 @@ export class SimSite implements Nodes {
   }
 
   async timeouts(): Promise<number> {
-    return Object.values(WAIT).reduce<number>((sum, wait) => sum + this.count(WAIT_TIMEOUTS + wait), 0);
+    const claims = [...this.world.processes.values()].reduce((sum, { dict }) => sum + dict.claimTimeouts, 0);
+    return Object.values(WAIT).reduce<number>((sum, wait) => sum + this.count(WAIT_TIMEOUTS + wait), claims);
   }
 
   /** Returns the sum of a counter over all processes. */

@@ -16,7 +16,7 @@ class Will {
   previousEpochs: readonly number[] = NONE;
   /** The last link that has closed without confirming the will. */
   unconfirmed: OutboundLink | null = null;
-  /** Those of `previousEpochs` in which a backup has confirmed the will. */
+  /** The earlier epochs in which a backup has confirmed the will. */
   confirmedEpochs: readonly number[] = NONE;
 
   constructor(message: string, sinceMs: number) {

@@ -3,7 +3,7 @@
  * compressed and behind its length: the head as JSON, batches of records, and an empty one that marks the end. The checksums
  * of gzip reveal damage. Nothing else depends on the file, so each failure is only a warning.
  */
-import { readFile, rm, writeFile } from 'node:fs/promises';
+import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { gunzipSync, gzip } from 'node:zlib';
@@ -82,9 +82,11 @@ export class DeviceFile {
     });
   }
 
-  /** Changes the first byte in place. It needs no flush, because it only decides on a warning. */
+  /** Changes the first byte. It replaces the file, because a power cut can damage a block that is written in place. */
   mark(state: keyof typeof NODE): Promise<boolean> {
-    return this.attempt(() => writeFile(this.path, Uint8Array.of(NODE[state]), { flag: 'r+' }));
+    return this.attempt(async () =>
+      writeDurably(this.path, (await readFile(this.path)).fill(NODE[state], 0, 1)),
+    );
   }
 
   async remove(): Promise<void> {

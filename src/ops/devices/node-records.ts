@@ -71,9 +71,10 @@ export class NodeRecords {
 
   /** Notes in the file that the node runs, so that the next start recognises a crash. */
   async open(): Promise<void> {
-    const { file } = this.options;
+    const { file, isDiskFull } = this.options;
     this.isOpen = true;
-    await (file?.bytes === 0 ? this.save() : file?.mark('RUNNING'));
+    if (file?.bytes === 0) await this.save();
+    else if (!isDiskFull()) await file?.mark('RUNNING');
   }
 
   add({ records, hasGap }: EndedBatch): void {
@@ -124,8 +125,8 @@ export class NodeRecords {
     if (!this.isOpen) return;
     await Promise.all([this.working, this.deleting]);
     if (this.isChanged) await this.save();
-    const { file } = this.options;
-    if (!this.isChanged && file?.bytes !== 0) await file?.mark('STOPPED');
+    const { file, isDiskFull } = this.options;
+    if (!this.isChanged && file?.bytes !== 0 && !isDiskFull()) await file?.mark('STOPPED');
   }
 
   private get isChanged(): boolean {

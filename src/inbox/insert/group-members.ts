@@ -73,7 +73,7 @@ export function serveMember({ span, body, respond }: ServedRead, sessions: Sessi
   const isMeant = clientsIn(tenant, span);
   const member = sessions
     .subscribersOf(tenant)
-    ?.pick(reader.text(), reader.u32(), reader.u8(), reader.u8() === 1, isMeant);
+    ?.pick(reader.text(), reader.u32(), reader.u8(), reader.u8() === 1, true, isMeant);
   const writer = new ByteWriter(64);
   if (member !== undefined) writeTarget(writer, insertTarget(member));
   respond(writer.view());

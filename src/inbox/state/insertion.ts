@@ -11,7 +11,7 @@ import {
 import { isReturnedId } from '../../contract/will.js';
 import type { KvWriter } from '../../kv/engine/engine.js';
 import { type Boundary, contains, intersection, overlap } from '../../kv/kv.js';
-import { DELAYED_VERSION, RETURNS_VERSION } from '../../kv/replicated/records.js';
+import { DELAYED_VERSION, RETURNS_VERSION, STORING_MEMBER_VERSION } from '../../kv/replicated/records.js';
 import {
   type DeliveredSet,
   hasServed,
@@ -154,6 +154,7 @@ export class Insertion {
       unserved(delivered, request.targets),
       this.sessions.subscribersOf(tenant),
       request,
+      this.meta.version >= STORING_MEMBER_VERSION,
     );
     this.toTargets(tenant, served, writer);
     return served;
@@ -289,9 +290,12 @@ function withMembers(
   all: readonly InsertTarget[],
   subscribers: Subscribers | undefined,
   { message: { qos, retain } }: InsertReader,
+  skipsLive: boolean,
 ): InsertTarget[] {
   return all.map(one =>
-    isToBeDrawn(one) ? { ...one, qos, ...subscribers?.pick(one.group, one.draw, qos, retain) } : one,
+    isToBeDrawn(one)
+      ? { ...one, qos, ...subscribers?.pick(one.group, one.draw, qos, retain, skipsLive) }
+      : one,
   );
 }
 

@@ -233,12 +233,16 @@ export class Subscribers {
     return cached;
   }
 
-  /** Chooses a member of a shared group. All members have equal chances, and `source` seeds the choice. */
+  /**
+   * Chooses a member of a shared group. All members have equal chances, and `source` seeds the choice. Without `skipsLive`,
+   * it can fall on a member that stores nothing at this QoS, and then has no result.
+   */
   pick(
     key: string,
     source: number,
     qos: number,
     isRetained: boolean,
+    skipsLive: boolean,
     isMeant?: (clientId: string) => boolean,
   ): MatchedSession | undefined {
     const members = this.groups.get(key)?.members;
@@ -249,7 +253,7 @@ export class Subscribers {
     for (const clientId of members.keys()) {
       const draw = hashText(clientId, source) >>> 0;
       if (draw < bestDraw || (draw === bestDraw && clientId > best!)) continue;
-      if (isMeant?.(clientId) === false) continue;
+      if (isMeant?.(clientId) === false || (skipsLive && isLive(members.get(clientId)!, qos))) continue;
       best = clientId;
       bestDraw = draw;
     }
@@ -336,9 +340,14 @@ function matchedSessionOf(
   const end = text.indexOf('\0');
   const clientId = text.slice(end + 1);
   if ((options & OPTION.NO_LOCAL) !== 0 && clientId === from?.publisher) return undefined; // [MQTT-3.8.3-3]
-  const isLive = Math.min(qos, options & OPTION.QOS) === 0 && (options & OPTION.QUEUES_QOS0) === 0;
-  if (known === undefined && isLive) return undefined;
+  if (known === undefined && isLive(text, qos)) return undefined;
   const session = known?.get(clientId) ?? new MatchedSession(clientId);
   session.add(options, end === 1 ? 0 : Number.parseInt(text.slice(1, end), 36), isRetained, qos);
   return session;
+}
+
+/** Returns true if a subscription gets a message of this QoS only while its client is connected. */
+function isLive(text: string, qos: number): boolean {
+  const options = text.charCodeAt(0);
+  return Math.min(qos, options & OPTION.QOS) === 0 && (options & OPTION.QUEUES_QOS0) === 0;
 }

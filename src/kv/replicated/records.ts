@@ -62,7 +62,8 @@ export const RECORDS_VERSION = 2;
  *  13  the statuses of different clients apply in the order in which they were due (retain/fence.ts), and
  *      a step in the deletion of a queue is bounded in bytes (inbox/state/garbage.ts)
  *  14  a store writes its buffered changes to the data file in steps, so that file is whole only together with its redo log,
- *      any retained message yields to a later status (retain/fence.ts), and
+ *      any retained message yields to a later status (retain/fence.ts),
+ *      a shared group's message is stored only for a member that can queue it (inbox/state/subscribers.ts), and
  *      the id of a retained will is kept with the time of its first attempt (retain/retain.ts)
  */
 export const RANGE_VERSION = 14;
@@ -78,6 +79,7 @@ export const SUCCESSOR_VERSION = 12;
 export const DUE_ORDER_VERSION = 13;
 export const PLAIN_ORDER_VERSION = 14;
 export const FIRST_ATTEMPT_VERSION = 14;
+export const STORING_MEMBER_VERSION = 14;
 export const COLLECT_BYTES_VERSION = 13;
 export const CAPACITY_VERSION = 9;
 export const POLICY_VERSION = 10;

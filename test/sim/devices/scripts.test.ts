@@ -555,6 +555,22 @@ it('a shared group gets a message that is being stored while its only member ret
   expect(heardBy(member)).toEqual(['a online']);
 });
 
+it('a shared group without a connected member stores all messages, although one member has QoS 0', () => {
+  const { time, well } = begin();
+  for (const qos of [0, 1]) {
+    const member = answered(connect(well, `member-${qos}`, PERSISTENT), 'connack');
+    member.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '$share/group/a', qos }] });
+    answered(member, 'suback').hangUp();
+  }
+  const publisher = answered(connect(well, 'publisher'), 'connack');
+  time.run(1000);
+  for (let messageId = 1; messageId <= 16; messageId++) publisher.up({ ...online('a'), messageId });
+  time.run(500);
+  const returned = connect(well, 'member-1', PERSISTENT);
+  time.run(500);
+  expect(heardBy(returned)).toHaveLength(16);
+});
+
 it('a first status that is stored late reaches each new subscriber once', () => {
   const { world, time, well, third } = begin();
   const earlier = announce(connect(well, 'earlier', willOn('earlier')), 'earlier');

@@ -125,6 +125,21 @@ describe('messages', () => {
     expect(scene.broken({ hasTimeouts: true })).toEqual(rules);
   });
 
+  it.each([
+    [{}, []],
+    [{ version: 4 }, ['order']],
+    [{ qos: 2 }, ['order']],
+  ] as const)(
+    'judges the order of the messages that a sender with %o resends after an outage',
+    (sender, rules) => {
+      const scene = new Scene(sender);
+      const [first, second] = [scene.send({ isResent: true }), scene.send()];
+      expect(scene.receive(second, first).broken({ hasGaps: true })).toEqual(['order']);
+      second.isResent = true;
+      expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['order'], rules]);
+    },
+  );
+
   it('allows queued QoS 0 out of order only after a slow return', () => {
     const scene = new Scene({ qos: 0 });
     const first = scene.send();
@@ -383,6 +398,26 @@ describe('a shared topic', () => {
     const connection: Connection = { node: 1 };
     connection.will = scene.send({ ...stop, connection, sentAt: 2000 }, 'stop');
     expect([scene.broken(), scene.broken({ hasGaps: true })]).toEqual([['loss'], []]);
+  });
+
+  it('lets a stored queue miss a will only if a fault has delayed it until its client was back', () => {
+    const { scene, run, stop } = pump(500);
+    const slow = { closesConnections: true };
+    stop.seenAt = 1000;
+    scene.drops.superseded = 1;
+    expect(scene.receive(run).retain(stop).broken(slow)).toEqual(['loss']);
+    const connection: Connection = { node: 1, readyAt: 2001, isSessionPresent: true };
+    connection.will = scene.send({ ...stop, connection, sentAt: 2000 }, 'stop');
+    scene.sending.push(connection);
+    expect([scene.broken(), scene.broken(slow)]).toEqual([['loss'], []]);
+    scene.drops.superseded = 0;
+    expect(scene.broken(slow)).toEqual(['loss']);
+  });
+
+  it('allows a repeat if the first copy has already followed a later message without RETAIN', () => {
+    const { scene, run, stop } = pump(1500);
+    const note = scene.send({ ...run, retain: false, sentAt: 1600 }, 'note');
+    expect(scene.receive(note, run, stop, run).retain(run).broken()).toEqual([]);
   });
 
   it('finds a repeat behind a later message without RETAIN', () => {

@@ -200,7 +200,9 @@ function corrects(history: History, status: Message, before: readonly Message[])
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < dueAt;
   const last = before.findLast(one => one.retain || !isEarlier(one))!;
-  return last !== status && last.retain && isLatestStatus(history, status, before);
+  // Neither does one that the first copy has already followed.
+  const others = before.filter((one, at) => one.retain || at > before.indexOf(status));
+  return last !== status && last.retain && isLatestStatus(history, status, others);
 }
 
 function isLatestStatus(history: History, message: Message, others: readonly Message[]): boolean {
@@ -230,12 +232,20 @@ function* judgeOrder(
     if (message.isResent && (!isKept || message.sentAt < connections[0]!.readyAt!)) continue;
     const newer = newest.get(message.topic);
     if (newer === undefined || newer.sentAt < message.sentAt) newest.set(message.topic, message);
+    else if (mayFollowLostRefusal(round, message, newer)) continue;
     else if (isKept || newer.connection === message.connection || !mayReorderConnections(round))
       yield {
         rule: 'order',
         evidence: `${nameOf(profile)} got ${describe(message)} at ${timeOf(at)}, after ${describe(newer)}`,
       };
   }
+}
+
+/** MQTT 5 refuses single messages during an outage. A publisher that gets none of the answers resends the accepted ones too. */
+function mayFollowLostRefusal({ hasGaps }: Round, message: Message, newer: Message): boolean {
+  return (
+    Boolean(hasGaps && message.isResent && newer.isResent) && message.from.version === 5 && message.qos === 1
+  );
 }
 
 /**
@@ -277,8 +287,8 @@ function* judgeLosses(history: History, { drops }: Observation): Iterable<Violat
         overflowMax += Number(isMissing) + Number(message.isResent === true);
       } else if (isLost) {
         const loss = { rule: 'loss', evidence: `${nameOf(profile)} lacks ${describe(message)}` } as const;
-        if (isStoredFor(profile, message)) yield loss;
-        else live.push(loss);
+        if (!isStoredFor(profile, message)) live.push(loss);
+        else if (!drops.superseded || !mayBeSuperseded(history, message)) yield loss;
       }
     }
   }
@@ -289,6 +299,12 @@ function* judgeLosses(history: History, { drops }: Observation): Iterable<Violat
     const evidence = `full queues have missed ${overflowMin} to ${overflowMax} messages, but ${counted} are counted`;
     yield { rule: 'count', evidence };
   }
+}
+
+/** Returns whether a fault can have kept a retained will from the store until its client had connected again. */
+function mayBeSuperseded({ rounds, panels }: History, will: Message): boolean {
+  if (!isWill(will) || !will.retain || isCalm(rounds.at(-1)!)) return false;
+  return panels.some(({ connections }) => connections.slice(0, -1).includes(will.connection));
 }
 
 /** A topic retains its last acknowledged message or a later one, in all later rounds too. */

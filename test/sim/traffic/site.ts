@@ -46,6 +46,7 @@ export class SimSite implements Nodes {
       this.world.nodes.flatMap(({ id, counters: { values } }) => [
         [`${id}/slow_consumer`, values[DROPS + DROP.SLOW_CONSUMER]!],
         [`${id}/store_unavailable`, values[DROPS + DROP.STORE_UNAVAILABLE]!],
+        [`${id}/superseded`, values[DROPS + DROP.SUPERSEDED]!],
         [`${id}/link_congested`, values[LINK_DROPS]!],
       ]),
     );

@@ -33,8 +33,11 @@ export function isOwed(history: History, receiver: Receiver, message: Message): 
   const { profile, connections } = receiver;
   const at = publishedAt(message);
   if (isStoredFor(profile, message)) return connections[0]!.readyAt! < at;
-  if (history.rounds.at(-1)!.hasGaps) return false;
+  const { hasGaps, leavesSessionsTo } = history.rounds.at(-1)!;
+  if (hasGaps) return false;
   if (isConnectedSince(receiver, at)) return true;
+  // A stop that runs out of time loses the QoS 0 messages that it has not yet queued.
+  if (leavesSessionsTo !== undefined) return false;
   const { closedAt = Infinity } = connections.at(-2) ?? {};
   return history.queuesQos0 && profile.isPersistent && closedAt < at && isConnectedSince(receiver, Infinity);
 }

@@ -81,8 +81,8 @@ export interface Effects {
   killedNode?: number;
   /** The nodes that others have given up. */
   lostNodes?: readonly number[];
-  /** A stop has run out of time, so other nodes have finished sessions whose end it had begun. */
-  leavesSessions?: boolean;
+  /** A stop has run out of time, and has left the ends of some sessions to these readers of its record. */
+  leavesSessionsTo?: 'other nodes' | 'next start';
   losesCleanWills?: boolean;
   /** The wills of persistent sessions whose connections the broker has closed wait for a minute. */
   defersWills?: boolean;

@@ -196,6 +196,13 @@ describe('messages', () => {
     expect(scene.broken()).toEqual([]);
     Object.assign(scene.history, { queuesQos0: true });
     expect(scene.broken()).toEqual(['loss']);
+    expect(scene.broken({ leavesSessionsTo: 'next start' })).toEqual([]);
+  });
+
+  it('misses a stored message even after a stop that has run out of time', () => {
+    const scene = new Scene();
+    scene.send();
+    expect(scene.broken({ leavesSessionsTo: 'next start' })).toEqual(['loss']);
   });
 
   it('allows a late retained message of an earlier connection only after a time-out', () => {
@@ -309,6 +316,21 @@ describe('statuses', () => {
     expect(scene.broken({ defersWills: true })).toEqual(['status', 'last-status']);
     expect(scene.broken({ losesCleanWills: true })).toEqual([]);
   });
+
+  it.each([
+    ['cut', []],
+    ['broker', ['twice']],
+  ] as const)(
+    'judges a second will after a stop that has run out of time, if the end was "%s"',
+    (end, rules) => {
+      const scene = new Scene(CLEAN);
+      const { will, online } = scene.announce();
+      scene.end(end);
+      expect(scene.receive(online, will, will).retain(will).broken()).toEqual(['twice']);
+      expect(scene.broken({ leavesSessionsTo: 'other nodes' })).toEqual([]);
+      expect(scene.broken({ leavesSessionsTo: 'next start' })).toEqual(rules);
+    },
+  );
 
   it('expects the will of a persistent session a minute after a stop', () => {
     const scene = new Scene();

@@ -148,11 +148,22 @@ function mayComeAgain(
   const attemptAt = Math.min(firstAt, message.connection.endedAt ?? Infinity);
   const isAttemptedAgain = isWill(message) && (had('endsNode') || isWillOfLostNode(history, message));
   if (isAttemptedAgain && hasEndedSince(attemptAt) && !isStored) return true;
-  if (isWill(message)) return !message.from.isPersistent && (had('hasGaps') || had('leavesSessions'));
+  if (isWill(message))
+    return (
+      !message.from.isPersistent &&
+      (had('hasGaps') || rounds.some(round => mayRepeatAfterStop(round, message)))
+    );
   // A node resends QoS 1 after the loss of a link. MQTT 3.8.4 allows that also for a subscription at QoS 0.
   const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
   if (message.qos === 1 && !isStored && node !== message.connection.node && had('hasGaps')) return true;
   return message.isResent === true && !(message.qos === 2 && isStored);
+}
+
+/** A lone node gives a deduplication id only to the wills of clean sessions that it begins to publish during its stop. */
+function mayRepeatAfterStop({ leavesSessionsTo }: Round, { connection }: Message): boolean {
+  return (
+    leavesSessionsTo === 'other nodes' || (leavesSessionsTo === 'next start' && connection.end === 'cut')
+  );
 }
 
 /** Returns whether a receiver has reconnected between two times, in a round in which a node or a store was slow. */

@@ -24,7 +24,7 @@ import { Site } from './site.js';
 
 /** An overloaded machine can make a node miss another in any step. */
 const NODE_LOST = /a host is lost|a link to another node makes no progress/;
-const SESSIONS_LEFT = /the stop leaves some sessions/;
+const SESSIONS_LEFT = /the stop (leaves|abandons) some sessions/;
 
 /** Returns the events of the run. Throws an error with the plan, the evidence and `replay` if a guarantee is broken. */
 export async function play(plan: Plan, random: SeededRandom, replay: string): Promise<string> {
@@ -96,8 +96,11 @@ class Run {
   private async review(): Promise<Effects> {
     const { site } = this;
     await this.records.check();
-    const leavesSessions = site.isCluster && SESSIONS_LEFT.test(site.logs());
-    return NODE_LOST.test(site.logs()) ? { leavesSessions, hasGaps: true } : { leavesSessions };
+    const effects: Effects = {};
+    if (SESSIONS_LEFT.test(site.logs()))
+      effects.leavesSessionsTo = site.isCluster ? 'other nodes' : 'next start';
+    if (NODE_LOST.test(site.logs())) effects.hasGaps = true;
+    return effects;
   }
 
   async close(): Promise<void> {

@@ -30,6 +30,7 @@ const REPEATS = 21;
 const CONNECTS_AT_ONCE = 100;
 const QUEUED = 1_000;
 const PROBE_PAUSE_MS = 5;
+const PROGRESS_VISITS = 20_000;
 /** The nodes get this long to meet, and to finish the work that loading them has left. */
 const SETTLE_MS = 3_000;
 
@@ -131,6 +132,10 @@ class Bench {
     let next = 0;
     const visitInTurn = async () => {
       for (let at = next++; at < devices * visits; at = next++) {
+        if (at % PROGRESS_VISITS === 0)
+          process.stderr.write(
+            `${formatNumber(at)} of ${formatNumber(devices * visits)} visits of devices\n`,
+          );
         const number = at % devices;
         const { port } = this.nodes[(number + Math.floor(at / devices)) % NODES]!;
         const client = new Client(port, `device-${number}-gone`, true);
@@ -212,6 +217,7 @@ async function measureRankings(
 
 /** Ranks devices that are all connected to one node. They have no sockets, and so need no open files. */
 async function measureConnected({ devices }: Size): Promise<Figure[]> {
+  process.stderr.write(`${formatNumber(devices)} connected devices on a lone node\n`);
   const fleetFile = path.join(import.meta.dirname, 'fleet-day/thread-fleet.js');
   const shape = shapeOf(2);
   const node = await FleetNode.start({ root: ROOT, bundle: 'dist/bundle', fleetFile, shape, settings: [] });

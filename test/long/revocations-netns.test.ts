@@ -1,6 +1,7 @@
 /** A user, a key, a rule and a ban change while one node cannot hear of it. That node never acts on the old records. */
 import { rmSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { placesOf, useNetnsCluster } from '../cluster/netns/cluster.js';
 import type { NetnsNode } from '../cluster/netns/node.js';
 import { lacksNamespaces } from '../cluster/netns/required.js';
@@ -86,6 +87,19 @@ describe.skipIf(await lacksNamespaces())('a node acts on nothing that was revoke
       expect((await operator().members()).lost).toMatchObject([{ name: victim().name }]),
     );
 
+  /** A node changes records only if it reaches the leader of their range. */
+  async function takeLeadershipFrom({ name }: NetnsNode): Promise<void> {
+    const isOwn = (store: { name: string }) => store.name.endsWith(`@${name}`);
+    await operator().ask('POST', '/kv/balancers', { name: 'leader-spread', running: false });
+    await eventually(async () => {
+      const { ranges } = await operator().ask<RangesReport>('GET', '/kv/ranges');
+      const { id, leader, members } = ranges.find(({ service }) => service === 'map')!;
+      const other = members.find(member => member.role === 'voter' && !isOwn(member))!;
+      if (isOwn(leader!)) await operator().ask('POST', '/kv/transfer', { range: id, to: other.name });
+      expect(isOwn(leader!)).toBe(false);
+    });
+  }
+
   it('while it was paused, even for clients that have waited in its sockets', async () => {
     const rights = await grant();
     const held = await connect(cluster.targetOf(victim()), login(rights.kept));
@@ -112,6 +126,7 @@ describe.skipIf(await lacksNamespaces())('a node acts on nothing that was revoke
 
   it('on a node from which it alone was cut off', async () => {
     const rights = await grant();
+    await takeLeadershipFrom(victim());
     await cluster.network.cut(placesOf([victim()]), placesOf([operator()]));
     await rights.revoke();
     await eventually(async () => expect(await rights.working()).toEqual([]));

@@ -8,7 +8,7 @@ import { Day } from '../../perf/fleet-day/day.js';
 import { FleetNode } from '../../perf/fleet-day/fleet-node.js';
 import { shapeOf } from '../../perf/shape.js';
 import { COMMAND, RunningCommand } from '../cli/command.js';
-import { until } from '../e2e/deadline.js';
+import { eventually, until } from '../e2e/deadline.js';
 import { ROOT } from '../project-files.js';
 import { lacks } from '../requirements.js';
 import { randomFor, sized } from '../seed.js';
@@ -87,10 +87,15 @@ it.skipIf(lacksProc)('a node warns of a growing fleet, and a fleet of the sugges
   for (let devices = 1000; advice === null; devices += 1000) {
     growing.order(() => ({ kind: 'connect', prefix: `d${devices}-`, devices: 1000, atOnce: 1000 }));
     await until(`${devices} devices are admitted`, async () => (await growing.count()).admitted === devices);
-    const { code, stdout } = await status();
-    expect(code, stdout).toBe(0);
-    advice = /yellow.*limits\.connectionsMax\s+to\s+(\d+)/s.exec(stdout);
+    advice = /limits\.connectionsMax\s+to\s+(\d+)/.exec((await status()).stdout);
   }
+  // The warning comes so near the limit that one growth of the store's buffer can raise the red alarm `memory` for a moment.
+  await eventually(async () =>
+    expect(await status()).toMatchObject({
+      code: 0,
+      stdout: expect.stringMatching(/yellow.*limits\.connectionsMax/s),
+    }),
+  );
   expect(growing.log()).toContain('"alarm":"fleet"');
   await growing.stop();
 

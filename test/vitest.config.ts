@@ -69,7 +69,7 @@ const COMMANDS = ['test/{cli,embed}/*.test.ts'];
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */
-const ALONE = ['test/long/{fleet-day,loads,sparkplug-host}.test.ts'];
+const ALONE = ['test/long/{fleet-day,loads,sparkplug-host,spread-data}.test.ts'];
 
 /** Real nodes detect failures three times as fast as in production, unless the caller asks for another scale. */
 const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';

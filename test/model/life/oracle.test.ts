@@ -332,6 +332,15 @@ describe('statuses', () => {
     },
   );
 
+  it('misses a will in a stored queue, unless its node was killed after a time-out', () => {
+    const scene = new Scene(CLEAN);
+    const { will, online } = scene.announce();
+    scene.receive(online).retain(will).end('cut');
+    expect(scene.broken({ killedNode: 0 })).toEqual(['last-status']);
+    expect(scene.broken({ killedNode: 1, hasTimeouts: true })).toEqual(['last-status']);
+    expect(scene.broken({ killedNode: 0, hasTimeouts: true })).toEqual([]);
+  });
+
   it('expects the will of a persistent session a minute after a stop', () => {
     const scene = new Scene();
     const { will, online } = scene.announce();

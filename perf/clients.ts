@@ -150,8 +150,13 @@ class Bench {
   async measureDevices(size: Size): Promise<Figure[]> {
     for (const client of this.connected) await roundTrip(client);
     await this.visit(size);
+    let rankings: Figure[] = [];
+    const turn = await this.turns.longest(
+      async () => (rankings = await measureRankings('gone', size.devices, this.port, this.nodes[0]!.port)),
+    );
     return [
-      ...(await measureRankings('gone', size.devices, this.port, this.nodes[0]!.port)),
+      ...rankings,
+      ...turnFigures('during these rankings', undefined, turn),
       ['history of one device', 200, await this.medianMs('/devices/device-1-gone')],
     ];
   }

@@ -63,7 +63,11 @@ it('without a majority nothing is stored, MQTT 5 clients are refused, and live m
   });
   const monitor = await client();
   await monitor.subscribe('$SYS/broker/version');
-  await monitor.receive({ retain: true });
+  // The periodic message takes the place of the retained copy if it meets the SUBSCRIBE.
+  if (!(await monitor.receive()).retain) {
+    await monitor.subscribe('$SYS/broker/version');
+    await monitor.receive({ retain: true });
+  }
   await oldWriter.ping();
   expect(oldWriter.unread).toEqual([]);
 

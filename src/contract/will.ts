@@ -7,7 +7,8 @@ import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
  * The will of a persistent session stays stored until its publication is confirmed, so it may be published several
  * times: by the thread of its connection, and by successive leaders. Receivers still get it once, because it has a
  * random *deduplication id* that is chosen at CONNECT. The mqtt threads, the session ranges and the retained ranges each
- * drop a message whose id they have seen. Delayed and returned messages have such ids too.
+ * drop a message whose id they have seen. Delayed and returned messages have such ids too, and so have the wills of clean
+ * sessions that a lone node's next start may publish again.
  */
 export const WILL_ID_MIN = 2 ** 52;
 

@@ -79,7 +79,7 @@ export class InsertCall extends AckCall implements DeferredInsert {
   /** True if the message would be sent again after NO_QUORUM, behind newer ones and perhaps to be stored twice. */
   get waits(): boolean {
     const { kind, deduplicationId } = this.publication;
-    // Such a request carries no deduplication id, which the will of a stop needs.
+    // Such a request carries no deduplication id, which a will needs if a stop may leave it to the next start.
     const needsId = kind.isRepeatedBySource || (kind.isWill && deduplicationId !== 0);
     return this.awaitsMajority && this.mark === 0 && !needsId;
   }

@@ -5,7 +5,7 @@ import { WaitGroup } from '../../base/wait-group.js';
 import { STATUS } from '../../contract/contract.js';
 import { WILL } from '../../contract/inbox.js';
 import { type StopPlan, writeLeftWill } from '../../contract/stop.js';
-import { setWillId, writeStoredWill } from '../../contract/will.js';
+import { writeStoredWill } from '../../contract/will.js';
 import type { WillPolicy } from '../connection/connection.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
 import type { UnfinishedEnd } from '../session/closing.js';
@@ -186,10 +186,10 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
 function publishWill(session: Session, closedMs: number, done: (fate: number) => void): void {
   const { turns, io, hooks, sessions, tenant, will } = session;
   io.counters.values[WILLS]! += 1;
+  // A stop may begin at any time and leave this will to the next start, which must not queue it again.
+  if (sessions.cluster === null && (will!.qos > 0 || tenant.queuesQos0))
+    will!.identify(session.dispatcher.deduplicationIds);
   const publication = will!.toPublication(turns.wallMs());
-  const { stopPlan, willIds } = sessions.closing;
-  if (!session.queue.isStored && (stopPlan?.cleanWills === 'file' || willIds.size > 0))
-    publication.deduplicationId = willIdAtStop(session);
   hooks.monitor?.published(tenant.name, session.clientId, publication, 'will');
   wrapIfDelayed(sessions.tenants, tenant.name, publication, () =>
     sessions.willRights.originOf(session.connection, session.identity, will!),
@@ -201,7 +201,7 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
   // During a stop the end waits until the will is stored, so that the will is otherwise left to others.
-  const isStopping = stopPlan !== null;
+  const isStopping = sessions.closing.stopPlan !== null;
   // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
   if (sessions.cluster !== null && publication.retain && !session.queue.isStored && !isStopping) {
     session.publishWill(publication, () => undefined);
@@ -235,12 +235,6 @@ function reportDeparture(session: Session): void {
     session.whenDispatched(() => dispatcher.statusWrites.depart(tenant, will.topic, stamp));
 }
 
-function willIdAtStop({ sessions, dispatcher, connection }: Session): number {
-  const { willIds } = sessions.closing;
-  if (!willIds.has(connection.id)) willIds.set(connection.id, dispatcher.deduplicationIds.next());
-  return willIds.get(connection.id)!;
-}
-
 /** Appends the will of a clean session as a LeftWill. */
 export function writeCleanWill(writer: ByteWriter, session: Session, isAllowed: boolean): void {
   const { sessions, connection, identity, queue, will, stamp } = session;
@@ -250,10 +244,7 @@ export function writeCleanWill(writer: ByteWriter, session: Session, isAllowed: 
   const origin = isAllowed
     ? { clientId, user, address: connection.socket.remoteAddress, listener: '', login: '' }
     : sessions.willRights.originOf(connection, identity, will);
-  writeStoredWill(WILL_WRITER.reset(), {
-    message: setWillId(will.toStoredMessage(), willIdAtStop(session)),
-    origin,
-    stamp,
-  });
+  will.identify(session.dispatcher.deduplicationIds);
+  writeStoredWill(WILL_WRITER.reset(), { message: will.toStoredMessage(), origin, stamp });
   writeLeftWill(writer, `${tenant}\0${clientId}`, WILL_WRITER.view());
 }

@@ -43,11 +43,6 @@ export class ClosingSessions {
   isOutOfTime = false;
   /** The connections whose ends the stop could have left, but has begun and not yet finished. */
   readonly begunAtStop = new Set<number>();
-  /**
-   * The deduplication ids of the wills in the file of a stop, by connection. If the stop is cut short, the next
-   * start publishes some wills again, and their receivers drop them by these ids (contract/will.ts).
-   */
-  readonly willIds = new Map<number, number>();
   private endsAtStop = 0;
   private readonly byConnection = new Map<number, Closing>();
 

@@ -2,7 +2,8 @@ import { NO_BYTES } from '../../base/bytes.js';
 import type { WillMessage } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
 import { setWillId } from '../../contract/will.js';
-import { KIND } from '../message/kind.js';
+import type { DeduplicationIds } from '../message/deduplication-ids.js';
+import { KIND, type Kind } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 
 /**
@@ -14,27 +15,35 @@ export class Will {
   readonly qos: WillMessage['qos'];
   readonly retain: boolean;
   readonly delaySeconds: number;
-  /** Identifies a stored will, so that repeats can be dropped (contract/will.ts). It is 0 for any other. */
-  private readonly deduplicationId: number;
+  /** Lets receivers drop repeats (contract/will.ts). The will of a clean session has 0 until it needs an id. */
+  private deduplicationId: number;
+  private readonly kind: Kind;
   private readonly expirySeconds: number;
   private readonly payload: string;
   private readonly properties: string;
 
+  /** Only a will that the inbox stores has an id from the beginning. */
   constructor(message: WillMessage, deduplicationId = 0) {
     this.topic = message.topic;
     this.qos = message.qos;
     this.retain = message.retain;
     this.delaySeconds = message.delaySeconds;
     this.deduplicationId = deduplicationId;
+    this.kind = deduplicationId === 0 ? KIND.WILL : KIND.STORED_WILL;
     this.expirySeconds = message.messageExpirySeconds;
     this.payload = textOf(message.payload);
     this.properties = textOf(message.forwardedProperties);
   }
 
+  /** Gives the will a deduplication id, unless it has one. */
+  identify(ids: DeduplicationIds): void {
+    this.deduplicationId ||= ids.next();
+  }
+
   /** Builds the publication that the will becomes when it is due. */
   toPublication(nowMs: number): Publication {
     const publication = new Publication();
-    publication.kind = this.deduplicationId === 0 ? KIND.WILL : KIND.STORED_WILL;
+    publication.kind = this.kind;
     publication.deduplicationId = this.deduplicationId;
     publication.topicBytes = Buffer.from(this.topic, 'utf8');
     publication.qos = this.qos;

@@ -32,8 +32,7 @@ export function isRewound(history: History, { sentAt, acceptedAt = Infinity }: M
 export function isOwed(history: History, receiver: Receiver, message: Message): boolean {
   const { profile, connections } = receiver;
   const at = publishedAt(message);
-  if (isStoredFor(profile, message))
-    return connections[0]!.readyAt! < at && !mayBeLostWithNode(history, message);
+  if (isStoredFor(profile, message)) return connections[0]!.readyAt! < at;
   const { hasGaps, leavesSessionsTo } = history.rounds.at(-1)!;
   if (hasGaps) return false;
   if (isConnectedSince(receiver, at)) return true;
@@ -41,14 +40,6 @@ export function isOwed(history: History, receiver: Receiver, message: Message): 
   if (leavesSessionsTo !== undefined) return false;
   const { closedAt = Infinity } = connections.at(-2) ?? {};
   return history.queuesQos0 && profile.isPersistent && closedAt < at && isConnectedSince(receiver, Infinity);
-}
-
-/** A node gives up the other node's copy of a clean session's retained will after a time-out, although the will is not stored yet. */
-function mayBeLostWithNode({ rounds }: History, message: Message): boolean {
-  const { killedNode, hasTimeouts } = rounds.at(-1)!;
-  const { retain, from, connection } = message;
-  if (!isWill(message) || !retain || from.isPersistent) return false;
-  return hasTimeouts === true && connection.node === killedNode && connection.end === 'cut';
 }
 
 export function isConnectedSince({ connections }: Receiver, at: number): boolean {

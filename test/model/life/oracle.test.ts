@@ -317,29 +317,17 @@ describe('statuses', () => {
     expect(scene.broken({ losesCleanWills: true })).toEqual([]);
   });
 
-  it.each([
-    ['cut', []],
-    ['broker', ['twice']],
-  ] as const)(
+  it.each(['cut', 'broker'] as const)(
     'judges a second will after a stop that has run out of time, if the end was "%s"',
-    (end, rules) => {
+    end => {
       const scene = new Scene(CLEAN);
       const { will, online } = scene.announce();
       scene.end(end);
       expect(scene.receive(online, will, will).retain(will).broken()).toEqual(['twice']);
       expect(scene.broken({ leavesSessionsTo: 'other nodes' })).toEqual([]);
-      expect(scene.broken({ leavesSessionsTo: 'next start' })).toEqual(rules);
+      expect(scene.broken({ leavesSessionsTo: 'next start' })).toEqual(['twice']);
     },
   );
-
-  it('misses a will in a stored queue, unless its node was killed after a time-out', () => {
-    const scene = new Scene(CLEAN);
-    const { will, online } = scene.announce();
-    scene.receive(online).retain(will).end('cut');
-    expect(scene.broken({ killedNode: 0 })).toEqual(['last-status']);
-    expect(scene.broken({ killedNode: 1, hasTimeouts: true })).toEqual(['last-status']);
-    expect(scene.broken({ killedNode: 0, hasTimeouts: true })).toEqual([]);
-  });
 
   it('expects the will of a persistent session a minute after a stop', () => {
     const scene = new Scene();

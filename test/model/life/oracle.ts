@@ -151,19 +151,12 @@ function mayComeAgain(
   if (isWill(message))
     return (
       !message.from.isPersistent &&
-      (had('hasGaps') || rounds.some(round => mayRepeatAfterStop(round, message)))
+      (had('hasGaps') || rounds.some(round => round.leavesSessionsTo === 'other nodes'))
     );
   // A node resends QoS 1 after the loss of a link. MQTT 3.8.4 allows that also for a subscription at QoS 0.
   const { node } = connections.findLast(({ readyAt = 0 }) => readyAt < at) ?? connections[0]!;
   if (message.qos === 1 && !isStored && node !== message.connection.node && had('hasGaps')) return true;
   return message.isResent === true && !(message.qos === 2 && isStored);
-}
-
-/** A lone node gives a deduplication id only to the wills of clean sessions that it begins to publish during its stop. */
-function mayRepeatAfterStop({ leavesSessionsTo }: Round, { connection }: Message): boolean {
-  return (
-    leavesSessionsTo === 'other nodes' || (leavesSessionsTo === 'next start' && connection.end === 'cut')
-  );
 }
 
 /** Returns whether a receiver has reconnected between two times, in a round in which a node or a store was slow. */

@@ -1,5 +1,11 @@
 /** Wills and QoS 2 for shared groups, with a death or an outage at each step. */
 import { describe, expect, it } from 'vitest';
+import { ByteReader } from '../../../src/base/bytes.js';
+import { WILLS } from '../../../src/base/metrics.js';
+import { STATUS } from '../../../src/contract/contract.js';
+import { readLeftWills } from '../../../src/contract/stop.js';
+import { listWills } from '../../../src/mqtt/server/thread-stop.js';
+import { PendingWills } from '../../../src/session-dict/pending-wills.js';
 import { cases, SEED } from '../../seed.js';
 import { Broker } from '../harness.js';
 
@@ -13,7 +19,7 @@ const FAULT_TURNS = Array.from({ length: TURNS }, (_, turns) => turns).filter(
   turns => turns % STRIDE === SEED % STRIDE,
 );
 
-const open = () => new Broker({ shards: 2, pollFramesMax: 1, ringBytes: 1 << 16 });
+const open = (more = {}) => new Broker({ shards: 2, pollFramesMax: 1, ringBytes: 1 << 16, ...more });
 
 function turn(broker: Broker, turns: number): void {
   for (let i = 0; i < turns; i++) broker.turn(broker.peers[i % broker.peers.length]);
@@ -119,13 +125,62 @@ describe('the will of a persistent session', () => {
       true,
     ]);
   });
+});
 
-  it('is published for each connection, even if the wills are identical and due in the same millisecond', () => {
-    const broker = open();
-    const clients = [subscriber(broker, 'state'), subscriber(broker, 'state', kept('plain'))];
-    for (const shard of [0, 0, 1]) broker.connect(kept('device', { will: WILL, shard })).cut();
-    for (const client of clients) expect(client.receive()).toHaveLength(3);
-  });
+it.each([
+  ['persistent', kept('device')],
+  ['clean', { clientId: 'device' }],
+])('identical wills of %s sessions all arrive, even if they are due in the same millisecond', (_, device) => {
+  const broker = open();
+  const clients = [subscriber(broker, 'state'), subscriber(broker, 'state', kept('plain'))];
+  for (const shard of [0, 0, 1]) broker.connect({ ...device, will: WILL, shard }).cut();
+  for (const client of clients) expect(client.receive()).toHaveLength(3);
+});
+
+describe('the will of a clean session on a lone node', () => {
+  const listedBy = ({ shards }: Broker) =>
+    readLeftWills(new ByteReader(listWills(shards[0].server, 'defer-will')));
+
+  /** Publishes the wills of a stop's record, as the main thread of the next start does. */
+  function publishLeft(broker: Broker, wills): void {
+    const pending = new PendingWills([1], (...frame) => broker.mesh.mesh(0).send(...frame));
+    for (const [callId, { key, message }] of wills.entries()) {
+      pending.add(callId + 1, key, message, false);
+      pending.onClaimed(callId + 1, STATUS.OK);
+    }
+    broker.mesh.schedule(0);
+    broker.advance(5000);
+  }
+
+  it.each([
+    { qos: 2, retain: true },
+    { qos: 1, retain: false },
+    { qos: 0, retain: false },
+  ])(
+    'is queued once if a stop begins and runs out of time during its publication: %o',
+    { tags: 'slow' },
+    will => {
+      let turns = 0;
+      for (let isUnfinished = true; isUnfinished; turns++) {
+        const broker = open({ features: { queueQos0: will.qos === 0 } });
+        subscriber(broker, 'state', kept('plain')).cut();
+        for (const name of ['m1', 'm2']) subscriber(broker, '$share/g/state', kept(name)).cut();
+        broker.advance(3000);
+        broker.connect({ will: { ...WILL, ...will } }).socket.cut();
+        turn(broker, 1 + turns);
+        const left = listedBy(broker);
+        isUnfinished = left.length > 0;
+        // The store finishes the first attempt, but the record stays as it is.
+        broker.pump();
+        const next = broker.crashed();
+        publishLeft(next, left);
+        expect(next.shards[0].io.counters.values[WILLS]).toBe(left.length);
+        const got = (...names) => names.flatMap(name => next.connect(kept(name)).receive());
+        expect([got('plain'), got('m1', 'm2')], `${turns} turns`).toEqual([['offline'], ['offline']]);
+      }
+      expect(turns).toBeGreaterThan(3);
+    },
+  );
 });
 
 describe('a persistent member of a shared group on another thread', () => {

@@ -14,6 +14,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.js';
  * DICT_RELEASE
  *   request (no reply): Ownership, [u8 1]
  * - It is ignored if another connection has claimed the id since.
+ * - It deletes the backup's copy of the will, so it waits until a published will is stored.
  * - The last byte says that the will of the claim is to be published unless the client returns within STOP_GRACE_MS.
  *
  * DICT_KICK

@@ -8,6 +8,7 @@ import { type StopPlan, writeLeftWill } from '../../contract/stop.js';
 import { writeStoredWill } from '../../contract/will.js';
 import type { WillPolicy } from '../connection/connection.js';
 import { InboxQueue } from '../delivery/inbox-queue.js';
+import type { Publication } from '../message/publication.js';
 import type { UnfinishedEnd } from '../session/closing.js';
 import type { Session } from '../session/session.js';
 import { detach } from '../subscriptions/attach.js';
@@ -51,6 +52,8 @@ class SessionEnd implements UnfinishedEnd {
   isComplete = false;
   private readonly session: Session;
   private hasBegun = false;
+  /** True while the stores have not finished a will for which the end does not wait. */
+  private hasUnstoredWill = false;
   /** Undefined while the authorizer judges the will. */
   private fate: Fate | undefined;
   /** The delay of the will and the expiry of the session count from this time. */
@@ -122,11 +125,10 @@ class SessionEnd implements UnfinishedEnd {
   }
 
   private carryOut(session: Session, fate: Fate, ticket: number): void {
-    const { sessions, tenant, clientId, connection } = session;
-    const { closedMs, defersWill } = this;
+    const { closedMs } = this;
     const all = new WaitGroup(() => {
       this.isComplete = true;
-      sessions.releaseClientId({ tenant: tenant.name, clientId, connection: connection.id, defersWill });
+      this.releaseClientId();
     });
     const detached = all.add();
     const done = () => {
@@ -134,11 +136,41 @@ class SessionEnd implements UnfinishedEnd {
       detached();
     };
     const detachWith = (will: number) => session.queue.detach(will, session.expirySeconds, closedMs, done);
-    if (fate === 'publish') publishWill(session, closedMs, detachWith);
+    if (fate === 'publish') this.publishWill(detachWith);
     else session.whenPublished(() => detachWith(fate));
     if (fate === WILL.DISCARD) reportDeparture(session);
     session.whenDelivered(all.add());
     all.close();
+  }
+
+  /** Publishes the will, and calls `proceed` with the fate of the inbox's copy when the end may go on. */
+  private publishWill(proceed: (fate: number) => void): void {
+    const { session } = this;
+    const { cluster, closing } = session.sessions;
+    const will = beginWill(session, this.closedMs);
+    // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
+    // During a stop the end waits until the will is stored, so that the report counts it as left otherwise.
+    if (cluster !== null && will.retain && !session.queue.isStored && closing.stopPlan === null) {
+      this.hasUnstoredWill = true;
+      session.publishWill(will, () => {
+        this.hasUnstoredWill = false;
+        if (this.isComplete) this.releaseClientId();
+      });
+      return proceed(WILL.DISCARD);
+    }
+    // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
+    session.publishWill(will, () => proceed(will.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD));
+  }
+
+  /**
+   * A release deletes the will's copy on another node, so the claim stays until the will is stored. A newer connection
+   * can take the id meanwhile, because this thread answers its kick at once.
+   */
+  private releaseClientId(): void {
+    const { sessions, tenant, clientId, connection } = this.session;
+    const { defersWill } = this;
+    if (this.hasUnstoredWill) sessions.closing.end(connection.id);
+    else sessions.releaseClientId({ tenant: tenant.name, clientId, connection: connection.id, defersWill });
   }
 }
 
@@ -182,8 +214,8 @@ function decideWill(session: Session, willPolicy: WillPolicy, proceed: (fate: Fa
   });
 }
 
-/** Publishes the will, and then calls `done` with the fate of the inbox's copy. */
-function publishWill(session: Session, closedMs: number, done: (fate: number) => void): void {
+/** Counts the will as published, and returns the message to submit. */
+function beginWill(session: Session, closedMs: number): Publication {
   const { turns, io, hooks, sessions, tenant, will } = session;
   io.counters.values[WILLS]! += 1;
   // A stop may begin at any time and leave this will to the next start, which must not queue it again.
@@ -200,17 +232,7 @@ function publishWill(session: Session, closedMs: number, done: (fate: number) =>
     // The wait for a slot must not make the will newer than later statuses, nor use up its lifetime.
     if (publication.expirySeconds < 0) publication.publishedAtMs = closedMs;
   }
-  // During a stop the end waits until the will is stored, so that the will is otherwise left to others.
-  const isStopping = sessions.closing.stopPlan !== null;
-  // The client's next connection needs no majority, so it waits for a fenced will only as for the other messages.
-  if (sessions.cluster !== null && publication.retain && !session.queue.isStored && !isStopping) {
-    session.publishWill(publication, () => undefined);
-    return done(WILL.DISCARD);
-  }
-  // The inbox keeps its copy until the will is delivered, because this node may die or find no quorum.
-  session.publishWill(publication, () =>
-    done(publication.status === STATUS.NO_QUORUM ? WILL.KEEP : WILL.DISCARD),
-  );
+  return publication;
 }
 
 /** Ends a session whose will another node has published, because it took this node for dead. */

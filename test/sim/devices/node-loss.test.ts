@@ -115,6 +115,48 @@ it.each(['stored', 'clean'])(
   },
 );
 
+/** Cuts a clean device off while all disks are slow. A persistent session that is away subscribes to its will. */
+function leaveWillUnstored() {
+  const scene = begin('slow store');
+  const { world, lost, other } = scene;
+  const backend = connect(other, 'backend', PERSISTENT);
+  backend.up({ cmd: 'subscribe', messageId: 1, subscriptions: [{ topic: '#', qos: 1 }] });
+  const socket = device(lost, 'retained');
+  world.time.run(3000);
+  backend.hangUp();
+  world.time.run(1000);
+  const repairs = world.nodes.map(node => world.slowDisk(node, 4000));
+  socket.hangUp();
+  expect(scene.willsWithin(1500)).toEqual(['retained']);
+  for (const repair of repairs) repair();
+  const queued = () => {
+    const { received } = connect(other, 'backend', PERSISTENT);
+    world.time.run(3000);
+    return received.flatMap(({ topic }) => topic ?? []);
+  };
+  return { ...scene, queued };
+}
+
+it.each(['stop', 'death'])(
+  'a retained will that waits for a slow store outlasts the %s of its node',
+  loss => {
+    const { world, lost, queued } = leaveWillUnstored();
+    if (loss === 'stop') lost.dict.announceStop(true);
+    world.time.run(200);
+    world.kill(lost);
+    world.time.run(NOTICED_MS);
+    expect(queued()).toEqual(['retained']);
+  },
+);
+
+it('a retained will that a slow store has finished is not repeated after the death of its node', () => {
+  const { world, lost, queued, willsWithin } = leaveWillUnstored();
+  world.time.run(15_000);
+  expect(lost.dict.counts()).toMatchObject({ entries: 0, wills: 0 });
+  world.kill(lost);
+  expect([willsWithin(NOTICED_MS), queued()]).toEqual([[], ['retained']]);
+});
+
 it('a stop without a majority keeps the retained wills, and counts the sessions that nobody can finish', () => {
   const { world, lost } = begin('no majority');
   for (const name of ['retained', 'stored']) device(lost, name);

@@ -254,14 +254,16 @@ describe('the will of an old connection', () => {
     expect(heardBy(watcher).filter(text => text.endsWith('offline'))).toEqual(['dead offline']);
   });
 
-  it('releases its client id while it waits for a majority', LONG, () => {
+  it('yields its client id at once while it waits for a majority', LONG, () => {
     const { world, time, sick, third } = begin();
     watch(third, 'watcher', PERSISTENT);
     const device = answered(connect(sick, 'a', willOn('a')), 'connack');
     world.cut([sick], undefined, { isCut: true, path: 'stream' });
     device.hangUp();
     time.run(15_000);
-    expect(sick.dict.size).toBe(0);
+    connect(sick, 'a');
+    time.run(100);
+    expect(sick.dict.counts()).toMatchObject({ entries: 1, wills: 0, evictions: 0 });
   });
 
   it('does not keep its client from a node without a majority', LONG, () => {

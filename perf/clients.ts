@@ -13,6 +13,7 @@ import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js
 import type { Client as ClientRow, Page } from '../src/clients/clients.js';
 import type { DeviceRanking } from '../src/clients/devices.js';
 import { loadConfig } from '../src/config/config.js';
+import { longestWaits, roundTrip } from './client-probe.js';
 import { ClusterNode } from './cluster-node.js';
 import { Day } from './fleet-day/day.js';
 import { FleetNode } from './fleet-day/fleet-node.js';
@@ -29,7 +30,6 @@ const NODES = 3;
 const REPEATS = 21;
 const CONNECTS_AT_ONCE = 100;
 const QUEUED = 1_000;
-const PROBE_PAUSE_MS = 5;
 const PROGRESS_VISITS = 20_000;
 /** The nodes get this long to meet, and to finish the work that loading them has left. */
 const SETTLE_MS = 3_000;
@@ -187,7 +187,6 @@ async function measureRankings(
   mqttPort: number,
 ): Promise<Figure[]> {
   const figures: Figure[] = [];
-  let [isDone, connectMs, publishMs] = [false, 0, 0];
   const rank = async () => {
     for (const view of ['gone', 'silent', 'reconnecting', 'messages-in']) {
       const startMs = performance.now();
@@ -202,17 +201,9 @@ async function measureRankings(
         throw new Error(`"${view}" has ${total} devices. ${warnings.join(' ')}`);
     }
   };
-  const probe = async () => {
-    for (; !isDone; await sleep(PROBE_PAUSE_MS)) {
-      const client = new Client(mqttPort, 'probe', true);
-      connectMs = Math.max(connectMs, await timed(() => client.atMost(0)));
-      publishMs = Math.max(publishMs, await timed(() => roundTrip(client)));
-      client.end();
-    }
-  };
   // The first request to a node loads its API.
   await requestAdmin(admin, 'GET', '/api/v1/session');
-  await Promise.all([rank().finally(() => (isDone = true)), probe()]);
+  const { connectMs, publishMs } = await longestWaits(mqttPort, rank);
   return [
     ...figures,
     ['  longest wait for a CONNACK meanwhile', 100, connectMs],
@@ -259,19 +250,6 @@ function turnFigures(when: string, goalMs: number | undefined, { cpuMs, wallMs }
     [`longest turn ${when}`, goalMs, cpuMs],
     ['  with the wait for a free core', undefined, wallMs],
   ];
-}
-
-function roundTrip(client: Client): Promise<void> {
-  client.send({
-    cmd: 'publish',
-    topic: 'unheard',
-    payload: 'x',
-    qos: 1,
-    messageId: 1,
-    dup: false,
-    retain: false,
-  });
-  return client.atMost(0);
 }
 
 async function timed(work: () => Promise<unknown>): Promise<number> {

@@ -78,7 +78,8 @@ const FAST = process.env.SHOALMQ_TIME_SCALE ?? '0.33';
 const env = (timeScale: string) => ({ SHOALMQ_TIME_SCALE: timeScale, NODE_EXTRA_CA_CERTS: '' });
 
 const SHARED = { isolate: false, restoreMocks: true };
-const ON_ALL_CORES = { maxWorkers: Math.min(availableParallelism(), 8) };
+/** One more process uses the time in which the leak check of each file waits for a timer of vitest. */
+const ON_ALL_CORES = { maxWorkers: Math.min(availableParallelism() + 1, 8) };
 const OPTIMISE_LATE = { execArgv: [...NODE_FLAGS] };
 const WITH_BROKERS = { env: env(FAST), maxConcurrency: 40, ...SHARED, ...OPTIMISE_LATE };
 const ownClusters = (jobs: number) => ({

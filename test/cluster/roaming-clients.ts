@@ -10,6 +10,8 @@ import { Member, Publisher, Subscriber } from '../e2e/crash-load.js';
 import { eventually } from '../e2e/deadline.js';
 
 const POLL_MS = 10;
+/** Under a light load, each publisher fills its window at this interval. */
+const LIGHT_LOAD_MS = 200;
 const FAULTS_SHOWN = 20;
 /** Progress means that each publisher has sent this many further messages, which is more than its window holds. */
 const PROGRESS_MESSAGES = 40;
@@ -154,6 +156,19 @@ export class RoamingClients {
       this.choices.set(client, where);
       client.leave();
     }
+  }
+
+  /** Lightens the load during `work`, because publishers with full windows take all the CPU time that they get. */
+  async underLightLoad(work: () => Promise<void>): Promise<void> {
+    const run = () => {
+      for (const publisher of this.publishers) if (publisher.isConnected) publisher.run();
+    };
+    const timer = setInterval(() => {
+      run();
+      for (const publisher of this.publishers) publisher.pause();
+    }, LIGHT_LOAD_MS);
+    await work().finally(() => clearInterval(timer));
+    run();
   }
 
   get sent(): number {

@@ -24,7 +24,7 @@ import {
 } from '../e2e/cluster-host.js';
 import { eventually, until } from '../e2e/deadline.js';
 import { HUNG_MS } from '../hung.js';
-import { randomFor } from '../seed.js';
+import { CASES, randomFor } from '../seed.js';
 import { Broadcasts } from './broadcasts.js';
 import {
   commandOf,
@@ -116,18 +116,24 @@ describe.each(RELEASES)('a cluster of release %s', release => {
       await broadcasts.subscribe();
       await broadcasts.send();
 
+      // Each stop and each mixture of releases meets the full load. Only the search keeps it up in between.
+      const whileWaiting = (work: () => Promise<void>) => (CASES > 1 ? work() : clients.underLightLoad(work));
       const replace = async (host: ClusterHost, cli: string) => {
-        await restartWith(host, cli);
-        await expectWhole(hosts);
-        await expectReplicated(hosts);
-        await broadcasts.send();
-        await expectTakeovers(hosts);
+        await host.broker.stop();
+        host.broker.cli = cli;
+        await whileWaiting(async () => {
+          await host.broker.launch();
+          await expectWhole(hosts);
+          await expectReplicated(hosts);
+          await broadcasts.send();
+          await expectTakeovers(hosts);
+        });
         await Promise.all([clients.expectProgress(), sleep(BETWEEN_MS)]);
       };
       for (let round = 0; round < ROUNDS; round++)
         for (const cli of [current, previous]) await replace(hosts[round % hosts.length], cli);
       for (const host of hosts) await replace(host, current);
-      await expectRangeVersion(hosts[0], RANGE_VERSION);
+      await whileWaiting(() => expectRangeVersion(hosts[0], RANGE_VERSION));
       await broadcasts.send();
       // This node reads both formats from its disk.
       await replace(hosts[0], current);

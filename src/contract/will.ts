@@ -81,7 +81,7 @@ export interface StoredWill {
   readonly origin?: WillOrigin | undefined;
   /** Only the nodes of a cluster write a stamp. */
   readonly stamp?: ConnectionStamp | null;
-  /** The time at which a retained will has become due, on its way to an mqtt thread. Releases up to 0.8.0 ignore it. */
+  /** The time at which a retained will has become due, if it has. Releases up to 0.8.0 ignore it. */
   readonly dueMs?: number | undefined;
 }
 

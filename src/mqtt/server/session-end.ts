@@ -108,7 +108,7 @@ class SessionEnd implements UnfinishedEnd {
   }
 
   writeWill(writer: ByteWriter): void {
-    writeCleanWill(writer, this.session, this.fate === 'publish');
+    writeCleanWill(writer, this.session, this.fate === 'publish', this.closedMs);
   }
 
   onSlot(): void {
@@ -257,8 +257,13 @@ function reportDeparture(session: Session): void {
     session.whenDispatched(() => dispatcher.statusWrites.depart(tenant, will.topic, stamp));
 }
 
-/** Appends the will of a clean session as a LeftWill. */
-export function writeCleanWill(writer: ByteWriter, session: Session, isAllowed: boolean): void {
+/** Appends the will of a clean session as a LeftWill. Only the will of a closed connection has a `dueMs`. */
+export function writeCleanWill(
+  writer: ByteWriter,
+  session: Session,
+  isAllowed: boolean,
+  dueMs?: number,
+): void {
   const { sessions, connection, identity, queue, will, stamp } = session;
   if (will === null || queue.isStored) return;
   const { tenant, clientId, user } = identity;
@@ -267,6 +272,6 @@ export function writeCleanWill(writer: ByteWriter, session: Session, isAllowed: 
     ? { clientId, user, address: connection.socket.remoteAddress, listener: '', login: '' }
     : sessions.willRights.originOf(connection, identity, will);
   will.identify(session.dispatcher.deduplicationIds);
-  writeStoredWill(WILL_WRITER.reset(), { message: will.toStoredMessage(), origin, stamp });
+  writeStoredWill(WILL_WRITER.reset(), { message: will.toStoredMessage(), origin, stamp, dueMs });
   writeLeftWill(writer, `${tenant}\0${clientId}`, WILL_WRITER.view());
 }

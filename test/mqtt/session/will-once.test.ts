@@ -152,6 +152,23 @@ describe('the will of a clean session on a lone node', () => {
     broker.advance(5000);
   }
 
+  it.each([0, 2])('at QoS %i does not replace a later message when the next start repeats it', qos => {
+    const broker = open();
+    const other = broker.connect();
+    broker.hold(broker.storePeer);
+    broker.connect({ will: { ...WILL, qos } }).cut();
+    broker.advance(200);
+    other.sendPublish('state', 'later', { qos: 1, id: 1, retain: true });
+    broker.advance(200);
+    const left = listedBy(broker);
+    expect(left).toHaveLength(1);
+    broker.release(broker.storePeer);
+    broker.pump();
+    const next = broker.crashed();
+    publishLeft(next, left);
+    expect(subscriber(next, 'state').receive()).toEqual(['later']);
+  });
+
   it.each([
     { qos: 2, retain: true },
     { qos: 1, retain: false },

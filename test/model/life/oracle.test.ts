@@ -329,6 +329,17 @@ describe('statuses', () => {
     },
   );
 
+  it('dates a status by its first arrival only if a node has stalled', () => {
+    const scene = new Scene();
+    const other = { topic: 'status/c', from: { ...PROFILE }, connection: { node: 1, readyAt: 1 } };
+    const older = scene.send({ ...other, retain: true });
+    const online = Object.assign(scene.announce().online, { seenAt: 50, acceptedAt: 50 });
+    const unretained = scene.send(other);
+    scene.receive(online, older, unretained, online).retain(online);
+    expect(scene.broken()).toEqual(['twice']);
+    expect(scene.broken({ hasTimeouts: true })).toEqual([]);
+  });
+
   it('expects the will of a persistent session a minute after a stop', () => {
     const scene = new Scene();
     const { will, online } = scene.announce();

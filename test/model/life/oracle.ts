@@ -198,8 +198,10 @@ function mayFollowDelay(
  * `before` it.
  */
 function corrects(history: History, status: Message, before: readonly Message[]): boolean {
-  // A node that has stood still notices the end of a connection only when it continues.
-  const isLate = isWill(status) && isWillOfLostNode(history, status);
+  // A node that has stood still reads its sockets, and notices their ends, only when it continues.
+  const isLate = isWill(status)
+    ? isWillOfLostNode(history, status)
+    : roundAt(history, status.sentAt).hasTimeouts;
   const dueAt = isLate ? status.seenAt! : publishedAt(status) + delayMsOf(status);
   // An earlier message without RETAIN does not change which status the subscriber is left with.
   const isEarlier = (one: Message) => (isWill(one) ? one.seenAt! : one.sentAt) < dueAt;

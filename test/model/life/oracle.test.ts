@@ -340,6 +340,25 @@ describe('statuses', () => {
     expect(scene.broken({ hasTimeouts: true })).toEqual([]);
   });
 
+  it('lets a resent QoS 2 status follow its repeat only behind a message that an outage has delayed', () => {
+    const brokenAfter = (isDelayed: boolean, copies: number, hasGaps: boolean) => {
+      const scene = new Scene({ qos: 2 });
+      const from = { ...PROFILE };
+      const older = scene.send({ topic: 'status/c', from, connection: { node: 1 }, retain: true });
+      if (!isDelayed) scene.receive(older);
+      const online = Object.assign(scene.announce().online, { isResent: true });
+      if (isDelayed) scene.receive(older);
+      return scene
+        .receive(...Array(copies).fill(online))
+        .retain(online)
+        .broken({ hasGaps });
+    };
+    expect(brokenAfter(true, 2, true)).toEqual([]);
+    expect(brokenAfter(false, 2, true)).toEqual(['twice']);
+    expect(brokenAfter(true, 3, true)).toEqual(['twice']);
+    expect(brokenAfter(true, 2, false)).toEqual(['twice']);
+  });
+
   it('expects the will of a persistent session a minute after a stop', () => {
     const scene = new Scene();
     const { will, online } = scene.announce();

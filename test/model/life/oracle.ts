@@ -115,7 +115,8 @@ function* judgeCopies(history: History, receiver: Receiver): Iterable<Violation>
       isSecond &&
       !mayComeAgain(history, receiver, message, first.at, arrival) &&
       !mayFollowDelay(history, receiver, message, first, arrival, before) &&
-      !corrects(history, message, before)
+      !corrects(history, message, before) &&
+      !followsOwnRepeat(history, receiver, message, first)
     ) {
       const last = before.slice(-4).map(({ payload }) => payload);
       const when = `at ${timeOf(first.at)} and, behind ${last.join(', ')}, at ${timeOf(arrival.at)}`;
@@ -209,6 +210,19 @@ function corrects(history: History, status: Message, before: readonly Message[])
   // Neither does one that the first copy has already followed.
   const others = before.filter((one, at) => one.retain || at > before.indexOf(status));
   return last !== status && last.retain && isLatestStatus(history, status, others);
+}
+
+/**
+ * Returns whether the only earlier copy of a resent status can have been a repeat. That needs an attempt that an outage has
+ * retained but not queued, and another retained message that has arrived since.
+ */
+function followsOwnRepeat(history: History, receiver: Receiver, status: Message, first: Arrival): boolean {
+  if (!status.isResent || !isStatus(status) || !roundAt(history, first.at).hasGaps) return false;
+  const { arrivals, earlierArrivals = [] } = receiver;
+  const earlier = [...earlierArrivals, ...arrivals]
+    .filter(({ topic, at }) => topic === status.topic && status.sentAt < at && at <= first.at)
+    .map(({ payload }) => messageOf(history, payload));
+  return earlier.indexOf(status) === earlier.length - 1 && earlier.at(-2)?.retain === true;
 }
 
 function isLatestStatus(history: History, message: Message, others: readonly Message[]): boolean {

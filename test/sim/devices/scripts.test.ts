@@ -448,6 +448,25 @@ it('a persistent subscriber gets a QoS 2 status once if only its first attempt w
   expect(heardBy(watcher)).toEqual(['a online', 'a command']);
 });
 
+it('a QoS 2 status that was only retained corrects a late will before its publisher resends it', LONG, () => {
+  const { world, time } = begin();
+  const [first, second, leader] = followerFirst(world);
+  const watcher = watch(first, 'watcher', PERSISTENT);
+  const panel = answered(connect(leader, 'panel', WITH_DELAYED_WILL), 'connack');
+  const other = answered(connect(leader, 'other', willOn('a')), 'connack');
+  time.run(1000);
+  const repairs = [first, second].map(node => world.freeze(node));
+  time.run(300);
+  other.hangUp();
+  time.run(400);
+  panel.up({ ...online('a'), payload: 'command', qos: 2 });
+  time.run(11_300);
+  for (const repair of repairs) repair();
+  time.run(11_000);
+  expect([panel.ended, packetsOf(panel, 'pubrec')]).toEqual([true, []]);
+  expect([world.retained('a'), heardBy(watcher)]).toEqual([['command'], ['a offline', 'a command']]);
+});
+
 it.each([7, 93])('a node that is cut off for %i s queues no outdated repeat', LONG, seconds => {
   const { world, time } = begin();
   const [sick, well] = followerFirst(world);

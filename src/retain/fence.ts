@@ -124,7 +124,7 @@ function wasDueEarlier(
 }
 
 /** Returns the earliest time at which the stored message can have been due. */
-function dueMsOf(setter: Setter | undefined, stored: Message | MessageHead): number {
+export function dueMsOf(setter: Setter | undefined, stored: Message | MessageHead): number {
   if (setter === undefined || !isWill(setter)) return stored.publishedAtMs;
   return setter.dueMs ?? setter.stamp.connectedMs;
 }

@@ -53,6 +53,7 @@ import { type Replay, replayOf } from '../kv/replicated/replay.js';
 import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
+import { LateWills } from './late-wills.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
@@ -112,6 +113,8 @@ export class RetainCoprocessor implements Coprocessor {
   readonly importProgress: ImportProgress;
   readonly placements: Placements;
   private readonly seenIds: SeenIds;
+  /** All ranges of a store share these, because a lookup continues from one range into the next. */
+  private readonly lateWills: LateWills;
   messages = 0;
   bytes = 0;
   readonly tenants: TenantTotals;
@@ -132,7 +135,9 @@ export class RetainCoprocessor implements Coprocessor {
     clock: Pick<Clock, 'monotonicMs'>,
     prefixes?: RetainedPrefixes,
     isLone = false,
+    lateWills = new LateWills(),
   ) {
+    this.lateWills = lateWills;
     this.isLone = isLone;
     this.rangeId = rangeId;
     this.tenants = new TenantTotals(prefixes);
@@ -183,11 +188,14 @@ export class RetainCoprocessor implements Coprocessor {
     if (fence !== undefined && isDeparture(fence)) return this.depart(tenant, key, fence, writer);
     const decision = fence && decide(fence, message, previous, isRepeated, this.clocks);
     if (isRepeated || (decision !== undefined && decision.verdict !== 'replace')) {
-      if (decision?.setter !== undefined && this.knows(SUCCESSOR_VERSION))
+      if (decision?.setter === undefined) this.noteLateWills(key, message, fence, undefined);
+      else if (this.knows(SUCCESSOR_VERSION))
         this.replaceSetter(tenant, key, previous!, decision.setter, writer);
       return decision?.verdict === 'superseded' ? STATUS.GONE : STATUS.OK;
     }
     if (previous !== undefined && this.isOutdated(request, previous, limits === undefined)) return STATUS.OK;
+    if (fence === undefined || message.payload.length === 0)
+      this.noteLateWills(key, message, fence, previous);
     const previousBytes = previous === undefined ? 0 : key.length + previous.length;
     if (message.payload.length === 0) {
       if (previous === undefined) return STATUS.OK;
@@ -217,6 +225,17 @@ export class RetainCoprocessor implements Coprocessor {
     if (due >= 0 && previousDue !== due) this.put(this.dueKey(tenant, due, message.topic), NO_BYTES, writer);
     this.countTopic(tenant, key, previous === undefined ? 1 : 0, newBytes - previousBytes);
     return STATUS.OK;
+  }
+
+  /** Call it for a message that leaves its topic without a setter, with the value that it replaces. */
+  private noteLateWills(
+    key: Uint8Array,
+    { publishedAtMs }: Message,
+    fence: RetainFence | undefined,
+    replaced: Uint8Array | undefined,
+  ): void {
+    const decidedMs = Math.max(publishedAtMs, (replaced && setterOf(replaced)?.decidedMs) ?? 0);
+    this.lateWills.note(key, fence?.dueMs ?? publishedAtMs, decidedMs);
   }
 
   private get clocks(): ClockBounds {
@@ -450,6 +469,7 @@ export class RetainCoprocessor implements Coprocessor {
         scan.findStatus(
           reader,
           topicKey(this.key, SERVICE.RETAINED, tenant, KIND_TOPIC, filters[at]!).view(),
+          this.lateWills,
         );
       return;
     }

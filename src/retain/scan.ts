@@ -6,6 +6,8 @@ import { MessageHead, remainingSeconds } from '../contract/message.js';
 import { beginPage, endPage, writeStatusHead } from '../contract/retain.js';
 import type { KvReader } from '../kv/engine/engine.js';
 import { prefixEnd } from '../kv/keys.js';
+import { dueMsOf } from './fence.js';
+import type { LateWills } from './late-wills.js';
 import { setterOf } from './setter.js';
 import type { FilterWalk } from './topic-key.js';
 
@@ -77,13 +79,15 @@ export class Scan {
     endPage(output, countAt, this.count - count, undefined);
   }
 
-  findStatus(reader: KvReader, key: Uint8Array): void {
+  findStatus(reader: KvReader, key: Uint8Array, lateWills: LateWills): void {
     this.visits++;
     const value = reader.get(key);
     const setter = value && setterOf(value);
     if (setter === undefined || this.hasExpired(value!)) return writeStatusHead(this.output, null);
     const isConcurrent = setter.isConcurrent === true;
-    writeStatusHead(this.output, { decidedMs: setter.decidedMs, client: setter.stamp.client, isConcurrent });
+    this.message.read(this.reader.over(value!));
+    const decidedMs = Math.max(setter.decidedMs, lateWills.decidedMsFor(key, dueMsOf(setter, this.message)));
+    writeStatusHead(this.output, { decidedMs, client: setter.stamp.client, isConcurrent });
     this.take(value!);
   }
 

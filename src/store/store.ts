@@ -40,6 +40,7 @@ import { RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { RetainLimits } from '../retain/commands.js';
+import { LateWills } from '../retain/late-wills.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -154,6 +155,7 @@ export class StoreRanges {
   readonly survey: Survey;
   private readonly wire: GatewayWire;
   private readonly dueWork: DueWork;
+  private readonly lateWills = new LateWills();
   /** The number of requests received from mqtt threads. */
   requests = 0;
   readonly expiryLimits = new ExpiryLimits();
@@ -270,6 +272,7 @@ export class StoreRanges {
         this.options.env.clock,
         this.options.retainedPrefixes,
         this.options.isLone,
+        this.lateWills,
       );
     if (service === SERVICE.MAP) return new MapCoprocessor(range);
     const name = `0x${service.toString(16)}`;

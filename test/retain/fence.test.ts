@@ -1,11 +1,15 @@
 import { describe, expect, it } from 'vitest';
+import { NO_BYTES } from '../../src/base/bytes.js';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import {
   aliveMsWithoutDevice,
   departureFence,
+  hasStatuses,
+  readStatusHead,
   SET_BY,
   writeClearUnlessLater,
   writeRetain,
+  writeStatusLookup,
 } from '../../src/contract/retain.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import {
@@ -34,6 +38,13 @@ function set(store: StoreHarness, payload: string, setter: Setter, topic = 'stat
 
 const retainedIn = (store: StoreHarness, filter = '#') =>
   page(store, filter).messages.map(one => Buffer.from(one.payload).toString());
+
+function decidedMsOf(store: StoreHarness, topic: string): number {
+  const request = { tenant: TENANT, nowMs: 0, messagesMax: 1, bytesMax: 1000, cursor: NO_BYTES };
+  const reply = store.call(1, OP.RETAIN_LOOKUP, writer => writeStatusLookup(writer, request, [topic]));
+  expect([reply.u8(), hasStatuses(reply)]).toEqual([STATUS.OK, true]);
+  return readStatusHead(reply)!.decidedMs;
+}
 
 const permutations = items =>
   items.length === 0
@@ -159,6 +170,35 @@ describe('a topic that clients share', () => {
       for (const at of order) set(store, `${at}`, events[at], order.join());
       expect(retainedIn(store, order.join()), order.join()).toEqual([`${count - 1}`]);
     }
+  });
+
+  // A subscriber that has got the will last gets the status again only when the store shows that it has decided on the will.
+  it.each(['offline', ''])(
+    'reports the time of the late will "%s" with the status that outdates it',
+    will => {
+      const store = new StoreHarness();
+      const writes = {
+        earlier: topic => set(store, 'earlier', event(1, 100_000, 100_100, CLIENT), topic),
+        will: topic => set(store, will, event(1, 100_000, 101_000, WILL), topic),
+        plain: topic => store.call(1, OP.RETAIN_SET, setRequest(topic, 'plain', { publishedAtMs: 101_500 })),
+        deletion: topic => store.call(1, OP.RETAIN_SET, setRequest(topic, '', { publishedAtMs: 101_600 })),
+      };
+      for (const topic of new Set(
+        permutations(Object.keys(writes)).flatMap(order => [1, 2, 3, 4].map(n => order.slice(0, n).join())),
+      )) {
+        for (const name of topic.split(',')) writes[name](topic);
+        set(store, 'online', event(2, 119_000, 119_900, CLIENT), topic);
+        expect(retainedIn(store, topic), topic).toEqual(['online']);
+        expect(decidedMsOf(store, topic), topic).toBe(topic.includes('will') ? 120_000 : 119_900);
+      }
+    },
+  );
+
+  it('does not report the time of an empty will with a status that was due before it', () => {
+    const store = new StoreHarness();
+    set(store, '', event(1, 100_000, 119_950, WILL));
+    set(store, 'online', event(2, 119_000, 119_900, CLIENT));
+    expect(decidedMsOf(store, 'state')).toBe(119_900);
   });
 
   it.each([SUCCESSOR_VERSION, DUE_ORDER_VERSION])(

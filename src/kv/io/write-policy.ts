@@ -272,8 +272,11 @@ export class WritePolicy {
 
   /** Replaces a full segment or a full buffer, and lets the reserve follow the buffers. */
   private makeRoom(): void {
-    const { log, isStepped, writeBack, reserve } = this.data;
-    const writeBytes = Math.min(1.5 * this.writeValueBytes, LOG_BYTES / 3) + COMMIT_PAGES * this.pageBytes;
+    const { log, buffer, isStepped, writeBack, reserve } = this.data;
+    // A value that does not fit beside the room for the buffer's pages would go to the data file, in a commit of its own.
+    const bufferBytes = this.allowsSteps && !isStepped ? buffer.bytes + buffer.keys * this.pageBytes : 0;
+    const writeBytes =
+      Math.min(1.5 * this.writeValueBytes + bufferBytes, LOG_BYTES / 3) + COMMIT_PAGES * this.pageBytes;
     const isSegmentFull = log!.freeBytes < Math.max(SEGMENT_FREE_SHARE * LOG_BYTES, writeBytes);
     if (isSegmentFull || (isStepped && writeBack === undefined && this.fill >= 1)) return this.nextSegment();
     const { bytes } = reserve;

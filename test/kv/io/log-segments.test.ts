@@ -10,10 +10,11 @@ import { freeBytesOf } from '../../../src/kv/io/disk.js';
 import type { Damage } from '../../../src/kv/io/lmdb-check.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
 import { SHORT_LIVED } from '../../../src/kv/io/log-segments.js';
+import { PAGE_BYTES } from '../../../src/kv/io/page-size.js';
 import { salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { RECORD_RANGE_AT, readOrdered53, recordKey } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
-import { RECORD, SEGMENTS_VERSION } from '../../../src/kv/replicated/records.js';
+import { RECORD, SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../../../src/kv/replicated/records.js';
 import { lacks } from '../../requirements.js';
 
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
@@ -118,6 +119,15 @@ describe('the segments of a redo log', () => {
     expect([filesOf(), isInDataFile(50)]).toEqual([['redo.1', 'redo.2'], false]);
     kill();
     for (const one of [engine, open('killed')]) expect(numbersIn(one)).toEqual([1, 98, 99, 100]);
+  });
+
+  it('change before the large pages of a commit leave no room for a value', () => {
+    const engine = append(open('live', { pageBytes: PAGE_BYTES.large }), 1);
+    engine.second(WRITE_BACK_VERSION);
+    for (const number of numbers(2, 150))
+      engine.writeUnflushed(writer => writer.put(keyOf(number), Buffer.alloc(VALUE_BYTES / 4, '<small>')));
+    expect(filesOf().length).toBeGreaterThan(2);
+    expect(fs.readFileSync(join(root, 'live/data.mdb')).includes('<small>')).toBe(false);
   });
 
   it('are at most twelve, and then pass their oldest values to the data file', LONG, () => {

@@ -111,3 +111,17 @@ it('scans do not pass over the same removed entries again and again', () => {
   expect(entriesIn(buffer, all)).toEqual([]);
   expect(visits).toBeLessThan(4 * 1500);
 });
+
+it('keeps its grown memory while large writes recur, and then frees it without losing a change', () => {
+  const buffer = new WriteBuffer(new MemoryEngine(), 16);
+  const memoryOf = () => buffer.since(0).buffer;
+  buffer.put(numbered(1), Buffer.alloc(100_000));
+  const grown = memoryOf();
+  buffer.truncate(0);
+  buffer.put(numbered(2), Buffer.of(7));
+  buffer.trim();
+  expect(memoryOf() === grown).toBe(true);
+  buffer.trim();
+  expect(memoryOf().byteLength).toBeLessThan(100_000);
+  expect([buffer.get(numbered(1)), buffer.get(numbered(2))?.[0]]).toEqual([undefined, 7]);
+});

@@ -8,7 +8,7 @@ const REMOVED = 0xffff_ffff;
 export const CHANGE_HEAD_BYTES = 8;
 /** A scan jumps over a run of removals from this length on, which is worth a new cursor. */
 const JUMP_SLOTS_MIN = 3;
-/** An emptied buffer gives its memory back if that has grown by more than this factor. */
+/** A buffer keeps unused memory that has grown by up to this factor. */
 const KEPT_GROWTH_MAX = 4;
 
 export type ChangeSink = Pick<KvWriter, 'put' | 'remove'>;
@@ -30,6 +30,8 @@ export class WriteBuffer implements KvWriter {
   private changes: ByteWriter;
   /** True if a snapshot may still read `changes`. */
   private isShared = false;
+  /** The largest size that the buffer has had since the last `trim`, apart from its present one. */
+  private peakBytes = 0;
   private readonly capacityBytes: number;
   private readonly reader = new ByteReader();
 
@@ -132,11 +134,27 @@ export class WriteBuffer implements KvWriter {
   /** Undoes the changes that were made since the buffer had the size `bytes`. Unless that is 0, no snapshot may have them. */
   truncate(bytes: number): void {
     if (bytes === this.bytes) return;
-    if (bytes === 0 && (this.isShared || this.changes.bytes.length > KEPT_GROWTH_MAX * this.capacityBytes)) {
-      this.changes = new ByteWriter(this.capacityBytes);
-      this.isShared = false;
-    }
+    this.peakBytes = Math.max(this.peakBytes, this.bytes);
+    if (bytes === 0 && this.isShared) return this.renewMemory(0);
     this.changes.length = bytes;
+    this.renewIndex();
+  }
+
+  /** Frees the grown memory of a small buffer, unless it was needed since the last call. Growing again costs full collections. */
+  trim(): void {
+    const keptBytes = KEPT_GROWTH_MAX * this.capacityBytes;
+    const isUnused = this.bytes <= this.capacityBytes && this.peakBytes <= keptBytes;
+    if (isUnused && this.changes.bytes.length > keptBytes) this.renewMemory(this.bytes);
+    this.peakBytes = 0;
+  }
+
+  private renewMemory(keptBytes: number): void {
+    this.changes = new ByteWriter(this.capacityBytes).raw(this.changes.bytes, 0, keptBytes);
+    this.isShared = false;
+    this.renewIndex();
+  }
+
+  private renewIndex(): void {
     this.index = new ChangeIndex(this.changes);
     this.liveBytes = 0;
     this.indexFrom(0);

@@ -195,6 +195,7 @@ export class WritePolicy {
     const hasSpace = this.diskBytes >= DISK_BYTES_MIN.firstSegment;
     this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
+    buffer.trim();
     if (log === undefined) return;
     data.flush();
     const isShort = !log.takesRecords || this.diskBytes < DISK_BYTES_MIN[segments ? 'segments' : 'log'];

@@ -465,14 +465,17 @@ export class ProposalQueue<Call = number> {
     this.resendsUntilMs = this.clock.monotonicMs() + RESEND_MS;
     for (const waiter of waiters.take()) waiters.push({ ...waiter, upTo: Number.POSITIVE_INFINITY });
     for (const batch of inFlight) if (!batch.isTimedOut) this.timeOutBatch(batch);
-    for (let left = waiting.length; left > 0; left--) {
-      const batch = waiting.shift()!;
-      this.heldBytes -= batch.commands.length;
-      const kept = batch.isTimedOut ? batch : this.timeOutBatch(batch);
-      if (kept === undefined) continue;
-      this.heldBytes += kept.commands.length;
-      waiting.push(kept);
+    // The owner may submit commands when it learns of a time-out, and those belong behind the kept ones.
+    const kept: Batch<Call>[] = [];
+    const count = waiting.length;
+    for (let i = 0; i < count; i++) {
+      const batch = waiting.at(i)!;
+      const rest = batch.isTimedOut ? batch : this.timeOutBatch(batch);
+      if (rest !== undefined) kept.push(rest);
     }
+    for (let i = 0; i < count; i++) this.heldBytes -= waiting.shift()!.commands.length;
+    for (const { commands } of kept) this.heldBytes += commands.length;
+    waiting.prepend(kept);
     this.assertHeldBytes();
   }
 

@@ -27,6 +27,7 @@ class Caller {
       },
       timedOut: (_caller, callId) => {
         this.timedOut.push(callId);
+        this.onTimedOut?.();
         return this.mustApply;
       },
     };
@@ -217,6 +218,25 @@ describe('a proposal queue', () => {
     run(cluster, 8_000);
     expect(caller.applied).toEqual([-1, -2]);
     expect(logOf(cluster)).toEqual(['s10:1', 's10:2']);
+  });
+
+  it('keeps timed-out commands ahead of those that their owner submits meanwhile', () => {
+    const cluster = begin();
+    const caller = new Caller(cluster, 0, 10);
+    const submit = () => {
+      caller.add();
+      caller.queue.cut();
+    };
+    caller.mustApply = true;
+    caller.onTimedOut = submit;
+    cluster.cut(0);
+    run(cluster, 5_000);
+    for (let left = 3; left > 0; left--) submit();
+    run(cluster, REFUSE_AFTER_MS + 1_000);
+    expect(caller.timedOut).toEqual([1, 2, 3]);
+    cluster.cuts.clear();
+    run(cluster, 8_000);
+    expect(logOf(cluster)).toEqual([1, 2, 3, 4, 5, 6].map(number => `s10:${number}`));
   });
 
   it('applies commands once and in order despite loss, duplication, partitions and crashes', {

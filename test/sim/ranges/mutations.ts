@@ -33,8 +33,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/kv/propose/proposal-queue',
-        'const kept = batch.isTimedOut ?',
-        'const kept = batch.isTimedOut || batch.dueMs > this.clock.monotonicMs() ?',
+        'const rest = batch.isTimedOut ?',
+        'const rest = batch.isTimedOut || batch.dueMs > this.clock.monotonicMs() ?',
       ),
     ],
   },

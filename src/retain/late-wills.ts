@@ -1,3 +1,4 @@
+import { RecentMap } from '../base/recent-map.js';
 import { latin1 } from '../kv/keys.js';
 
 const BYTES_MAX = 4 * 1024 * 1024;
@@ -19,19 +20,14 @@ interface Note {
  * Only lookups read these notes, so replicas stay deterministic. At the bound, the older half is forgotten.
  */
 export class LateWills {
-  private recent = new Map<string, Note>();
-  private older = new Map<string, Note>();
-  private recentBytes = 0;
+  private readonly notes = new RecentMap<Note>(BYTES_MAX / 2, name => NOTE_BYTES + name.length);
 
   /** Notes that a topic without a setter has decided on messages up to `decidedMs`, of which none was due after `dueMs`. */
   note(key: Uint8Array, dueMs: number, decidedMs: number): void {
     if (decidedMs <= dueMs) return;
     const name = latin1(key);
-    const last = this.get(name);
-    if (2 * this.recentBytes > BYTES_MAX)
-      [this.older, this.recent, this.recentBytes] = [this.recent, new Map(), 0];
-    if (!this.recent.has(name)) this.recentBytes += NOTE_BYTES + name.length;
-    this.recent.set(name, {
+    const last = this.notes.get(name);
+    this.notes.set(name, {
       dueMs: Math.max(dueMs, last?.dueMs ?? 0),
       decidedMs: Math.max(decidedMs, last?.decidedMs ?? 0),
     });
@@ -39,11 +35,7 @@ export class LateWills {
 
   /** Returns the time of the noted wills if a status that was due at `dueMs` outdates them, and otherwise 0. */
   decidedMsFor(key: Uint8Array, dueMs: number): number {
-    const note = this.recentBytes === 0 ? undefined : this.get(latin1(key));
+    const note = this.notes.isEmpty ? undefined : this.notes.get(latin1(key));
     return note !== undefined && note.dueMs <= dueMs ? note.decidedMs : 0;
-  }
-
-  private get(name: string): Note | undefined {
-    return this.recent.get(name) ?? this.older.get(name);
   }
 }

@@ -1,3 +1,4 @@
+import { RecentMap } from '../../base/recent-map.js';
 import type { Disconnect } from '../../clients/clients.js';
 import { deviceKey } from '../../clients/device-record.js';
 import type { ClientKey } from '../../clients/scan.js';
@@ -32,8 +33,8 @@ interface LastLogin {
 export class DisconnectLog {
   /** Null if the node keeps no records. */
   ended: EndedConnections | null = null;
-  private readonly logins = new Latest<LastLogin>(LOGINS_MIN);
-  private readonly refusals = new Latest<Refusal>(REFUSALS_MIN);
+  private readonly logins = new RecentMap<LastLogin>(LOGINS_MIN);
+  private readonly refusals = new RecentMap<Refusal>(REFUSALS_MIN);
   private readonly limits: TenantLimits;
 
   /** `limits` are those of a client without a tenant. */
@@ -77,30 +78,5 @@ export class DisconnectLog {
   forget(prefix: string): void {
     this.logins.deleteAll(prefix);
     this.refusals.deleteAll(prefix);
-  }
-}
-
-/** A map that forgets its older half whenever its newer half is full. */
-class Latest<Value> {
-  private readonly half: number;
-  private newer = new Map<string, Value>();
-  private older = new Map<string, Value>();
-
-  constructor(half: number) {
-    this.half = half;
-  }
-
-  set(key: string, value: Value): void {
-    if (this.newer.size === this.half) [this.older, this.newer] = [this.newer, new Map()];
-    this.newer.set(key, value);
-  }
-
-  get(key: string): Value | undefined {
-    return this.newer.get(key) ?? this.older.get(key);
-  }
-
-  deleteAll(prefix: string): void {
-    for (const half of [this.newer, this.older])
-      for (const key of half.keys()) if (key.startsWith(prefix)) half.delete(key);
   }
 }

@@ -23,12 +23,15 @@ export function linksOf(
   });
 }
 
-/** Returns the anchors that GitHub gives to the headings of a page. */
+/** Returns the anchors of a page: those that GitHub gives to its headings, and those written as `<a id="NAME"></a>`. */
 export function anchorsOf(page: string): string[] {
-  return [...prose(page).matchAll(/^#+ (.*)$/gm)].map(([, heading]) =>
+  const text = prose(page);
+  const explicit = [...text.matchAll(/<a id="([^"]+)"><\/a>/g)].map(([, id]) => id!);
+  const ofHeadings = [...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) =>
     heading!
       .toLowerCase()
       .replace(/[^\p{L}\p{N} _-]/gu, '')
       .replaceAll(' ', '-'),
   );
+  return [...ofHeadings, ...explicit];
 }

@@ -7,9 +7,9 @@ import { isClusterKey } from '../underlay/io/cluster-key.js';
 import { isSeed } from '../underlay/io/resolve.js';
 import { CLUSTER_KEYS_MAX } from '../underlay/io/seal.js';
 import type { StreamTls } from '../underlay/io/stream-tls.js';
-import type { Config } from './config.js';
 import { oidcErrors } from './oidc-checks.js';
 import { shownValue } from './redaction.js';
+import type { Config } from './schema.js';
 import { isLoopback } from './security.js';
 
 /** Resolves and checks the rules that involve several keys of `cluster.*`, `rpc.*` and `admin.*`. */

@@ -1,7 +1,6 @@
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import type { z } from 'zod';
 import { ShoalError } from '../base/errors.js';
 import { readWrittenSync, withHome } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
@@ -22,7 +21,7 @@ import {
 import { queueErrors } from './queues.js';
 import { withAmounts, withReadFields } from './readings.js';
 import { HIDDEN, shownUrl, shownValue } from './redaction.js';
-import { configSchema } from './schema.js';
+import { type Config, configSchema } from './schema.js';
 import { resolveHosts } from './security.js';
 import { resolveServices } from './services.js';
 import { type Given, readAssignments, readEnvironment, readValues, readYaml } from './sources.js';
@@ -71,8 +70,7 @@ import type { KeyFacts } from './values.js';
  * - An error names the key, the value, its source and the allowed values, so that nobody has to look them up.
  */
 
-/** The effective configuration: complete, valid and structured-cloneable. */
-export type Config = z.infer<typeof configSchema>;
+export type { Config };
 
 export interface ConfigInput {
   /** Path of a YAML file. */

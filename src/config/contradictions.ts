@@ -1,5 +1,5 @@
-import type { Config } from './config.js';
 import { loginWarnings } from './login-warnings.js';
+import type { Config } from './schema.js';
 
 /** The most bytes that a queued message needs beyond its packet, for subscription identifiers and timestamps. */
 const QUEUED_OVERHEAD_BYTES = 4096;

@@ -1,6 +1,5 @@
 import { resolve } from 'node:path';
 import { z } from 'zod';
-import type { Config } from './config.js';
 import { unknownKeyText } from './keys.js';
 import {
   authOf,
@@ -13,6 +12,7 @@ import {
   type TlsListenerSettings,
   takesCertificates,
 } from './listeners.js';
+import type { Config } from './schema.js';
 import { namedListener } from './schema.js';
 
 /** Linux and macOS cut a longer path short without an error. */

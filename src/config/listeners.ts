@@ -1,6 +1,5 @@
 import type { z } from 'zod';
-import type { Config } from './config.js';
-import type { namedListener } from './schema.js';
+import type { Config, namedListener } from './schema.js';
 import { type ChainName, configuredSources } from './stored-chains.js';
 
 /** Lists the configured listeners, and works out the access settings of each. */

@@ -3,8 +3,8 @@
  * start.
  */
 import { admitsOtherSpellings } from '../auth/chain/sql-template.js';
-import type { Config } from './config.js';
 import { authOf, type ListenerSettings, listenersOf } from './listeners.js';
+import type { Config } from './schema.js';
 import { isLoopback } from './security.js';
 import { type CheckedChain, withChains } from './stored-chains.js';
 

@@ -2,9 +2,9 @@ import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
 import { isObject } from '../base/json.js';
-import type { Config } from './config.js';
 import { factsOf } from './keys.js';
 import { authOf, type ListenerSettings, listenersOf } from './listeners.js';
+import type { Config } from './schema.js';
 import { assertSecure, isLoopback } from './security.js';
 
 /** Decides which differences between two configurations a running node takes, and which wait for a restart. */

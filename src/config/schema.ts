@@ -624,3 +624,6 @@ export const configSchema = z.strictObject({
   limits: section(LIMITS),
   features: section(FEATURES),
 });
+
+/** The effective configuration: complete, valid and structured-cloneable. */
+export type Config = z.infer<typeof configSchema>;

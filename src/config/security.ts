@@ -1,5 +1,4 @@
 import { ShoalError } from '../base/errors.js';
-import type { Config } from './config.js';
 import {
   authOf,
   isAuthenticated,
@@ -7,6 +6,7 @@ import {
   requiresCertificates,
   takesCertificates,
 } from './listeners.js';
+import type { Config } from './schema.js';
 
 /**
  * Keeps the broker safe by default: without authentication it is reachable only from its own machine, unless the

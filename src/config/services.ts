@@ -1,4 +1,4 @@
-import type { Config } from './config.js';
+import type { Config } from './schema.js';
 
 /** The modules that a node must run itself unless it is in a cluster. */
 const NEEDED = ['mqtt', 'inbox', 'retain'] as const;

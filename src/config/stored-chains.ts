@@ -1,5 +1,5 @@
 /** Combines the configuration with the chains that are stored in the cluster. The mqtt threads load this file, so it imports no zod. */
-import type { Config } from './config.js';
+import type { Config } from './schema.js';
 
 export const CHAIN_NAMES = ['login', 'rights'] as const;
 export type ChainName = (typeof CHAIN_NAMES)[number];

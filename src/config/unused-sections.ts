@@ -1,5 +1,5 @@
 /** Finds the sections that have keys, but no effect, because nothing has switched them on. */
-import type { Config } from './config.js';
+import type { Config } from './schema.js';
 
 interface Switch {
   /** The sections or keys that depend on the switch. */

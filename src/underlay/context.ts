@@ -1,7 +1,7 @@
 import type { Env } from '../base/env.js';
 import type { LocalHealth } from './detector/health.js';
+import type { UnderlayCounters, UnderlayTiming } from './machine.js';
 import type { Outbox } from './outbox.js';
-import type { UnderlayCounters, UnderlayTiming } from './underlay.js';
 import type { OwnRecord } from './view/own-record.js';
 
 /** The state that all parts of one underlay state machine share. */

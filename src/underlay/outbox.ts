@@ -1,6 +1,6 @@
+import type { Send } from './machine.js';
 import type { Address, HostId, Message, Path } from './message.js';
 import { DATAGRAM_BYTES_MAX } from './transport.js';
-import type { Send } from './underlay.js';
 import { messageBytes, PACKET_BYTES } from './wire/message-size.js';
 
 /** The byte budget for the messages of one datagram. */

@@ -1,5 +1,5 @@
 import { TIMINGS } from '../base/timings.js';
-import type { UnderlayTiming } from './underlay.js';
+import type { UnderlayTiming } from './machine.js';
 
 /**
  * The defaults. One probe a second with half a second for its direct reply finds a dead host in about a second,

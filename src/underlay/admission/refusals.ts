@@ -1,6 +1,6 @@
 import type { Env } from '../../base/env.js';
+import type { Refusal } from '../machine.js';
 import type { Address } from '../message.js';
-import type { Refusal } from '../underlay.js';
 
 /** Rows that are kept; the one that was quiet for longest is dropped. */
 export const REFUSALS_MAX = 256;

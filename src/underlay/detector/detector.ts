@@ -1,9 +1,9 @@
 import type { Env } from '../../base/env.js';
 import { below } from '../chance.js';
 import type { Context } from '../context.js';
+import type { UnderlayCounters, UnderlayTiming } from '../machine.js';
 import type { Address, HostId, Path } from '../message.js';
 import type { Outbox } from '../outbox.js';
-import type { UnderlayCounters, UnderlayTiming } from '../underlay.js';
 import type { Link, Member } from '../view/members.js';
 import type { OwnRecord } from '../view/own-record.js';
 import type { View } from '../view/view.js';

@@ -1,6 +1,6 @@
 import type { Timed } from '../deadline-heap.js';
+import type { UnderlayTiming } from '../machine.js';
 import type { HostId } from '../message.js';
-import type { UnderlayTiming } from '../underlay.js';
 import type { Member } from '../view/members.js';
 
 /** Suspicion time-out of a small cluster in probe intervals; grows with the logarithm of the size. */

@@ -1,7 +1,7 @@
 import type { Random } from '../../base/env.js';
 import { below, jittered } from '../chance.js';
+import type { UnderlayTiming } from '../machine.js';
 import type { HostId, HostRecord } from '../message.js';
-import type { UnderlayTiming } from '../underlay.js';
 import { isLater } from '../view/host-record.js';
 
 /** Lost hosts that are looked for; above that, the one that was lost first is given up. There is no time limit. */

@@ -1,10 +1,10 @@
 import type { Env } from '../../base/env.js';
 import { below } from '../chance.js';
 import type { Context } from '../context.js';
+import type { UnderlayCounters } from '../machine.js';
 import type { Address, HostId, HostRecord, Message, Path } from '../message.js';
 import { DATAGRAM_BUDGET_BYTES, type Outbox } from '../outbox.js';
 import { Pace } from '../pace.js';
-import type { UnderlayCounters } from '../underlay.js';
 import { isHostId, isHostRecord, isIncarnation } from '../view/host-record.js';
 import type { Member } from '../view/members.js';
 import type { OwnRecord } from '../view/own-record.js';

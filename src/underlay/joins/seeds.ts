@@ -1,7 +1,7 @@
 import type { Random } from '../../base/env.js';
 import { jittered } from '../chance.js';
+import type { SeedState, UnderlayTiming } from '../machine.js';
 import type { Address, HostId, Path } from '../message.js';
-import type { SeedState, UnderlayTiming } from '../underlay.js';
 
 /** Seeds that are kept; the rest of a longer list is not asked. */
 export const SEEDS_MAX = 256;

@@ -1,9 +1,9 @@
 import type { Env } from '../../base/env.js';
 import { below } from '../chance.js';
 import type { Context } from '../context.js';
+import type { UnderlayCounters, UnderlayTiming } from '../machine.js';
 import type { Message } from '../message.js';
 import { DATAGRAM_BUDGET_BYTES, type Outbox, type PendingPacket } from '../outbox.js';
-import type { UnderlayCounters, UnderlayTiming } from '../underlay.js';
 import type { Member } from './members.js';
 import type { View } from './view.js';
 

@@ -1,6 +1,6 @@
 import type { Suspicion } from '../detector/suspicion.js';
+import type { HostView } from '../machine.js';
 import type { Address, GoneReason, HostId, HostRecord } from '../message.js';
-import type { HostView } from '../underlay.js';
 import { isLater } from './host-record.js';
 import { IdTable } from './id-table.js';
 

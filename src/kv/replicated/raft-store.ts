@@ -34,7 +34,8 @@ import { type Creation, type Destruction, ReplicaTable } from './replica-table.j
 import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
-import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
+import { Turn } from './turn.js';
+import { mustFlush, mustWrite, type TurnBatch } from './turn-batch.js';
 
 /**
  * Runs all replicas of one store on one engine and one thread. It has no threads, timers or clock of its own.
@@ -44,7 +45,7 @@ import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
  * wait for the disk. It then writes everything in one transaction, with one flush for all ranges. Once that is durable,
  * it sends the remaining messages and reports the outcomes. Each peer gets at most two frames per turn. No transaction
  * starts before the previous one is durable, so nobody relies on data that a crash could undo. Some turns need no
- * flush of their own (`mustFlush` in turn.ts).
+ * flush of their own (`mustFlush` in turn-batch.ts).
  *
  * Quiescent replicas are on no work list, so a thousand of them add nothing to a tick. Heartbeats between stores show
  * that their leaders are alive (liveness.ts).
@@ -68,7 +69,7 @@ import { mustFlush, mustWrite, Turn, type TurnBatch } from './turn.js';
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
  *   run-history.ts                detecting that the store was put back to an older copy
- *   turn.ts                       a turn's transaction, and when its flush can be deferred
+ *   turn.ts, turn-batch.ts        a turn's transaction, and when its flush can be deferred
  *   commit-pacer.ts               when new proposals wait for others, to share a commit
  *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
  *   identity.ts, records.ts       the store's id, the kinds of records, and their versions

@@ -302,7 +302,7 @@ export class Replica {
     );
   }
 
-  /** True if that transaction must be flushed (turn.ts). */
+  /** True if that transaction must be flushed (turn-batch.ts). */
   get mustFlush(): boolean {
     const { ready, state } = this;
     if (ready === undefined || this.install !== undefined || this.raft.isHeldBack) return true;

@@ -1,26 +1,11 @@
 import { clean, type Finding, NAMES_MAX, nameOf, note, wrong } from '../../control/finding.js';
-import type { RpcResult } from '../../rpc/failure.js';
-import type { Address, HostId } from '../../underlay/message.js';
-import type { NodeReport } from './contacts.js';
+import type { Address } from '../../underlay/message.js';
+import type { NodeContact, NodeContacts } from './contacts.js';
 import type { Reached } from './reach.js';
 import { tcpText } from './reach.js';
 import type { MemberRow, MembersReport } from './report.js';
 
 /** Produces the doctor's findings about RPC between nodes, and relays the findings of other nodes. */
-
-/** The state of another host as a target of RPC calls. */
-export interface NodeContact {
-  /** The RPC address that the host announces, or undefined if it announces no services. */
-  readonly address: Address | undefined;
-  /** True if the host has announced that it is shutting down. */
-  readonly isDraining: boolean;
-  /** True if the last connection to the host broke or could not be opened. */
-  readonly isBroken: boolean;
-  /** The result of the report request that was just sent, or undefined if the host was not asked. */
-  readonly answer: RpcResult<NodeReport> | undefined;
-}
-
-export type NodeContacts = ReadonlyMap<HostId, NodeContact>;
 
 interface DoctorInput {
   readonly report: MembersReport;

@@ -5,7 +5,6 @@ import { methodPath } from '../../rpc/service.js';
 import type { ServerRow } from '../../rpc/service-view.js';
 import type { RpcTransport } from '../../rpc/transport.js';
 import type { Address, HostId } from '../../underlay/message.js';
-import type { NodeContact, NodeContacts } from './calls-doctor.js';
 
 const amount = z.number().min(0);
 
@@ -30,6 +29,20 @@ export const nodeReport = z.object({
 export type NodeReport = z.infer<typeof nodeReport>;
 export type Setting = NodeReport['settings'][number];
 export type Reports = ReadonlyMap<HostId, RpcResult<NodeReport>>;
+
+/** The state of another host as a target of RPC calls. */
+export interface NodeContact {
+  /** The RPC address that the host announces, or undefined if it announces no services. */
+  readonly address: Address | undefined;
+  /** True if the host has announced that it is shutting down. */
+  readonly isDraining: boolean;
+  /** True if the last connection to the host broke or could not be opened. */
+  readonly isBroken: boolean;
+  /** The result of the report request that was just sent, or undefined if the host was not asked. */
+  readonly answer: RpcResult<NodeReport> | undefined;
+}
+
+export type NodeContacts = ReadonlyMap<HostId, NodeContact>;
 
 /** Asks one host for its report over a new connection, because the known state of the shared one may be seconds old. */
 export function requestOverNewConnection(

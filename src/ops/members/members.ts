@@ -8,8 +8,9 @@ import type { RpcResult } from '../../rpc/failure.js';
 import type { Rpc } from '../../rpc/rpc.js';
 import type { Directive } from '../../rpc/traffic.js';
 import type { HostRecord } from '../../underlay/message.js';
-import { isUnreachable, type NodeContacts } from './calls-doctor.js';
+import { isUnreachable } from './calls-doctor.js';
 import { CommonSettings } from './common-settings.js';
+import type { NodeContacts } from './contacts.js';
 import {
   contactsOf,
   type NodeReport,

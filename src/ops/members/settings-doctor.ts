@@ -1,6 +1,6 @@
 import { TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
 import { clean, type Finding, list, NAMES_MAX, note, wrong } from '../../control/finding.js';
-import type { NodeContacts } from './calls-doctor.js';
+import type { NodeContacts } from './contacts.js';
 import type { MembersReport } from './report.js';
 
 /** The names of the nodes that have each value of one setting. */

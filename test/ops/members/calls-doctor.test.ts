@@ -1,12 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import {
-  callFindings,
-  elsewhere,
-  isUnreachable,
-  type NodeContact,
-  type NodeContacts,
-} from '../../../src/ops/members/calls-doctor.js';
-import type { NodeReport } from '../../../src/ops/members/contacts.js';
+import { callFindings, elsewhere, isUnreachable } from '../../../src/ops/members/calls-doctor.js';
+import type { NodeContact, NodeContacts, NodeReport } from '../../../src/ops/members/contacts.js';
 import { contactsOf } from '../../../src/ops/members/contacts.js';
 import type { Reached } from '../../../src/ops/members/reach.js';
 import type { RpcFailure } from '../../../src/rpc/failure.js';

@@ -2,8 +2,8 @@ import { runMatchWorker } from '../node/threads/match-worker.js';
 import { type Embedder, type MqttWorkerInput, runMqttWorker } from '../node/threads/mqtt-worker.js';
 import type { StoreWorkerInput } from '../node/threads/store-control.js';
 import { runStoreWorker } from '../node/threads/store-worker.js';
+import type { OpenPool, TaskPool } from '../node/threads/task.js';
 import { asTask } from '../node/threads/task.js';
-import type { OpenPool, TaskPool } from '../node/threads/threads.js';
 
 /** Runs the node's workers as tasks of this thread. With 3 threads, only the mqtt worker runs here. */
 export async function poolsFor(embedder: Embedder, threads: 1 | 3): Promise<OpenPool> {

@@ -105,7 +105,8 @@ import {
   standaloneMemory,
 } from './threads/standalone-memory.js';
 import { Supervisor } from './threads/supervisor.js';
-import { errorOf, type OpenPool, type Role, type TaskPool, Thread } from './threads/threads.js';
+import type { OpenPool, Role, TaskPool } from './threads/task.js';
+import { errorOf, Thread } from './threads/threads.js';
 import { Watchdog } from './threads/watchdog.js';
 
 /** A broker that accepts clients. */

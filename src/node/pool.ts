@@ -1,5 +1,5 @@
 import { Piscina } from 'piscina';
-import type { Role, TaskPool } from './threads/threads.js';
+import type { Role, TaskPool } from './threads/task.js';
 
 /**
  * The size of V8's young generation (three semi-spaces) for each role, in MiB. It grows to this size under load and

@@ -14,7 +14,8 @@ import { type LinksControl, type LinksInput, NODE_LINK_BYTES_MAX } from './links
 import type { AdmissionInput } from './mqtt-worker.js';
 import type { ThreadPlan } from './plan.js';
 import type { StandaloneMemory } from './standalone-memory.js';
-import type { Role, Thread } from './threads.js';
+import type { Role } from './task.js';
+import type { Thread } from './threads.js';
 
 export interface ThreadInputsOptions {
   readonly config: Config;

@@ -8,9 +8,8 @@ import type { StopPlan } from '../../contract/stop.js';
 import type { WorkerThread } from '../../control/threads.js';
 import type { MqttControl, MqttReport } from './mqtt-worker.js';
 import type { LimitsControl, StoreControl, StoreReport } from './store-control.js';
-import type { TaskEnd } from './task.js';
+import type { Role, TaskEnd, TaskPool } from './task.js';
 
-export type Role = WorkerThread['role'];
 type Control = MqttControl | StoreControl | LimitsControl;
 export type Report = MqttReport | StoreReport;
 
@@ -19,19 +18,6 @@ export type Report = MqttReport | StoreReport;
  * some hundred gigabytes. The watchdog (watchdog.ts) finds a thread that waits for a lock much sooner.
  */
 const START_MS_MAX: Readonly<Record<Role, number>> = { mqtt: 60_000, match: 1_800_000, apply: 1_800_000 };
-
-/**
- * Runs the tasks of one role, in worker threads (node/pool.ts) or in the thread of a program that embeds the broker.
- */
-export interface TaskPool {
-  run(
-    input: object,
-    options: { readonly transferList: MessagePort[]; readonly signal: AbortSignal },
-  ): Promise<TaskEnd>;
-  destroy(): Promise<void>;
-}
-
-export type OpenPool = (role: Role, count: number, memoryBytes: number) => TaskPool;
 
 /** The main thread's handle on one worker thread. The handle survives restarts of the thread. */
 export class Thread implements WorkerThread {

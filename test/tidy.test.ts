@@ -99,8 +99,8 @@ const MQTT_ORDER = [
   'operator',
 ];
 
-/** The most files of `src/mqtt` that may all reach each other through imports, with those of types. */
-const MQTT_CIRCLE_FILES_MAX = 6;
+/** The most files that may all reach each other through imports, including imports of types. */
+const CIRCLE_FILES_MAX = 6;
 
 /** Packages that pure code may use, and the folder in which it may. */
 const PURE_PACKAGES: Readonly<Record<string, string | string[]>> = {
@@ -240,7 +240,7 @@ describe('layers', () => {
     expect(faults).toEqual([]);
   });
 
-  it('has no circles of imports', () => {
+  it('has no circles of imports at run time', () => {
     const done = new Set<string>();
     const circles: string[] = [];
     const follow = (path: string, trail: readonly string[]) => {
@@ -254,6 +254,22 @@ describe('layers', () => {
     };
     for (const { path } of product) follow(path, []);
     expect(circles).toEqual([]);
+  });
+
+  it(`has no circle of more than ${CIRCLE_FILES_MAX} files, counting imports of types`, () => {
+    const reachedFrom = (path: string) => {
+      const reached = new Set([path]);
+      for (const one of reached)
+        for (const { file } of byPath.get(one)!.imports)
+          if (file !== undefined && byPath.has(file)) reached.add(file);
+      return reached;
+    };
+    const reach = new Map(product.map(({ path }) => [path, reachedFrom(path)]));
+    const faults = offenders(product, function* ({ path }) {
+      const circle = [...reach.get(path)!].filter(other => reach.get(other)!.has(path));
+      if (circle.length > CIRCLE_FILES_MAX) yield `is in a circle of ${circle.length} files`;
+    });
+    expect(faults).toEqual([]);
   });
 
   it('keeps the outer world out of pure code', () => {
@@ -295,20 +311,6 @@ describe('the inside of mqtt', () => {
     const faults = offenders(files, function* ({ path }) {
       if (placeOf(path) < 0) yield 'has no place in the order';
       for (const file of importsOf(path)) if (placeOf(file) > placeOf(path)) yield `imports ${file}`;
-    });
-    expect(faults).toEqual([]);
-  });
-
-  it(`has no circle of more than ${MQTT_CIRCLE_FILES_MAX} files`, () => {
-    const reachedFrom = (path: string) => {
-      const reached = new Set([path]);
-      for (const one of reached) for (const file of importsOf(one)) reached.add(file);
-      return reached;
-    };
-    const reach = new Map(files.map(({ path }) => [path, reachedFrom(path)]));
-    const faults = offenders(files, function* ({ path }) {
-      const circle = [...reach.get(path)!].filter(other => reach.get(other)!.has(path));
-      if (circle.length > MQTT_CIRCLE_FILES_MAX) yield `is in a circle of ${circle.length} files`;
     });
     expect(faults).toEqual([]);
   });

@@ -6,42 +6,7 @@
  * that grows slower by the hour slows all of them alike. A table compares medians. The broker at `--url` is the
  * exception: it runs throughout, and idles while the others have their turn.
  *
- *   scenarios.ts    the rows: what is loaded, and the goals that are judged
- *   targets.ts      how each server is started, and the build of native-bench
- *   flashmq.ts      FlashMQ's configuration
- *   secured.ts      the login and the rights of `--secured`
- *   quotas.ts       the quotas of `--secured` and of tenants.ts
- *   measurement.ts  one row on one target once
- *   collections.ts  the full garbage collections during a row
- *   disk-speed.ts   what the disk flushes by itself
- *   statistics.ts   medians
- *   report.ts       the judgement and the tables
- *   machine.ts      what the figures were measured on
- *   shape.ts        `SHOALMQ_CORES`, which gives the nodes of every benchmark the threads of a larger host
- *   cores/          `npm run perf -- cores`: CPU time and wake-ups of each thread, with the threads of larger hosts
- *   micro.ts        a program of its own: the benchmark.js suites in micro/
- *   fleet/          `npm run perf -- fleet`: many clients that send single messages, over TCP, TLS and secure WebSocket
- *   fleet-day/      `npm run perf -- fleet-day`: 200,000 persistent devices that connect, report and vanish at once
- *                   `npm run perf -- fleet-loss`: the wills of such a fleet when its node is stopped or killed
- *   firmware.ts     `npm run perf -- firmware`: the memory of one large message to a fleet with slow devices
- *   backlog.ts      `npm run perf -- backlog`: the rates at which one long queue fills and drains
- *   large/          `npm run perf -- large`: restarts, copies and other operations beside a large backlog
- *   volumes/        `npm run perf -- volumes`: retained states and cold reads on disks with limited operations
- *   wear.ts         `npm run perf -- wear`: the bytes that an idle node and a home write in a day
- *   offline.ts      `npm run perf -- offline`: the disk of one large message to very many offline sessions
- *   retained.ts     `npm run perf -- retained`: CPU time and memory of retained values with many live subscribers
- *   rpc.ts          `npm run perf -- rpc`: calls between processes beside plain gRPC
- *   tls.ts          `npm run perf -- tls`: handshakes beside a bare `node:tls` server, and a reconnect storm
- *   kv.ts           `npm run perf -- kv`: the distributed KV beside LMDB alone
- *   deployments.ts  `npm run perf -- deployments`: nodes that do everything beside nodes with a part each
- *   cluster.ts      `npm run perf -- cluster`: one node beside several, and what a node needs to know of another
- *   stored.ts       `npm run perf -- stored`: memory and disk of stored things
- *   queues.ts       `npm run perf -- queues`: CPU time and written bytes of one store for a queued message
- *   tenants.ts      `npm run perf -- tenants`: a tenant far over its rate, and very many tenants
- *   scale.ts        `npm run perf -- scale`: the busiest store's share of one tenant on 3, 6 and 9 nodes
- *   replicas.ts     `npm run perf -- replicas`: CPU time and written bytes of a stored message in saturated clusters
- *   clients.ts      `npm run perf -- clients`: an operator's lists of very many clients
- *   sinks.ts        `npm run perf -- sinks`: bridges to HTTP, PostgreSQL and Kafka beside an MQTT.js subscriber
+ * perf/README.md lists the other benchmarks, and the files that they share.
  *
  * Invariants:
  * - A figure without its accounts does not count: a row in which ShoalMQ lost, repeated or disordered one message is

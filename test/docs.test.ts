@@ -24,6 +24,11 @@ it('every page that the product or a deployment file names exists, and the READM
   expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
 });
 
+it('the index of the manual leads to every page', () => {
+  const listed = ['docs/README.md', ...linksOf('docs/README.md').map(({ file }) => file)];
+  expect(PAGES.filter(page => page.startsWith('docs/') && !listed.includes(page))).toEqual([]);
+});
+
 it('every test file that the table of guarantees names exists', () => {
   const [table] = /^\| guarantee \|.*\n(\|.*\n)+/m.exec(readFileSync('docs/testing.md', 'utf8'))!;
   const cells = table.match(/[^|]+\|$/gm)!.join('');

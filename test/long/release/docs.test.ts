@@ -27,12 +27,21 @@ afterEach(() => {
 });
 
 describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of the documentation', () => {
-  it('README and tutorial: a broker, and clients that talk to each other', SMOKE, async () => {
-    const [start, ...talk] = blocks('README.md');
+  it('README and tutorial: a queued message survives kill -9, and clients talk', SMOKE, async () => {
+    const [start, queueAndKill, receive] = blocks('README.md');
     const [sameStart, tour] = blocks('docs/tutorial.md');
     expect(start).toContain(sameStart!.trim());
-    const output = await paste(`(${start}) >broker.log 2>&1 &\nup\n${talk.join('\n')}\n${tour}`);
-    for (const line of ['demo/hello it works', 'it works', 'kept for you', 'one', 'two', packageVersion()])
+    const output = await paste(`(${start}) >broker.log 2>&1 &
+      up
+      ${queueAndKill}
+      wait $!; echo "the broker ended with $?"
+      npm start >>broker.log 2>&1 &
+      up
+      ${receive}
+      ${tour}`);
+    // A shell reports SIGKILL as 128 + 9.
+    expect(output).toMatch(/^the broker ended with 137\ntwo lamps$/m);
+    for (const line of ['it works', 'kept for you', 'one', 'two$', packageVersion()])
       expect(output).toMatch(new RegExp(`^(?:ShoalMQ |shoalmq )?${line}`, 'm'));
     expect(output).toMatch(/^shoalmq_deliveries/m);
   });

@@ -4,36 +4,63 @@
  */
 import { amountWord, unitOf } from '../src/base/units.js';
 import { isAgreedAtConnect } from '../src/config/agreed.js';
-import { factsOf, listedRows, type Row } from '../src/config/keys.js';
+import { listedRows, type Row } from '../src/config/keys.js';
 
-function summary({ key, type, default: initial, meaning, isLive }: Row): string {
-  const amount = (digits: string) => amountWord(Number(digits), unitOf(key));
-  const takes = type
-    .replace(/a whole number (\d+) to (\d+)/g, (_, min, max) => `${amount(min)} to ${amount(max)}`)
-    .replace(/text that matches (\S+)/, 'text that matches `$1`')
-    .replace('a list, each a link with the kind', 'a list of sources of the kind')
-    .replace('a list, each a mapping of', 'a list of mappings with')
-    .replace(
-      /a list, each text( that matches)?/,
-      (_, matching) => `a list of texts${matching ? ' that match' : ''}`,
-    )
-    .replace('a list, each', 'a list of')
-    .replace(/ \| ([^|]+)$/, ' or $1')
-    .replaceAll(' | ', ', ');
-  const shown = /^\d+$/.test(initial) ? amount(initial) : initial;
-  const sentence = meaning
+/** The names by which a description refers to a key: in full, or by a last part that is not also an ordinary word. */
+const KEY_NAMES = new Set(
+  listedRows().flatMap(({ key }) => [key, ...(key.match(/\b[a-z]+[A-Z]\w*$/) ?? [])]),
+);
+
+const code = (text: string) => `\`${text}\``;
+
+function description({ meaning }: Row): string {
+  return meaning
     .replace(/^[a-z]+(?=[ ,;:]|-)/, word => word[0]!.toUpperCase() + word.slice(1))
-    .replace(/docs\/([\w-]+\.md)/, '[$1]($1)')
-    .replace(/\$\w[\w/$-]*/g, '`$&`');
-  // Many files are read again when their content changes, so the entry of a file speaks only of its path.
-  const change = factsOf(key).holds === 'path' ? 'a new path' : 'a change';
-  const agreed = isAgreedAtConnect(key) ? ', which clients learn at their next CONNECT' : '';
+    .replace(/"(shoalmq [^"]+)"/g, (_, command) => code(command))
+    .replace(/\$\w[\w/$-]*/g, code)
+    .replace(/\w+(\.\w+)*/g, word =>
+      KEY_NAMES.has(word) || /^(auto|true|false)$/.test(word) ? code(word) : word,
+    )
+    .replace(/docs\/([\w-]+\.md)/, '[$1]($1)');
+}
+
+/** Rewrites the type of a row, such as `refuse | wait` or `a whole number 1 to 64`. */
+function values({ type }: Row, amount: (digits: string) => string): string {
+  return type
+    .replace(/\b[\w.-]+( \| [\w.-]+)+/g, choices => choices.split(' | ').map(code).join(', '))
+    .replace(/^auto\b/, code)
+    .replace(', or `true`', ', `true`')
+    .replace(
+      /a whole number (\d+) to (\d+)/g,
+      (_, min, max) => `${code(amount(min))} to ${code(amount(max))}`,
+    )
+    .replace('a list, each a link with the kind', 'a list of sources of the kinds')
+    .replace(
+      /a list, each a mapping of (.*)/,
+      (_, keys) => `a list of mappings with the keys ${keys.replace(/\w+/g, code)}`,
+    )
+    .replace('a list, each text that matches', 'a list of strings that match')
+    .replace('a list, each text', 'a list of strings')
+    .replace('a list, each', 'a list of')
+    .replace('to texts', 'to strings')
+    .replace(/^text\b/, 'a string')
+    .replace(/(that match(?:es)?) (\S+)/, '$1 `$2`');
+}
+
+/** Returns the description of a key, and below it one line with its default, its values and whether a reload applies it. */
+function summary(row: Row): string {
+  const { key, type, default: initial, isLive } = row;
+  const amount = (digits: string) => amountWord(Number(digits), unitOf(key));
+  const isObvious = type === 'text' || (type === 'true | false' && initial !== '');
   const facts = [
-    shown && `The default is \`${shown}\`.`,
-    takes !== 'text' && (takes !== 'true or false' || shown === '') && `It takes ${takes}.`,
-    isLive && `A reload applies ${change}${agreed}.`,
+    initial && `Default: ${code(/^\d+$/.test(initial) ? amount(initial) : initial)}.`,
+    !isObvious && `Values: ${values(row, amount)}.`,
+    isLive &&
+      (isAgreedAtConnect(key)
+        ? 'Reloadable; clients get the new value at their next CONNECT.'
+        : 'Reloadable.'),
   ];
-  return `${sentence}. ${facts.filter(Boolean).join(' ')}`;
+  return [`${description(row)}.`, facts.filter(Boolean).join(' ')].filter(Boolean).join('<br>\n');
 }
 
 /** Returns the paragraphs below each heading. */

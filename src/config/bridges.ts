@@ -67,10 +67,10 @@ const topic = z
 
 const keys = z.strictObject({
   url: withFacts({ isSecret: true, holds: 'items' }, urls).describe(
-    'the target: mqtt(s)://, ws(s)://, kafka(s)://, postgres:// or http(s)://; NAME is any name in lower case',
+    'URL of the target: mqtt(s)://, ws(s)://, kafka(s)://, postgres:// or http(s)://; NAME is a lower-case name of your choice',
   ),
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
-    'filters with direction, QoS and prefixes (docs/bridges.md)',
+    'topic filters to forward, each with its direction, QoS and prefixes (docs/bridges.md)',
   ),
   tenant: text.max(255).default('default').describe('tenant whose topics are bridged'),
   paused: z.boolean().optional().describe('collect outgoing messages, but do not connect to the target'),
@@ -78,105 +78,146 @@ const keys = z.strictObject({
     .preprocess(String, z.enum(['5', '3.1.1']))
     .default('5')
     .describe('version of MQTT; by default 5'),
-  clientId: optional('client id at the other broker; by default node.name or cluster.env, a dot and NAME'),
+  clientId: optional(
+    'client id at the remote broker; by default node.name or cluster.env, followed by a dot and NAME',
+  ),
   username: optional('user name at the target'),
   password: secret(optional('password at the target')),
   passwordFile: file('file holding the password at the target'),
-  caFile: file("PEM file with the authorities of the target's certificate; by default those of Node.js"),
-  caDir: file('folder with further authorities under hashed names, such as /etc/ssl/certs'),
+  caFile: file(
+    "PEM file with the certificate authorities (CAs) that verify the target's certificate; by default those built into Node.js",
+  ),
+  caDir: file('directory with additional CA certificates under hashed names, such as /etc/ssl/certs'),
   certFile: file("PEM file with the bridge's client certificate"),
   keyFile: file('PEM file with the private key of certFile'),
   passphraseFile: file('file holding the passphrase of the private key'),
-  caPem: pem.optional().describe("authorities of the target's certificate, as PEM text"),
+  caPem: pem.optional().describe("CA certificates that verify the target's certificate, as PEM text"),
   certPem: secret(pem.optional()).describe('client certificate, as PEM text'),
   keyPem: secret(pem.optional()).describe('private key, as PEM text'),
   passphrase: secret(optional('passphrase of the private key')),
-  serverName: optional("name for SNI and for the check of the certificate; by default the url's host"),
-  alpn: text.max(255).optional().describe('protocol name that TLS offers'),
-  cleanStart: flag(false, 'keep no session at the other broker'),
-  sessionExpirySeconds: whole(604_800, 1, 0xffff_ffff, 'expiry of the session at the other broker (MQTT 5)'),
-  keepAliveSeconds: whole(30, 1, 65_535, 'interval of pings, and of checks of an idle sink'),
-  bridgeFlag: flag(true, 'tell the other broker that this client is a bridge'),
+  serverName: optional(
+    "host name that is sent in SNI and expected in the target's certificate; by default the host of the URL",
+  ),
+  alpn: text.max(255).optional().describe('protocol name to offer in the TLS handshake (ALPN)'),
+  cleanStart: flag(
+    false,
+    'connect with a clean session, so that the remote broker keeps nothing between connections',
+  ),
+  sessionExpirySeconds: whole(
+    604_800,
+    1,
+    0xffff_ffff,
+    'expiry interval of the session at the remote broker (MQTT 5)',
+  ),
+  keepAliveSeconds: whole(
+    30,
+    1,
+    65_535,
+    'interval between pings to a remote broker, or between health checks of an idle sink',
+  ),
+  bridgeFlag: flag(true, 'tell the remote broker that this client is a bridge'),
   notifications: choice(
     ['off', 'local', 'both'],
     'off',
-    'the brokers at which the bridge publishes 1 while it is connected, and otherwise 0',
+    'where the bridge publishes its connection state (1 or 0): nowhere, at the local broker, or at both brokers',
   ),
   notificationTopic: publishable
     .optional()
     .describe('topic of the notifications; by default $SYS/broker/connection/CLIENT_ID/state'),
-  inflightMax: whole(100, 1, 65_535, 'unacknowledged messages in each direction'),
-  queueWhileDisconnected: flag(true, 'keep outgoing messages while the target is away'),
+  inflightMax: whole(100, 1, 65_535, 'maximum number of unacknowledged messages in each direction'),
+  queueWhileDisconnected: flag(true, 'queue outgoing messages while the target is unreachable'),
   queueMessagesMax: optionalWhole(
     1,
     10_000_000,
-    'outgoing messages that may wait; by default 1000000, and more while the disk has room if no limit is set',
+    'maximum number of queued outgoing messages; by default 1000000, but if neither queue limit is set, the queue grows beyond that while the disk has room',
   ),
   queueBytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'bytes of outgoing messages that may wait; by default 1 GiB, and more while the disk has room if no limit is set',
+    'maximum total size of queued outgoing messages; by default 1 GiB, but if neither queue limit is set, the queue grows beyond that while the disk has room',
   ),
-  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'the message that a full queue drops'),
-  packetBytesMax: whole(268_435_460, 128, 268_435_460, 'largest outgoing packet; larger ones are dropped'),
-  reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest wait before a reconnect'),
-  reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest wait before a reconnect'),
-  durable: flag(true, 'a sink has a stored queue; false: each node sends its own messages from memory'),
+  queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when the queue is full'),
+  packetBytesMax: whole(
+    268_435_460,
+    128,
+    268_435_460,
+    'maximum size of an outgoing packet; larger messages are dropped',
+  ),
+  reconnectMinMs: whole(1_000, 10, 3_600_000, 'shortest delay before the bridge reconnects'),
+  reconnectMaxMs: whole(30_000, 10, 3_600_000, 'longest delay before the bridge reconnects'),
+  durable: flag(
+    true,
+    'keep the queue of a sink on disk; with false, each node sends its own messages from memory',
+  ),
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'a full sink drops new messages (refuse), or withholds the acknowledgements of its publishers (wait)',
+    'what a sink does when its queue is full: refuse drops new messages, and wait applies backpressure by not acknowledging them until there is room',
   ),
-  storeQos0: flag(false, 'the queue of a bridge or a sink also stores messages with QoS 0'),
+  storeQos0: flag(false, 'also store QoS 0 messages in the queue of the bridge or sink'),
   sparkplug: z
     .enum(['json', 'rows'])
     .optional()
-    .describe('a sink writes Sparkplug B as json, or to PostgreSQL as rows, one for each metric'),
+    .describe(
+      'decode Sparkplug B payloads in a sink: json writes them as JSON, and rows writes one PostgreSQL row per metric',
+    ),
   sparkplugRebirth: z
     .boolean()
     .optional()
-    .describe('a sink asks an edge node for a rebirth when it lacks a valid birth for its data'),
+    .describe(
+      'ask an edge node for a rebirth when the sink has no valid birth message with which to decode its data',
+    ),
   deadLetterTopic: publishable
     .optional()
-    .describe("topic for the messages that a sink's target can never take; by default $dead-letters/NAME"),
-  batchMessagesMax: whole(4_000, 1, 65_535, 'messages in one batch of a sink'),
+    .describe(
+      'topic on which a sink publishes the messages that its target rejects permanently; by default $dead-letters/NAME',
+    ),
+  batchMessagesMax: whole(4_000, 1, 65_535, 'maximum number of messages in one batch of a sink'),
   batchBytesMax: whole(
     900_000,
     1024,
     2 ** 26,
-    'bytes in one batch of a sink, counting 256 for each message in addition',
+    'maximum size of one batch of a sink, counting 256 bytes of overhead per message',
   ),
-  timeoutMs: whole(30_000, 100, 3_600_000, "time that a sink's target has for a batch"),
-  lingerMs: whole(0, 0, 3_600_000, 'time that a message may wait for a fuller batch'),
+  timeoutMs: whole(30_000, 100, 3_600_000, 'time that the target of a sink has to process one batch'),
+  lingerMs: whole(0, 0, 3_600_000, 'time for which a sink may delay a message in order to fill a batch'),
   attemptsMax: whole(
     0,
     0,
     1_000,
-    'rejections after which a sink gives up a message even if no other passes; 0: no limit',
+    'number of rejections after which a sink gives up on a message, even if the target accepts no other message either; 0 means no limit',
   ),
-  kafkaKey: choice(['topic', 'clientid'], 'topic', 'the key of a Kafka record, which decides its partition'),
+  kafkaKey: choice(
+    ['topic', 'clientid'],
+    'topic',
+    'field that is used as the key of a Kafka record, and so determines its partition',
+  ),
   saslMechanism: choice(
     ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'],
     'PLAIN',
-    'the login at Kafka, if there is a username',
+    'SASL mechanism for authentication at Kafka, used if username is set',
   ),
   table: text
     .regex(/^[^.]+(\.[^.]+)?$/)
     .default('mqtt_messages')
-    .describe('the table in PostgreSQL, as TABLE or SCHEMA.TABLE; sparkplug_metrics for Sparkplug rows'),
+    .describe(
+      'PostgreSQL table to write to, as TABLE or SCHEMA.TABLE; for Sparkplug rows, the default is sparkplug_metrics',
+    ),
   statement: text
     .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
     .optional()
-    .describe('SQL that reads the relation batch, in place of the INSERT into the table'),
+    .describe(
+      'SQL statement to run instead of the built-in INSERT; it reads the messages from a relation named batch',
+    ),
   format: choice(
     ['json', 'ndjson', 'lines'],
     'json',
-    'the body of an HTTP request; lines has only the payloads',
+    'format of the HTTP request body; lines sends only the payloads, one per line',
   ),
   gzip: flag(false, 'compress the body of an HTTP request'),
   headers: withFacts({ isSecret: true, holds: 'items' }, headers)
     .optional()
-    .describe('further headers of HTTP requests'),
+    .describe('additional headers for HTTP requests'),
 });
 
 export const BRIDGE_KINDS = ['mqtt', 'postgres', 'kafka', 'http'] as const;

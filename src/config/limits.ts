@@ -37,27 +37,37 @@ const fixed = <Key>(key: Key) => ({ ...key, isFixed: true as const });
 const perTenant = <Key>(key: Key) => ({ ...key, isPerTenant: true as const });
 
 export const LIMITS = {
-  packetBytesMax: perTenant(whole(MIB, 128, 268_435_460, 'largest MQTT packet, sent or received')),
+  packetBytesMax: perTenant(whole(MIB, 128, 268_435_460, 'maximum size of an MQTT packet, sent or received')),
   connectBytesMax: whole(
     128 * KIB,
     128,
     268_435_460,
-    'largest CONNECT packet, which is read before the client is authenticated',
+    'maximum size of a CONNECT packet, which the broker must read before it can authenticate the client',
   ),
-  connectTimeoutMs: whole(20_000, 100, 600_000, 'time allowed from the opened socket to a complete CONNECT'),
-  connectRatePerSecondMax: whole(20_000, 1, 1_000_000, 'new connections that the node accepts in a second'),
+  connectTimeoutMs: whole(
+    20_000,
+    100,
+    600_000,
+    'time that a client has to send a complete CONNECT after it has opened the connection',
+  ),
+  connectRatePerSecondMax: whole(
+    20_000,
+    1,
+    1_000_000,
+    'maximum number of new connections that the node accepts per second',
+  ),
   connectionsMax: whole(
     1_000_000,
     1,
     100_000_000,
-    'open connections of the whole node; fewer where the limit of open files is lower',
+    'maximum number of open connections on the node; the node accepts fewer if its limit of open files is lower',
   ),
   keepAliveSecondsMax: perTenant(
     whole(
       65_535,
       1,
       65_535,
-      'longest keep-alive of MQTT 5 clients, sent to them as Server Keep Alive; MQTT 3 clients keep the one that they ask for',
+      'maximum keep-alive of MQTT 5 clients, which is sent to them as Server Keep Alive; MQTT 3 clients keep the value that they request',
     ),
   ),
   keepAliveSecondsDefault: perTenant(
@@ -67,33 +77,51 @@ export const LIMITS = {
     60,
     0,
     32_767,
-    'silence after which a client is probed if it has no keep-alive, or its listener has probeAllClients; 0 never probes',
+    'idle time after which the broker probes the connection of a client that has no keep-alive, or whose listener sets probeAllClients; 0 never probes',
   ),
   clientIdBytesMax: perTenant(
-    whole(1024, 23, 65_535, 'longest client identifier, also for MQTT 3.1, whose own limit is 23'),
+    whole(
+      1024,
+      23,
+      65_535,
+      'maximum length of a client id; it also applies to MQTT 3.1, whose specification allows only 23',
+    ),
   ),
-  topicBytesMax: perTenant(fixed(whole(4096, 16, 65_535, 'longest topic name or filter'))),
-  topicLevelsMax: perTenant(fixed(whole(32, 1, 1024, 'levels in a topic name or filter'))),
-  topicLevelBytesMax: perTenant(fixed(whole(1024, 16, 65_535, 'longest level of a topic name or filter'))),
-  subscriptionsPerSessionMax: perTenant(whole(10_000, 1, 1_000_000, 'subscriptions of one session')),
+  topicBytesMax: perTenant(fixed(whole(4096, 16, 65_535, 'maximum length of a topic name or filter'))),
+  topicLevelsMax: perTenant(fixed(whole(32, 1, 1024, 'maximum number of levels in a topic name or filter'))),
+  topicLevelBytesMax: perTenant(
+    fixed(whole(1024, 16, 65_535, 'maximum length of one level of a topic name or filter')),
+  ),
+  subscriptionsPerSessionMax: perTenant(
+    whole(10_000, 1, 1_000_000, 'maximum number of subscriptions per session'),
+  ),
   filtersPerSubscribeMax: whole(
     1024,
     1,
     65_535,
-    'filters of one SUBSCRIBE or UNSUBSCRIBE that are handled at once; the rest follows',
+    'maximum number of filters of one SUBSCRIBE or UNSUBSCRIBE that the broker processes in one step',
   ),
   inflightInboundMax: perTenant(
-    whole(1024, 1, 65_535, 'unacknowledged QoS 1 and 2 from one client (Receive Maximum)'),
+    whole(
+      1024,
+      1,
+      65_535,
+      'maximum number of unacknowledged QoS 1 and 2 messages from one client (Receive Maximum)',
+    ),
   ),
-  inflightOutboundMax: perTenant(whole(256, 1, 65_535, 'unacknowledged QoS 1 and 2 to one client')),
-  topicAliasMax: perTenant(whole(32, 0, 65_535, 'topic aliases per connection and direction')),
-  qosMax: perTenant(whole(2, 0, 2, 'highest QoS served (Maximum QoS)')),
+  inflightOutboundMax: perTenant(
+    whole(256, 1, 65_535, 'maximum number of unacknowledged QoS 1 and 2 messages to one client'),
+  ),
+  topicAliasMax: perTenant(
+    whole(32, 0, 65_535, 'maximum number of topic aliases per connection and direction'),
+  ),
+  qosMax: perTenant(whole(2, 0, 2, 'highest QoS that the broker supports (Maximum QoS)')),
   sessionExpirySecondsMax: perTenant(
     whole(
       SESSION_EXPIRY_SECONDS_DEFAULT,
       0,
       0xffff_ffff,
-      'longest time for which a session is kept without a connection',
+      'maximum time for which a session is kept after its client has disconnected',
     ),
   ),
   queueMessagesMax: perTenant(
@@ -101,7 +129,7 @@ export const LIMITS = {
       1000,
       1,
       10_000_000,
-      'messages queued for one session; while no limit of queues is set, backlogs may grow beyond it',
+      'maximum number of messages queued for one session; as long as no queue limit is set explicitly, a queue may grow beyond the default',
     ),
   ),
   queueBytesMax: perTenant(
@@ -109,7 +137,7 @@ export const LIMITS = {
       16 * MIB,
       KIB,
       64 * GIB,
-      'bytes queued for one session; the default grows to fit a packet of the largest size',
+      'maximum total size of the messages queued for one session; the default is raised if necessary to fit one packet of the maximum size',
     ),
   ),
   queueDropPolicy: perTenant(
@@ -119,69 +147,78 @@ export const LIMITS = {
     256 * MIB,
     0,
     64 * GIB,
-    'bytes that all connected sessions of the node may queue together; 0 gives each queueMessagesMax and queueBytesMax instead, and is the default if one of these or queueDropPolicy is set',
+    'memory that the queues of all connected sessions on the node share; with 0, each queue is limited by queueMessagesMax and queueBytesMax instead. The default is 0 if one of those keys or queueDropPolicy is set',
   ),
   backlogAwaySecondsMax: whole(
     3600,
     0,
     0xffff_ffff,
-    'absence during which the queue of a persistent session may grow within a share of the disk; by default 0 if queueMessagesMax, queueBytesMax or queueDropPolicy is set',
+    'time after a client disconnects during which the queue of its persistent session may grow on disk beyond the queue limits; by default 0 if queueMessagesMax, queueBytesMax or queueDropPolicy is set',
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a connected persistent session grow within a share of the disk; by default false if queueMessagesMax, queueBytesMax or queueDropPolicy is set, or if connectedQueuesBytesMax is below its default',
+    'let the queue of a connected persistent session grow on disk beyond the queue limits; by default false if queueMessagesMax, queueBytesMax or queueDropPolicy is set, or if connectedQueuesBytesMax is below its default',
   ),
   connectionBufferBytesMax: perTenant(
     whole(
       MIB,
       16 * KIB,
       GIB,
-      'bytes waiting for a slow socket before QoS 0 needs burstBytesMax or is dropped',
+      'size of the output buffer of one connection; when it is full, further QoS 0 messages are kept within burstBytesMax or are dropped',
     ),
   ),
   burstBytesMax: whole(
     128 * MIB,
     0,
     64 * GIB,
-    'bytes of QoS 0 messages that the node keeps for up to ten seconds behind full buffers; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
+    'memory in which the node keeps QoS 0 messages for up to ten seconds while the output buffers of their subscribers are full; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
   ),
-  pendingPublishMax: whole(1024, 1, 1_000_000, 'messages of one publisher being routed before reading stops'),
+  pendingPublishMax: whole(
+    1024,
+    1,
+    1_000_000,
+    'maximum number of messages from one publisher that the broker routes at the same time; at the limit, it stops reading from that publisher (backpressure)',
+  ),
   pendingPublishBytesMax: whole(
     4 * MIB,
     KIB,
     4 * GIB,
-    'bytes of one publisher being routed before reading stops',
+    'maximum total size of the messages from one publisher that the broker routes at the same time; at the limit, it stops reading from that publisher (backpressure)',
   ),
-  retainedMessagesMax: fixed(whole(10_000_000, 0, 1_000_000_000, 'retained messages in the whole cluster')),
-  retainedBytesMax: fixed(whole(4 * GIB, 0, 1024 * GIB, 'bytes of retained messages in the whole cluster')),
+  retainedMessagesMax: fixed(
+    whole(10_000_000, 0, 1_000_000_000, 'maximum number of retained messages in the whole cluster'),
+  ),
+  retainedBytesMax: fixed(
+    whole(4 * GIB, 0, 1024 * GIB, 'maximum total size of the retained messages in the whole cluster'),
+  ),
   delayedMessagesMax: perTenant(
-    whole(100_000, 0, 100_000_000, 'delayed messages of one tenant in the whole cluster'),
+    whole(100_000, 0, 100_000_000, 'maximum number of delayed messages per tenant, in the whole cluster'),
   ),
   delayedBytesMax: perTenant(
-    whole(64 * MIB, 0, 64 * GIB, 'bytes of delayed messages of one tenant in the whole cluster'),
+    whole(
+      64 * MIB,
+      0,
+      64 * GIB,
+      'maximum total size of the delayed messages per tenant, in the whole cluster',
+    ),
   ),
   deadLetterBytesMax: whole(
     256 * MIB,
     0,
     64 * GIB,
-    'bytes of dead letters that one sink or queue keeps; 0 keeps none',
+    'maximum total size of the dead letters that one sink or job queue keeps; 0 keeps none',
   ),
   deadLetterSecondsMax: whole(1_209_600, 1, 315_360_000, 'time for which a dead letter is kept'),
-  willBytesMax: perTenant(whole(65_535, 0, 65_535, 'largest will payload')),
+  willBytesMax: perTenant(whole(65_535, 0, 65_535, 'maximum payload size of a last will')),
   clientMessagesPerSecondMax: perTenant(
-    whole(
-      0,
-      0,
-      1_000_000_000,
-      'messages per second from one client before it is read more slowly; 0 for no limit',
-    ),
+    whole(0, 0, 1_000_000_000, 'maximum number of messages per second from one client; 0 means no limit'),
   ),
   clientBytesPerSecondMax: perTenant(
     whole(
       0,
       0,
       64 * GIB,
-      'bytes of PUBLISH packets per second from one client before it is read more slowly; 0 for no limit',
+      'maximum number of bytes of PUBLISH packets per second from one client; 0 means no limit',
     ),
   ),
   topicCacheEntriesMax: fixed(
@@ -189,21 +226,35 @@ export const LIMITS = {
       65_536,
       16,
       16_777_216,
-      'combinations of receivers that each mqtt thread remembers; topics with the same receivers share one',
+      'maximum number of subscriber sets in the topic cache of each mqtt thread; topics that have the same subscribers share one set',
     ),
   ),
   topicCacheBytesMax: fixed(
-    whole(64 * MIB, MIB, 64 * GIB, 'memory in which each mqtt thread remembers receivers'),
+    whole(
+      64 * MIB,
+      MIB,
+      64 * GIB,
+      'memory for the topic cache of each mqtt thread, which remembers the subscribers of topics',
+    ),
   ),
-  sharedGroupMembersMax: fixed(whole(10_000, 1, 1_000_000, 'members of one shared subscription')),
-  authVerificationsMax: fixed(whole(2, 1, 64, 'passwords that each mqtt thread verifies at the same time')),
+  sharedGroupMembersMax: fixed(
+    whole(10_000, 1, 1_000_000, 'maximum number of members of one shared subscription'),
+  ),
+  authVerificationsMax: fixed(
+    whole(2, 1, 64, 'maximum number of passwords that each mqtt thread verifies at the same time'),
+  ),
   authQueueMax: fixed(
-    whole(32_768, 1, 1_000_000, 'clients that may wait for a verification in each mqtt thread'),
+    whole(
+      32_768,
+      1,
+      1_000_000,
+      'maximum number of clients that wait for a password verification in each mqtt thread',
+    ),
   ),
   authCacheEntriesMax: fixed(
-    whole(16_384, 0, 1_000_000, 'verified passwords that each mqtt thread remembers'),
+    whole(16_384, 0, 1_000_000, 'maximum number of verified passwords that each mqtt thread caches'),
   ),
-  authCacheSeconds: fixed(whole(60, 0, 3600, 'how long a verified password is remembered')),
+  authCacheSeconds: fixed(whole(60, 0, 3600, 'time for which a verified password is cached')),
 };
 
 /** A tenant may have its own value of each feature. */
@@ -213,16 +264,19 @@ export const FEATURES = {
   mqtt5: flag(true, 'serve MQTT 5'),
   retain: flag(true, 'accept retained messages'),
   wildcards: flag(true, 'accept the wildcards + and # in filters'),
-  sharedSubscriptions: flag(true, 'accept subscriptions with $share and $oshare'),
+  sharedSubscriptions: flag(true, 'accept shared subscriptions, which begin with $share or $oshare'),
   subscriptionIdentifiers: flag(true, 'accept subscription identifiers (MQTT 5)'),
-  delayedMessages: flag(true, '$delayed/SECONDS/TOPIC publishes later; false makes it an ordinary topic'),
+  delayedMessages: flag(
+    true,
+    'publish a message that is sent to $delayed/SECONDS/TOPIC after that delay; with false, such a topic is an ordinary topic',
+  ),
   copyPerSubscription: flag(
     true,
-    'overlapping subscriptions with identifiers each get a copy; false sends one with all identifiers',
+    'if several subscriptions of a client match a message, send a separate copy for each that has a subscription identifier; with false, send one copy with all identifiers',
   ),
   queueQos0: flag(
     false,
-    'queue QoS 0 messages too for persistent sessions whose clients are away; a lone node from before 0.8.0 needs "shoalmq storage upgrade" first',
+    'also queue QoS 0 messages for persistent sessions whose clients are offline; on a standalone node whose data is from before 0.8.0, run "shoalmq storage upgrade" first',
   ),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };

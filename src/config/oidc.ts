@@ -22,21 +22,25 @@ const rule = z
 export const oidc = z.strictObject({
   issuer: text
     .optional()
-    .describe('URL of an OpenID Connect provider, exactly as it names itself; it switches single sign-on on'),
-  clientId: text.optional().describe('id under which the dashboard is registered at the provider'),
-  clientSecretFile: file('file with the secret of clientId; a change is noticed within a minute'),
+    .describe(
+      'issuer URL of an OpenID Connect provider, exactly as the provider reports it; setting it enables single sign-on',
+    ),
+  clientId: text.optional().describe('client id under which the dashboard is registered at the provider'),
+  clientSecretFile: file('file with the client secret; the node notices a change within a minute'),
   publicUrl: text
     .optional()
-    .describe('address of the dashboard in a browser, with a final slash; register it as the redirect URI'),
+    .describe(
+      'URL at which browsers reach the dashboard, with a trailing slash; register it at the provider as the redirect URI',
+    ),
   scopes: z
     .array(z.string().regex(/^\S+$/))
     .max(64)
     .default(['profile', 'email'])
-    .describe('scopes to ask for, besides openid'),
+    .describe('scopes to request in addition to openid'),
   rules: withFacts({ holds: 'items' }, z.array(rule).max(RULES_MAX))
     .default([])
     .describe(
-      'the first rule whose claim has its value gives the role and the tenant; without one, a person is refused',
+      'rules that map claims to roles; the first rule that matches a claim sets the role and the tenant, and a person whom no rule matches is refused',
     ),
   sessionSeconds: whole(3_600, 60, 43_200, 'time after which a person must sign on again'),
 });

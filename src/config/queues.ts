@@ -13,34 +13,38 @@ const isTopic = (topic: string) =>
 export const queueKeys = {
   filter: text
     .refine(isFilter, 'must be a valid topic filter, and not begin with $share, $queue or $SYS')
-    .describe('topics that the queue collects; NAME is any name in lower case'),
+    .describe(
+      'topic filter for the messages that the queue collects; NAME is a lower-case name of your choice',
+    ),
   messagesMax: optionalWhole(
     1,
     10_000_000,
-    'jobs that the queue holds; by default 1000000, and more while the disk has room if no limit is set',
+    'maximum number of jobs in the queue; by default 1000000, but if neither queue limit is set, the queue grows beyond that while the disk has room',
   ),
   bytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'bytes that the queue holds; by default 1 GiB, and more while the disk has room if no limit is set',
+    'maximum total size of the jobs in the queue; by default 1 GiB, but if neither queue limit is set, the queue grows beyond that while the disk has room',
   ),
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'a full queue drops new jobs (refuse), or withholds the acknowledgements of its publishers (wait)',
+    'what the queue does when it is full: refuse drops new jobs, and wait applies backpressure by not acknowledging them until there is room',
   ),
-  ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which a job becomes a dead letter'),
+  ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which an unfinished job becomes a dead letter'),
   attemptsMax: optionalWhole(
     1,
     1_000_000,
-    'failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
+    'number of failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
   ),
-  ackTimeoutSeconds: whole(30, 1, 86_400, 'time in which a member must acknowledge a job'),
-  inflightMax: whole(10, 1, 10_000, 'unacknowledged jobs of one member'),
+  ackTimeoutSeconds: whole(30, 1, 86_400, 'time within which a worker must acknowledge a job'),
+  inflightMax: whole(10, 1, 10_000, 'maximum number of unacknowledged jobs per worker'),
   deadLetterTopic: text
     .refine(isTopic, 'must be a topic without wildcards to which clients may publish')
     .optional()
-    .describe('topic for the jobs that are given up; by default $dead-letters/queue/NAME'),
+    .describe(
+      'topic on which the queue publishes the jobs that it gives up on; by default $dead-letters/queue/NAME',
+    ),
 };
 
 export type QueueSettings = z.infer<z.ZodObject<typeof queueKeys>>;

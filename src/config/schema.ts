@@ -47,8 +47,8 @@ const port = (initial: number) => whole(initial, 0, 65_535, 'port; 0 takes any f
 const enabled = (initial: boolean) => live(flag(initial, 'open this listener'));
 
 const stream = {
-  backlog: whole(4096, 1, 65_535, 'connections that may wait in the kernel until they are accepted'),
-  proxyProtocol: flag(false, 'every connection begins with a PROXY protocol header (v1 or v2)'),
+  backlog: whole(4096, 1, 65_535, 'maximum number of connections that wait in the kernel to be accepted'),
+  proxyProtocol: flag(false, 'expect a PROXY protocol header (v1 or v2) at the start of every connection'),
 };
 
 const network = {
@@ -57,11 +57,13 @@ const network = {
     .array(text)
     .max(256)
     .default([])
-    .describe("addresses or ranges of proxies whose PROXY v2 header may name a client's certificate"),
+    .describe(
+      "addresses or address ranges of the proxies that are trusted to report a client's certificate in their PROXY v2 header",
+    ),
   probeAllClients: live(
     flag(
       false,
-      'also probe clients that have a keep-alive after limits.idleProbeSeconds, so that firewalls keep their connections',
+      'probe every client that has been idle for limits.idleProbeSeconds, even if it has an MQTT keep-alive, so that firewalls keep its connection open',
     ),
   ),
 };
@@ -73,50 +75,63 @@ const identity = {
 };
 
 const clientIdentity = {
-  caFile: file('PEM file with the authorities that sign client certificates'),
+  caFile: file('PEM file with the certificate authorities (CAs) that sign client certificates'),
   crlFile: file('PEM file with the revocation lists for client certificates'),
-  clientCertificate: choice(['off', 'optional', 'required'], 'off', 'ask clients for a certificate'),
+  clientCertificate: choice(
+    ['off', 'optional', 'required'],
+    'off',
+    'whether clients are asked for a certificate (mutual TLS)',
+  ),
 };
 
 const tlsVersion = (meaning: string) =>
   z.enum(['TLSv1', 'TLSv1.1', 'TLSv1.2', 'TLSv1.3']).optional().describe(meaning);
 
 const tlsProtocol = {
-  pskFile: file('pre-shared keys, as lines identity:hex'),
+  pskFile: file('file with pre-shared keys, one identity:hex per line'),
   pskHint: text
     .max(128)
     .optional()
     .describe('identity hint that the server sends to clients with pre-shared keys'),
   tlsVersionMin: tlsVersion('oldest version of TLS that is accepted; by default TLSv1.2'),
   tlsVersionMax: tlsVersion('newest version of TLS that is offered; by default TLSv1.3'),
-  ciphers: text.optional().describe('OpenSSL cipher list, and TLS 1.3 suites'),
-  tlsRecordBytes: optionalWhole(512, 16_384, 'largest TLS record; by default it adapts'),
+  ciphers: text
+    .optional()
+    .describe('allowed ciphers, as an OpenSSL cipher list that may also name TLS 1.3 suites'),
+  tlsRecordBytes: optionalWhole(
+    512,
+    16_384,
+    'maximum size of a TLS record that the broker sends; by default the size adapts to the traffic',
+  ),
 };
 
 const web = {
   library: choice(
     ['auto', 'ws'],
     'auto',
-    'library for WebSockets; auto uses uWebSockets.js where it can; ws never loads it, and takes more CPU',
+    'WebSocket library; auto uses uWebSockets.js where possible, and ws always uses the ws package, which takes more CPU time',
   ),
   path: z
     .string()
     .regex(/^(\/\S*|\*)$/, 'begins with /, or is * for any path')
     .default('/mqtt')
     .describe('path of the WebSocket endpoint; * serves every path'),
-  onePacketPerMessage: flag(false, 'for clients that need one packet in each WebSocket message'),
+  onePacketPerMessage: flag(
+    false,
+    'send each MQTT packet in a WebSocket message of its own, for clients that require this',
+  ),
   pingSeconds: whole(0, 0, 86_400, 'time between WebSocket pings to each client; 0 sends none'),
   trustForwardedFor: flag(false, 'take the client address from X-Forwarded-For (only behind your own proxy)'),
   trustedProxies: z
     .array(text)
     .max(256)
     .default([])
-    .describe('addresses or ranges of proxies whose entries in X-Forwarded-For are trusted'),
+    .describe('addresses or address ranges of the proxies whose entries in X-Forwarded-For are trusted'),
   origins: z
     .array(text)
     .max(1000)
     .default([])
-    .describe('Origin headers that are let in; an empty list lets all in'),
+    .describe('allowed values of the Origin header; an empty list allows all origins'),
 };
 
 const certificateLogin = z.enum(['fallback', 'always', 'never']);
@@ -125,27 +140,29 @@ const widerSubscriptions = z.enum(['refuse', 'filter']);
 const access = {
   connectionsMax: live(z.number().int().min(1).max(100_000_000))
     .optional()
-    .describe('open connections of this listener'),
+    .describe('maximum number of open connections on this listener'),
   tenant: live(text.max(255))
     .optional()
     .describe('the only tenant that this listener serves (docs/security.md)'),
   auth: live(
     z.strictObject({
-      anonymous: z.boolean().optional().describe('the value of auth.anonymous for this listener'),
-      passwordFile: file('password file of this listener; replaces all sources of logins in auth'),
+      anonymous: z.boolean().optional().describe('overrides auth.anonymous for this listener'),
+      passwordFile: file(
+        'password file of this listener; it replaces all authentication sources of the auth section',
+      ),
       login: loginSources
         .optional()
-        .describe('sources of logins of this listener; they replace all those in auth'),
+        .describe('authentication sources of this listener; they replace all those of the auth section'),
       certificateLogin: certificateLogin
         .optional()
-        .describe('the value of auth.certificateLogin for this listener'),
-      aclFile: file('ACL file of this listener; replaces all sources of access rules in auth'),
+        .describe('overrides auth.certificateLogin for this listener'),
+      aclFile: file('ACL file of this listener; it replaces all authorization sources of the auth section'),
       rights: rightsSources
         .optional()
-        .describe('sources of access rules of this listener; they replace all those in auth'),
+        .describe('authorization sources of this listener; they replace all those of the auth section'),
       widerSubscriptions: widerSubscriptions
         .optional()
-        .describe('the value of auth.widerSubscriptions for this listener'),
+        .describe('overrides auth.widerSubscriptions for this listener'),
     }),
   ).prefault({}),
 };
@@ -167,7 +184,9 @@ const standard = <const Kind extends string, Shape extends z.ZodRawShape>(kind: 
   z.strictObject({ kind: z.literal(kind).default(kind as never), ...shape, ...access });
 const named = <const Kind extends string, Shape extends z.ZodRawShape>(kind: Kind, shape: Shape) =>
   z.strictObject({
-    kind: z.literal(kind).describe('kind of a further listener; NAME is any name in lower case'),
+    kind: z
+      .literal(kind)
+      .describe('transport of an additional listener; NAME is a lower-case name of your choice'),
     enabled: enabled(true),
     ...shape,
     ...access,
@@ -203,39 +222,47 @@ const cluster = z.strictObject({
   enabled: z
     .union([z.literal('auto'), z.boolean()])
     .default('auto')
-    .describe('join a cluster; auto is true when seeds, key, keyFile, host, port or advertise is set'),
+    .describe(
+      'whether the node joins a cluster; auto means true if seeds, key, keyFile, host, port or advertise is set in this section',
+    ),
   env: z
     .string()
     .regex(/^[\w.-]{1,64}$/)
     .default('default')
-    .describe('name of the cluster; hosts with another one are refused'),
+    .describe('name of the cluster; a node with a different name cannot join'),
   host: address
     .default('127.0.0.1')
-    .describe('address to bind, UDP and TCP; anything but loopback needs a key'),
+    .describe(
+      'address to bind for UDP and TCP; any address other than loopback requires the cluster secret (cluster.keyFile or cluster.key)',
+    ),
   port: whole(4800, 1, 65_535, 'port to listen on, for both UDP and TCP'),
   advertise: text
     .optional()
-    .describe('host or host:port at which other hosts reach this one; detected if not set'),
+    .describe('host or host:port at which the other nodes reach this node; it is detected if not set'),
   seeds: z
     .array(text)
     .max(256)
     .default([])
-    .describe('hosts to join: host:port, a DNS name (all its addresses), or an SRV name (begins with _)'),
+    .describe(
+      'nodes to contact in order to join the cluster; each entry is host:port, a DNS name (all its addresses are used), or an SRV name (beginning with _)',
+    ),
   keyFile: file(
-    'file holding the secret that all hosts share, which seals every packet; a second line may hold another secret that is also accepted; reread when it changes',
+    'file with the secret that all nodes share, and with which they encrypt and authenticate every gossip packet. A second line may hold another secret that is also accepted. The file is read again when it changes',
   ),
-  previousKeyFile: file('file of a second secret that is accepted, for a rotation'),
+  previousKeyFile: file('file with a second secret that is also accepted, for use during a key rotation'),
   key: secret(text)
     .optional()
-    .describe("the cluster's secret as text; prefer cluster.keyFile, or the environment"),
-  previousKey: secret(text).optional().describe('a second secret that is accepted, as text'),
+    .describe('the cluster secret as text; prefer cluster.keyFile, or set this key through the environment'),
+  previousKey: secret(text).optional().describe('a second secret that is also accepted, as text'),
   insecure: flag(
     false,
-    'let anybody who reaches the port join; needed to serve other machines without a key',
+    'let anybody who can reach the port join the cluster; this is required to connect to other machines without a cluster secret',
   ),
   tls: z
     .strictObject({
-      certFile: file("PEM file with this node's certificate chain; with it, nodes connect by TLS"),
+      certFile: file(
+        "PEM file with this node's certificate chain; if it is set, nodes connect to each other over TLS",
+      ),
       keyFile: file('PEM file with the private key of certFile'),
       caFile: file(
         "PEM file with the cluster's certificate authority; both sides must present a certificate that it signed",
@@ -246,33 +273,35 @@ const cluster = z.strictObject({
     TIMINGS.probeIntervalMs,
     100,
     60_000,
-    'time between two probes; a longer one finds dead hosts later',
+    'time between two probes of the failure detector; with a longer interval, failed nodes are detected later',
   ),
   probeTimeoutMs: whole(
     TIMINGS.probeTimeoutMs,
     20,
     30_000,
-    'time to wait for a direct answer before other hosts are asked to probe',
+    'time to wait for the answer to a probe before other nodes are asked to probe the silent node',
   ),
   disconnectUnserved: flag(
     true,
-    'disconnect the QoS 1 and 2 subscribers that this node cannot serve, or that have missed messages, because it is or was cut off',
+    'disconnect the QoS 1 and 2 subscribers that this node cannot serve, or that have missed messages, because of a network partition',
   ),
   seedRetryMsMax: whole(
     30_000,
     100,
     600_000,
-    'longest pause between two attempts to join a seed that does not answer',
+    'longest delay between two attempts to join through a seed node that does not answer',
   ),
 });
 
 const rpc = z.strictObject({
   host: address
     .default('auto')
-    .describe('address to bind; auto is cluster.host; anything but loopback needs rpc.tls with caFile'),
+    .describe(
+      'address to bind; auto uses cluster.host; any address other than loopback requires rpc.tls with caFile',
+    ),
   port: port(4801),
   groups: groupNames.describe(
-    'labels of this node that "shoalmq services" shows; "shoalmq traffic" can send the API requests of a tenant to them. They place no data (see storage.groups)',
+    'labels of this node, which "shoalmq services" shows. With "shoalmq traffic", you can route a tenant\'s API requests to the nodes that have a label. Labels do not affect where data is stored (see storage.groups)',
   ),
   tls: z
     .strictObject({
@@ -291,10 +320,18 @@ const module = (meaning: string) => z.strictObject({ enabled: flag(true, meaning
 
 /** The modules that a node runs. All are on by default, and a node in a cluster may leave some to other nodes. */
 const services = z.strictObject({
-  mqtt: module('serve MQTT clients; false: open no listener, in a cluster whose other nodes serve them'),
-  inbox: module('keep persistent sessions; false: those of other nodes of the cluster are used'),
-  retain: module('keep retained messages; false: those of other nodes of the cluster are used'),
-  api: module('serve the administration port if admin.enabled is true; false: never serve it'),
+  mqtt: module(
+    'serve MQTT clients; with false, this node opens no listener, and leaves the clients to the other nodes of the cluster',
+  ),
+  inbox: module(
+    'store persistent sessions; with false, this node relies on other nodes of the cluster to store them',
+  ),
+  retain: module(
+    'store retained messages; with false, this node relies on other nodes of the cluster to store them',
+  ),
+  api: module(
+    'serve the administration port if admin.enabled is true; with false, this node never serves it',
+  ),
 });
 
 /** Converts the declarations of limits.ts. */
@@ -321,7 +358,9 @@ const wills = z.strictObject({
       ),
     )
     .default([])
-    .describe('filters of the status topics that each belong to one device, whatever its client id is'),
+    .describe(
+      'topic filters for device status topics that each belong to a single device, even if that device changes its client id',
+    ),
 });
 
 const EVENT_NAMES = [
@@ -334,30 +373,30 @@ const EVENT_NAMES = [
 ] as const;
 
 const events = z.strictObject({
-  sys: flag(false, 'publish the events of clients as JSON on $SYS/brokers/NODE/clients/ID/EVENT'),
+  sys: flag(false, 'publish client events as JSON on $SYS/brokers/NODE/clients/ID/EVENT'),
   names: z
     .array(z.enum(EVENT_NAMES))
     .default([...EVENT_NAMES])
-    .describe('the events to produce, for $SYS and for the webhook'),
+    .describe('client events to report, both on $SYS and to the webhook'),
   webhook: z
     .strictObject({
       url: secret(text)
         .regex(/^https?:\/\/\S+$/, 'begins with http:// or https://')
         .refine(url => URL.canParse(url))
         .optional()
-        .describe('post the events of clients to this URL, as JSON arrays'),
+        .describe('URL to which client events are posted, as JSON arrays'),
       token: secret(text)
         .regex(/^[!-~]+$/, 'has only visible ASCII characters')
         .optional()
-        .describe('sent with each request as "Authorization: Bearer"'),
-      batchEventsMax: whole(500, 1, 10_000, 'events in one request'),
+        .describe('token that is sent with each request in the header "Authorization: Bearer"'),
+      batchEventsMax: whole(500, 1, 10_000, 'maximum number of events in one request'),
       bufferBytesMax: whole(
         16 * MIB,
         KIB,
         GIB,
-        'bytes of events that may wait; beyond it the oldest are dropped',
+        'maximum total size of the events that wait to be sent; at the limit, the oldest are dropped',
       ),
-      timeoutMs: whole(10_000, 100, 600_000, 'time for one request; then it is repeated'),
+      timeoutMs: whole(10_000, 100, 600_000, 'timeout of one request, after which the request is retried'),
     })
     .prefault({}),
 });
@@ -365,26 +404,28 @@ const events = z.strictObject({
 export const configSchema = z.strictObject({
   node: z
     .strictObject({
-      name: text.max(255).default('auto').describe('name of this node; auto is the host name'),
-      dataDir: path.default('./data').describe('directory of the databases; made if missing'),
+      name: text.max(255).default('auto').describe('name of this node; auto uses the host name'),
+      dataDir: path
+        .default('./data')
+        .describe('directory in which the node stores its data; it is created if it does not exist'),
       reconnectGraceMs: whole(
         DEFAULT_GRACE.reconnectGraceMs,
         DEFAULT_GRACE.reconnectGraceMs,
         3_600_000,
-        'time for which the wills of a lost node wait for its clients; it begins again whenever one of them returns',
+        'time that the clients of a failed node have to reconnect before their last wills are published; it starts again whenever one of them reconnects',
       ),
       reconnectGraceMsMax: whole(
         DEFAULT_GRACE.reconnectGraceMsMax,
         0,
         3_600_000,
-        'time after the loss of a node from which returning clients no longer extend node.reconnectGraceMs; with 0 they never do',
+        'longest time after the failure of a node during which reconnecting clients extend node.reconnectGraceMs; with 0 they never extend it',
       ),
       zone: z
         .string()
         .max(128)
         .default('')
         .describe(
-          'failure domain of this node; with three zones or more, the voters of a range are in different ones',
+          'availability zone or other failure domain of this node; with three or more zones, the voting replicas of stored data are placed in different zones',
         ),
       memoryBytesMax: z
         .union([
@@ -397,7 +438,7 @@ export const configSchema = z.strictObject({
         ])
         .default('auto')
         .describe(
-          'memory near which the node slows down publishers and refuses connections; auto is the limit of its container',
+          'memory limit of the node. As it approaches the limit, the node slows down publishers and refuses connections; auto uses the limit of its container',
         ),
       internalBindings: z
         .boolean()
@@ -408,17 +449,21 @@ export const configSchema = z.strictObject({
   threads: z
     .strictObject({
       cpus: threadCount(
-        'CPUs to plan for; auto is all that this process may use, within its limits of CPU and memory',
+        'number of CPUs for which the node plans its threads; auto uses as many as the CPU and memory limits of the process allow',
       ),
-      mqtt: threadCount('threads that own connections'),
-      match: threadCount('has no effect: a node has one match thread, and matching grows with threads.mqtt'),
+      mqtt: threadCount('number of mqtt threads, which serve the client connections'),
+      match: threadCount(
+        'has no effect, because a node always has one match thread; to match more messages, raise threads.mqtt',
+      ),
       apply: threadCount(
-        'stores, which share the sessions; auto is one for every four CPUs, eight at most. Each of storage.groups takes one of them, or adds one to auto',
+        'number of stores (storage threads), among which the persistent sessions are divided; auto starts one for every four CPUs, up to eight. Each group in storage.groups uses one of these stores, or an additional one with auto',
       ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])
         .default('auto')
-        .describe('bind threads to CPUs: auto where there are enough, off, or the CPU numbers to use'),
+        .describe(
+          'whether to pin threads to CPUs; auto pins them if there are enough CPUs, off never does, and a list names the CPU numbers to use',
+        ),
     })
     .prefault({}),
   listeners: listeners.prefault({}),
@@ -427,44 +472,48 @@ export const configSchema = z.strictObject({
       anonymous: z
         .boolean()
         .optional()
-        .describe('let clients in without a user name; needed to serve other machines without passwords'),
+        .describe(
+          'accept clients without a user name; this is required to serve other machines without authentication',
+        ),
       requireLogins: flag(
         false,
-        'requires a login even if this file names no source, so listeners may serve other machines. The node uses the stored chain, or the stored users if there is none. Remove auth.anonymous, which still admits clients without a user name',
+        'require authentication even if this file names no source, so that listeners may serve other machines. The node then uses the authentication chain that is stored in the cluster, or the stored users if there is no such chain. Also remove auth.anonymous, which would still admit clients without a user name',
       ),
-      passwordFile: file('users and password hashes, written by "shoalmq passwd"'),
+      passwordFile: file('file with user names and password hashes, as written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .default('fallback')
         .describe(
-          'when a client certificate logs in its common name: unless the client sends a user name for the password file (fallback), always, or never, so that a password is needed as well; ignored by an authenticator in auth.plugin',
+          'when a client is authenticated as the common name of its certificate: with fallback, unless it sends a user name for the password file; with always, in every case; with never, it needs a password as well. An authenticator in auth.plugin ignores this key',
         ),
-      aclFile: file('who may publish and subscribe where'),
+      aclFile: file(
+        'access control list (ACL) file, which says who may publish and subscribe to which topics',
+      ),
       widerSubscriptions: widerSubscriptions
         .default('refuse')
         .describe(
-          'if a filter covers topics that the client may not read: refuse the subscription, or deliver only the allowed topics, as mosquitto does',
+          'what happens if a subscription covers topics that the client may not read: refuse rejects it, and filter accepts it but delivers only the allowed topics, as mosquitto does',
         ),
       deniedWills: z
         .enum(['refuse', 'drop'])
         .default('refuse')
         .describe(
-          'if a client may not publish its will: refuse the client, or admit it without the will, as mosquitto does',
+          'what happens if a client may not publish to the topic of its last will: refuse rejects the client, and drop accepts it without the will, as mosquitto does',
         ),
-      plugin: file('JavaScript module with an authenticator or authorizer of your own'),
+      plugin: file('JavaScript module with your own authenticator or authorizer'),
       login: loginSources
         .default([])
         .describe(
-          'sources of logins, tried in order; the first that knows the client decides (docs/logins.md)',
+          'authentication sources, tried in order; the first one that knows the client accepts or refuses it (docs/logins.md)',
         ),
       rights: rightsSources
         .default([])
         .describe(
-          'sources of access rules, tried in order; an action that none allows is denied (docs/logins.md)',
+          'authorization sources, tried in order; an action is denied if no source allows it (docs/logins.md)',
         ),
       staleRecords: choice(
         ['auto', 'refuse', 'use'],
         'auto',
-        'on a cluster node that reaches no majority: refuse new clients where stored users or rules decide (auto), refuse all, or admit them by the last known records',
+        'what a cluster node does with new clients while it has no quorum, so that its copy of users, rules and bans may be outdated: auto refuses the clients that depend on stored users or rules, refuse refuses all clients, and use checks them against the copy',
       ),
     }),
   ).prefault({}),
@@ -473,29 +522,29 @@ export const configSchema = z.strictObject({
       kind: choice(
         ['disk', 'memory'],
         'disk',
-        'where data is kept; with memory, which a cluster cannot use, sessions and retained messages end with the process',
+        'where data is kept; with memory, sessions and retained messages are lost when the process ends, and the node cannot be part of a cluster',
       ),
       durability: choice(
         ['flush', 'async'],
         'flush',
-        'acknowledge messages when they are on disk (flush) or in the page cache (async)',
+        'when a stored message is acknowledged: after fsync has written it to disk (flush), or once it is in the page cache (async)',
       ),
       commitDelayMs: whole(
         2,
         0,
         50,
-        'under a steady load of single stored messages, they wait this long to share a flush; 0 never waits',
+        'time for which a write waits to share one fsync with later writes (group commit), when messages arrive singly at a steady rate; 0 never waits',
       ),
       pages: choice(
         ['auto', 'small', 'large'],
         'auto',
-        'the pages of a new or compacted data file: 4 KiB, or 16 KiB, which need fewer disk operations; auto takes large ones for a lone node with 1 GiB of free disk, and lets a compaction keep the size',
+        'page size of a new or compacted data file: small is 4 KiB, and large is 16 KiB, which needs fewer disk operations; auto chooses large on a standalone node with at least 1 GiB of free disk, and keeps the present size in a compaction',
       ),
       groups: groupNames.describe(
-        'groups of tenants that have stores of their own, each with a thread on every node; the same on all nodes, see "shoalmq traffic place"',
+        'names of store groups, which give chosen tenants a storage thread of their own on every node; use the same list on all nodes, and assign tenants with "shoalmq traffic place"',
       ),
       keeps: groupNames.describe(
-        'groups whose data this node has on its disk, "default" for tenants that are in none; empty: all',
+        'store groups whose data this node keeps on its disk; "default" stands for the tenants that are in no named group, and an empty list means all groups',
       ),
     })
     .prefault({}),
@@ -505,12 +554,12 @@ export const configSchema = z.strictObject({
         14,
         0,
         3_650,
-        'how long the past connections of devices are kept, with their addresses; 0 keeps none, and deletes the file',
+        'number of days for which the connection history of each device is kept, including its addresses; 0 keeps no history, and deletes its file',
       ),
       bytesMax: optionalWhole(
         2 ** 18,
         2 ** 30,
-        "memory for these records; by default 1/128 of the node's memory, and at most 64 MiB",
+        "memory for the connection history of devices; by default 1/128 of the node's memory, and at most 64 MiB",
       ),
     })
     .prefault({}),
@@ -523,7 +572,7 @@ export const configSchema = z.strictObject({
         100,
         0,
         100_000,
-        'tenants with series of their own in /metrics; the others are summed',
+        'maximum number of tenants that get their own series in /metrics; all other tenants are summed in one series',
       ),
     })
     .prefault({}),
@@ -536,27 +585,33 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'serve the HTTP API, the dashboard and the commands; auto is true, but with storage.kind memory only if another admin key is set',
+          'serve the HTTP API, the dashboard and the commands; auto means true, except when storage.kind is memory and no other admin key is set',
         ),
-      host: address.default('127.0.0.1').describe('address to bind; beyond loopback, set admin.tls too'),
+      host: address
+        .default('127.0.0.1')
+        .describe('address to bind; for any address other than loopback, also set admin.tls'),
       allowedHosts: z
         .array(z.string().regex(/^[\w.-]+$/, 'is a name without a scheme or a port'))
         .max(256)
         .default([])
-        .describe('names that the Host header may have, besides localhost and addresses'),
+        .describe(
+          'host names that are accepted in the Host header, in addition to localhost and IP addresses',
+        ),
       port: z
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')
         .describe('port; 0 takes any free one; auto is 9465, or a free one if that is in use'),
       definitions: flag(
         true,
-        'use the bridges and chains that are stored in the cluster; false allows only those of this configuration',
+        'use the bridges and the authentication and authorization chains that are stored in the cluster; with false, the node uses only those of its own configuration',
       ),
-      keysFile: file('API keys, one KEY:SECRET:ROLE[:TENANT] per line; reread when it changes'),
+      keysFile: file(
+        'file with API keys, one KEY:SECRET:ROLE[:TENANT] per line; it is read again when it changes',
+      ),
       oidc: live(oidc).prefault({}),
       tls: z
         .strictObject({
-          certFile: file('PEM file with a certificate chain; with it, the port speaks HTTPS'),
+          certFile: file('PEM file with a certificate chain; if it is set, the port serves HTTPS'),
           keyFile: file('PEM file with the private key of certFile'),
         })
         .prefault({}),
@@ -569,7 +624,7 @@ export const configSchema = z.strictObject({
           0,
           0,
           86_400,
-          'time without a request after which a server of logins, rights, keys or events is probed; 0 probes only after a start, a change or a failure',
+          'idle time after which the node checks the health of an external server for authentication, authorization, JWT keys or events; with 0, it checks only after a start, a change or a failure',
         ),
       ),
     })
@@ -577,13 +632,18 @@ export const configSchema = z.strictObject({
   backup: z
     .strictObject({
       ageSecondsMax: live(
-        whole(0, 0, 31_536_000, 'age of the last backup above which the status warns; 0 never warns'),
+        whole(0, 0, 31_536_000, 'age of the last backup above which "shoalmq status" warns; 0 never warns'),
       ),
     })
     .prefault({}),
   sys: z
     .strictObject({
-      intervalSeconds: whole(10, 0, 3600, 'time between two rounds of $SYS topics; 0 for none'),
+      intervalSeconds: whole(
+        10,
+        0,
+        3600,
+        'interval at which the broker publishes its $SYS topics; 0 turns them off',
+      ),
     })
     .prefault({}),
   wills: wills.prefault({}),
@@ -596,28 +656,34 @@ export const configSchema = z.strictObject({
         10_000,
         100,
         600_000,
-        'time for an orderly stop; then the process kills itself (exit code 137)',
+        'time allowed for a graceful shutdown, after which the process kills itself (exit code 137)',
       ),
       publishWills: z
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'what a stop or a drain does with wills: auto gives their clients a minute to come back, true publishes them at once, and false is like auto but drops the unretained wills of clean sessions',
+          'what happens to last wills when the node is stopped or drained: auto gives the clients a minute to reconnect first, true publishes the wills at once, and false is like auto but drops the non-retained wills of clean sessions',
         ),
       serverReference: text
         .optional()
         .describe(
-          'where MQTT 5 clients are told to go when a stop, a drain or a rebalance sends them away: host:port, or several separated by spaces',
+          'server to which MQTT 5 clients are referred when a shutdown, a drain or a rebalance disconnects them, as host:port or several of these separated by spaces',
         ),
     })
     .prefault({}),
   log: z
     .strictObject({
-      level: live(choice(['debug', 'info', 'warn', 'error', 'silent'], 'info', 'least severe entry written')),
+      level: live(
+        choice(
+          ['debug', 'info', 'warn', 'error', 'silent'],
+          'info',
+          'lowest severity that is written to the log',
+        ),
+      ),
       format: choice(
         ['auto', 'pretty', 'json'],
         'auto',
-        'form of the log; auto is pretty on a terminal, json elsewhere',
+        'format of the log; auto uses pretty on a terminal, and json otherwise',
       ),
     })
     .prefault({}),

@@ -247,7 +247,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const { data } = this;
     // A transaction would hold a page in memory for each key of a large replayed buffer.
     const isBuffered = this.options.isReadOnly
-      ? data.isStepped && data.buffer.bytes < READ_ONLY_BYTES_MAX
+      ? data.mode === 'stepped' && data.buffer.bytes < READ_ONLY_BYTES_MAX
       : this.policy.buffers(changeBytes);
     return isBuffered ? data.buffer : data.transaction();
   }

@@ -4,6 +4,7 @@ import { performance } from 'node:perf_hooks';
 import { isStorageFull, ShoalError } from '../../base/errors.js';
 import type { KvReader } from '../engine/engine.js';
 import { RECORD_BYTES_MAX } from '../engine/redo-record.js';
+import type { LogMode } from '../engine/write-actions.js';
 import { fitsOneStep, WriteBack } from '../engine/write-back.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import type { DataFile } from './data-file.js';
@@ -21,11 +22,14 @@ export const SMALL_BUFFER_BYTES = 2 * 1024 * 1024; // @tiny 8192 65536
 /** So many segments outlast the journal's records between two checkpoints, and as many bytes of Raft entries. */
 const SEGMENTS_KEPT = 12; // @tiny 2 3
 
+/** Says what becomes of the buffer when the log goes on in another segment. */
+export type BufferAction = 'commit' | 'keep' | 'freeze';
+
 /**
  * An LMDB data file, the buffered changes that it lacks, and the redo log that has them. Each method leads from one state that
  * survives a power cut to another. write-policy.ts decides when they are called.
  *
- * | the log is | it consists of | the buffer reaches the data file |
+ * | the log's `mode` | it consists of | the buffer reaches the data file |
  * | --- | --- | --- |
  * | absent | | with each write |
  * | plain | one file, which begins anew after each commit | in one commit |
@@ -58,8 +62,8 @@ export class LoggedFile {
   segments: LogSegments | undefined;
   /** The size of the buffer without the changes of the running write. */
   loggedBytes = 0;
-  /** The age of the buffer, which the policy advances. */
-  bufferSeconds = 0;
+  /** Rises whenever the buffer is committed or frozen. */
+  bufferNumber = 0;
   waitedMs = 0;
   /** The closed extents, the oldest first, or undefined unless the log is stepped. */
   private closed: readonly Extent[] | undefined;
@@ -74,8 +78,11 @@ export class LoggedFile {
     this.buffer = new WriteBuffer(file, SMALL_BUFFER_BYTES);
   }
 
-  get isStepped(): boolean {
-    return this.closed !== undefined;
+  /** A read-only file has no `log`, and reports a plain one as absent. */
+  get mode(): LogMode {
+    if (this.closed !== undefined) return 'stepped';
+    if (this.segments !== undefined) return 'segmented';
+    return this.log === undefined ? 'absent' : 'plain';
   }
 
   get isBroken(): boolean {
@@ -146,7 +153,7 @@ export class LoggedFile {
 
   private appendChanges(changes: Uint8Array): boolean {
     if (changes.length <= Math.min(RECORD_BYTES_MAX, this.log!.freeBytes)) return this.log!.append(changes);
-    if (!this.isStepped) return false;
+    if (this.mode !== 'stepped') return false;
     for (let done = 0; ; ) {
       done = this.log!.appendFragments(changes, done);
       if (done === changes.length) return true;
@@ -191,7 +198,8 @@ export class LoggedFile {
     log?.restart(this.file.lastCommit, position);
     this.endWriteBack();
     this.buffer.truncate(0);
-    this.loggedBytes = this.bufferSeconds = 0;
+    this.loggedBytes = 0;
+    this.bufferNumber++;
   }
 
   /** Commits the open transaction. A replay then reads `closed`, and the records of `log` from `start` on. */
@@ -223,7 +231,8 @@ export class LoggedFile {
     this.writeBack = new WriteBack(this.buffer);
     this.frozenExtents = extents;
     this.buffer = new WriteBuffer(this.buffer, SMALL_BUFFER_BYTES);
-    this.loggedBytes = this.bufferSeconds = 0;
+    this.loggedBytes = 0;
+    this.bufferNumber++;
   }
 
   private endWriteBack(): void {
@@ -241,21 +250,14 @@ export class LoggedFile {
   }
 
   /**
-   * Continues the log in its oldest segment if that is unused or there are enough, and otherwise in a new one. Returns false if
-   * there is no space. The argument says what becomes of the buffer. `keep` and `freeze` make the log stepped, and only `keep`
-   * is allowed within a write.
+   * Continues the log in another segment. Returns false if there is no space. `keep` and `freeze` make the log stepped, and
+   * only `keep` is allowed within a write.
    */
-  nextSegment(buffer: 'commit' | 'keep' | 'freeze'): boolean {
-    const { file } = this;
+  nextSegment(buffer: BufferAction): boolean {
     const log = this.log!;
     const segments = this.segments ?? new LogSegments(this.path, log.id).add(log);
     const closed = [...(this.closed ?? []), log.extent];
-    // A running write may still fail, so the values that it has removed must stay.
-    const reader = this.unloggedBytes > 0 ? this.buffer.below : this.buffer;
-    const oldest = segments.logs.find(one => !closed.some(({ segment }) => segment === one.segment));
-    const isFreed =
-      oldest && (segments.logs.length >= SEGMENTS_KEPT || segments.keysIn(oldest, reader).length === 0);
-    const freed = isFreed ? oldest : undefined;
+    const freed = this.segmentToFree(segments, closed);
     const next = freed?.isReusable ? freed : segments.create(LOG_BYTES);
     if (next === undefined) return false;
     let isCommitted = false;
@@ -263,11 +265,9 @@ export class LoggedFile {
       isCommitted = this.attempt(() => {
         this.flush();
         if (buffer === 'commit') this.transaction();
-        else file.begin();
-        if (freed) segments.copyValues(freed, reader, file);
-        if (buffer === 'commit') return this.commitAll(next, 0, this.closed && []);
-        this.commitFormat(next, { position: 0, commit: file.lastCommit + 1 }, closed);
-        next.restart(file.lastCommit, 0);
+        else this.file.begin();
+        if (freed) segments.copyValues(freed, this.loggedReader, this.file);
+        this.commitSegment(next, buffer === 'commit' ? undefined : closed);
       });
     } finally {
       if (!isCommitted && next !== freed) next.close();
@@ -281,6 +281,25 @@ export class LoggedFile {
     return true;
   }
 
+  /** Returns the oldest segment that no replay reads, if no key points into it or there are enough segments. */
+  private segmentToFree(segments: LogSegments, closed: readonly Extent[]): RedoLog | undefined {
+    const oldest = segments.logs.find(one => !closed.some(({ segment }) => segment === one.segment));
+    if (oldest === undefined || segments.logs.length >= SEGMENTS_KEPT) return oldest;
+    return segments.keysIn(oldest, this.loggedReader).length === 0 ? oldest : undefined;
+  }
+
+  /** Hides a running write, which may still fail, so that the values that it has removed stay. */
+  private get loggedReader(): KvReader {
+    return this.unloggedBytes > 0 ? this.buffer.below : this.buffer;
+  }
+
+  /** Commits the open transaction, and lets the next records begin in `next`. Without `closed`, that transaction has the buffers. */
+  private commitSegment(next: RedoLog, closed: readonly Extent[] | undefined): void {
+    if (closed === undefined) return this.commitAll(next, 0, this.closed && []);
+    this.commitFormat(next, { position: 0, commit: this.file.lastCommit + 1 }, closed);
+    next.restart(this.file.lastCommit, 0);
+  }
+
   /**
    * Commits the buffers and the values of the segments, and deletes the log. The emptiest segments go first, and make room
    * for the values of the others. If even the log's own space is not enough, the rest stays and takes no more records. A stepped
@@ -289,11 +308,11 @@ export class LoggedFile {
   endLog(dueMs = Number.POSITIVE_INFINITY): void {
     const { log, segments } = this;
     if (log === undefined) return;
-    const isLate = () => this.isStepped && performance.now() > dueMs;
+    const isLate = () => this.mode === 'stepped' && performance.now() > dueMs;
     const withRoom = (tries: () => boolean) => !isLate() && (tries() || (this.makeRoom() && tries()));
     const commits = (commit: () => void) => withRoom(() => this.attempt(commit));
     if (segments !== undefined) this.flush();
-    while (this.isStepped && (this.writeBack !== undefined || !fitsOneStep(this.buffer))) {
+    while (this.mode === 'stepped' && (this.writeBack !== undefined || !fitsOneStep(this.buffer))) {
       // The newest extent goes on, so this write-back makes none obsolete. The commits below do that.
       if (this.writeBack === undefined) this.freeze(0);
       if (!withRoom(() => this.step())) return;

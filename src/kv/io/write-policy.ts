@@ -1,23 +1,28 @@
 import { performance } from 'node:perf_hooks';
 import { encodedBytesOf, POINTER_BYTES, RECORD_BYTES_MAX } from '../engine/redo-record.js';
+import {
+  actionAfterWrite,
+  actionOfSecond,
+  BUFFER_SECONDS,
+  BULK_BYTES,
+  type BufferAge,
+  NEW_BUFFER,
+  type SecondAction,
+} from '../engine/write-actions.js';
 import { fitsOneStep, isDense } from '../engine/write-back.js';
 import { CHANGE_HEAD_BYTES } from '../engine/write-buffer.js';
 import { SEGMENTS_VERSION, WRITE_BACK_VERSION } from '../replicated/records.js';
 import { freeBytesOf } from './disk.js';
-import { LOG_BYTES, type LoggedFile, SMALL_BUFFER_BYTES } from './logged-file.js';
+import { type BufferAction, LOG_BYTES, type LoggedFile, SMALL_BUFFER_BYTES } from './logged-file.js';
 
 const MIB = 1024 * 1024;
 
-/** A buffer is full at this size, at this share of the store's memory, with so many segments, or at this age. */
+/** A buffer is full at this size, at this share of the store's memory, or with so many segments. */
 const BUFFER_BYTES_MAX = 32 * 1024 * 1024; // @tiny 16384 131072
 const MEMORY_SHARE = 1 / 64;
 const BUFFER_SEGMENTS = 6; // @tiny 1 2
-const BUFFER_SECONDS = 300;
-/** A second with fewer changes counts many times, so that a quiet store soon frees its memory and stops quickly. */
+/** A second with fewer changes is quiet. */
 const QUIET_BYTES = 1024;
-const QUIET_WEIGHT = 30;
-/** So many keys that fit into one step belong to queues, whose removals free their space only in the data file. */
-const WAITING_KEYS_MAX = 2048;
 
 /** A write-back that lags by the first share of a buffer slows the store, and by the second it stops all writes. */
 const SLOWING_LAG = 1 / 8;
@@ -30,9 +35,7 @@ const STEPS_MS = 25;
 const STEP_WAIT_MS = 100;
 const STEP_SHARE_MIN = 1 / 4;
 
-/** A write of this size is committed if that is cheap, and is then written only once. */
-const BULK_BYTES = 256 * 1024; // @tiny 2048 16384
-/** A larger write is committed in any case. */
+/** A larger write is committed, however many pages that dirties. */
 const WRITE_BYTES_MAX = 32 * MIB;
 /** A commit dirties about this many pages besides those of its keys: the upper levels and the free list. */
 const COMMIT_PAGES = 32;
@@ -77,8 +80,10 @@ export class WritePolicy {
   private diskBytes: number;
   /** The write-back is complete when the next buffer has this fill. */
   private dueFill = 1;
-  /** True if the write-back is hurried, or would gain nothing by waiting. */
+  /** True if the frozen buffer was hurried, or would gain nothing by waiting. */
   private isEager = false;
+  /** The age of the buffer with this number. */
+  private aged = { bufferNumber: 0, age: NEW_BUFFER };
   /** The size of this second's changes, and of its values that could stay in segments. */
   private changedBytes = 0;
   private shortLivedBytes = 0;
@@ -99,7 +104,7 @@ export class WritePolicy {
   afterReplay(): void {
     const { data } = this;
     const hasRoom = this.nextDueFill > SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.largeBuffers;
-    if (data.isStepped && hasRoom && !fitsOneStep(data.buffer)) this.nextSegment('freeze');
+    if (this.isStepped && hasRoom && !fitsOneStep(data.buffer)) this.nextSegment('freeze');
     else data.endLog();
   }
 
@@ -107,14 +112,14 @@ export class WritePolicy {
 
   beforeWrite(): void {
     const { data } = this;
-    if (data.log === undefined && this.logPauseSeconds === 0) {
+    if (data.mode === 'absent' && this.logPauseSeconds === 0) {
       this.logPauseSeconds = LOG_RETRY_SECONDS;
       if (freeBytesOf(data.path) >= DISK_BYTES_MIN.log + 2 * LOG_BYTES) data.startLog();
     }
     this.takeDueSteps();
     if (data.segments !== undefined && data.log!.takesRecords) this.makeRoom();
     this.writeValueBytes = 0;
-    if (data.log === undefined || data.isStepped) return;
+    if (data.mode === 'absent' || data.mode === 'stepped') return;
     const { fileBytes, unusedBytes } = data.file.sizes();
     this.filePages = (fileBytes - unusedBytes) / this.pageBytes;
   }
@@ -130,35 +135,40 @@ export class WritePolicy {
 
   /** Counts a short-lived value, and returns true if the newest segment takes it. */
   keepsInSegment(keyBytes: number, valueBytes: number): boolean {
-    const { segments, log, isStepped } = this.data;
+    const { segments, log } = this.data;
     this.shortLivedBytes += valueBytes;
     this.writeValueBytes += valueBytes;
     if (segments === undefined || log === undefined) return false;
-    const otherBytes = isStepped ? 0 : this.logBytesFor(CHANGE_HEAD_BYTES + keyBytes + POINTER_BYTES);
+    const otherBytes = this.isStepped ? 0 : this.logBytesFor(CHANGE_HEAD_BYTES + keyBytes + POINTER_BYTES);
     return encodedBytesOf(valueBytes) + otherBytes <= log.freeBytes;
   }
 
   /** Logs or commits the changes of the running write. */
   store(flushes: boolean): void {
     const { data } = this;
-    const { buffer, loggedBytes, unloggedBytes } = data;
+    const { mode, file, buffer, loggedBytes, unloggedBytes } = data;
     this.changedBytes += unloggedBytes;
-    if (data.file.isWriting) return data.commit();
-    if (data.isStepped) {
-      const hasGrown =
-        Math.floor(buffer.bytes / SMALL_BUFFER_BYTES) > Math.floor(loggedBytes / SMALL_BUFFER_BYTES);
-      if ((hasGrown || unloggedBytes >= BULK_BYTES) && this.isCheap()) return data.commit();
-      if (hasGrown) buffer.reserve(Math.ceil((1 + STOPPING_LAG) * this.bufferBytesMax));
-    } else if (unloggedBytes > 0 && !this.staysSmall(0)) {
-      const isSmallStore = this.filePages <= 2 * COMMIT_PAGES && unloggedBytes <= RECORD_BYTES_MAX;
-      if (!this.allowsSteps || isSmallStore || this.isCheap() || !data.nextSegment('keep'))
-        return data.commit();
-    }
+    const action = actionAfterWrite({
+      mode,
+      isInTransaction: file.isWriting,
+      bytes: unloggedBytes,
+      hasGrown: Math.floor(buffer.bytes / SMALL_BUFFER_BYTES) > Math.floor(loggedBytes / SMALL_BUFFER_BYTES),
+      allowsSteps: this.allowsSteps,
+      isSmallStore: this.filePages <= 2 * COMMIT_PAGES && unloggedBytes <= RECORD_BYTES_MAX,
+      staysSmall: () => this.staysSmall(0),
+      isCheap: () => this.isCheap(),
+    });
+    if (action === 'commit' || (action === 'make-stepped' && !data.nextSegment('keep'))) return data.commit();
+    if (action === 'enlarge-buffer') buffer.reserve(Math.ceil((1 + STOPPING_LAG) * this.bufferBytesMax));
     data.append(flushes);
   }
 
+  private get isStepped(): boolean {
+    return this.data.mode === 'stepped';
+  }
+
   private get mayStep(): boolean {
-    return this.allowsSteps || this.data.isStepped;
+    return this.allowsSteps || this.isStepped;
   }
 
   /** Returns true if a log that is not stepped can take the running write with `moreBytes`. */
@@ -188,7 +198,7 @@ export class WritePolicy {
 
   second(rangeVersion: number): void {
     const { data } = this;
-    const { log, segments, buffer, writeBack } = data;
+    const { mode, log, buffer, writeBack } = data;
     const [isBusy, isQuiet] = [this.shortLivedBytes >= BUSY_BYTES, this.changedBytes < QUIET_BYTES];
     this.shortLivedBytes = this.changedBytes = 0;
     this.diskBytes = freeBytesOf(data.path);
@@ -196,24 +206,46 @@ export class WritePolicy {
     this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
     buffer.trim();
-    if (log === undefined) return;
+    if (mode === 'absent' || log === undefined) return;
     data.flush();
-    const isShort = !log.takesRecords || this.diskBytes < DISK_BYTES_MIN[segments ? 'segments' : 'log'];
-    if (isShort || data.logs.some(one => one.isLost)) return data.endLog();
-    const isLarge = data.isStepped && (writeBack !== undefined || !fitsOneStep(buffer));
-    if (isLarge ? this.lacksSpace : buffer.keys > WAITING_KEYS_MAX) this.hurry();
-    else if (isLarge || buffer.bytes > 0) data.bufferSeconds += isLarge && isQuiet ? QUIET_WEIGHT : 1;
-    if (writeBack !== undefined) this.takeDueSteps(data.bufferSeconds / BUFFER_SECONDS);
-    else if (data.bufferSeconds >= BUFFER_SECONDS) {
-      if (isLarge) this.nextSegment('freeze');
-      else if (!data.attempt(() => data.commit())) data.endLog();
-    } else if (isBusy && !segments && hasSpace && rangeVersion >= SEGMENTS_VERSION) this.nextSegment();
+    const isShort = this.diskBytes < DISK_BYTES_MIN[mode === 'plain' ? 'log' : 'segments'];
+    const { action, age } = actionOfSecond(
+      {
+        mode,
+        mustEnd: isShort || !log.takesRecords || data.logs.some(one => one.isLost),
+        hasWriteBack: writeBack !== undefined,
+        isLarge: mode === 'stepped' && (writeBack !== undefined || !fitsOneStep(buffer)),
+        lacksSpace: this.lacksSpace,
+        keys: buffer.keys,
+        isQuiet,
+        wantsSegments: isBusy && hasSpace && rangeVersion >= SEGMENTS_VERSION,
+      },
+      this.age,
+    );
+    this.age = age;
+    this.perform(action);
+  }
+
+  private perform(action: SecondAction): void {
+    const { data } = this;
+    if (action === 'end-log') data.endLog();
+    else if (action === 'step') this.takeDueSteps(this.age.seconds / BUFFER_SECONDS);
+    else if (action === 'freeze') this.nextSegment('freeze');
+    else if (action === 'begin-segments') this.nextSegment();
+    else if (action === 'commit' && !data.attempt(() => data.commit())) data.endLog();
   }
 
   /** Makes the buffers due, and writes them back as fast as the writes allow. */
   hurry(): void {
-    this.isEager = true;
-    this.data.bufferSeconds = Number.POSITIVE_INFINITY;
+    this.age = { ...this.age, isHurried: true };
+  }
+
+  private get age(): BufferAge {
+    return this.aged.bufferNumber === this.data.bufferNumber ? this.aged.age : NEW_BUFFER;
+  }
+
+  private set age(age: BufferAge) {
+    this.aged = { bufferNumber: this.data.bufferNumber, age };
   }
 
   /** True if changes arrive faster than the disk takes them. */
@@ -262,7 +294,7 @@ export class WritePolicy {
     const untilMs = performance.now() + STEPS_MS;
     for (let isFirst = true; data.writeBack !== undefined; isFirst = false) {
       const isOld = progressByAge > data.writeBack.progress;
-      if (!this.isEager && !isOld && this.lagAt(this.fill) <= 0) return;
+      if (!this.isEager && !this.age.isHurried && !isOld && this.lagAt(this.fill) <= 0) return;
       if (!isFirst && performance.now() >= untilMs && this.lagAt(this.boundedFill) <= STOPPING_LAG) return;
       const { waitedMs } = data;
       if (!data.step(this.stepShare)) return data.endLog();
@@ -273,7 +305,8 @@ export class WritePolicy {
 
   /** Replaces a full segment or a full buffer, and lets the reserve follow the buffers. */
   private makeRoom(): void {
-    const { log, buffer, isStepped, writeBack, reserve } = this.data;
+    const { log, buffer, writeBack, reserve } = this.data;
+    const { isStepped } = this;
     // A value that does not fit beside the room for the buffer's pages would go to the data file, in a commit of its own.
     const bufferBytes = this.allowsSteps && !isStepped ? buffer.bytes + buffer.keys * this.pageBytes : 0;
     const writeBytes =
@@ -299,12 +332,12 @@ export class WritePolicy {
   private nextSegment(action = this.actionAtNextSegment()): void {
     if (action === 'freeze') {
       this.dueFill = Math.max(SLOWING_LAG, this.nextDueFill);
-      this.isEager = this.data.bufferSeconds === Number.POSITIVE_INFINITY || this.fillsItsPages;
+      this.isEager = this.age.isHurried || this.fillsItsPages;
     }
     if (!this.data.nextSegment(action)) this.data.endLog();
   }
 
-  private actionAtNextSegment(): 'commit' | 'keep' | 'freeze' {
+  private actionAtNextSegment(): BufferAction {
     if (!this.mayStep || this.isCheap()) return 'commit';
     return this.data.writeBack === undefined && (this.fill >= 1 || this.fillsItsPages) ? 'freeze' : 'keep';
   }

@@ -68,6 +68,9 @@ const COMMANDS = ['test/{cli,embed}/*.test.ts'];
 /** `npm test` runs only these suites of test/e2e, which need one broker and one cluster of three. */
 const ON_SHARED_BROKERS = ['test/e2e/{protocol,three-nodes}.test.ts'];
 
+/** CI runs this suite with the Node.js of the container image. */
+const WITH_MANY_THREADS = ['test/e2e/protocol-threads.test.ts'];
+
 /** These suites saturate their nodes or their clients. Beside other files they would exceed the product's own time limits. */
 const ALONE = ['test/long/{fleet-day,loads,sparkplug-host,spread-data}.test.ts'];
 
@@ -171,9 +174,10 @@ export default defineConfig({
       { ...project('mocks', 2, { include: WITH_MOCKS }), plugins: [] },
       project('process', 2, {
         include: inFolder('e2e'),
-        exclude: ON_SHARED_BROKERS,
+        exclude: [...ON_SHARED_BROKERS, ...WITH_MANY_THREADS],
         ...WITH_BROKERS,
       }),
+      project('threads', 2, { include: WITH_MANY_THREADS, ...WITH_BROKERS }),
       project('commands', 2, { include: COMMANDS }),
       project('cluster', 3, { include: inFolder('cluster'), env: env(FAST), ...ownClusters(2) }),
       // At production timing a cluster tolerates busy neighbours, so other files can use the time in which it waits.

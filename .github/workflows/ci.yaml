@@ -15,7 +15,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 40
+    timeout-minutes: 50
     container:
       # The script installs Debian's packages. Some tests mount small disks and create network namespaces.
       image: node:20-bookworm

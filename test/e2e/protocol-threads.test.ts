@@ -1,12 +1,10 @@
 /** Runs the protocol suites on one broker with the threads of eight cores. */
-import { describe } from 'vitest';
 import { describeSuites, useBroker } from './broker.js';
 import { TRANSPORTS } from './client/wire.js';
 import { conformanceSuite } from './protocol/conformance-suite.js';
 import { protocolSuites } from './protocol/suites.js';
 import { willSuite } from './protocol/will-suite.js';
 import { usualShape } from './shapes.js';
-import { LONG } from './tiers.js';
 
 // The conformance suite goes beyond both limits.
 const set = {
@@ -14,10 +12,8 @@ const set = {
   'limits.connectionBufferBytesMax': 65_536,
 };
 
-describe('with the threads of eight cores', LONG, () => {
-  describeSuites(useBroker({ transports: TRANSPORTS, set, shape: usualShape(8) }), {
-    conformance: conformanceSuite,
-    will: willSuite,
-    ...protocolSuites('several'),
-  });
+describeSuites(useBroker({ transports: TRANSPORTS, set, shape: usualShape(8) }), {
+  conformance: conformanceSuite,
+  will: willSuite,
+  ...protocolSuites('several'),
 });

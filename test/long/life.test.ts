@@ -13,7 +13,7 @@ import { lacksCommit, NINTH_RELEASE } from './old-releases.js';
 const BRIEF_ACTIONS: Readonly<Record<Topology, readonly Action[]>> = {
   'one-store': ['reload', 'stop', 'salvage', 'move'],
   'several-stores': ['upgrade', 'go-back', 'quotas', 'import'],
-  cluster: ['define', 'drain', 'restore'],
+  cluster: ['define', 'stall', 'outage', 'drain', 'kill', 'restore'],
 };
 const DRAWN_ACTIONS = 7;
 
@@ -37,10 +37,6 @@ describe.skipIf(lacksProgram('cc') || lacksCommit(NINTH_RELEASE))('a busy system
       CASES > 1 ? random.sample(ACTIONS, DRAWN_ACTIONS) : BRIEF_ACTIONS[topology],
     ),
   );
-
-  // CI plays these faults in the simulator (sim/traffic).
-  it('keeps its guarantees while nodes of a cluster fail', () =>
-    live('fail', 'cluster', () => ['define', 'stall', 'outage', 'kill']));
 
   it('keeps its guarantees in a rolling upgrade of three nodes', () =>
     live('rolling', 'cluster', () => ['upgrade']));

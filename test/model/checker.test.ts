@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest';
 import { randomFor } from '../seed.js';
 import { check } from './checker.js';
 import { generateProgram } from './generator.js';
-import { History, type Sent } from './history.js';
+import { History, type Received, type Sent } from './history.js';
 import type { ClientName, Program } from './program.js';
-import type { Copy, Request, Subscription } from './server.js';
+import type { Request, Subscription } from './server.js';
 import { shrink } from './shrink.js';
 
 /** Writes a history in which every request is answered at once. `a` publishes, and `b` and `c` subscribe. */
@@ -53,7 +53,7 @@ class Script {
     return this;
   }
 
-  receive(payload: string, copy: Partial<Copy> = {}, client: ClientName = 'b'): this {
+  receive(payload: string, copy: Partial<Received> = {}, client: ClientName = 'b'): this {
     const defaults = { client, topic: 't', payload, qos: 1, retain: false, ids: [] } as const;
     this.history.received.push({ ...defaults, ...copy, at: this.history.tick() });
     return this;

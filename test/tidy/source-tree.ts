@@ -65,10 +65,16 @@ export function parseSource(path: string, text: string): SourceFile {
     if (!isImport || typeof source?.value !== 'string') return;
     const from = source.value;
     const file = from.startsWith('.') ? sourceOf(posix.join(posix.dirname(path), from)) : undefined;
-    const names = (node.specifiers ?? []).flatMap(({ imported }) => imported?.name ?? []);
+    const names = specifierNames(node, 'imported');
     imports.push({ from, file, names, isType: node.importKind === 'type' || node.exportKind === 'type' });
   });
   return { path, text, tree, nodes, imports };
+}
+
+function specifierNames({ specifiers = [] }: SyntaxNode, side: 'imported' | 'exported'): string[] {
+  return (specifiers as Record<string, { name?: string } | undefined>[]).flatMap(
+    one => one[side]?.name ?? [],
+  );
 }
 
 /** Calls `enter` for every node, with the node around it. */
@@ -88,10 +94,11 @@ export function visit(
 }
 
 export function exportedNames(file: SourceFile): string[] {
-  return nodesOf(file, 'ExportNamedDeclaration').flatMap(({ declaration, specifiers }) => {
-    const names = specifiers.map(({ exported }) => exported.name);
-    for (const { id } of declaration ? (declaration.declarations ?? [declaration]) : [])
-      visit(id, ({ type, name }) => type === 'Identifier' && names.push(name));
+  return nodesOf(file, 'ExportNamedDeclaration').flatMap(node => {
+    const names = specifierNames(node, 'exported');
+    const declaration = node.declaration as SyntaxNode | null;
+    for (const { id } of declaration ? ((declaration.declarations ?? [declaration]) as SyntaxNode[]) : [])
+      visit(id as SyntaxNode, ({ type, name }) => type === 'Identifier' && names.push(name as string));
     return names;
   });
 }

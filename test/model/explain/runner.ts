@@ -92,7 +92,7 @@ abstract class Runner<S extends Situation> {
 
   protected explain(message: Probe, tenant = this.tenant): Promise<Explanation> {
     const query = new URLSearchParams(
-      Object.entries({ ...message, tenant }).map(([key, value]) => [key, `${value}`]),
+      Object.entries({ ...message, tenant }).map(([key, value]): [string, string] => [key, `${value}`]),
     );
     return eventually(async () => {
       const answer = await this.api(`GET ${pathOf(this.clientId)}/explain?${query}`);

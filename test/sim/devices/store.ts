@@ -1,5 +1,6 @@
 import { CounterBlock } from '../../../src/base/metrics.js';
 import { VarintReader } from '../../../src/base/varint.js';
+import type { Limits } from '../../../src/config/limits.js';
 import { linkIdOf, SOLE_THREAD } from '../../../src/contract/hosts.js';
 import { LONE_VERSION } from '../../../src/kv/balance/conversion.js';
 import { StoreManager } from '../../../src/kv/balance/store-manager.js';
@@ -151,7 +152,7 @@ export class StoreThread {
       ...(standalone && tablesOfStore(standalone, keys, this.#number)),
       tuning: { commitDelayMs: world.settings.commitDelayMs ?? 0 },
       nowMs: env.clock.wallMs,
-      limits: { inbox: shard.io.limits, retain: { messagesMax: 100_000, bytesMax: 1 << 26 } },
+      limits: { inbox: shard.io.limits as Limits, retain: { messagesMax: 100_000, bytesMax: 1 << 26 } },
       hashKeys: keys,
       mqttPeers,
       choosingPeers: hasSiblings ? mqttPeers : undefined,

@@ -79,6 +79,11 @@ export class MatchThread {
       number: other.#id,
       id: other.#id,
       name: other.#at.node.label,
+      address: other.#at.node.address,
+      mqttPorts: [],
+      matchPort: 0,
+      storePort: 0,
+      groups: [],
       modules: MODULE.MQTT,
       frameVersion: FRAME_VERSION,
     }));

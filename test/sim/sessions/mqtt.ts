@@ -10,7 +10,7 @@ const MEMBER_RECEIVE_MAX = 2;
 const NO_RETAINED = 2;
 
 export function toMqtt(clientId: string, packet: Packet): AnyPacket {
-  const { kind: cmd, id: messageId, qos, filter } = packet;
+  const { kind: cmd } = packet;
   if (cmd === 'connect') {
     const properties = {
       sessionExpiryInterval: packet.expiry,
@@ -34,14 +34,15 @@ export function toMqtt(clientId: string, packet: Packet): AnyPacket {
       will,
     };
   }
+  const messageId = 'id' in packet ? packet.id : undefined;
   if (cmd === 'publish') {
-    const { topic, text: payload, retain, via } = packet;
+    const { qos, topic, text: payload, retain, via } = packet;
     const contentType = paddedVia(payload!, via!);
     return { cmd, messageId, qos, topic, payload, retain, properties: { contentType } };
   }
   if (cmd === 'subscribe')
-    return { cmd, messageId, subscriptions: [{ topic: filter, qos, rh: NO_RETAINED }] };
-  if (cmd === 'unsubscribe') return { cmd, messageId, unsubscriptions: [filter] };
+    return { cmd, messageId, subscriptions: [{ topic: packet.filter, qos: packet.qos, rh: NO_RETAINED }] };
+  if (cmd === 'unsubscribe') return { cmd, messageId, unsubscriptions: [packet.filter] };
   return { cmd, messageId, reasonCode: 0 };
 }
 

@@ -348,8 +348,10 @@ export class Cluster implements HostSink {
   event(host: SimHost, event: HostEvent): void {
     this.tally[event.kind] += 1;
     if (event.kind === 'gone' && event.reason === 'failed') this.#judge(host, event.host.id);
-    const joined = event.kind === 'joined' ? this.#byId.get(event.host.id)?.options.data : undefined;
-    if (joined !== undefined) this.#seatOf(host).store?.onJoined(event.host.id, joined);
+    if (event.kind === 'joined') {
+      const data = this.#byId.get(event.host.id)?.options.data;
+      if (data !== undefined) this.#seatOf(host).store?.onJoined(event.host.id, data);
+    }
     this.watch?.(host, event);
   }
 

@@ -5,18 +5,20 @@
  * versions, and their directories have the names of the releases.
  */
 
-import { it } from 'vitest';
+import { expect, it } from 'vitest';
+import { ApiClient } from '../e2e/api-client.js';
 import { Broker, useBrokers } from '../e2e/broker.js';
 import { ClusterHost, expectWhole, startAll } from '../e2e/cluster-host.js';
 import { COPIES, expectEntries, expectStored } from './stored/contents.js';
 import { settings, unpack } from './stored/data.js';
 import { expectAfterStop, STOPPED_SET } from './stored/stopped-node.js';
+import { expectLastStates, isWithinWriteBack, WRITE_BACK_SET } from './stored/write-back.js';
 
 const SET = await settings();
 
 const brokers = useBrokers();
 
-for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0'])
+for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0'])
   it(`a single node serves the directory ${name}, also after a stop and a kill`, async () => {
     const broker = new Broker({ set: { ...SET, 'threads.mqtt': 1 } });
     broker.prepare = dataDir => unpack(name, dataDir);
@@ -30,7 +32,7 @@ for (const name of ['1', '2', '3', '0.6.0', '0.7.0', '0.8.0', '0.9.0'])
     await expectStored(broker, name, 2);
   });
 
-for (const release of ['0.8.0', '0.9.0'])
+for (const release of ['0.8.0', '0.9.0', '0.10.0'])
   it(`a single node finishes a stop of ${release}, and has its logins and its queue at QoS 0`, async () => {
     const broker = new Broker({ set: STOPPED_SET });
     broker.prepare = dataDir => unpack(`${release}-stopped`, dataDir);
@@ -38,6 +40,36 @@ for (const release of ['0.8.0', '0.9.0'])
     await broker.start();
     await expectAfterStop(broker);
   });
+
+it('a single node has the records of devices that 0.10.0 has saved', async () => {
+  const broker = new Broker({ set: STOPPED_SET });
+  broker.prepare = dataDir => unpack('0.10.0-stopped', dataDir);
+  brokers.push(broker);
+  await broker.start();
+  const { body } = await new ApiClient(broker).send('GET /api/v1/devices/status%2F7');
+  expect(body).toMatchObject({ connections: [{ user: 'ann', by: 'server' }] });
+});
+
+it('a single node serves a directory of 0.10.0 that was killed during a write-back', async () => {
+  const name = '0.10.0-write-back';
+  const broker = new Broker({ set: { ...SET, ...WRITE_BACK_SET } });
+  let wasWithinWriteBack: Promise<boolean> | undefined;
+  broker.prepare = dataDir => {
+    unpack(name, dataDir);
+    wasWithinWriteBack = isWithinWriteBack(dataDir);
+  };
+  brokers.push(broker);
+  await broker.start();
+  expect(await wasWithinWriteBack).toBe(true);
+  await expectLastStates(broker);
+  await expectStored(broker, name, 0);
+  await broker.kill9();
+  await broker.launch();
+  await expectLastStates(broker);
+  await broker.restart();
+  await expectLastStates(broker);
+  await expectStored(broker, name, 1);
+});
 
 it('all nodes of a cluster serve the old data that one of them brings', { tags: 'long' }, async () => {
   const hosts: ClusterHost[] = [];

@@ -938,3 +938,20 @@ world.step('messages that are no statuses meet a later one', () => {
     proposeRetained(earlier, 0, sentMs === undefined ? undefined : plainFence(sentMs));
   }
 });
+
+world.step(
+  "the state of a bridge counts in a range's totals, and against the limit that a command carries",
+  () => {
+    startAnew(0xbe, 14);
+    for (const topic of [
+      '$SYS/broker/connection/plant/state',
+      'plant/line',
+      '$SYS/broker/connection/shop/state',
+    ]) {
+      const command = new ByteWriter().u8(RETAIN_COMMAND.SET).u53(1).u53(5_000_006);
+      writeRetain(command, TENANT, message(topic, '1'), 0, undefined, undefined);
+      holder.ranges.raft.propose(RETAINED_RANGE, 1, 79, ++statusCommands, command.view());
+      world.settle();
+    }
+  },
+);

@@ -191,6 +191,16 @@ golden.format('notice of the needed log', varints(encodeLogNotice, decodeLogNoti
   neededAfter: 22,
   missedBytes: 23,
 });
+golden.format(
+  'notice of the needed log for the receiver of a snapshot',
+  varints(encodeLogNotice, decodeLogNotice),
+  {
+    startsAfter: 21,
+    neededAfter: 22,
+    missedBytes: 23,
+    placedBytes: 24,
+  },
+);
 golden.format('answer to a chunk', varints(encodeChunkResponse, decodeChunkResponse), {
   from: 21,
   transfer: 22,

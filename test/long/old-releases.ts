@@ -27,6 +27,8 @@ export const SEVENTH_RELEASE = '43aa1a0';
 export const EIGHTH_RELEASE = '78d8096';
 /** Release 0.9.0. */
 export const NINTH_RELEASE = '7f839ab';
+/** Release 0.10.0. */
+export const TENTH_RELEASE = 'c992934';
 
 /** Returns whether to skip a suite because this clone lacks `commit`. */
 export function lacksCommit(commit: string): boolean {

@@ -36,6 +36,7 @@ import {
   NINTH_RELEASE,
   SEVENTH_RELEASE,
   SIXTH_RELEASE,
+  TENTH_RELEASE,
   THIRD_RELEASE,
 } from './old-releases.js';
 
@@ -53,6 +54,7 @@ const RELEASES = [
   SEVENTH_RELEASE,
   EIGHTH_RELEASE,
   NINTH_RELEASE,
+  TENTH_RELEASE,
 ];
 const releasesSince = (first: string) => RELEASES.slice(RELEASES.indexOf(first));
 

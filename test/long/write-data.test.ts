@@ -2,7 +2,8 @@
  * Writes a data directory with everything in cluster/stored/contents.ts, and reads it back after a restart.
  *
  * With E2E_STORE=NAME it instead saves the directory as test/data/storage/NAME.tar.gz, and a backup as NAME.backup.gz.
- * NAME-stopped.tar.gz gets the contents of cluster/stored/stopped-node.ts.
+ * NAME-stopped.tar.gz gets the contents of cluster/stored/stopped-node.ts, and NAME-write-back.tar.gz those of
+ * cluster/stored/write-back.ts.
  * Use the build of the release whose format is to be kept:
  *
  *   SHOALMQ_CLI=../release/dist/cli.js E2E_STORE=NAME npx vitest run --config test/vitest.config.ts write-data
@@ -14,7 +15,7 @@
  */
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
-import { it } from 'vitest';
+import { expect, it } from 'vitest';
 import {
   expectEntries,
   expectStored,
@@ -25,9 +26,17 @@ import {
 import { pack, packBackup, settings } from '../cluster/stored/data.js';
 import { addMany } from '../cluster/stored/many.js';
 import { expectAfterStop, STOPPED_SET, storeBeforeStop } from '../cluster/stored/stopped-node.js';
+import {
+  expectLastStates,
+  isWithinWriteBack,
+  storeFirstStates,
+  storeSecondStates,
+  WRITE_BACK_SET,
+} from '../cluster/stored/write-back.js';
 import { Broker, runCli, useBrokers } from '../e2e/broker.js';
 import { sleep } from '../e2e/client/client.js';
 import { ClusterHost } from '../e2e/cluster-host.js';
+import { until } from '../e2e/deadline.js';
 
 const NAME = process.env.E2E_STORE;
 const MANY = Number(process.env.E2E_STORE_MANY ?? 0);
@@ -68,4 +77,32 @@ if (MANY === 0)
     if (NAME !== undefined) pack(join(broker.dataDir, 'data'), `${NAME}-stopped`);
     await broker.launch();
     await expectAfterStop(broker);
+  });
+
+if (MANY === 0)
+  it('writes the directory of a lone node that was killed during a write-back', async () => {
+    const name = `${NAME ?? 'current'}-write-back`;
+    const broker = new Broker({ set: { ...SET, ...WRITE_BACK_SET } });
+    brokers.push(broker);
+    await broker.start();
+    await storeFirstStates(broker);
+    // The stop puts the first states into the data file.
+    await broker.restart();
+    await storeSecondStates(broker);
+    await store(broker, name);
+    const dataDir = join(broker.dataDir, 'data');
+    // A quiet store spreads its write-back over several seconds. The node is paused while the test reads its data file.
+    await until('the write-back is under way', async () => {
+      broker.process!.kill('SIGSTOP');
+      if (await isWithinWriteBack(dataDir)) return true;
+      broker.process!.kill('SIGCONT');
+      await sleep(500);
+      return false;
+    });
+    await broker.kill9();
+    expect(await isWithinWriteBack(dataDir)).toBe(true);
+    if (NAME !== undefined) pack(dataDir, name);
+    await broker.launch();
+    await expectLastStates(broker);
+    await expectStored(broker, name, 0);
   });

@@ -10,9 +10,10 @@ import { SET, TENANT_USER } from './contents.js';
 
 const FOLDER = resolve('test/data/storage');
 
+/** Leaves out the files that only reserve disk space, whose random bytes cannot be compressed. */
 export function pack(dataDir: string, name: string): void {
   mkdirSync(FOLDER, { recursive: true });
-  const tar = `tar --sort=name --owner=0 --group=0 --exclude=lock --exclude=reserve -C "$0" -cf - . | gzip -9n >"$1"`;
+  const tar = `tar --sort=name --owner=0 --group=0 --exclude=lock --exclude='*reserve' -C "$0" -cf - . | gzip -9n >"$1"`;
   execFileSync('sh', ['-c', tar, dataDir, join(FOLDER, `${name}.tar.gz`)]);
 }
 

@@ -8,6 +8,7 @@ import {
   SECOND_RELEASE,
   SEVENTH_RELEASE,
   SIXTH_RELEASE,
+  TENTH_RELEASE,
   THIRD_RELEASE,
 } from '../old-releases.js';
 
@@ -201,5 +202,17 @@ export const RELEASES: readonly Release[] = [
         reason: 'A call ignored a response that its device had retained.',
       },
     ],
+  },
+  {
+    version: '0.10.0',
+    commit: TENTH_RELEASE,
+    suites: [
+      ...RECENT_SUITES,
+      'e2e/careful-commands',
+      'e2e/definitions',
+      'e2e/requests',
+      'e2e/stale-retained',
+    ],
+    exceptions: [NEW_ROUTES],
   },
 ];

@@ -38,11 +38,19 @@ import {
   NINTH_RELEASE,
   SEVENTH_RELEASE,
   SIXTH_RELEASE,
+  TENTH_RELEASE,
 } from '../old-releases.js';
 import { type Build, Comparison } from './scenes/comparison.js';
 import { drawScene, SUBJECTS } from './scenes/scene.js';
 
-const RELEASES = [FIFTH_RELEASE, SIXTH_RELEASE, SEVENTH_RELEASE, EIGHTH_RELEASE, NINTH_RELEASE];
+const RELEASES = [
+  FIFTH_RELEASE,
+  SIXTH_RELEASE,
+  SEVENTH_RELEASE,
+  EIGHTH_RELEASE,
+  NINTH_RELEASE,
+  TENTH_RELEASE,
+];
 const PRESENT: Build = { name: 'the present build', cli: resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js') };
 const SCENES = sized(1, 2) * SUBJECTS.length;
 

@@ -16,7 +16,7 @@ import { resolve } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { blocks } from '../../markdown.js';
 import { lacksProgram } from '../../requirements.js';
-import { commandOf, EIGHTH_RELEASE, lacksCommit, NINTH_RELEASE } from '../old-releases.js';
+import { commandOf, EIGHTH_RELEASE, lacksCommit, NINTH_RELEASE, TENTH_RELEASE } from '../old-releases.js';
 import { lacksPostgres, Postgres } from '../sinks/postgres.js';
 import {
   COMMAND_SCRIPTS,
@@ -28,7 +28,7 @@ import {
 } from './scripts/scripts.js';
 import { type Observation, Site } from './scripts/site.js';
 
-const RELEASES = [EIGHTH_RELEASE, NINTH_RELEASE];
+const RELEASES = [EIGHTH_RELEASE, NINTH_RELEASE, TENTH_RELEASE];
 const PRESENT = resolve(process.env.SHOALMQ_CLI ?? 'dist/cli.js');
 
 function isRight(label: string, present: Observation, earlier: readonly Observation['value'][]): boolean {

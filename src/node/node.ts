@@ -89,6 +89,7 @@ import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/
 import { PersistentClock } from './process/persistent-clock.js';
 import { RefusalWatch } from './refusal-watch.js';
 import { Reloads } from './reload.js';
+import { warnOfLeftLogs } from './stop/left-logs.js';
 import { finishPreviousStop } from './stop/previous-stop.js';
 import { stopServing } from './stop/stop.js';
 import { StopFile, type StopRecord } from './stop/stop-file.js';
@@ -580,6 +581,7 @@ class Node {
       hasQuorum: () => this.noQuorumReason === undefined,
     });
     await this.abort(undefined, endMs);
+    if (this.disk !== undefined) warnOfLeftLogs(this.config, this.log);
   }
 
   /** Ends all threads, mqtt threads first, and closes everything. `cause` is the error that prevented the start. */

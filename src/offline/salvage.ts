@@ -71,7 +71,7 @@ export async function salvage(
         await salvageDatabase(path, copy, found, progressOf?.(`searching ${name}`));
         if (logFilesIn(path).length > 0)
           report.unverified(
-            `${name}: the node has crashed, and damage to the end of its redo log looks like an interrupted write`,
+            `${name}: the node has crashed or its stop has run out of time, and damage to the end of its redo log looks like an interrupted write`,
           );
         const onChecked = progressOf?.(`checking the copy of ${name}`);
         const engine = new LmdbEngine({ path: copy, durability: 'flush', isReadOnly: true, onChecked });

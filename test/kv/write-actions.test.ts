@@ -53,7 +53,8 @@ describe('the action after a write', () => {
 describe('the action of a second', () => {
   const FEW_KEYS: SecondFacts = {
     mode: 'plain',
-    mustEnd: false,
+    isUnusable: false,
+    isDiskShort: false,
     hasWriteBack: false,
     isLarge: false,
     lacksSpace: false,
@@ -84,7 +85,10 @@ describe('the action of a second', () => {
     ['a plain log is busy', 'begin-segments', { wantsSegments: true }, NEW_BUFFER, aged(1)],
     ['a busy plain log is also due', 'commit', { wantsSegments: true }, OLD, DUE],
     ['a segmented log is busy', 'none', { mode: 'segmented', wantsSegments: true }, NEW_BUFFER, aged(1)],
-    ['the log must end during a write-back', 'end-log', { ...writingBack, mustEnd: true }, OLD, OLD],
+    ['the disk is short for a plain log', 'end-log', { isDiskShort: true }, OLD, OLD],
+    ['the disk is short for segments', 'wind-down', { mode: 'segmented', isDiskShort: true }, OLD, OLD],
+    ['the disk is short during a write-back', 'wind-down', { ...writingBack, isDiskShort: true }, OLD, OLD],
+    ['the log is also unusable', 'end-log', { ...large, isDiskShort: true, isUnusable: true }, OLD, OLD],
   ])('%s: %s', (_, action, facts, before, age) => {
     expect(actionOfSecond({ ...FEW_KEYS, ...facts }, before)).toEqual({ action, age });
   });

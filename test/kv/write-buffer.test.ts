@@ -125,3 +125,11 @@ it('keeps its grown memory while large writes recur, and then frees it without l
   expect(memoryOf().byteLength).toBeLessThan(100_000);
   expect([buffer.get(numbered(1)), buffer.get(numbered(2))?.[0]]).toEqual([undefined, 7]);
 });
+
+it('a write buffer counts the entries of a queue as one scattered key, and a repeated key once', () => {
+  const buffer = new WriteBuffer(new MemoryEngine(), 0);
+  const put = (...bytes: number[]) => buffer.put(Uint8Array.of(0x20, ...bytes), Uint8Array.of(1));
+  for (let entry = 0; entry < 200; entry++) for (let queue = 0; queue < 10; queue++) put(queue, 0, entry);
+  put(0, 0, 0);
+  expect([buffer.keys, buffer.index.scattered]).toEqual([2000, 10]);
+});

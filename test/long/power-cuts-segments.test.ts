@@ -57,15 +57,26 @@ const FAULTS = [
   ],
 ] as const;
 
+/** The disk seems short of space whenever a write-back runs, and has room for a new log at once. */
+const WINDING_DOWN: Edit[] = [
+  {
+    file: 'src/kv/io/write-policy',
+    from: 'isDiskShort: isShort',
+    to: 'isDiskShort: writeBack !== undefined',
+  },
+  { file: 'src/kv/io/write-policy', from: 'LOG_RETRY_SECONDS = 60', to: 'LOG_RETRY_SECONDS = 0' },
+];
+
 const recordings: Recording[] = [];
 const changes: ReturnType<typeof changesOf>[] = [];
 
 /** Records a process that is killed in each run, and stops in order after the last one. */
-async function record(durability: string, version: number, ...faults: Edit[]): Promise<DiskEvent[]> {
+async function record(durability: string, version: number, ...edits: Edit[]): Promise<DiskEvent[]> {
+  const faults = edits.filter(edit => !WINDING_DOWN.includes(edit));
   const random = randomFor(`kills of a busy store with ${durability}`);
   const recording = new Recording();
   recordings.push(recording);
-  await withSmallSegments('test/long/power/busy-store', faults, script => {
+  await withSmallSegments('test/long/power/busy-store', edits, script => {
     for (let run = 1; run <= RUNS; run++) {
       const isKilled = run < RUNS && faults.length === 0;
       const env = { ...recording.env, RECORDER_EVENTS: `${isKilled ? 900 + random.below(300) : -1}` };
@@ -172,6 +183,17 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
           'serving: puback, write data.mdb',
           'serving: flush data.mdb, synced write data.mdb',
           'replaying: create redo.N, write redo.N',
+        ]),
+      );
+      expect(await lossOf(events, cases(100))).toBe(0);
+    });
+
+    it('has all that was acknowledged while the log winds down between writes', SMOKE, async () => {
+      const events = await record('flush', WRITE_BACK_VERSION, ...WINDING_DOWN);
+      expect([...momentsOf(events).keys()]).toEqual(
+        expect.arrayContaining([
+          'serving: unlink redo.N, write redo.N',
+          'serving: create redo.log, write redo.log',
         ]),
       );
       expect(await lossOf(events, cases(100))).toBe(0);

@@ -29,10 +29,14 @@ class Leaf {
  */
 export class ChangeIndex {
   size = 0;
+  /** The number of keys that, when they were entered, differed from their predecessor before their last byte. */
+  scattered = 0;
   private readonly buffer: Pick<ByteWriter, 'bytes'>;
   private leaves = [new Leaf()];
   /** The number of leading bytes that the last comparison found equal. */
   private equalBytes = 0;
+  /** The same for the predecessor of the key that the last search has not found. */
+  private predecessorBytes = 0;
 
   constructor(buffer: Pick<ByteWriter, 'bytes'>) {
     this.buffer = buffer;
@@ -74,7 +78,8 @@ export class ChangeIndex {
   /** Enters the key at `position`, which is then joined to no neighbour. Returns the position that it replaces, or -1. */
   set(position: number): number {
     const { bytes } = this.buffer;
-    const found = this.search(bytes, position + 4, position + 4 + u32At(bytes, position));
+    const length = u32At(bytes, position);
+    const found = this.search(bytes, position + 4, position + 4 + length);
     const slot = found < 0 ? ~found : found;
     const leaf = this.leafOf(slot);
     const offset = slot & OFFSET_MASK;
@@ -83,6 +88,7 @@ export class ChangeIndex {
       leaf.positions.copyWithin(offset + 1, offset, leaf.count);
       leaf.joins.copyWithin(offset + 1, offset, leaf.count++);
       this.size++;
+      if (this.predecessorBytes < length - 1) this.scattered++;
     }
     leaf.positions[offset] = position;
     leaf.joins[offset] = 0;
@@ -133,7 +139,10 @@ export class ChangeIndex {
           highBytes = this.equalBytes;
         }
       }
-      if (shift === 0) return ~low;
+      if (shift === 0) {
+        this.predecessorBytes = lowBytes;
+        return ~low;
+      }
       low = (low - 1) << LEAF_BITS;
       high = low + this.leafOf(low).count;
     }

@@ -78,6 +78,8 @@ export interface SnapshotEngine extends Engine {
   second?(rangeVersion: number): void;
   /** True while changes arrive faster than the disk takes them. The owner should add few, and each write catches up a little. */
   readonly isBehind?: boolean;
+  /** True while each write does urgent work of the engine. The owner should keep writing, even if it has no changes. */
+  readonly hasUpkeep?: boolean;
   /** Once `performance.now()` has passed `dueMs`, the engine may leave the rest of its work to the next start. */
   close(dueMs?: number): void | Promise<void>;
 }

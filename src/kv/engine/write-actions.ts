@@ -53,8 +53,10 @@ export const NEW_BUFFER: BufferAge = { seconds: 0, isHurried: false };
 
 export interface SecondFacts {
   readonly mode: Exclude<LogMode, 'absent'>;
-  /** True if the log takes no records, has lost a file, or leaves too little disk space. */
-  readonly mustEnd: boolean;
+  /** True if the log takes no records or has lost a file, so that it cannot make another write durable. */
+  readonly isUnusable: boolean;
+  /** True if the disk has too little space for a log in this mode, or had when the log began to wind down. */
+  readonly isDiskShort: boolean;
   readonly hasWriteBack: boolean;
   /** True if the buffers need more than one step. */
   readonly isLarge: boolean;
@@ -68,14 +70,16 @@ export interface SecondFacts {
   readonly wantsSegments: boolean;
 }
 
-export type SecondAction = 'none' | 'end-log' | 'step' | 'freeze' | 'commit' | 'begin-segments';
+/** `end-log` ends the log at once, and `wind-down` does that in steps between which the store serves. */
+export type SecondAction = 'none' | 'end-log' | 'wind-down' | 'step' | 'freeze' | 'commit' | 'begin-segments';
 
 /** Returns the action of a second, and the age that the buffer has before that action. */
 export function actionOfSecond(
   second: SecondFacts,
   lastAge: BufferAge,
 ): { readonly action: SecondAction; readonly age: BufferAge } {
-  if (second.mustEnd) return { action: 'end-log', age: lastAge };
+  if (second.isUnusable) return { action: 'end-log', age: lastAge };
+  if (second.isDiskShort) return { action: second.mode === 'plain' ? 'end-log' : 'wind-down', age: lastAge };
   const age = ageAfter(second, lastAge);
   if (second.hasWriteBack) return { action: 'step', age };
   if (age.isHurried || age.seconds >= BUFFER_SECONDS)

@@ -12,7 +12,6 @@ import {
 } from '../engine/engine.js';
 import { contains, overlap } from '../kv.js';
 import { DataFile, type DataFileOptions } from './data-file.js';
-import { freeBytesOf } from './disk.js';
 import { encodeFormat, FORMAT, FORMAT_WITH_JOURNAL, KEY_FORMAT } from './format.js';
 import { SHORT_LIVED } from './log-segments.js';
 import { LoggedFile } from './logged-file.js';
@@ -86,6 +85,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return this.policy.isBehind;
   }
 
+  get hasUpkeep(): boolean {
+    return this.policy.isWindingDown;
+  }
+
   setHasJournal(hasJournal: boolean): void {
     const version = hasJournal ? FORMAT_WITH_JOURNAL : FORMAT;
     this.physicalPut(KEY_FORMAT, encodeFormat({ ...this.data.format, version }));
@@ -149,7 +152,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     } catch (error) {
       this.data.undo();
       this.longKeys.forget();
-      if (isStorageFull(error)) this.data.endLog();
+      if (isStorageFull(error)) this.policy.ranOutOfSpace();
       throw error;
     } finally {
       this.writing = false;
@@ -160,12 +163,8 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     if (!this.data.isBroken) this.policy.second(rangeVersion);
   }
 
-  /** Returns the disk's free space, the file's reusable pages, and the part of the reserve that no buffered change needs. */
   freeBytes(): number {
-    const { path, file, reserve } = this.data;
-    return (
-      freeBytesOf(path) + file.sizes().unusedBytes + Math.max(0, reserve.bytes - this.policy.pendingBytes)
-    );
+    return this.policy.freeBytes();
   }
 
   fileSizes(): FileSizes & { readonly pageBytes: number } {

@@ -43,7 +43,8 @@ export type BufferAction = 'commit' | 'keep' | 'freeze';
  * Invariants
  * - Between writes, a replay yields exactly what `buffer` shows.
  * - A buffer is frozen only between writes, and when its records are flushed. A step thus writes nothing that a crash could undo.
- * - The next buffer begins in another segment. A buffer thus has no pointer into a segment that a replay does not read.
+ * - A write-back makes extents obsolete only if the next buffer has begun in another segment. A buffer thus has no pointer
+ *   into a segment that a replay does not read.
  * - Every commit is flushed before the log is overwritten, with either durability.
  * - The format record names the log before its first record is written, and until its last one is committed. A missing
  *   file is thus an error, and older releases refuse the database.
@@ -301,32 +302,40 @@ export class LoggedFile {
   }
 
   /**
-   * Commits the buffers and the values of the segments, and deletes the log. The emptiest segments go first, and make room
-   * for the values of the others. If even the log's own space is not enough, the rest stays and takes no more records. A stepped
-   * log also stays if the time `dueMs` passes.
+   * Commits the buffers and the values of the segments, and deletes the log. If even the log's own space is not enough, the
+   * rest stays and takes no more records. A stepped log also stays if the time `dueMs` passes.
    */
   endLog(dueMs = Number.POSITIVE_INFINITY): void {
-    const { log, segments } = this;
-    if (log === undefined) return;
-    const isLate = () => this.mode === 'stepped' && performance.now() > dueMs;
-    const withRoom = (tries: () => boolean) => !isLate() && (tries() || (this.makeRoom() && tries()));
-    const commits = (commit: () => void) => withRoom(() => this.attempt(commit));
+    if (this.log !== undefined && this.segments !== undefined) this.flush();
+    while (this.log !== undefined && (this.mode !== 'stepped' || performance.now() <= dueMs))
+      if (!this.stepTowardsEnd() && !(this.makeRoom() && this.stepTowardsEnd())) return;
+  }
+
+  /**
+   * Makes the next commit of `endLog`, and returns false if there is no space. Writes may come between two calls. The emptiest
+   * segments go first, and make room for the values of the others.
+   */
+  stepTowardsEnd(share = 1): boolean {
+    const { segments } = this;
+    const log = this.log!;
     if (segments !== undefined) this.flush();
-    while (this.mode === 'stepped' && (this.writeBack !== undefined || !fitsOneStep(this.buffer))) {
+    if (this.mode === 'stepped' && (this.writeBack !== undefined || !fitsOneStep(this.buffer))) {
       // The newest extent goes on, so this write-back makes none obsolete. The commits below do that.
       if (this.writeBack === undefined) this.freeze(0);
-      if (!withRoom(() => this.step())) return;
+      return this.step(share);
     }
-    for (const older of segments?.emptiestFirst(this.buffer) ?? []) {
-      if (older === log) continue;
-      if (!commits(() => this.commitValuesOf(older))) return;
+    const older = segments?.emptiestFirst(this.buffer).find(one => one !== log);
+    if (older !== undefined) {
+      if (!this.attempt(() => this.commitValuesOf(older))) return false;
       segments!.delete(older);
+      return true;
     }
-    const commitLast = () => {
+    const isCommitted = this.attempt(() => {
       segments?.copyValues(log, this.buffer, this.transaction());
       this.commitAll(undefined, 0);
-    };
-    if (commits(commitLast)) this.deleteLog();
+    });
+    if (isCommitted) this.deleteLog();
+    return isCommitted;
   }
 
   private makeRoom(): boolean {

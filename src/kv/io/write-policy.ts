@@ -41,6 +41,10 @@ const WRITE_BYTES_MAX = 32 * MIB;
 const COMMIT_PAGES = 32;
 /** A write-back needs so many spare pages, because LMDB reuses those of a step only two commits later. */
 const STEP_PAGES = 768;
+/** The room for page splits is rarely needed, so it takes at most this share of the free space. */
+const SPLIT_ROOM_SHARE_MAX = 1 / 4;
+/** A log that winds down writes this many bytes for each that it takes, and so comes to an end under any load. */
+const WIND_DOWN_RATIO = 2;
 
 /** The log gets segments once a second has brought so many bytes of values that could stay in them. */
 const BUSY_BYTES = 512 * 1024; // @tiny 1 4096
@@ -57,6 +61,13 @@ const DISK_BYTES_MIN = {
   firstSegment: 512 * MIB,
 };
 
+interface WindDown {
+  /** The steps must write this much to make up for the writes since the wind-down began. */
+  owedBytes: number;
+  /** True once the disk was full, and the reserve has been released. */
+  isOutOfSpace: boolean;
+}
+
 /**
  * Decides when the changes of a `LoggedFile` reach its data file. No decision affects what survives a crash.
  *
@@ -65,8 +76,9 @@ const DISK_BYTES_MIN = {
  * and for long queues. Any other buffer grows until it is full, and is written back at the pace at which the next one fills.
  * Below WRITE_BACK_VERSION, and on a nearly full disk, the buffer stays small instead, whatever its commits cost.
  *
- * The unused part of the log and the reserve have room for the buffered changes, and are given back if the disk fills up
- * suddenly. While space is short there is no log, and every write is committed.
+ * When space gets short, the log *winds down*: it ends in steps, between which it still takes writes. The reserve has room for
+ * the buffered changes, and is given back if the disk fills up suddenly. Only a log that cannot make another write durable
+ * ends in one call. While space is short there is no log, and every write is committed.
  */
 export class WritePolicy {
   private readonly data: LoggedFile;
@@ -91,6 +103,8 @@ export class WritePolicy {
   private writeValueBytes = 0;
   /** The time until a write tries again to start a log. */
   private logPauseSeconds = 0;
+  /** Exists from the moment at which the log winds down until it has ended. */
+  private windDown: WindDown | undefined;
 
   constructor(data: LoggedFile, memoryBytes = Number.POSITIVE_INFINITY) {
     this.data = data;
@@ -100,12 +114,12 @@ export class WritePolicy {
     this.bufferBytesMax = Math.min(BUFFER_BYTES_MAX, shareBytes);
   }
 
-  /** Writes a replayed buffer back while the store serves. If it is small, or leaves no room for a second one, the log ends. */
+  /** Writes a replayed buffer back while the store serves. If it is small, or the disk or the memory is full, the log ends. */
   afterReplay(): void {
     const { data } = this;
-    const hasRoom = this.nextDueFill > SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.largeBuffers;
+    const hasRoom = this.nextDueFill > SLOWING_LAG && this.diskBytes >= DISK_BYTES_MIN.log;
     if (this.isStepped && hasRoom && !fitsOneStep(data.buffer)) this.nextSegment('freeze');
-    else data.endLog();
+    else this.endLog();
   }
 
   // -- Writes --------------------------------------------------------------------------------------------------
@@ -116,7 +130,8 @@ export class WritePolicy {
       this.logPauseSeconds = LOG_RETRY_SECONDS;
       if (freeBytesOf(data.path) >= DISK_BYTES_MIN.log + 2 * LOG_BYTES) data.startLog();
     }
-    this.takeDueSteps();
+    if (this.isWindingDown) this.takeLastSteps();
+    else this.takeDueSteps();
     if (data.segments !== undefined && data.log!.takesRecords) this.makeRoom();
     this.writeValueBytes = 0;
     if (data.mode === 'absent' || data.mode === 'stepped') return;
@@ -148,6 +163,7 @@ export class WritePolicy {
     const { data } = this;
     const { mode, file, buffer, loggedBytes, unloggedBytes } = data;
     this.changedBytes += unloggedBytes;
+    if (this.windDown) this.windDown.owedBytes += WIND_DOWN_RATIO * unloggedBytes;
     const action = actionAfterWrite({
       mode,
       isInTransaction: file.isWriting,
@@ -212,7 +228,8 @@ export class WritePolicy {
     const { action, age } = actionOfSecond(
       {
         mode,
-        mustEnd: isShort || !log.takesRecords || data.logs.some(one => one.isLost),
+        isUnusable: !log.takesRecords || data.logs.some(one => one.isLost),
+        isDiskShort: isShort || this.isWindingDown,
         hasWriteBack: writeBack !== undefined,
         isLarge: mode === 'stepped' && (writeBack !== undefined || !fitsOneStep(buffer)),
         lacksSpace: this.lacksSpace,
@@ -228,11 +245,12 @@ export class WritePolicy {
 
   private perform(action: SecondAction): void {
     const { data } = this;
-    if (action === 'end-log') data.endLog();
+    if (action === 'end-log') this.endLog();
+    else if (action === 'wind-down') this.takeLastSteps();
     else if (action === 'step') this.takeDueSteps(this.age.seconds / BUFFER_SECONDS);
     else if (action === 'freeze') this.nextSegment('freeze');
     else if (action === 'begin-segments') this.nextSegment();
-    else if (action === 'commit' && !data.attempt(() => data.commit())) data.endLog();
+    else if (action === 'commit' && !data.attempt(() => data.commit())) this.ranOutOfSpace();
   }
 
   /** Makes the buffers due, and writes them back as fast as the writes allow. */
@@ -250,13 +268,7 @@ export class WritePolicy {
 
   /** True if changes arrive faster than the disk takes them. */
   get isBehind(): boolean {
-    return this.lagAt(this.fill) > SLOWING_LAG;
-  }
-
-  /** The space that the buffered changes may need in the data file, whose pages are at least half full. */
-  get pendingBytes(): number {
-    const { buffer, writeBack } = this.data;
-    return 2 * (buffer.liveBytes + (writeBack?.buffer.liveBytes ?? 0));
+    return this.isWindingDown ? this.windDown!.owedBytes > 0 : this.lagAt(this.fill) > SLOWING_LAG;
   }
 
   /** The share by which the buffer is full, in memory or in the log. */
@@ -266,7 +278,11 @@ export class WritePolicy {
 
   /** The fill to which STOPPING_LAG applies. */
   private get boundedFill(): number {
-    return this.fillWithout(Math.max(0, STOPPING_BYTES_MIN - STOPPING_LAG * this.bufferBytesMax));
+    return this.fillWithout(this.stoppingBytes - STOPPING_LAG * this.bufferBytesMax);
+  }
+
+  private get stoppingBytes(): number {
+    return Math.max(STOPPING_BYTES_MIN, STOPPING_LAG * this.bufferBytesMax);
   }
 
   private fillWithout(bytes: number): number {
@@ -296,11 +312,17 @@ export class WritePolicy {
       const isOld = progressByAge > data.writeBack.progress;
       if (!this.isEager && !this.age.isHurried && !isOld && this.lagAt(this.fill) <= 0) return;
       if (!isFirst && performance.now() >= untilMs && this.lagAt(this.boundedFill) <= STOPPING_LAG) return;
-      const { waitedMs } = data;
-      if (!data.step(this.stepShare)) return data.endLog();
-      const growth = Math.min(1.25, STEP_WAIT_MS / (data.waitedMs - waitedMs));
-      this.stepShare = Math.max(STEP_SHARE_MIN, Math.min(1, growth * this.stepShare));
+      if (!this.takeStep(share => data.step(share))) return this.ranOutOfSpace();
     }
+  }
+
+  /** Takes a step, and adapts the size of the next one to its duration. Returns false if there is no space. */
+  private takeStep(step: (share: number) => boolean): boolean {
+    const { waitedMs } = this.data;
+    if (!step(this.stepShare)) return false;
+    const growth = Math.min(1.25, STEP_WAIT_MS / (this.data.waitedMs - waitedMs));
+    this.stepShare = Math.max(STEP_SHARE_MIN, Math.min(1, growth * this.stepShare));
+    return true;
   }
 
   /** Replaces a full segment or a full buffer, and lets the reserve follow the buffers. */
@@ -312,21 +334,12 @@ export class WritePolicy {
     const writeBytes =
       Math.min(1.5 * this.writeValueBytes + bufferBytes, LOG_BYTES / 3) + COMMIT_PAGES * this.pageBytes;
     const isSegmentFull = log!.freeBytes < Math.max(SEGMENT_FREE_SHARE * LOG_BYTES, writeBytes);
-    if (isSegmentFull || (isStepped && writeBack === undefined && this.fill >= 1)) return this.nextSegment();
+    if (isSegmentFull) return this.nextSegment();
+    if (!isStepped || this.isWindingDown) return;
+    if (writeBack === undefined && this.fill >= 1) return this.nextSegment();
     const { bytes } = reserve;
-    if (!isStepped || this.diskBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;
+    if (this.diskBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;
     this.diskBytes = reserve.growTowards(this.reserveBytes) ? this.diskBytes - (reserve.bytes - bytes) : 0;
-  }
-
-  private get reserveBytes(): number {
-    const { buffer, writeBack, log } = this.data;
-    const keys = buffer.keys + (writeBack?.buffer.keys ?? 0);
-    return this.pendingBytes + (Math.min(keys, STEP_PAGES) + COMMIT_PAGES) * this.pageBytes - log!.freeBytes;
-  }
-
-  private get lacksSpace(): boolean {
-    const hasReserve = this.data.reserve.bytes >= this.reserveBytes;
-    return this.diskBytes < DISK_BYTES_MIN[hasReserve ? 'largeBuffers' : 'reserve'];
   }
 
   private nextSegment(action = this.actionAtNextSegment()): void {
@@ -334,7 +347,7 @@ export class WritePolicy {
       this.dueFill = Math.max(SLOWING_LAG, this.nextDueFill);
       this.isEager = this.age.isHurried || this.fillsItsPages;
     }
-    if (!this.data.nextSegment(action)) this.data.endLog();
+    if (!this.data.nextSegment(action)) this.ranOutOfSpace();
   }
 
   private actionAtNextSegment(): BufferAction {
@@ -345,5 +358,83 @@ export class WritePolicy {
   private get fillsItsPages(): boolean {
     const { buffer } = this.data;
     return isDense(buffer, buffer.liveBytes / this.pageBytes);
+  }
+
+  // -- Disk space ----------------------------------------------------------------------------------------------
+
+  /** Returns the disk's free space, the file's reusable pages, and the part of the reserve that no buffered change needs. */
+  freeBytes(): number {
+    const { path, file, reserve } = this.data;
+    // The space of the released reserve belongs to the buffered changes.
+    if (this.isWindingDown && this.windDown!.isOutOfSpace) return 0;
+    return freeBytesOf(path) + file.sizes().unusedBytes + Math.max(0, reserve.bytes - this.pendingBytes);
+  }
+
+  /** The space that the buffered changes take in the data file, whose pages are at least half full. */
+  private get pendingBytes(): number {
+    const { buffer, writeBack } = this.data;
+    return 2 * (buffer.liveBytes + (writeBack?.buffer.liveBytes ?? 0));
+  }
+
+  /** The further growth of the data file if each scattered key splits a full page, as it does after a compaction. */
+  private get splitBytes(): number {
+    const { buffer, writeBack, file } = this.data;
+    const { fileBytes, unusedBytes } = file.sizes();
+    const keys = buffer.index.scattered + (writeBack?.buffer.index.scattered ?? 0);
+    return Math.max(0, Math.min(keys * this.pageBytes, fileBytes - unusedBytes) - unusedBytes);
+  }
+
+  private get reserveBytes(): number {
+    const { buffer, writeBack, reserve } = this.data;
+    const keys = buffer.keys + (writeBack?.buffer.keys ?? 0);
+    const splitBytes = Math.min(this.splitBytes, SPLIT_ROOM_SHARE_MAX * (this.diskBytes + reserve.bytes));
+    return this.pendingBytes + splitBytes + (Math.min(keys, STEP_PAGES) + COMMIT_PAGES) * this.pageBytes;
+  }
+
+  private get lacksSpace(): boolean {
+    const { bytes } = this.data.reserve;
+    if (this.splitBytes > this.diskBytes + bytes) return true;
+    return this.diskBytes < DISK_BYTES_MIN[bytes >= this.reserveBytes ? 'largeBuffers' : 'reserve'];
+  }
+
+  /** Makes room after a commit has failed, or a segment could not be created. Call it between writes. */
+  ranOutOfSpace(): void {
+    const { reserve, log } = this.data;
+    if (reserve.bytes === 0 || log?.takesRecords !== true) return this.endLog();
+    reserve.release();
+    this.beginWindDown().isOutOfSpace = true;
+  }
+
+  /** True while each write, also an empty one, brings the log nearer to its end. */
+  get isWindingDown(): boolean {
+    return this.windDown !== undefined && this.data.log?.takesRecords === true;
+  }
+
+  private beginWindDown(): WindDown {
+    return (this.windDown ??= { owedBytes: 0, isOutOfSpace: false });
+  }
+
+  /** Winds the log down for a moment, and for longer if the owner keeps ignoring `isBehind`. */
+  private takeLastSteps(): void {
+    const { data } = this;
+    const windDown = this.beginWindDown();
+    const owedBytesMax = WIND_DOWN_RATIO * this.stoppingBytes;
+    const untilMs = performance.now() + STEPS_MS;
+    do {
+      const { unwrittenBytes } = this;
+      if (!this.takeStep(share => data.stepTowardsEnd(share))) this.ranOutOfSpace();
+      else if (data.mode === 'absent') this.windDown = undefined;
+      else windDown.owedBytes -= unwrittenBytes - this.unwrittenBytes;
+    } while (this.isWindingDown && (performance.now() < untilMs || windDown.owedBytes > owedBytesMax));
+  }
+
+  private get unwrittenBytes(): number {
+    const { buffer, writeBack } = this.data;
+    return buffer.liveBytes + (writeBack ? (1 - writeBack.progress) * writeBack.buffer.liveBytes : 0);
+  }
+
+  private endLog(): void {
+    this.windDown = undefined;
+    this.data.endLog();
   }
 }

@@ -197,7 +197,9 @@ export class RaftStore implements ReplicaHost {
 
   /** True if the store must write although no replica may have work. */
   private get isWriteDue(): boolean {
-    const hasUpkeep = (!this.table.garbage.isEmpty || this.engine.isBehind === true) && !this.isClosing;
+    const { engine } = this;
+    const isEngineBusy = engine.isBehind === true || engine.hasUpkeep === true;
+    const hasUpkeep = (!this.table.garbage.isEmpty || isEngineBusy) && !this.isClosing;
     return this.history.isDue || hasUpkeep || this.parts.journal?.hasWork === true;
   }
 

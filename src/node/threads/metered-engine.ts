@@ -51,6 +51,10 @@ export class MeteredEngine implements SnapshotEngine {
     return this.engine.isBehind === true;
   }
 
+  get hasUpkeep(): boolean {
+    return this.engine.hasUpkeep === true;
+  }
+
   get(key: Uint8Array): Uint8Array | undefined {
     return this.engine.get(key);
   }

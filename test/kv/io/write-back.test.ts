@@ -3,7 +3,8 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, type TestContext, vi } from 'vitest';
+import { loadConfig } from '../../../src/config/config.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
 import { DataFile } from '../../../src/kv/io/data-file.js';
 import { freeBytesOf } from '../../../src/kv/io/disk.js';
@@ -14,7 +15,9 @@ import { compactDatabase, salvageDatabase } from '../../../src/kv/io/rewrite.js'
 import { latin1 } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
 import { WRITE_BACK_VERSION } from '../../../src/kv/replicated/records.js';
+import { warnOfLeftLogs } from '../../../src/node/stop/left-logs.js';
 import { lacks } from '../../requirements.js';
+import { NO_LOG } from '../store-harness.js';
 
 const ALL = { start: Buffer.from('a'), end: Buffer.from('z') };
 const CORRUPT = expect.objectContaining({ code: 'SHOAL_STORAGE_CORRUPT' });
@@ -95,6 +98,22 @@ async function salvage(): Promise<string[]> {
   return lost;
 }
 
+function mountDisk({ skip }: TestContext): void {
+  isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=800m', 'tmpfs', root]).status === 0;
+  if (lacks(isMounted ? undefined : 'only root can mount a small disk')) skip();
+}
+
+/** Takes the free space as another program would. */
+function fill(name: string, leftMib = 0): void {
+  execFileSync('fallocate', ['-l', `${freeBytesOf(root) - leftMib * 2 ** 20}`, join(root, name)]);
+}
+
+/** Lets each look at the clock take half a second, so that a call has time for only one step. */
+function slowDownDisk(): void {
+  let nowMs = 0;
+  vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 500));
+}
+
 it("the size of pages changes only on request, in a compaction and on a cluster's new disk", async () => {
   expect([pageBytesFor('auto', root, true), pageBytesFor('large', root, true)]).toEqual([undefined, 16_384]);
   await report(open(), 1).close();
@@ -136,8 +155,7 @@ describe('a write-back', () => {
 
   it('takes one step for a write on a slow disk, and says that it is behind', () => {
     const engine = report(open(), 21);
-    let nowMs = 0;
-    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 500));
+    slowDownDisk();
     const [commit, put] = [vi.spyOn(DataFile.prototype, 'commit'), vi.spyOn(DataFile.prototype, 'put')];
     expect(report(engine, 1, 600).isBehind).toBe(true);
     let writes = 1;
@@ -147,8 +165,7 @@ describe('a write-back', () => {
   });
 
   it('bounds the log, also for an owner that does not slow down', LONG, () => {
-    let nowMs = 0;
-    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 500));
+    slowDownDisk();
     expectStates(report(open(), 60, 1000));
     expect(logOf().length).toBeLessThanOrEqual(4);
   });
@@ -172,6 +189,19 @@ describe('a write-back', () => {
       expect(logOf().length).toBeLessThan(20);
     }
     expectStates(open());
+  });
+
+  it('that a stop leaves unfinished is logged', async () => {
+    const warn = vi.fn();
+    const check = () =>
+      warnOfLeftLogs(loadConfig({ env: {}, set: [`node.dataDir=${root}`] }), { ...NO_LOG, warn });
+    await report(open('ranges'), 30).close(0);
+    check();
+    await open('ranges').close();
+    check();
+    expect(warn.mock.calls).toEqual([
+      [{ folders: [join(root, 'ranges')] }, expect.stringContaining('redo.* hold data')],
+    ]);
   });
 
   it('is finished by a quiet store', async () => {
@@ -232,21 +262,105 @@ describe('a write-back', () => {
     expect(entriesIn(open('saved'), ALL).length).toBeGreaterThanOrEqual(states.size - 100);
   });
 
+  it('has room for full buffers on a disk that fills up suddenly, also at the next start', LONG, context => {
+    mountDisk(context);
+    const engine = report(open('live', { memoryBytes: 2 ** 32 }), 80, 500, 100_000);
+    kill();
+    fill('first');
+    engine.second(WRITE_BACK_VERSION);
+    fill('second');
+    for (const reader of [engine, open('killed')]) expectStates(reader);
+    expect([logOf(), logOf('killed')]).toEqual([[], []]);
+  });
+});
+
+describe('on a disk that gets tight', () => {
+  const LARGE = { memoryBytes: 2 ** 32 };
+
+  /** Returns the most commits that one call has made until the log had no segments. `write` must call the engine once. */
+  function commitsUntilEnd(engine: LmdbEngine, write: () => void): number {
+    const commit = vi.spyOn(DataFile.prototype, 'commit');
+    engine.second(WRITE_BACK_VERSION);
+    let most = commit.mock.calls.length;
+    for (let writes = 0; engine.hasUpkeep; writes++) {
+      expect(writes, 'the log ends under load').toBeLessThan(1000);
+      commit.mockClear();
+      write();
+      most = Math.max(most, commit.mock.calls.length);
+    }
+    expect(logOf()).toEqual([]);
+    return most;
+  }
+
+  it.for([
+    ['short', 200],
+    ['full', 0],
+  ] as const)(
+    'the log ends in single steps, between which writes go on, if space is %s',
+    ([, leftMib], context) => {
+      mountDisk(context);
+      const engine = report(open('live', LARGE), 30);
+      fill('filler', leftMib);
+      slowDownDisk();
+      const before = reports;
+      expect(commitsUntilEnd(engine, () => report(engine, 1, engine.isBehind ? 0 : 50))).toBeLessThanOrEqual(
+        2,
+      );
+      expect(reports - before).toBeGreaterThan(500);
+      expectStates(engine);
+    },
+  );
+
+  it('the log also ends for an owner that does not slow down', LONG, context => {
+    mountDisk(context);
+    const engine = report(open('live', LARGE), 30);
+    fill('filler', 200);
+    slowDownDisk();
+    commitsUntilEnd(engine, () => report(engine, 1, 1000));
+    expectStates(engine);
+  });
+
+  it('the released reserve does not count as free while the changes need it', context => {
+    mountDisk(context);
+    const engine = report(open('live', LARGE), 30);
+    fill('filler');
+    slowDownDisk();
+    engine.second(WRITE_BACK_VERSION);
+    expect([freeBytesOf(root) > 0, engine.freeBytes()]).toEqual([true, 0]);
+  });
+
+  it('a start leaves the replayed changes to later steps', async context => {
+    mountDisk(context);
+    await report(open('live', LARGE), 30).close(0);
+    fill('filler', 200);
+    slowDownDisk();
+    const commit = vi.spyOn(DataFile.prototype, 'commit');
+    const engine = open('live', LARGE);
+    expect(commit.mock.calls.length).toBeLessThanOrEqual(2);
+    commitsUntilEnd(engine, () => report(engine, 1, 0));
+    expectStates(engine);
+  });
+
   it(
-    'has room for full buffers on a disk that fills up suddenly, also at the next start',
+    'the reserve has room for new keys that split the full pages of a compacted file',
     LONG,
-    ({ skip }) => {
-      isMounted = spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=800m', 'tmpfs', root]).status === 0;
-      if (lacks(isMounted ? undefined : 'only root can mount a small disk')) skip();
-      const fill = (name: string) =>
-        execFileSync('fallocate', ['-l', `${freeBytesOf(root)}`, join(root, name)]);
-      const engine = report(open('live', { memoryBytes: 2 ** 32 }), 80, 500, 100_000);
-      kill();
-      fill('first');
+    async context => {
+      mountDisk(context);
+      const add = (engine: LmdbEngine, first: number, count: number) =>
+        engine.writeUnflushed(writer => {
+          for (let device = first; device < first + count; device++)
+            writer.put(Buffer.from(`device/${(device * 7919) % 1_000_003}/state`), Buffer.alloc(200));
+        });
+      const first = open('live', {}, 0);
+      add(first, 0, 200_000);
+      await first.close();
+      await compactDatabase(join(root, 'live'));
+      const engine = open('live', LARGE);
+      for (let write = 0; write < 100; write++) add(engine, 200_000 + 100 * write, 100);
+      fill('filler');
       engine.second(WRITE_BACK_VERSION);
-      fill('second');
-      for (const reader of [engine, open('killed')]) expectStates(reader);
-      expect([logOf(), logOf('killed')]).toEqual([[], []]);
+      expect(logOf()).toEqual([]);
+      expect(entriesIn(engine, ALL)).toHaveLength(210_000);
     },
   );
 });

@@ -22,6 +22,8 @@ export class ClusterNode {
   root: string;
   /** The further variables of its environment. */
   env: Readonly<Record<string, string>> = {};
+  /** A command that runs the words behind it in the same process. */
+  launcher: readonly string[] = [];
   private readonly metricsPort: number;
   private readonly args: readonly string[];
   private child: ChildProcess | undefined;
@@ -76,8 +78,9 @@ export class ClusterNode {
   /** Starts the node, and returns the milliseconds until its listeners were open. `set` holds for this run. */
   async start(waitMs = START_MS, set: readonly string[] = []): Promise<number> {
     const startMs = performance.now();
-    const args = [this.cli, ...this.args, ...set.flatMap(one => ['--set', one])];
-    const child = (this.child = spawn(process.execPath, args, {
+    const [program, ...words] = [...this.launcher, process.execPath, this.cli, ...this.args];
+    const args = [...words, ...set.flatMap(one => ['--set', one])];
+    const child = (this.child = spawn(program!, args, {
       env: { ...process.env, ...this.env },
       stdio: ['ignore', 'pipe', 'pipe'],
     }));

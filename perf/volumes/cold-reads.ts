@@ -1,9 +1,10 @@
 /** The rows of `npm run perf -- volumes` that read a large data file, of which nothing is in the page cache. */
-import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { discardCheckStamp } from '../../src/kv/io/check-stamp.js';
 import { cpuSecondsOf } from '../process-usage.js';
+import { ROOT } from '../targets.js';
+import type { HostLimits } from './host-limits.js';
 import { LightClient } from './light-client.js';
 import { States, untilZero } from './states.js';
 import { VOLUMES, type VolumeName } from './volume.js';
@@ -41,7 +42,7 @@ export const COLD_ROWS: Readonly<Record<string, Step>> = {
   },
 };
 
-export interface ColdOptions {
+export interface ColdOptions extends HostLimits {
   readonly names: readonly string[];
   /** The checkout that writes the data, if it is not the measured one. */
   readonly creator: string | undefined;
@@ -58,15 +59,18 @@ export function playColdReads(
   report: (name: string, result: Result) => void,
 ): Promise<void> {
   const { names, mib, bytes, settings } = options;
-  return VolumeNodes.with(names.includes('cold-copy') ? 3 : 1, [...SETTINGS, ...settings], async nodes => {
+  const play = async (nodes: VolumeNodes) => {
     const devices = Math.ceil((mib * MIB) / deviceBytesOf(bytes));
     nodes.all[0]!.root = options.creator ?? root;
     await fill(nodes, new States(devices, bytes));
     await nodes.stopAll();
+    nodes.limitMemory();
     for (const node of nodes.all) node.root = root;
     if (!names.includes('cold-start')) await nodes.start(0);
     for (const name of names) report(name, await measure(nodes, name, devices, options));
-  });
+  };
+  const count = names.includes('cold-copy') ? 3 : 1;
+  return VolumeNodes.with(count, [...SETTINGS, ...settings], play, ROOT, options);
 }
 
 /** The states arrive in random order, which scatters their pages and those of the backlog. */
@@ -82,10 +86,8 @@ async function fill(nodes: VolumeNodes, states: States): Promise<void> {
 
 /** Leaves the files of the stopped node as a reboot does. */
 function forgetFiles(nodes: VolumeNodes): void {
-  for (const file of nodes.dataFiles()) {
-    discardCheckStamp(path.dirname(file));
-    execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none']);
-  }
+  for (const file of nodes.dataFiles()) discardCheckStamp(path.dirname(file));
+  nodes.emptyPageCache();
 }
 
 async function measure(

@@ -2,6 +2,7 @@
  * `npm run perf -- volumes`: nodes on disks with the limits of rented volumes. It needs Linux and a C compiler.
  *
  *   volume.ts, volume.c  the limits and the counters
+ *   host-limits.ts       a real memory limit, and the read-ahead
  *   writes.ts            a fleet retains its states in random order (states.ts)
  *   cold-reads.ts        a start, a backup, a backlog and a copy with an empty page cache
  */
@@ -12,6 +13,7 @@ import { positive, someOf } from '../options.js';
 import { alignedTable, formatNumber } from '../report.js';
 import { ROOT } from '../targets.js';
 import { COLD_ROWS, playColdReads } from './cold-reads.js';
+import { type HostLimits, labelOf } from './host-limits.js';
 import { VOLUMES, type VolumeName } from './volume.js';
 import { type Duration, playWrites, type Result, type WriteRow } from './writes.js';
 
@@ -45,9 +47,10 @@ const LEGEND = `
 Operations, kB and µs are those of the first node for each state. "rewrites" is what it has written to its data file, divided by
 the size of that file. "lost" counts the states without an answer, and the confirmed ones that are missing after a restart.
 "elections" counts the losses of a leader that the first node sees, with the "handovers" that a balancer has ordered.
-An overload offers twice what the volume takes. The row 256-mib limits the node, but not the page cache.`;
+An overload offers twice what the volume takes. The row 256-mib limits the node, but not the page cache; --memory-mib limits both,
+once the data has been written. That option and --read-ahead-kib need root, and end the run if the kernel does not enforce them.`;
 
-interface Options extends Duration {
+interface Options extends Duration, HostLimits {
   readonly only: readonly string[];
   readonly with?: string;
   readonly upgradeFrom?: string;
@@ -89,6 +92,8 @@ function parse(args: readonly string[]): Options {
       'the cold rows lose their page cache whenever they have read this much',
       positive,
     )
+    .option('--memory-mib <n>', 'limits each node and its page cache by a control group', positive)
+    .option('--read-ahead-kib <n>', 'puts the data on a loop device with this read-ahead', positive)
     .option('--set <key=value...>', 'settings of the nodes', [])
     .addHelpText('after', LEGEND)
     .parse(args, { from: 'user' })
@@ -106,6 +111,7 @@ export async function measureVolumes(args: readonly string[]): Promise<void> {
   const options = parse(args);
   const { only, mib, cacheMib = Number.POSITIVE_INFINITY, set, upgradeFrom = options.with } = options;
   const roots = options.with === undefined ? [ROOT] : [ROOT, options.with];
+  const label = labelOf(options);
   process.stdout.write(`${machineLine(describeMachine())}\n`);
   for (const [name, usual] of Object.entries(WRITE_ROWS).filter(([name]) => only.includes(name))) {
     const {
@@ -118,7 +124,7 @@ export async function measureVolumes(args: readonly string[]): Promise<void> {
     for (const root of roots) {
       const creator = row.isUpgraded ? upgradeFrom : root;
       if (creator === undefined) process.stdout.write(`\n${name} needs --upgrade-from or --with.\n`);
-      else print(name, root, await playWrites(row, options, root, creator));
+      else print(name + label, root, await playWrites(row, options, root, creator));
     }
   }
   const names = Object.keys(COLD_ROWS).filter(name => only.includes(name));
@@ -131,6 +137,9 @@ export async function measureVolumes(args: readonly string[]): Promise<void> {
     creator: options.upgradeFrom,
     volume: options.volume ?? '3000',
     settings: set,
+    memoryMib: options.memoryMib,
+    readAheadKib: options.readAheadKib,
   };
-  for (const root of roots) await playColdReads(cold, root, (name, result) => print(name, root, result));
+  for (const root of roots)
+    await playColdReads(cold, root, (name, result) => print(name + label, root, result));
 }

@@ -2,6 +2,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Status } from '../../src/ops/health/routes.js';
 import { anonymousBytesOf, cpuSecondsOf } from '../process-usage.js';
+import { ROOT } from '../targets.js';
+import type { HostLimits } from './host-limits.js';
 import { AT_FULL_SPEED, type Offer, States } from './states.js';
 import type { VolumeName } from './volume.js';
 import { VolumeNodes } from './volume-nodes.js';
@@ -41,24 +43,25 @@ export interface Result {
 /** The checkout `creator` stores a state for each device, and `root` is measured. */
 export function playWrites(
   row: WriteRow,
-  duration: Duration,
+  options: Duration & HostLimits,
   root: string,
   creator: string,
 ): Promise<Result> {
-  return VolumeNodes.with(row.nodes, row.settings, async nodes => {
+  const play = async (nodes: VolumeNodes): Promise<Result> => {
     const states = new States(row.devices, row.bytes);
     await nodes.startAll(creator);
     await states.connect(nodes.ports);
     await states.fill();
     states.disconnect();
-    if (creator !== root) {
+    if (creator !== root || nodes.hasMemoryLimit) {
       await nodes.stopAll();
+      nodes.limitMemory();
       await nodes.startAll(root);
-      await nodes.command(0, 'storage', 'upgrade', '--yes');
     }
+    if (creator !== root) await nodes.command(0, 'storage', 'upgrade', '--yes');
     await states.connect(nodes.ports, row.qos);
     nodes.reset(row.volume);
-    const { cells, remarks } = await measure(nodes, states, await offerOf(row, states), row.volume, duration);
+    const { cells, remarks } = await measure(nodes, states, await offerOf(row, states), row.volume, options);
     await states.settle();
     states.disconnect();
     const stoppedMs = performance.now();
@@ -68,7 +71,8 @@ export function playWrites(
     const lost = states.unanswered + (await states.countLost(nodes.ports[0]!));
     const { refused, wills } = states;
     return { cells: { ...cells, refused, lost, 'false wills': wills, 'stop s': stopSeconds }, remarks };
-  });
+  };
+  return VolumeNodes.with(row.nodes, row.settings, play, ROOT, options);
 }
 
 async function offerOf({ rate, qos }: WriteRow, states: States): Promise<Offer> {
@@ -110,6 +114,8 @@ async function measure(
     kB: (writtenBytes + readBytes) / count / 1000,
     µs: (1e6 * (cpuSecondsOf(pid) - cpuBefore)) / count,
     'peak MiB': peakBytes / 2 ** 20,
+    'file MiB': nodes.dataBytes() / 2 ** 20,
+    'read MiB': readBytes / 2 ** 20,
     seconds,
     rewrites,
   };

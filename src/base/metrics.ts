@@ -156,7 +156,7 @@ export const CONNECTIONS_MAX = gauge(
 /** The index is the base + 4 × transport + event. */
 export const LISTENER_EVENTS = counter(
   'listener_events_total',
-  'Socket events before the MQTT handshake; refused_at_limit sockets were closed without being read.',
+  'Socket events before the MQTT handshake. The event refused_at_limit counts sockets that were closed without being read.',
   transport,
   { name: 'event', values: ['accepted', 'refused_at_limit', 'handshake_failed', 'accept_error'] },
 );
@@ -169,18 +169,18 @@ export const SESSIONS = gauge('sessions', 'Sessions held by this thread.', {
 export const CONNECTS = counter('connects_total', 'Accepted CONNECT packets.', version, transport);
 export const CONNECT_REFUSALS = counter(
   'connect_refusals_total',
-  'Connections turned away.',
+  'Connections that were refused, by reason.',
   reasons(CONNECT_REFUSAL),
 );
 export const ENDED_BY = { CLIENT: 0, SERVER: 1, NETWORK: 2, TAKEOVER: 3 } as const;
-export const DISCONNECTS = counter('disconnects_total', 'Connections ended.', {
+export const DISCONNECTS = counter('disconnects_total', 'Connections that have ended, by who ended them.', {
   name: 'by',
   values: ['client', 'server', 'network', 'takeover'],
 });
 export const UNSERVED = { REFUSED: 0, UNREACHED: 1, GAP: 2 } as const;
 export const UNSERVED_CLIENTS = counter(
   'unserved_clients_total',
-  'Clients refused because their session could not be stored, or disconnected because their range was not reached or they may have missed messages.',
+  'Clients that were refused because their session could not be stored, or that were disconnected because the range with their session was unreachable or they may have missed messages.',
   reasons(UNSERVED),
 );
 export const TAKEOVERS = counter(
@@ -192,27 +192,31 @@ export const AUTH_RESULTS = counter('auth_results_total', 'Authentications by ou
   values: ['accepted', 'refused', 'busy', 'failed'],
 });
 export const ACL_DENIAL = { PUBLISH: 0, SUBSCRIBE: 1 } as const;
-export const ACL_DENIALS = counter('acl_denials_total', 'Publishes and subscriptions not authorised.', {
-  name: 'action',
-  values: ['publish', 'subscribe'],
-});
+export const ACL_DENIALS = counter(
+  'acl_denials_total',
+  'Publishes and subscriptions that authorization denied.',
+  {
+    name: 'action',
+    values: ['publish', 'subscribe'],
+  },
+);
 export const VIOLATIONS = counter(
   'violations_total',
   'Connections closed because of a violation by the client.',
   reasons(VIOLATION),
 );
-export const WILLS = counter('wills_published_total', 'Will messages published.');
+export const WILLS = counter('wills_published_total', 'Last will messages published.');
 export const STOP_ABANDONED = counter(
   'stop_abandoned_sessions_total',
-  'Sessions that the previous stop of this node could neither end nor leave to others. Their wills may be lost or early, and they may miss QoS 0 messages.',
+  'Sessions that the previous shutdown of this node could neither end nor hand over to other nodes. Their wills may be lost or published early, and they may miss QoS 0 messages.',
 );
 export const STATUS_REPEATS = counter(
   'status_repeats_total',
-  'Retained statuses sent again to a subscriber, behind an outdated will or status.',
+  'Times that the retained status of a device was sent again, because a subscriber had last received an outdated will or status.',
 );
 export const STATUS_CHECKS_SKIPPED = counter(
   'status_checks_skipped_total',
-  'Delivered retained messages and slow lookups that were not compared with the store, for lack of memory.',
+  'Checks for an outdated device status that were skipped for lack of memory. Such a check compares a delivered retained message, or the result of a slow lookup, with the store.',
 );
 
 // -- Packets and messages ----------------------------------------------------------------------------------
@@ -228,7 +232,7 @@ export const REDELIVERIES = counter('redeliveries_total', 'Messages sent again w
 export const DROPS = counter('drops_total', 'Messages that did not reach a receiver.', reasons(DROP));
 export const LIMIT_DROPS = counter(
   'limit_drops_total',
-  'The messages of shoalmq_drops_total with the reason "limit", by the limit.',
+  'The drops that shoalmq_drops_total counts with the reason "limit", by the limit that was exceeded.',
   reasons(LIMIT_DROP),
 );
 export const SHARD_HOPS = counter('shard_hops_total', 'Messages handed to another mqtt thread.');
@@ -236,50 +240,61 @@ export const HOST_HOPS = counter('host_hops_total', 'Messages handed to other no
 export const WAIT = { FLUSH: 0, WRITE_BARRIER: 1, CLAIM: 2 } as const;
 export const WAIT_TIMEOUTS = counter(
   'wait_timeouts_total',
-  'Waits for earlier messages or for a client id that ended without the answer of a slow thread, store or node.',
+  'Times that the broker stopped waiting for a slow thread, store or node, while it waited for earlier messages or to take over a client id.',
   { name: 'wait', values: ['flush', 'write_barrier', 'claim'] },
 );
-export const READ_PAUSES = counter('read_pauses_total', 'Times that reading from a client was stopped.');
+export const READ_PAUSES = counter(
+  'read_pauses_total',
+  'Times that the broker paused reading from a client (backpressure).',
+);
 export const SOCKET_WRITES = counter(
   'socket_writes_total',
   'Writes handed to the kernel or to uWebSockets.js.',
 );
-export const PENDING_BYTES = gauge('pending_bytes', 'Bytes waiting for slow sockets.');
+export const PENDING_BYTES = gauge('pending_bytes', 'Bytes waiting to be written to slow sockets.');
 export const QUEUE_BUDGET_BYTES = gauge(
   'queue_budget_bytes',
   'Memory of the queues of clean sessions that counts against limits.connectedQueuesBytesMax.',
 );
 export const MOVING_MESSAGES = gauge(
   'moving_messages',
-  'Messages on their way from clean sessions to other members of their shared groups.',
+  'Messages that are being moved from clean sessions to other members of their shared subscriptions.',
 );
 export const LEAVING_SESSIONS = gauge(
   'leaving_sessions',
-  'Sessions whose connection has ended, and whose QoS 0 messages are not yet queued (features.queueQos0).',
+  'Sessions whose connection has ended, and that have not yet begun to queue QoS 0 messages (features.queueQos0).',
 );
 
 // -- Subscriptions, matching, retained messages ------------------------------------------------------------
-export const OWN_SESSIONS = gauge('own_sessions', 'Connected sessions that belong to bridges and queues.');
+export const OWN_SESSIONS = gauge(
+  'own_sessions',
+  'Connected sessions that belong to bridges and job queues.',
+);
 export const SUBSCRIPTIONS = gauge('subscriptions', 'Subscriptions of the sessions of this thread.');
 export const SHARED_SUBSCRIPTIONS = gauge(
   'shared_subscriptions',
-  'Subscriptions of the sessions of this thread that are shared.',
+  'Shared subscriptions of the sessions of this thread.',
 );
 export const ROUTES = gauge('routes', 'Routes in the subscription index.');
 export const MATCH_CACHE_HITS = counter(
   'match_cache_hits_total',
-  'Look-ups of a topic that an mqtt thread answered by itself.',
+  'Topic lookups that an mqtt thread answered from its own cache.',
 );
 export const MATCH_CACHE_MISSES = counter(
   'match_cache_misses_total',
-  'Topics for which the match thread was asked.',
+  'Topic lookups that missed the cache, and were sent to the match thread.',
 );
-export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Combinations of receivers that are cached.');
+export const MATCH_CACHE_ENTRIES = gauge('match_cache_entries', 'Sets of subscribers in the topic cache.');
 export const MATCH_INVALIDATIONS = counter(
   'match_invalidations_total',
   'Topics that were looked up again because subscriptions changed.',
 );
-export const MATCH_SECONDS = histogram('match_seconds', 'Time to match one topic at the index.', 1e-7, 20);
+export const MATCH_SECONDS = histogram(
+  'match_seconds',
+  'Time to match one topic against the subscription index.',
+  1e-7,
+  20,
+);
 export const SUBSCRIBE_SECONDS = histogram(
   'suback_wait_seconds',
   'Time until a new subscription is in effect on all threads and nodes.',
@@ -304,11 +319,11 @@ export const LED_QUEUED_BYTES = gauge(
 );
 export const UNDELETED_ENTRIES = gauge(
   'undeleted_entries',
-  'Queued messages of ended sessions that this store has not deleted yet; an estimate.',
+  'Estimated number of queued messages of ended sessions that this store has not deleted yet.',
 );
 export const UNDELETED_BYTES = gauge(
   'undeleted_bytes',
-  'Bytes of the queued messages of ended sessions that this store has not deleted yet; an estimate.',
+  'Estimated bytes of queued messages of ended sessions that this store has not deleted yet.',
 );
 export const DELAYED = gauge(
   'delayed_messages',
@@ -322,39 +337,53 @@ export const DELAYED_PUBLISHED = counter(
   'delayed_published_total',
   'Delayed messages published when they were due.',
 );
-export const RETAIN_SCANS = counter('retain_scans_total', 'Look-ups of retained messages.');
+export const RETAIN_SCANS = counter('retain_scans_total', 'Lookups of retained messages.');
 
 // -- Storage -----------------------------------------------------------------------------------------------
 export const COMMITS = counter('commits_total', 'Write transactions.');
 export const COMMIT_OPERATIONS = histogram('commit_operations', 'Operations per write transaction.', 1, 16);
 export const COMMIT_SECONDS = histogram(
   'commit_seconds',
-  'Time of a write transaction, excluding the flush.',
+  'Duration of a write transaction, excluding its flush to disk (fsync).',
   1e-5,
   20,
 );
-export const FLUSH_SECONDS = histogram('flush_seconds', 'Time until a commit was on disk.', 1e-5, 20);
+export const FLUSH_SECONDS = histogram(
+  'flush_seconds',
+  'Time until a commit was flushed to disk (fsync).',
+  1e-5,
+  20,
+);
 export const DISK_LIMITED_SECONDS = counter(
   'disk_limited_seconds_total',
-  'Time in flushes that took 40 ms or more, or while the store held back writes.',
+  'Time spent in flushes that took 40 ms or more, or during which the store held back writes.',
 );
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
-export const STORE_FULL = gauge('store_full', 'Whether the disk is full and nothing more is stored: 1 or 0.');
+export const STORE_FULL = gauge(
+  'store_full',
+  '1 while the disk is full and nothing more is stored, otherwise 0.',
+);
 export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file.');
-export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Part of the data file that holds nothing.');
-export const KV_REPLICAS = gauge('kv_replicas', 'Replicas of ranges that are shared with other stores.');
-export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges that are led here.');
+export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Bytes of the data file that hold no data.');
+export const KV_REPLICAS = gauge(
+  'kv_replicas',
+  'Replicas in this store of ranges that are shared with other stores.',
+);
+export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges of which this store is the leader.');
 export const KV_SESSIONS = gauge('kv_sessions', 'Stored sessions in the replicas of this store.');
 export const KV_QUEUED_BYTES = gauge(
   'kv_queued_bytes',
   'Size of the queued messages in the replicas of this store.',
 );
-export const KV_ENTRIES = counter('kv_applied_entries_total', 'Log entries that this store has applied.');
+export const KV_ENTRIES = counter(
+  'kv_applied_entries_total',
+  'Raft log entries that this store has applied.',
+);
 export const KV_COMMANDS = counter('kv_applied_commands_total', 'Commands in the applied log entries.');
 export const KV_APPLY_SECONDS = counter('kv_apply_seconds_total', 'Time spent on applying log entries.');
 export const KV_FRAMES_DROPPED = counter(
   'kv_frames_dropped_total',
-  'Frames for other stores that were dropped in their own thread.',
+  'Frames for other stores that were dropped before they left the sending thread.',
 );
 
 // -- Threads and rings -------------------------------------------------------------------------------------
@@ -363,9 +392,9 @@ export const RING_BYTES_SENT = counter('ring_bytes_sent_total', 'Bytes written t
 export const RING_FRAMES_RECEIVED = counter('ring_frames_received_total', 'Frames read from other threads.');
 export const RING_DEPTH_BYTES = gauge(
   'ring_depth_bytes',
-  'Bytes waiting in the rings that this thread reads.',
+  'Bytes waiting in the ring buffers that this thread reads.',
 );
-export const RING_STALLS = counter('ring_stalls_total', 'Times that a ring was full.');
+export const RING_STALLS = counter('ring_stalls_total', 'Times that a ring buffer between threads was full.');
 export const RING_BELLS = counter('ring_bells_total', 'Times that a sleeping thread was woken.');
 
 // -- Links to other nodes ----------------------------------------------------------------------------------
@@ -415,7 +444,7 @@ export const HEAP_BYTES = gauge('heap_bytes', 'JavaScript heap in use by this th
 export const EXTERNAL_BYTES = gauge('external_bytes', 'Memory of buffers held by this thread.');
 export const MEMORY_LIMIT_BYTES = gauge(
   'memory_limit_bytes',
-  'Memory within which the node stays; 0: no limit.',
+  'Memory limit that the node enforces, or 0 if it has none.',
 );
 export const MEMORY_USED_BYTES = gauge(
   'memory_used_bytes',
@@ -423,35 +452,37 @@ export const MEMORY_USED_BYTES = gauge(
 );
 export const MEMORY_PRESSURE = gauge(
   'memory_pressure',
-  'Highest level of the last second; 1: no reading ahead, 2: publishers slowed, 3: no buffering for blocked sockets, 4: connections refused.',
+  'Highest level of memory pressure in the last second. At 1, the node stops reading ahead; at 2, it slows down publishers; at 3, it stops buffering for blocked sockets; at 4, it refuses connections.',
 );
-export const MEMORY_SOCKET_BYTES = gauge('memory_socket_bytes', 'Socket buffers that the container counts.');
+export const MEMORY_SOCKET_BYTES = gauge(
+  'memory_socket_bytes',
+  'Kernel socket buffers that count against the memory of the container.',
+);
 export const MEMORY_SUSPENDED = gauge(
   'memory_suspended_connections',
-  'Readers whose output waits because of those buffers.',
+  'Connections whose output is suspended because kernel socket buffers take too much memory.',
 );
-export const MEMORY_DISCONNECTS = counter('memory_disconnects_total', 'Connections closed to free them.');
+export const MEMORY_DISCONNECTS = counter(
+  'memory_disconnects_total',
+  'Connections that were closed to free kernel socket buffers.',
+);
 export const KERNEL_THREAD = gauge(
   'kernel_thread_id',
-  'Number of this thread in top -H and /proc; 0: not known.',
+  'Id of this thread in top -H and /proc, or 0 if it is unknown.',
 );
 export const THREAD_RESTARTS = counter('thread_restarts_total', 'Threads that died and were started again.');
 // -- Monitoring --------------------------------------------------------------------------------------------
 /** The reasons why an event of a client is lost: the offsets within {@link EVENTS_LOST}. */
 export const EVENT_LOSS = { SYS_BACKLOG: 0, WEBHOOK: 1, TOO_MANY_DROPS: 2 } as const;
-export const EVENTS_LOST = counter(
-  'events_lost_total',
-  'Events of clients that were lost.',
-  reasons(EVENT_LOSS),
-);
-export const WEBHOOK_EVENTS = counter('webhook_events_total', 'Events that the webhook has taken.');
+export const EVENTS_LOST = counter('events_lost_total', 'Client events that were lost.', reasons(EVENT_LOSS));
+export const WEBHOOK_EVENTS = counter('webhook_events_total', 'Events that the webhook has accepted.');
 export const WEBHOOK_FAILURES = counter('webhook_failures_total', 'Requests to the webhook that failed.');
 export const WEBHOOK_PENDING_BYTES = gauge(
   'webhook_pending_bytes',
   'Bytes of events that wait for the webhook.',
 );
 /** The order is that of `ALARM_NAMES` in ops/monitor/alarms.ts. */
-export const ALARMS = gauge('alarms', 'Whether an alarm of this node is raised: 1 or 0.', {
+export const ALARMS = gauge('alarms', '1 while the named alarm is raised on this node, otherwise 0.', {
   name: 'name',
   values: [
     'disk',

@@ -80,7 +80,7 @@ export function backupMetrics(records: Records, context: Context): CollectedMetr
     ),
     gauge(
       'shoalmq_backup_overdue',
-      '1 if no backup is as recent as backup.ageSecondsMax; absent if that key is 0.',
+      '1 if there is no backup younger than backup.ageSecondsMax; absent if that key is 0.',
       ({ ageSecondsMax, isOverdue }) => (ageSecondsMax === 0 ? undefined : Number(isOverdue)),
     ),
   ];

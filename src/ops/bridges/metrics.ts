@@ -56,14 +56,14 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
       one(Number(row.state === 'connected')),
     ),
     family('counter', 'connects_total', 'Connections to the target.', [], row => one(row.connects)),
-    family('counter', 'messages_total', 'Messages passed on.', ['direction'], row =>
+    family('counter', 'messages_total', 'Messages forwarded.', ['direction'], row =>
       DIRECTIONS.map(direction => [{ direction }, row[direction].forwarded]),
     ),
-    family('counter', 'drops_total', 'Messages not passed on.', ['direction', 'reason'], dropsOf),
+    family('counter', 'drops_total', 'Messages dropped.', ['direction', 'reason'], dropsOf),
     family(
       'gauge',
       'rejection_lag_seconds',
-      'How far rejected records have put a sink behind, or 0.',
+      'Lag of a sink that rejected messages have caused, or 0.',
       [],
       row => one((row.rejectionLagMs ?? 0) / 1_000),
     ),

@@ -28,7 +28,9 @@ export function deadLetterMetrics(letters: DeadLetterControl): CollectedMetric[]
   return [
     family('messages', 'Dead letters that are kept.', row => row.messages),
     family('bytes', 'Bytes of the dead letters that are kept.', row => row.bytes),
-    family('full', '1 while their space is nearly or wholly used.', row => Number(row.isFull)),
+    family('full', '1 while the space for dead letters is nearly or completely full.', row =>
+      Number(row.isFull),
+    ),
     family('dropped_total', 'Dead letters that were dropped for lack of space.', row => row.dropped),
   ];
 }

@@ -26,7 +26,8 @@ function family<Label extends string = never>(
 
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
 function indexMetric({ links }: ClusterState): CollectedMetric {
-  const help = 'For each node that lacks subscriptions of this node: seconds since it last confirmed any.';
+  const help =
+    'For each node that lacks some subscriptions of this node, the seconds since it last confirmed any.';
   return collected('gauge', 'shoalmq_index_behind', help, ['host'], () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );
@@ -35,9 +36,13 @@ function indexMetric({ links }: ClusterState): CollectedMetric {
 function viewMetrics(cluster: ClusterState): CollectedMetric[] {
   const { machine, events } = cluster;
   return [
-    family('gauge', 'member', '1 in the cluster; 0 after leaving or being evicted.', [], () => [
-      [{}, cluster.standing === 'member' ? 1 : 0],
-    ]),
+    family(
+      'gauge',
+      'member',
+      '1 while this node is in the cluster, and 0 after it has left or was evicted.',
+      [],
+      () => [[{}, cluster.standing === 'member' ? 1 : 0]],
+    ),
     family(
       'gauge',
       'hosts',
@@ -53,21 +58,29 @@ function viewMetrics(cluster: ClusterState): CollectedMetric[] {
         ];
       },
     ),
-    family('gauge', 'view_fingerprint', 'The same on all hosts once they see the same hosts.', [], () => [
-      [{}, fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id))],
-    ]),
+    family(
+      'gauge',
+      'view_fingerprint',
+      'Fingerprint of the list of hosts that this node sees. It is equal on all nodes once they agree on that list.',
+      [],
+      () => [[{}, fingerprint(hostsInView(machine, cluster.standing).map(({ record }) => record.id))]],
+    ),
     family('gauge', 'health_score', 'Local health multiplier: 0 is healthy, 8 the worst.', [], () => [
       [{}, machine.healthScore()],
     ]),
     family(
       'gauge',
       'incarnation',
-      'Incarnation number: how often this host has had to reissue its record.',
+      'Incarnation number: how often this host has had to reissue its membership record.',
       [],
       () => [[{}, machine.self.incarnation]],
     ),
-    family('counter', 'events_total', 'Changes of the view since the start.', ['event'], () =>
-      [...events].map(([event, count]) => [{ event }, count] as const),
+    family(
+      'counter',
+      'events_total',
+      'Changes of the cluster membership that this node has seen since it started.',
+      ['event'],
+      () => [...events].map(([event, count]) => [{ event }, count] as const),
     ),
   ];
 }
@@ -77,7 +90,7 @@ function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'gauge',
       'seeds',
-      'Addresses of seeds by whether they ever answered; names that do not resolve.',
+      'Seed addresses by whether they have ever answered, and seed names that do not resolve.',
       ['state'],
       () => {
         const states = machine.seedStates();
@@ -103,19 +116,33 @@ function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetr
       'Probes that other hosts were asked to relay.',
       () => counters.indirectProbes,
     ),
-    count('suspicions_total', 'Hosts that came under suspicion.', () => counters.suspicions),
-    count('refutations_total', 'Rumours about this host that it refuted.', () => counters.refutations),
+    count('suspicions_total', 'Times that a host was suspected of having failed.', () => counters.suspicions),
+    count(
+      'refutations_total',
+      'Gossip messages about this host that it refuted.',
+      () => counters.refutations,
+    ),
     count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
     count('heals_total', 'Lost hosts that were found again.', () => counters.heals),
-    family('counter', 'rumours_total', 'Rumours sent and received.', ['direction'], () => [
-      [{ direction: 'out' }, counters.rumoursSent],
-      [{ direction: 'in' }, counters.rumoursHeard],
-    ]),
+    family(
+      'counter',
+      'rumours_total',
+      'Gossip messages about hosts that were sent and received.',
+      ['direction'],
+      () => [
+        [{ direction: 'out' }, counters.rumoursSent],
+        [{ direction: 'in' }, counters.rumoursHeard],
+      ],
+    ),
     family('counter', 'joins_total', 'Join requests sent and received.', ['direction'], () => [
       [{ direction: 'out' }, counters.joinsSent],
       [{ direction: 'in' }, counters.joinsHeard],
     ]),
-    count('map_repairs_total', 'Comparisons of host maps that differed.', () => counters.mapRepairs),
+    count(
+      'map_repairs_total',
+      'Times that a comparison found a difference between the host maps of two nodes.',
+      () => counters.mapRepairs,
+    ),
     count('map_resends_total', 'Changes of the host map sent again.', () => counters.mapResends),
     count('map_malformed_total', 'Malformed messages about the host map.', () => counters.mapMalformed),
   ];
@@ -127,7 +154,7 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'counter',
       'packets_total',
-      'Packets of the cluster; datagrams are UDP, streams TCP.',
+      'Cluster packets sent and received. The path datagram is UDP, and stream is TCP.',
       ['path', 'direction'],
       () => [
         [{ path: 'datagram', direction: 'in' }, counters.datagramsIn],
@@ -157,7 +184,7 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'gauge',
       'refused_senders',
-      'Addresses whose packets were refused, the last 256 of them.',
+      'Addresses whose packets were refused; only the last 256 are counted.',
       ['reason'],
       () => {
         const refusals = machine.refusals();
@@ -179,7 +206,7 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'counter',
       'oversize_total',
-      'Messages too large for a datagram: promoted to a stream, or dropped if too large for that too.',
+      'Messages that were too large for a UDP datagram. They were sent over TCP instead, or dropped if they were too large for that too.',
       ['outcome'],
       () => [
         [{ outcome: 'promoted' }, counters.promoted],

@@ -43,7 +43,7 @@ export function rpcMetrics(hostOf: () => RpcHost | undefined): CollectedMetric[]
     collected(
       'gauge',
       'shoalmq_rpc_servers',
-      'Servers of services that this node serves or calls.',
+      'RPC servers of the services that this node provides or calls, by state.',
       ['state'],
       () => servers(hostOf()),
     ),

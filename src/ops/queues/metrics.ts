@@ -40,11 +40,15 @@ export function queueMetrics(queues: QueueControl): CollectedMetric[] {
     family('oldest_seconds', 'Age of the oldest job, or 0.', ({ oldest }) =>
       oldest === undefined ? 0 : Math.max(0, queues.clock.wallMs() - oldest.publishedAtMs) / 1_000,
     ),
-    family('members', 'Connected members.', row => row.members),
-    family('inflight_messages', 'Jobs that members have not acknowledged yet.', row => row.inflight),
-    family('acknowledged_total', 'Jobs that members have acknowledged.', row => row.counts.acknowledged),
+    family('members', 'Connected workers.', row => row.members),
+    family(
+      'inflight_messages',
+      'Jobs that workers have received but not yet acknowledged.',
+      row => row.inflight,
+    ),
+    family('acknowledged_total', 'Jobs that workers have acknowledged.', row => row.counts.acknowledged),
     family('failed_attempts_total', 'Attempts that have failed.', row => row.counts.failedAttempts),
-    family('dead_letters_total', 'Jobs that were given up.', row => row.counts.deadLettered),
-    family('refused_total', 'Jobs that the full queue has refused.', row => row.depth?.dropped),
+    family('dead_letters_total', 'Jobs that became dead letters.', row => row.counts.deadLettered),
+    family('refused_total', 'Jobs that were refused because the queue was full.', row => row.depth?.dropped),
   ];
 }

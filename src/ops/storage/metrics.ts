@@ -51,7 +51,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
     collected(
       'gauge',
       'shoalmq_kv_key_spaces',
-      'Separately bootstrapped key spaces of a service that hold data; more than 1 needs an operator.',
+      'Key spaces of a service that were bootstrapped separately and hold data. A value above 1 needs action by an operator.',
       ['service'],
       () => {
         const all = ranges();
@@ -96,22 +96,22 @@ function lagMetrics(groups: readonly KvMetricsSource[]): CollectedMetric[] {
   return [
     gauge(
       'shoalmq_kv_lag_done_bytes',
-      'Bytes that a replica which is behind has done in its present step.',
+      'Bytes that a lagging replica has processed in the current step of catching up.',
       lag => lag.doneBytes,
     ),
     gauge(
       'shoalmq_kv_lag_left_bytes',
-      'Bytes that a replica which is behind has left in its present step.',
+      'Bytes that a lagging replica has yet to process in the current step of catching up.',
       lag => lag.leftBytes,
     ),
     gauge(
       'shoalmq_kv_lag_left_seconds',
-      'Estimated time until a replica which is behind ends its present step.',
+      'Estimated time until a lagging replica finishes the current step of catching up.',
       ({ leftMs }) => leftMs && leftMs / 1000,
     ),
     gauge(
       'shoalmq_kv_lag_restarts',
-      'How often the copy for a replica which is behind has started over.',
+      'Times that copying the range to a lagging replica has started over.',
       lag => lag.restarts,
     ),
   ];

@@ -61,7 +61,7 @@ export function tenantMetrics(
   const quotas = collected(
     'gauge',
     'shoalmq_tenant_quota',
-    'The stored quotas, for the whole cluster.',
+    'Value of each stored quota of a tenant, which applies to the whole cluster.',
     ['tenant', 'quota'],
     () =>
       [...read().keys()].flatMap(tenant =>

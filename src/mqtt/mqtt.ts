@@ -14,7 +14,7 @@
  * | status/ | repeating a status that the broker has delivered out of order, or has lost |
  * | retained/ | sending retained messages, and keeping later output behind them |
  * | delivery/ | `SessionQueue`: the messages to a client, in memory or in the store |
- * | auth/ | logins, bans, and the rights to publish |
+ * | auth/ | logins, bans, the rights to publish, the checks of wills, and the plugin's `intercept` hook |
  * | tenants/ | applying the settings of tenants, and measuring their usage |
  * | monitor/ | traces, and the events of clients |
  * | connection/ | `Connection`: the bytes of one client, its pauses and its time-outs |

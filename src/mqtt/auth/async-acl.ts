@@ -12,6 +12,9 @@ import type { Turns } from '../thread/turns.js';
 /** Null refuses the action because a server has not answered, which does not mean that the client lacks the right. */
 export type Decision = boolean | null;
 
+/** The reason that a client is given for a null decision. */
+export const UNDECIDED = 'the rights cannot be checked now';
+
 /** The parts of a connection that a question to its authorizer needs. */
 interface AuthContext {
   readonly access: Pick<Access, 'authorizer'>;
@@ -83,7 +86,7 @@ export function decideFilters(
 
 /** Disconnects a client whose messages can be neither sent nor dropped, because a server has not answered. */
 export function failUndecided(connection: Connection): void {
-  connection.fail(REASON.implementationSpecificError, '4.13', 'the rights cannot be checked now');
+  connection.fail(REASON.implementationSpecificError, '4.13', UNDECIDED);
 }
 
 /**

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../../base/bytes.js';
 import { UNSERVED, UNSERVED_CLIENTS } from '../../base/metrics.js';
-import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER } from '../../codec/codec.js';
+import { type ConnectPacket, REASON, SESSION_EXPIRY_NEVER, type WillMessage } from '../../codec/codec.js';
 import { OP, STATUS, type Status } from '../../contract/contract.js';
 import type { ConnectionStamp } from '../../contract/fence.js';
 import {
@@ -15,10 +15,11 @@ import {
 import type { Ownership } from '../../contract/session-dict.js';
 import { OPTION, type StoredSubscription } from '../../contract/subscription.js';
 import { type StoredWill, writeStoredWill } from '../../contract/will.js';
-import type { Action, Identity } from '../../plugin/plugin.js';
+import type { Identity } from '../../plugin/plugin.js';
 import { AMOUNT } from '../../tenants/tenants.js';
 import { parseFilter } from '../../topic/topic.js';
-import { type Decision, decide, decideFilters, whenDecided } from '../auth/async-acl.js';
+import { decideFilters, UNDECIDED, whenDecided } from '../auth/async-acl.js';
+import { admitWill, type WillHandshake } from '../auth/will-admission.js';
 import type { Connection } from '../connection/connection.js';
 import { queuesQos0 } from '../delivery/qos0-paths.js';
 import { ReadAcl } from '../delivery/read-acl.js';
@@ -33,7 +34,6 @@ import { type Filter, wantsOf } from '../routing/local-routes.js';
 import { BridgeSession } from '../session/bridge-session.js';
 import type { Claimant } from '../session/client-ids.js';
 import { DirectSession } from '../session/direct-session.js';
-import { interceptWill, Stopped } from '../session/intercept.js';
 import { restoreReceived } from '../session/publish-in.js';
 import { Session } from '../session/session.js';
 import type { ShardSessions } from '../session/sessions.js';
@@ -41,7 +41,6 @@ import { Will } from '../session/will.js';
 import { attach } from '../subscriptions/attach.js';
 import { restrict, suspend } from '../subscriptions/restrict.js';
 import { addShardRoute } from '../subscriptions/subscription-change.js';
-import { delayOf } from '../tenants/delayed-publish.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
 import { clampExpiry } from './disconnect.js';
 import { endSession } from './session-end.js';
@@ -51,26 +50,35 @@ interface RestoredSubscription extends StoredSubscription {
 }
 
 /** The part of a CONNECT handshake that receives the result of a `SessionOpener`. */
-export interface OpeningHandshake {
-  readonly connection: Connection;
-  /** True once the handshake has ended, so that the opener must undo its work instead of continuing. */
-  readonly isOver: boolean;
+export interface OpeningHandshake extends WillHandshake {
   /** The cluster time at which the CONNECT arrived. */
   readonly connectedMs: number;
   /** Takes the session when its routes are in effect. `pendingPubrels` lists the sequence numbers whose PUBREL must be resent. */
   onSessionReady(session: Session, present: boolean, pendingPubrels: readonly number[]): void;
-  refuse(reasonCode: number, reason: string, clause?: string, detail?: string): void;
   /** Returns whether it has refused the client. */
   refuseIfShortOfMemory(): boolean;
 }
 
+type State = 'checking-will' | 'queued' | 'claiming' | 'attaching' | 'restoring' | 'abandoned';
+
 /**
- * Opens the session of an authenticated client. It claims the client id (which ends an older connection with that id on
- * any shard), attaches the stored session, and adds the routes of the stored subscriptions. Each step starts the next
- * unless the connection has ended. The object is garbage after CONNACK.
+ * Opens the session of an authenticated client. The object is garbage after CONNACK.
+ *
+ * The opener passes through the states below in order, and skips those that it does not need. If the connection ends in
+ * any of them, `abandon` moves it to `abandoned`. A refusal closes the connection, so it has the same effect.
+ *
+ * | state | waits for | `abandon` | when the wait ends after that |
+ * | --- | --- | --- | --- |
+ * | `checking-will` | the authorizer | has nothing to undo | nothing happens |
+ * | `queued` | a slot in the limit of openings | has nothing to undo | the slot stays unused |
+ * | `claiming` | the client id, whose older connection must end first | marks the connection as closing | the id is released |
+ * | `attaching` | the store, which attaches the stored session | marks the connection as closing | the session is detached, and then the id is released |
+ * | `restoring` | the rights and routes of the stored subscriptions | ends the session, which releases the id | nothing happens |
+ *
+ * While a connection is marked as closing, a newer one with its client id waits (session/closing.ts).
  */
 export class SessionOpener implements Claimant, WorkWaiter {
-  private waitsForSlot = false;
+  private state: State = 'checking-will';
   private readonly sessions: ShardSessions;
   private readonly handshake: OpeningHandshake;
   private readonly connection: Connection;
@@ -79,9 +87,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private readonly stamp: ConnectionStamp | null;
   /** The will with its deduplication id if the inbox stores it, otherwise null. */
   private will: Will | null = null;
-  /** True once the claim on the client id has been sent. */
-  private claimed = false;
-  /** The ticket of the limit of openings while a step awaits the reply of another thread, and otherwise 0. */
+  /** The slot in the limit of openings. It is held from the claim until `restoring`, or until the id is released. */
   private ticket = 0;
   /** The tenant's persistent sessions as they were reported when INBOX_ATTACH was sent. */
   private sessionsBefore = 0;
@@ -89,7 +95,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private readonly stored: RestoredSubscription[] = [];
   /** The restored subscriptions that the authorizer no longer allows. */
   private refused: readonly RestoredSubscription[] = NONE;
-  /** The new session, from its creation until CONNACK. */
+  /** The new session, which is null before `restoring`. */
   private session: Session | null = null;
 
   constructor(
@@ -110,102 +116,36 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   /** True while the client waits for a slot or for another thread, which has time-outs of its own. */
   get isWaiting(): boolean {
-    return this.waitsForSlot || this.ticket !== 0;
+    const { state } = this;
+    return state === 'queued' || state === 'claiming' || state === 'attaching';
   }
 
-  /** Begins with the check that the client may publish its will. */
   open(): void {
-    if (this.packet.will === null) return this.claimInTurn();
-    this.whenWillIsAllowed(() =>
-      this.sessions.hooks.intercept === null ? this.claimInTurn() : this.interceptWill(),
-    );
-  }
-
-  private interceptWill(): void {
-    const { handshake, connection, identity, packet } = this;
-    if (handshake.isOver) return;
-    const will = interceptWill(this.sessions, connection, identity, packet.will!);
-    if (will instanceof Stopped)
-      return handshake.refuse(
-        REASON.implementationSpecificError,
-        'the will is refused',
-        undefined,
-        will.detail,
-      );
-    this.packet = { ...packet, will };
-    if (will.topic === packet.will!.topic) this.claimInTurn();
-    else this.whenWillIsAllowed(() => this.claimInTurn());
-  }
-
-  private whenWillIsAllowed(proceed: () => void): void {
-    const { sessions } = this;
-    const { topic: name, qos, retain } = this.packet.will!;
-    const delay = delayOf(sessions.tenants, this.identity.tenant, name);
-    if (delay?.kind === 'invalid')
-      return this.handshake.refuse(REASON.topicNameInvalid, `the will is not valid: ${delay.why}`);
-    const topic = delay?.topic ?? name;
-    whenDecided(sessions.turns, this.mayPublishWill(topic), isAllowed => {
-      if (isAllowed) proceed();
-      else if (isAllowed === false && this.connection.access.versions.hooks.dropsDeniedWills)
-        this.openWithoutWill();
-      else this.refuseFor(isAllowed, 'publish', topic, qos, retain);
-    });
-  }
-
-  private openWithoutWill(): void {
-    const { identity, packet } = this;
-    if (this.handshake.isOver) return;
-    this.sessions.willRights.countDropped(
-      identity.tenant,
-      identity.clientId,
-      Buffer.from(packet.will!.topic),
-    );
-    this.packet = { ...packet, will: null };
-    this.claimInTurn();
-  }
-
-  /** Refuses the client because its will is denied, or because its rights cannot be checked now. */
-  private refuseFor(decision: Decision, action: Action, topic: string, qos: number, retain = false): void {
-    const { handshake, identity, connection } = this;
-    const detail =
-      this.sessions.tenants.reserves(identity.tenant, topic) && action === 'publish'
-        ? undefined
-        : connection.access.authorizer.explain?.(identity, topic, action, qos, retain);
-    if (decision === null)
-      handshake.refuse(REASON.serverUnavailable, 'the rights cannot be checked now', undefined, detail);
+    const { will } = this.packet;
+    if (will === null) this.claimInTurn();
     else
-      handshake.refuse(
-        REASON.notAuthorized,
-        'not authorized to publish to the will topic',
-        undefined,
-        detail,
+      admitWill(this.sessions, this.handshake, this.identity, will, admitted =>
+        this.onWillAdmitted(admitted),
       );
   }
 
-  private mayPublishWill(topic: string): Decision | Promise<Decision> {
-    const { identity, connection } = this;
-    const { qos, retain } = this.packet.will!;
-    if (
-      this.sessions.tenants.reserves(identity.tenant, topic) ||
-      !connection.access.authorizer.mayPublish(identity, topic, qos, retain)
-    )
-      return false;
-    return decide(connection, identity, 'publish', topic, qos, retain);
+  private onWillAdmitted(will: WillMessage | null): void {
+    if (this.state === 'abandoned') return;
+    if (will !== this.packet.will) this.packet = { ...this.packet, will };
+    this.claimInTurn();
   }
 
   private claimInTurn(): void {
     const { openings } = this.sessions.io.workLimits;
-    if (this.handshake.isOver) return;
     if (!openings.isReached || !this.needsStore) return this.claimId();
-    this.waitsForSlot = true;
+    this.state = 'queued';
     // A client that has given up must not take over its own next connection.
     this.connection.watchForClose();
     openings.wait(this.identity.tenant, this);
   }
 
   onSlot(): void {
-    this.waitsForSlot = false;
-    if (!this.handshake.isOver && !this.handshake.refuseIfShortOfMemory()) this.claimId();
+    if (this.state === 'queued' && !this.handshake.refuseIfShortOfMemory()) this.claimId();
   }
 
   private get needsStore(): boolean {
@@ -214,7 +154,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   private claimId(): void {
     const { sessions } = this;
-    this.claimed = true;
+    this.state = 'claiming';
     this.ticket = sessions.io.workLimits.openings.begin();
     const { ownership } = this;
     if (queuesQos0(this.handshake) && !this.packet.cleanStart && this.expirySeconds > 0)
@@ -222,20 +162,20 @@ export class SessionOpener implements Claimant, WorkWaiter {
     sessions.clientIds.claim(ownership, this);
   }
 
-  /** Notes that no reply is awaited any more. */
-  private endRequests(): void {
-    if (this.ticket !== 0) this.sessions.io.workLimits.openings.end(this.ticket);
-    this.ticket = 0;
-  }
-
   onClaimed(isGranted: boolean): void {
-    if (isGranted) this.attachInbox();
-    else this.onSuperseded();
+    if (!isGranted) this.onSuperseded();
+    else if (this.state === 'abandoned') this.releaseClaim();
+    else this.attachInbox();
   }
 
   onClaimLost(): void {
-    this.endRequests();
-    this.handshake.refuse(REASON.serverUnavailable, 'the session directory is unavailable');
+    this.refuseAndRelease(REASON.serverUnavailable, 'the session directory is unavailable');
+  }
+
+  /** Refuses the client, unless it has already left, and releases its client id. No request may be pending. */
+  private refuseAndRelease(reasonCode: number, reason: string): void {
+    this.handshake.refuse(reasonCode, reason);
+    this.releaseClaim();
   }
 
   /** The inbox stores the will of a persistent session. Any other will goes with the claim, to be backed up on another node. */
@@ -254,9 +194,8 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */
   private onSuperseded(): void {
-    this.endRequests();
-    if (this.handshake.isOver) this.releaseClaim();
-    else this.connection.takenOver();
+    if (this.state !== 'abandoned') this.connection.takenOver();
+    this.releaseClaim();
   }
 
   private get ownership(): Ownership {
@@ -279,12 +218,10 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private attachInbox(): void {
     const { connection, packet, identity } = this;
     const { sessions } = this;
-    if (this.handshake.isOver) return this.releaseClaim();
+    this.state = 'attaching';
     // The claim has ended any older connection of the client, which therefore does not count against the quota.
-    if (!sessions.tenants.admit(connection, sessions.tenants.accountOf(identity.tenant))) {
-      this.endRequests();
-      return this.handshake.refuse(REASON.quotaExceeded, quotaReached('connections'));
-    }
+    if (!sessions.tenants.admit(connection, sessions.tenants.accountOf(identity.tenant)))
+      return this.refuseAndRelease(REASON.quotaExceeded, quotaReached('connections'));
     const store = sessions.router.stores.forClient(
       sessions.router.tenant(identity.tenant),
       identity.clientId,
@@ -330,9 +267,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   /** Refuses the client after INBOX_ATTACH has failed or its outcome has become unknown. */
   private onStoreLost(reason: string): void {
-    if (this.handshake.isOver) return this.releaseClaim();
-    this.endRequests();
-    this.handshake.refuse(REASON.serverUnavailable, reason);
+    this.refuseAndRelease(REASON.serverUnavailable, reason);
   }
 
   private onAttached(store: number, attached: AttachReply): void {
@@ -364,23 +299,39 @@ export class SessionOpener implements Claimant, WorkWaiter {
     session.mayHaveOrphans = (present && permitsAll) || this.stored.length < subscriptions.length;
     // Only the store knows whether the session is new, so one above the quota is created and ended again.
     const needsCapacity = attachment !== 0 && !present && connection.policy.rules.hasQuotas;
-    if (needsCapacity && !this.handshake.isOver && !this.admitNewSession()) {
+    if (needsCapacity && this.state === 'attaching' && !this.admitNewSession()) {
       this.handshake.refuse(REASON.quotaExceeded, quotaReached('persistentSessions'));
       return this.undoAttach(store, attachment, false, 0);
     }
-    if (this.handshake.isOver) return this.undoAttach(store, attachment, present, this.expirySeconds);
+    if (this.state === 'abandoned') return this.undoAttach(store, attachment, present, this.expirySeconds);
     if (attached.hasQueueLimits || connection.policy.queueLimits !== undefined) session.queue.storeLimits();
-    this.endRequests();
+    this.restore(session, present, pendingPubrels);
+  }
+
+  /** Checks the rights of the stored subscriptions and adds their routes, before the handshake gets the session. */
+  private restore(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
+    const { sessions, handshake, connection, identity } = this;
+    sessions.io.workLimits.openings.end(this.ticket);
+    this.state = 'restoring';
     this.session = session;
     // The store may report the loss of the session while the CONNACK still waits for rights and routes.
     if (session.storedQueue !== null) sessions.inboxQueues.add(session.storedQueue);
-    if (this.stored.length === 0) return this.handshake.onSessionReady(session, present, pendingPubrels);
+    if (this.stored.length === 0) return handshake.onSessionReady(session, present, pendingPubrels);
     const requests = this.stored.map(({ filter, options }) => ({ filter, qos: options & OPTION.QOS }));
     whenDecided(sessions.turns, decideFilters(connection, identity, requests, 'existing'), decided => {
-      if (this.handshake.isOver) return;
+      if (this.state === 'abandoned') return;
       // A stored subscription must not be dropped because a server is down.
       const open = requests[decided.lastIndexOf(null)];
-      if (open !== undefined) return this.refuseFor(null, 'subscribe', open.filter, open.qos);
+      if (open !== undefined) {
+        const detail = connection.access.authorizer.explain?.(
+          identity,
+          open.filter,
+          'subscribe',
+          open.qos,
+          false,
+        );
+        return handshake.refuse(REASON.serverUnavailable, UNDECIDED, undefined, detail);
+      }
       this.refused = this.stored.filter((_, i) => decided[i] === false);
       this.addStored(session, present, pendingPubrels);
     });
@@ -396,8 +347,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   private addStored(session: Session, present: boolean, pendingPubrels: readonly number[]): void {
     const change = session.router.routes.change(session.tenant, () => {
-      if (this.handshake.isOver) return;
-      this.handshake.onSessionReady(session, present, pendingPubrels);
+      if (this.state === 'restoring') this.handshake.onSessionReady(session, present, pendingPubrels);
     });
     for (const { parsed, options } of this.stored)
       addShardRoute(change, parsed, true, wantsOf(session.queue.isStored, options & OPTION.QOS));
@@ -449,22 +399,19 @@ export class SessionOpener implements Claimant, WorkWaiter {
   private releaseClaim(): void {
     const { will, clientId } = this.packet;
     const hasStatus = will?.retain === true && clientId !== '';
-    this.endRequests();
+    this.sessions.io.workLimits.openings.end(this.ticket);
     this.sessions.releaseClientId({ ...this.ownership, defersWill: hasStatus && this.hasWaited });
   }
 
-  /** Undoes the steps taken, because the connection ended. A pending step releases the client id when its reply arrives. */
+  /** Undoes the steps taken, because the connection has ended. The comment of the class has a table of the cases. */
   abandon(): void {
-    const { sessions } = this;
-    const { id } = this.connection;
-    const { session } = this;
-    if (session !== null) {
-      this.attachStored(session);
+    const { state } = this;
+    this.state = 'abandoned';
+    if (state === 'claiming' || state === 'attaching') this.sessions.closing.begin(this.connection.id);
+    else if (state === 'restoring') {
+      this.attachStored(this.session!);
       // Only a session that was present waits for its routes. Its new will takes the place of the earlier one.
-      endSession(session, this.stored.length > 0 ? 'defer-will' : 'drop-will');
-    } else if (this.claimed) {
-      sessions.closing.begin(id);
-      if (this.ticket === 0) this.releaseClaim();
+      endSession(this.session!, this.stored.length > 0 ? 'defer-will' : 'drop-will');
     }
   }
 }

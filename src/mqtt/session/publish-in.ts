@@ -5,6 +5,7 @@ import { PUBCOMP, PUBREC, REASON } from '../../codec/codec.js';
 import type { PublishView } from '../../codec/publish-view.js';
 import { DROP_TEXTS, type DropReason } from '../../contract/drops.js';
 import { type Decision, decide, failUndecided, whenDecided } from '../auth/async-acl.js';
+import { interceptPublish, Stopped } from '../auth/intercept.js';
 import { PublishAcl } from '../auth/publish-acl.js';
 import { releaseReceived } from '../delivery/inbox-requests.js';
 import { allowsBursts } from '../message/burst.js';
@@ -16,7 +17,6 @@ import { count, fill, fillRefused, takeBurst } from '../publish/received-publish
 import { respondInOrder } from '../retained/output-order.js';
 import { delayOf, finalTopicOf, wrapIfDelayed } from '../tenants/delayed-publish.js';
 import { InflightIn } from './inflight-in.js';
-import { interceptPublish, Stopped } from './intercept.js';
 import type { Session } from './session.js';
 
 /**

@@ -7,9 +7,15 @@ import type { DropReason } from '../../contract/drops.js';
 import type { Identity, InterceptedMessage } from '../../plugin/plugin.js';
 import { checkTopicName } from '../../topic/topic.js';
 import type { Connection } from '../connection/connection.js';
+import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import { isUtf8Payload } from '../publish/publish-checks.js';
 import { finalTopicOf } from '../tenants/delayed-publish.js';
-import type { ShardSessions } from './sessions.js';
+import type { ShardTenants } from '../tenants/shard-tenants.js';
+
+export interface InterceptParts {
+  readonly hooks: ThreadHooks;
+  readonly tenants: ShardTenants;
+}
 
 /** A message that the hook has refused, that it has failed on, or that it has made invalid. */
 export class Stopped {
@@ -25,7 +31,7 @@ export class Stopped {
 
 /** Returns `view` if the message is unchanged, and otherwise a packet in memory of its own. */
 export function interceptPublish(
-  sessions: ShardSessions,
+  parts: InterceptParts,
   connection: Connection,
   identity: Identity,
   view: PublishView,
@@ -34,7 +40,7 @@ export function interceptPublish(
   const { buffer, payloadStart, payloadEnd, qos } = view;
   const payload = buffer.subarray(payloadStart, payloadEnd);
   const message = { topic, payload, qos, retain: view.retain === 1, isWill: false };
-  const change = changeOf(sessions, connection, identity, message, view.payloadFormat);
+  const change = changeOf(parts, connection, identity, message, view.payloadFormat);
   if (change === undefined || change instanceof Stopped) return change ?? view;
   const topicBytes = Buffer.from(change.topic);
   const packet = Object.assign(new OutgoingPublish(), {
@@ -54,7 +60,7 @@ export function interceptPublish(
   });
   const length = publishLength(packet);
   if (length > connection.policy.limits.packetBytesMax)
-    return invalid(sessions, connection, 'it exceeds limits.packetBytesMax');
+    return invalid(parts, connection, 'it exceeds limits.packetBytesMax');
   const bytes = Buffer.allocUnsafe(length);
   writePublish(packet, bytes, 0);
   let bodyStart = 2;
@@ -65,36 +71,36 @@ export function interceptPublish(
 }
 
 export function interceptWill(
-  sessions: ShardSessions,
+  parts: InterceptParts,
   connection: Connection,
   identity: Identity,
   will: WillMessage,
 ): WillMessage | Stopped {
   const { topic, payload, qos, retain } = will;
   const change = changeOf(
-    sessions,
+    parts,
     connection,
     identity,
     { topic, payload, qos, retain, isWill: true },
     will.payloadFormat,
   );
   if (change === undefined || change instanceof Stopped) return change ?? will;
-  return change.payload.length > sessions.tenants.policyOf(identity.tenant).limits.willBytesMax
-    ? invalid(sessions, connection, 'it exceeds limits.willBytesMax')
+  return change.payload.length > parts.tenants.policyOf(identity.tenant).limits.willBytesMax
+    ? invalid(parts, connection, 'it exceeds limits.willBytesMax')
     : { ...will, ...change };
 }
 
 function changeOf(
-  sessions: ShardSessions,
+  parts: InterceptParts,
   connection: Connection,
   identity: Identity,
   message: InterceptedMessage,
   payloadFormat: number,
 ): { readonly topic: string; readonly payload: Buffer } | Stopped | undefined {
-  const { intercept } = sessions.hooks;
-  const { tenants } = sessions;
+  const { intercept } = parts.hooks;
+  const { tenants } = parts;
   // The hook sees a delayed message under its final topic, so that no client can get around it. The delay stays.
-  const seen = finalTopicOf(sessions.tenants, identity.tenant, message.topic);
+  const seen = finalTopicOf(parts.tenants, identity.tenant, message.topic);
   const delayPrefix = message.topic.slice(0, -seen.length);
   // A bridge keeps its own state under `$`.
   if (!connection.policy.rules.hasLogin && (message.isWill || seen.startsWith('$'))) return undefined;
@@ -106,14 +112,14 @@ function changeOf(
   const topic = delayPrefix + (response.topic ?? seen);
   const payload = Buffer.from(response.payload ?? message.payload);
   if (checkTopicName(topic, tenants.policyOf(identity.tenant).topicLimits).kind === 'invalid')
-    return invalid(sessions, connection, 'its topic is not valid, or exceeds limits.topic*');
+    return invalid(parts, connection, 'its topic is not valid, or exceeds limits.topic*');
   if (payloadFormat === 1 && !isUtf8Payload({ buffer: payload, payloadStart: 0, payloadEnd: payload.length }))
-    return invalid(sessions, connection, 'its payload is declared as UTF-8, and is not');
+    return invalid(parts, connection, 'its payload is declared as UTF-8, and is not');
   return { topic, payload };
 }
 
-function invalid(sessions: ShardSessions, connection: Connection, error: string): Stopped {
+function invalid(parts: InterceptParts, connection: Connection, error: string): Stopped {
   const detail = `the hook has changed the message so that ${error}`;
-  sessions.hooks.intercept!.report(new Error(detail));
+  parts.hooks.intercept!.report(new Error(detail));
   return new Stopped(connection, 'plugin_failed', detail);
 }

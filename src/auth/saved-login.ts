@@ -13,8 +13,9 @@ type SavedLogin = Partial<Pick<RestoredIdentity, 'attributes' | 'grant' | 'permi
   readonly stamp?: SavedStamp;
 };
 
-/** A lone node keeps the stamp of a will here, because releases up to 0.7.0 restore no backup that has one behind the will. */
+/** A saved login may carry the stamp of its will's connection (`StampPlace` in contract/will.ts). */
 type SavedStamp = readonly [connectedMs: number, client: number, nonce: number];
+type Stamp = { readonly connectedMs: number; readonly client: number; readonly nonce: number };
 
 /** The versions at which a plugin has admitted a client and allowed its message (permits.ts). */
 export interface Permit {
@@ -34,12 +35,12 @@ export const SAVED_SOURCE = '';
 /** A plugin has put objects into the attributes. It could not judge a copy of them, so it is not asked. */
 const UNSAVED = 'null';
 
-export function saveLogin(identity: Identity, will: DueWill, permit?: Permit, stamp?: SavedStamp): string {
+export function saveLogin(identity: Identity, will: DueWill, permit?: Permit): string {
   const { attributes, grant } = identity;
   const values = Object.values(attributes);
-  if (values.length === 0 && grant === undefined && permit === undefined && stamp === undefined) return '';
+  if (values.length === 0 && grant === undefined && permit === undefined) return '';
   if (values.some(value => typeof value !== 'string' && value !== undefined)) return UNSAVED;
-  if (grant === undefined) return JSON.stringify({ attributes, permit, stamp });
+  if (grant === undefined) return JSON.stringify({ attributes, permit });
   // The rules of a login never change, so their verdict on the will stands for all of them.
   const { topic, qos, retain } = will;
   const rule =
@@ -50,12 +51,21 @@ export function saveLogin(identity: Identity, will: DueWill, permit?: Permit, st
   return JSON.stringify({
     attributes,
     permit,
-    stamp,
     grant: { link, peer, isSuperuser, hasListenerTenant, rules },
   });
 }
 
-export function savedStampOf(text: string): { connectedMs: number; client: number; nonce: number } | null {
+/** Adds a stamp to the text of {@link saveLogin}, without the cost of parsing it. An unsaved login has no room for one. */
+export function withSavedStamp(text: string, { connectedMs, client, nonce }: Stamp): string {
+  if (text === UNSAVED) return text;
+  const json = text || '{"attributes":{}}';
+  // The stamp precedes the grant. No attribute can look like the grant, because their values are strings.
+  const grantAt = json.indexOf(',"grant":{');
+  const at = grantAt < 0 ? json.length - 1 : grantAt;
+  return `${json.slice(0, at)},"stamp":[${connectedMs},${client},${nonce}]${json.slice(at)}`;
+}
+
+export function savedStampOf(text: string): Stamp | null {
   const { stamp }: SavedLogin = text === '' || text === UNSAVED ? {} : JSON.parse(text);
   return stamp === undefined ? null : { connectedMs: stamp[0], client: stamp[1], nonce: stamp[2] };
 }

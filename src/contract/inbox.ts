@@ -211,8 +211,13 @@ export function readAttach(reader: ByteReader): AttachRequest {
   };
 }
 
-export function writeWill(writer: ByteWriter, delaySeconds: number, will: StoredWill): void {
-  writeStoredWill(writer.u32(delaySeconds), will);
+export function writeWill(
+  writer: ByteWriter,
+  delaySeconds: number,
+  will: StoredWill,
+  isStandalone = false,
+): void {
+  writeStoredWill(writer.u32(delaySeconds), will, isStandalone ? 'in-login' : 'after-origin');
 }
 
 /** Reads the delay of a Will, leaving the reader at its Message. */

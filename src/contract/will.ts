@@ -1,4 +1,4 @@
-import { savedStampOf } from '../auth/saved-login.js';
+import { savedStampOf, withSavedStamp } from '../auth/saved-login.js';
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import { type ConnectionStamp, readConnectionStamp, writeConnectionStamp } from './fence.js';
 import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
@@ -79,15 +79,27 @@ export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
 export interface StoredWill {
   readonly message: Message;
   readonly origin?: WillOrigin | undefined;
-  /** Only the nodes of a cluster write a stamp. */
+  /** The will's connection. A reader calls {@link stampOfWill}, which finds the stamp in either {@link StampPlace}. */
   readonly stamp?: ConnectionStamp | null;
   /** The time at which a retained will has become due, if it has. Releases up to 0.8.0 ignore it. */
   readonly dueMs?: number | undefined;
 }
 
-export function writeStoredWill(writer: ByteWriter, { message, origin, stamp, dueMs }: StoredWill): void {
+/**
+ * A stamp normally follows the origin. A standalone node puts that of a persistent session's will inside the origin's
+ * login, because releases up to 0.7.0 restore no backup in which a stamp follows. Such a will has no `dueMs`.
+ */
+export type StampPlace = 'after-origin' | 'in-login';
+
+export function writeStoredWill(
+  writer: ByteWriter,
+  { message, origin, stamp, dueMs }: StoredWill,
+  stampPlace: StampPlace = 'after-origin',
+): void {
   writeMessage(writer, message);
   if (origin === undefined) return;
+  if (stamp && stampPlace === 'in-login')
+    return writeWillOrigin(writer, { ...origin, login: withSavedStamp(origin.login, stamp) });
   writeWillOrigin(writer, origin);
   if (!stamp) return;
   writeConnectionStamp(writer, stamp);
@@ -101,7 +113,7 @@ export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   return { message, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
 }
 
-/** Returns the connection of a will. A lone node keeps that of a retained will in its login. */
+/** Returns the connection of a will. Only a retained will can have its stamp in the login. */
 export function stampOfWill({ message, origin, stamp }: StoredWill): ConnectionStamp | null {
   return stamp ?? (message.retain ? savedStampOf(origin?.login ?? '') : null);
 }

@@ -2,7 +2,6 @@ import type { Access } from '../../auth/auth.js';
 import type { PermitIssuer } from '../../auth/permits.js';
 import { type DueWill, restoreLogin, saveLogin } from '../../auth/saved-login.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
-import type { ConnectionStamp } from '../../contract/fence.js';
 import type { WillOrigin } from '../../contract/will.js';
 import type { Identity } from '../../plugin/plugin.js';
 import type { Connection } from '../connection/connection.js';
@@ -55,14 +54,13 @@ export class WillRights {
     { socket, access, policy }: Connection,
     identity: Identity,
     { topic, qos, retain }: DueWill,
-    stamp?: ConnectionStamp,
   ): WillOrigin {
     const { tenant, clientId, user } = identity;
     const due = { topic: finalTopicOf(this.tenants, tenant, topic), qos, retain };
     // No rules apply to an internal session, even if a listener has the same name as its `access`.
     const listener = policy.rules.hasLogin ? access.name : '';
     const permit = policy.rules.hasLogin ? this.permitIssuer()?.(identity, due) : undefined;
-    const login = saveLogin(identity, due, permit, stamp && [stamp.connectedMs, stamp.client, stamp.nonce]);
+    const login = saveLogin(identity, due, permit);
     return { clientId, user, address: socket.remoteAddress, listener, login };
   }
 

@@ -186,10 +186,8 @@ export class SessionOpener implements Claimant, WorkWaiter {
   }
 
   private storedFormOf(will: Will): StoredWill {
-    const { cluster, willRights } = this.sessions;
-    const inLogin = cluster === null ? (this.stamp ?? undefined) : undefined;
-    const origin = willRights.originOf(this.connection, this.identity, this.packet.will!, inLogin);
-    return { message: will.toStoredMessage(), origin, stamp: cluster && this.stamp };
+    const origin = this.sessions.willRights.originOf(this.connection, this.identity, this.packet.will!);
+    return { message: will.toStoredMessage(), origin, stamp: this.stamp };
   }
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */
@@ -252,7 +250,8 @@ export class SessionOpener implements Claimant, WorkWaiter {
       nowMs,
       hasWill,
     });
-    if (hasWill) writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!));
+    if (hasWill)
+      writeWill(writer, will.delaySeconds, this.storedFormOf(this.will!), sessions.cluster === null);
     sessions.router.caller.send(store);
   }
 

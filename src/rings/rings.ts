@@ -44,8 +44,7 @@
  * `POLL_FRAMES_MAX` and `POLL_BYTES_MAX`; each can be set per mesh. A backlog has no limit of its own: each source
  * adds one message before it stops, and their number is unknown here. The node's memory limit bounds the sum.
  *
- * Speed: 8 to 12 million 64-byte frames a second from one thread to another on 2 shared cores, both ends together
- * 84 ns of CPU a frame (perf/micro/ring-threads.ts).
+ * perf/micro/ring-threads.ts measures the rate of frames between two threads, and their CPU time.
  *
  * Difference from BifroMQ: there the hops inside a process are method calls on shared heap objects guarded by
  * locks and executors; here they are copies through rings, since JavaScript threads share no heap. One copy of a

@@ -57,7 +57,7 @@
  * - Lost hosts are also looked for by stream, and a host that only streams reach gets its rumours and maps that way.
  * - Suspects are reminded by a few hosts, and silence confirms, instead of taking turns in the round of probes, which
  *   would take minutes when half of a large cluster is cut off (test/sim, halves).
- * - Where round trips are long, a probe ends after the next one has begun (test/sim, wan: no suspicions at 150 ms).
+ * - Where round trips are long, a probe ends after the next one has begun, so latency alone makes nobody suspect (test/sim, wan).
  * - An operator can evict a host, and it stays out until its process starts again.
  * - The interval is 1 s, and a confirmation is enough with three hosts: a dead one of three is gone in 5 to 9 s.
  */

@@ -8,7 +8,7 @@ import type { Tail } from './tail.js';
 
 /**
  * V8 stores this zero as a double. With a plain 0, the first real time would change the layout of all records, and
- * converting each takes about 5 µs.
+ * V8 would have to convert each of them.
  */
 const NO_TIME = -0;
 

@@ -53,11 +53,10 @@ const ALL_HASHES = 2 ** 32;
  * Accuracy: below 256 keys the result is exact. Above that, the size has a standard error of 6 to 12 %, and the split
  * key lies 3 to 6 % of the keys from the middle, provided that values are of similar size. A few values that hold most
  * of the bytes are likely to be missed. Until the scan is complete there is no split key, and the size covers only the
- * entries seen so far. A million entries take half an hour at one call a second, and each call takes a millisecond of
- * the store thread.
+ * entries seen so far. A million entries take half an hour at one call per second.
  *
- * Cost: each write hashes its key, which takes 50 ns for 40 bytes. If the writer caches the hash, all but the few
- * sampled keys cost one comparison. The sample is not replicated, and replicas need not agree.
+ * Cost: each write hashes its key. If the writer caches the hash, all but the few sampled keys cost one comparison.
+ * The sample is not replicated, and replicas need not agree.
  */
 export class KeySample {
   private readonly groupings: readonly Grouping[];

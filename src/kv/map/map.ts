@@ -44,8 +44,8 @@ import {
  *
  * Limits: keys are 1 to 512 bytes of UTF-8 without U+0000, values are at most 64 KiB, and {@link MAP_LIMITS} bounds the
  * whole map. A list answer has at most 1,000 entries and 256 KiB besides the first entry, and scans at most 1 MiB. A
- * split reads the upper half's entries once, inside the transaction. That takes 2 µs each on LMDB, or one second for
- * half a million.
+ * split reads the upper half's entries once, inside the transaction. The store does no other work meanwhile, so the
+ * pause grows with their number.
  *
  * Difference from etcd: there are no history, watches or leases, and revisions count the puts of a range, not of the
  * whole map.

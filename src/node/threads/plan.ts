@@ -65,9 +65,8 @@ const THREADS_SHARE: Cost = { memory: 3 / 4, files: 1 / 2 };
  * Each mqtt thread counts with its hash threads and a sink thread, because a reload can add passwords and sinks.
  *
  * Up to three CPUs get one mqtt thread, because the clients, the kernel's loopback work and the stores need the other
- * CPU. On two CPUs, two mqtt threads moved 1.9 million messages/s over 200 pairs where one moved 3.1. At QoS 1 they
- * moved 0.7 against 1.3, and in a fan-out to 1,000 subscribers 5.5 against 5.6 (`npm run perf -- --only pairs-200`,
- * once with `SHOALMQ_THREADS__MQTT=2`; 2-core AMD EPYC, Node.js 20.20).
+ * CPU. On two CPUs, a second mqtt thread lowers the throughput. `npm run perf -- --only pairs-200` shows that when it
+ * runs with and without `SHOALMQ_THREADS__MQTT=2`.
  *
  * By default the workers are pinned only if each allowed CPU gets exactly one, and no quota implies that the CPUs are
  * shared. Nodes that each took a part of one host would otherwise crowd the same CPUs. The main thread handles no messages

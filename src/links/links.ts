@@ -1,6 +1,9 @@
 /**
  * Component `links` carries frames directly between worker threads of different nodes, bypassing the main threads.
  *
+ * A new feature uses these links if its worker threads must reach other nodes, and otherwise control/nodes.ts. Add no further
+ * channel. overlay/links.ts and session-dict/links.ts also deliver in order, but are private to their components.
+ *
  * | file | purpose |
  * | --- | --- |
  * | links.ts | `LinkSet`: all links of one thread, and the connections that it opens |

@@ -1,3 +1,8 @@
+/**
+ * Ordered delivery of an agent's messages between main threads. Only the overlay may use this file, and other components
+ * reach it through `Agent`. A new feature uses control/nodes.ts, or links/links.ts between worker threads.
+ */
+
 import { backoffMs } from '../base/backoff.js';
 import { jittered } from '../underlay/chance.js';
 import type { HostId, Path } from '../underlay/message.js';

@@ -1,3 +1,8 @@
+/**
+ * Ordered delivery of claims, releases and will backups. Only session-dict may use this file: a link may discard its queue,
+ * because the sender can repeat its whole state. A new feature uses control/nodes.ts, or links/links.ts between worker threads.
+ */
+
 import { backoffMs } from '../base/backoff.js';
 import { NO_BYTES } from '../base/bytes.js';
 import {

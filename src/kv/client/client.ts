@@ -1,3 +1,9 @@
+/**
+ * The client for single commands and queries from a main thread, such as those of the operator's records and map. Use it
+ * through `KvAccess` (store/relay/access.ts). It does not order concurrent calls. A service in a store thread uses
+ * kv/propose/range-proposer.ts instead. Both apply a command at most once, so add no third client.
+ */
+
 import { backoffMs } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/env.js';
 import { OUTCOME, type Outcome } from '../replicated/commands.js';

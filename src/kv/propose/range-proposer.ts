@@ -1,3 +1,9 @@
+/**
+ * The client for ordered, batched commands from a store thread. Only the services that run in a store may use it, which are
+ * the sessions and the retained messages. A feature on the main thread uses kv/client/client.ts instead. Both apply a command
+ * at most once, so add no third client.
+ */
+
 import { assert } from '../../base/assert.js';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { RangeLocation } from '../client/range-cache.js';

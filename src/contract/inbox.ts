@@ -62,7 +62,8 @@
  * - A QoS 2 packet id is marked as received once all receivers have the message. No session or group gets such a
  *   message, or a will, twice.
  * - The request may end with spans (spans.ts), and then with the single byte WAITS. That byte says that the publisher
- *   cannot hear a refusal (inbox/insert/waiting-inserts.ts). Empty lists of targets and groups may be omitted before it.
+ *   is an MQTT 3 client or a will, and gets no reason code (inbox/insert/waiting-inserts.ts). Empty lists of targets and
+ *   groups may be omitted before it.
  * - The Message may be a burst (inbox-messages.ts) while the store's replies end with TAKES_BURSTS. If no session matches
  *   a burst, the reply has only one `Inserted`.
  *
@@ -155,7 +156,7 @@ export const INSERT_RESULT = {
 } as const;
 export type InsertResult = (typeof INSERT_RESULT)[keyof typeof INSERT_RESULT];
 
-/** The last byte of an INBOX_INSERT whose publisher cannot hear a refusal. */
+/** The last byte of an INBOX_INSERT whose publisher is an MQTT 3 client or a will, and gets no reason code. */
 export const WAITS = 1;
 
 /** The ways in which INBOX_DETACH can treat the session's will. */

@@ -33,8 +33,8 @@ import { compareKeys, copyOf } from './keys.js';
  * - Every record has a checksum that is verified on each read, and the whole file is checked before it is opened
  *   (io/lmdb-check.ts). Damaged data is reported as SHOAL_STORAGE_CORRUPT and never served.
  *
- * Difference from BifroMQ: it keeps the log and the state in two RocksDB instances and flushes each. Here one LMDB
- * transaction holds both.
+ * Difference from BifroMQ: it keeps the log and the state in two RocksDB instances and flushes each. Here they
+ * share one engine, so a turn's changes to both take one append to the redo log and one flush (io/lmdb-engine.ts).
  */
 
 /** A key interval that includes `start` and excludes `end`. */

@@ -406,7 +406,7 @@ describe('a range without a majority', { tags: 'long' }, () => {
     expect(payloads(gateway)).toEqual(['1:again']);
   });
 
-  /** A message for both ranges, from a publisher that cannot hear a refusal. */
+  /** A message for both ranges, from a publisher that gets no reason code. */
   const patient =
     (payload, source = 0) =>
     writer => {
@@ -414,7 +414,7 @@ describe('a range without a majority', { tags: 'long' }, () => {
       writer.u8(WAITS);
     };
 
-  it('keeps its part of a message queued if the publisher cannot hear a refusal', () => {
+  it('keeps its part of a message queued if the publisher gets no reason code', () => {
     const cluster = begin();
     const { gateway } = cluster;
     const call = gateway.ask(1, OP.INBOX_INSERT, patient('waits'));

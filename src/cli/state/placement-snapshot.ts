@@ -44,6 +44,9 @@ export class PlacementSnapshot {
   /**
    * Derives the import id under which a group receives its part of `source`. The id changes with every move, because
    * the placements decide which records belong to that part.
+   *
+   * An id must lie between 1 and 2^53 - 1. Adding the moves to a large id could exceed that range, so they are subtracted,
+   * unless the result would fall below 1.
    */
   importIdOf(source: number): number {
     return source > this.moves ? source - this.moves : source + this.moves;

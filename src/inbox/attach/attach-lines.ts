@@ -36,7 +36,7 @@ export class AttachLines {
     this.lines.set(range, line);
     request.onEnd = () => {
       line.sentCount--;
-      if (request.mustApply !== undefined) for (const one of line.waiting.takeAll()) this.refuse(one.request);
+      if (request.hasTimedOut) for (const one of line.waiting.takeAll()) this.refuse(one.request);
     };
     line.waiting.push({ request, send });
     this.serve(line);

@@ -62,20 +62,34 @@ export class Sweeper {
   }
 
   tick(sessions: Sessions, nowMs: number): void {
-    const { proposer } = this.context;
-    const { directory } = proposer;
     this.ticks++;
-    if (!directory.replicas.some(replica => this.sweeps(replica))) return this.gateways.clear();
+    if (!this.context.proposer.directory.replicas.some(replica => this.sweeps(replica)))
+      return this.gateways.clear();
+    this.startDueJobs(sessions, nowMs);
+    this.convertOldKeys(sessions);
+    this.gateways.tick(sessions);
+    this.unpinIdleImports();
+  }
+
+  private startDueJobs(sessions: Sessions, nowMs: number): void {
+    for (const tenantState of sessions.tenantStates.values()) this.addJobs(tenantState, nowMs);
+  }
+
+  /** Proposes a few steps of the conversion of sessions that an older release has keyed by instance (state/rekey.ts). */
+  private convertOldKeys(sessions: Sessions): void {
     let rekeys = REKEYS_PER_TICK;
     for (const tenantState of sessions.tenantStates.values()) {
       const { tenant, span, byInstance } = tenantState;
-      this.addJobs(tenantState, nowMs);
       if (byInstance === 0 || !this.converts(tenantState)) continue;
       for (let rest = byInstance; rest > 0 && rekeys > 0; rest -= REKEYED_MAX, rekeys--)
-        proposer.submitTo(span.start, rekeyCommand(tenant));
+        this.context.proposer.submitTo(span.start, rekeyCommand(tenant));
     }
-    this.gateways.tick(sessions);
-    for (const replica of directory.replicas)
+  }
+
+  /** Releases the bodies that an import has pinned, once the import has been idle for long enough (state/body-pins.ts). */
+  private unpinIdleImports(): void {
+    const { proposer } = this.context;
+    for (const replica of proposer.directory.replicas)
       if (this.sweeps(replica) && (replica.state!.coprocessor as InboxCoprocessor).pins.second())
         proposer.submitIn(replica.heldBoundary!, Uint8Array.of(INBOX_COMMAND.UNPIN));
   }

@@ -95,7 +95,7 @@ export class PublisherLine {
     command.hasEnded = true;
     this.lines.heldBytes -= request.command.length;
     if (command.isSent) this.running--;
-    if (request.mustApply !== undefined) {
+    if (request.hasTimedOut) {
       command.timedOut();
       // Otherwise later messages could overtake this one when its publisher sends it again.
       this.forEachWaiting(source, later => later.followTimeOut());

@@ -57,7 +57,7 @@ interface ServiceParts {
  * applied, refused or too late. `Claims` handles ATTACH, and `ChunkedFanout` the messages for very many sessions.
  */
 export class InboxRequests implements RangeProposerOwner {
-  /** While this is false, even a message whose publisher cannot hear a refusal times out. */
+  /** While this is false, even a message whose publisher gets no reason code times out. */
   mayWait = true;
   readonly attachLines = new AttachLines(({ caller, callId }) =>
     this.reply(caller, callId, STATUS.NO_QUORUM),

@@ -48,6 +48,11 @@ export class RangeRequest {
     this.canWait = canWait;
   }
 
+  /** True after a time-out, and after a refusal that the owner treats like one. */
+  get hasTimedOut(): boolean {
+    return this.mustApply !== undefined;
+  }
+
   end(): void {
     this.onEnd?.();
     this.onEnd = undefined;

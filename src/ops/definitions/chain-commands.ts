@@ -60,7 +60,7 @@ async function tryOn(
   name: ChainName,
   chain: Chain,
   { client, countsSubscriptions }: Omit<ChainTrial, 'chains'> = {},
-): Promise<Tried & { readonly hasSpoiltSource: boolean }> {
+): Promise<Tried & { readonly hasBrokenSource: boolean }> {
   requireNotInFile(requireEnabled(states), name);
   const chains: StoredChains = { [name]: checkChain(name, chain) };
   const ofNodes = servingNodes(states).map(async (node, at) => {
@@ -82,10 +82,11 @@ async function tryOn(
   return {
     connected: sum('connected'),
     disconnected: sum('disconnected'),
+    // While a source fails, any client that must log in again may be refused, so all of them count.
     refused: sum(failures.length > 0 ? 'disconnected' : 'refused'),
     subscriptions: subscriptionsOf(results),
     failures,
-    hasSpoiltSource: results.some(result => result.failures?.some(one => one.isNew && !one.mayStartLater)),
+    hasBrokenSource: results.some(result => result.failures?.some(one => one.isNew && !one.mayStartLater)),
     verdicts: results.flatMap(({ verdicts }) => verdicts),
     missing: states.missing,
   };
@@ -114,13 +115,13 @@ export async function tryChain(
   const chain = resolve(name, edit, present);
   const states = await definitions.requests.state.requestAll({});
   const trial = { client, countsSubscriptions: name === 'rights' };
-  const { hasSpoiltSource: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
+  const { hasBrokenSource: _, ...tried } = await tryOn(definitions, states, name, chain, trial);
   return { ...tried, warnings: droppedSourceSecrets(edit.links, chain.links, present?.links) };
 }
 
 /**
- * An edit needs `force` if it spoils the chain of connected clients. Any other failing server gets a warning, because a
- * script may store a chain before it starts the server.
+ * An edit needs `force` if it brings a broken source into the chain of connected clients. Any other failing server gets a
+ * warning, because a script may store a chain before it starts the server.
  */
 export async function setChain(
   definitions: Definitions,
@@ -131,7 +132,7 @@ export async function setChain(
   const states = await requireSupport(definitions, [prefixOf(CHAIN) + name]);
   const present = await records.getLatest(CHAIN, name);
   const chain = resolve(name, edit, present);
-  const { connected, failures, hasSpoiltSource } = await tryOn(definitions, states, name, chain);
+  const { connected, failures, hasBrokenSource } = await tryOn(definitions, states, name, chain);
   const warnings = [
     ...failures.map(failure => clean(failureText(failure))),
     ...droppedSourceSecrets(edit.links, chain.links, present?.links),
@@ -139,7 +140,7 @@ export async function setChain(
   const onlyAppends = (present?.links ?? []).every((source, at) =>
     isDeepStrictEqual(source, chain.links[at]),
   );
-  if (hasSpoiltSource && connected > 0 && !onlyAppends && !edit.force)
+  if (hasBrokenSource && connected > 0 && !onlyAppends && !edit.force)
     throw new RecordsError(
       'conflict',
       `the chain would lock clients out. ${warnings.join(' ')} Correct the source, or store it anyway with --force ("force": true)`,

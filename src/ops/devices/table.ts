@@ -33,7 +33,13 @@ const EXPIRY_STEP_RECORDS = 1_024;
 const IDS_PER_ADDRESS = 32;
 const ADDRESSES_MAX = 1_024;
 
-/** The records of a tenant that have the same value. */
+/**
+ * The tiers in the order of eviction. A record's tier is its standing, except that an established device whose last
+ * connection broke is `LOST`. The first two tiers are the newcomers, and the last two the established devices.
+ */
+const TIER = { ...STANDING, LOST: 3 } as const;
+
+/** The totals of a tenant's records in one tier. */
 class Tier {
   count = 0;
   bytes = 0;
@@ -43,8 +49,8 @@ class Tier {
 
 class TenantUse {
   readonly prefix: string;
-  /** The tiers in the order of eviction: one for each standing, and then the established devices that are lost. */
-  readonly tiers = [new Tier(), new Tier(), new Tier(), new Tier()];
+  /** Indexed by `TIER`. */
+  readonly tiers = Object.values(TIER).map(() => new Tier());
   /** The place at which the next eviction goes on. */
   next: string;
   count = 0;
@@ -55,10 +61,7 @@ class TenantUse {
 
   /** The memory that would be free without the ids that are not established. */
   get newcomerBytes(): number {
-    return (
-      this.bytesFrom(STANDING.RANDOM) +
-      (this.bytesFrom(STANDING.ESTABLISHED) === 0 ? TENANT_OVERHEAD_BYTES : 0)
-    );
+    return this.bytesFrom(TIER.RANDOM) + (this.bytesFrom(TIER.ESTABLISHED) === 0 ? TENANT_OVERHEAD_BYTES : 0);
   }
 
   /** Returns the bytes of a tier and the following one. */
@@ -68,7 +71,7 @@ class TenantUse {
 }
 
 function tierOf({ standing, outcome }: Summary): number {
-  return standing === STANDING.ESTABLISHED && isBreak(outcome) ? standing + 1 : standing;
+  return standing === STANDING.ESTABLISHED && isBreak(outcome) ? TIER.LOST : standing;
 }
 
 function secondsOf({ atMs }: Summary): number {
@@ -241,7 +244,7 @@ export class DeviceTable {
     for (const record of records) {
       const summary = readSummary(record);
       if (tierOf(summary) !== chosen || count === 0 || secondsOf(summary) > seconds / count) continue;
-      if (lower === STANDING.ESTABLISHED) this.evictedUntilMs = Math.max(this.evictedUntilMs, summary.atMs);
+      if (lower === TIER.ESTABLISHED) this.evictedUntilMs = Math.max(this.evictedUntilMs, summary.atMs);
       this.remove(record);
     }
   }
@@ -250,7 +253,7 @@ export class DeviceTable {
   private chooseVictims(): [TenantUse, number][] {
     const tenants = [...this.tenants.values()];
     const newcomerBytes = tenants.reduce((sum, tenant) => sum + tenant.newcomerBytes, 0);
-    const lower = newcomerBytes > this.bytes * NEWCOMERS_SHARE ? STANDING.RANDOM : STANDING.ESTABLISHED;
+    const lower = newcomerBytes > this.bytes * NEWCOMERS_SHARE ? TIER.RANDOM : TIER.ESTABLISHED;
     const most = tenants.reduce((max, tenant) => Math.max(max, tenant.bytesFrom(lower)), 0);
     return tenants.filter(one => one.bytesFrom(lower) >= most * EVICTION_SHARE).map(one => [one, lower]);
   }

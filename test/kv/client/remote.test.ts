@@ -17,6 +17,7 @@ import { StoreLinks } from '../../../src/kv/client/store-links.js';
 import { type AttemptCaller, SERVED_OPEN_MAX } from '../../../src/kv/client/store-server.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { type Node, World } from '../../rpc/world.js';
+import { cases } from '../../seed.js';
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const bytes = fc.uint8Array({ maxLength: 50 });
@@ -68,24 +69,60 @@ describe('attempts and answers', () => {
     );
   });
 
-  it('that are cut or changed are refused or well-formed, and what is made of them is bounded by their size', () => {
-    const change = fc.array(fc.tuple(fc.nat(2000), fc.nat(255)), { maxLength: 4 });
-    fc.assert(
-      fc.property(fc.array(answer, { minLength: 1 }), change, fc.nat(2000), (answers, changes, length) => {
-        const writer = new VarintWriter(16);
-        for (const one of answers) writeResponse(writer, one);
-        const damaged = writer.copy();
-        for (const [at, byte] of changes) damaged[at % damaged.length] = byte;
-        for (const read of [readResponse, (reader: VarintReader) => readAttempt(reader, 1)]) {
-          const reader = new VarintReader(damaged, 0, Math.min(length, damaged.length));
-          let count = 0;
-          while (reader.remaining > 0 && read(reader) !== undefined) count++;
-          expect(count).toBeLessThanOrEqual(damaged.length);
-        }
-      }),
+  it('are refused or well-formed after damage to a batch of attempts', () => {
+    checkDamaged(
+      attempt,
+      writeAttempt,
+      reader => readAttempt(reader, 77),
+      ({ range, epoch, callKind, sequence, lowest }) => {
+        expect(Math.min(range, epoch, lowest)).toBeGreaterThan(0);
+        expect(lowest).toBeLessThanOrEqual(sequence);
+        expect(Object.values(CALL_KIND)).toContain(callKind);
+      },
     );
   });
+
+  it('are refused or well-formed after damage to a batch of answers', () => {
+    checkDamaged(answer, writeResponse, readResponse, ({ outcome, locations }) => {
+      expect(outcome).toBeLessThanOrEqual(OUTCOME.FORGOTTEN);
+      for (const { boundary } of locations) expect(Buffer.compare(boundary.start, boundary.end)).toBe(-1);
+    });
+  });
 });
+
+/**
+ * Cuts or changes batches of values, and reads them. Each read must either mark the reader as broken, or return a
+ * well-formed value that is no larger than the bytes from which it was read.
+ */
+function checkDamaged<T>(
+  value: fc.Arbitrary<T>,
+  write: (writer: VarintWriter, value: T) => void,
+  read: (reader: VarintReader) => T | undefined,
+  expectWellFormed: (value: T) => void,
+): void {
+  const changes = fc.array(fc.tuple(fc.nat(2000), fc.nat(255)), { maxLength: 4 });
+  fc.assert(
+    fc.property(fc.array(value, { minLength: 1 }), changes, fc.nat(2000), (values, changed, length) => {
+      const writer = new VarintWriter(16);
+      for (const one of values) write(writer, one);
+      const damaged = writer.copy();
+      for (const [at, byte] of changed) damaged[at % damaged.length] = byte;
+      const reader = new VarintReader(damaged, 0, Math.min(length, damaged.length));
+      while (reader.remaining > 0) {
+        const remaining = reader.remaining;
+        const one = read(reader);
+        expect(reader.broken).toBe(one === undefined);
+        if (one === undefined) return;
+        expectWellFormed(one);
+        writer.reset();
+        write(writer, one);
+        expect(writer.length).toBeLessThanOrEqual(remaining - reader.remaining);
+      }
+    }),
+    // A smaller batch moves the damage elsewhere, so shrinking a failure would take minutes.
+    { numRuns: cases(500), endOnFailure: true },
+  );
+}
 
 /** A store that holds what it is asked until the test answers. */
 class HeldStore {

@@ -7,25 +7,29 @@ const open = (options: BrokerOptions = {}) => (broker = new Broker(options));
 afterEach(() => broker.close());
 
 it.each([
-  [5, false, 0, [[5]]],
-  [5, false, 1200, []],
-  [5, true, 1200, [[5]]],
-  [0, true, 0, []],
-])(
-  'with idleProbeSeconds %i and probeAllClients %s, a silent client with the keep-alive %i gets the probes %j',
-  (idleProbeSeconds, probesAllClients, keepalive, calls) => {
-    open({ limits: { idleProbeSeconds } });
-    const client = broker.connect({ keepalive });
-    const probe = vi.fn();
-    Object.assign(client.socket, { probe });
-    Object.assign((client.socket.handler as ClientConnection).access, { probesAllClients });
-    broker.advance(4000);
-    expect(probe).not.toHaveBeenCalled();
-    broker.advance(2000);
-    expect(probe.mock.calls.slice(0, 1)).toEqual(calls);
-    expect(client.closed).toBe(false);
-  },
-);
+  ['without a keep-alive is probed', { keepalive: 0, isProbed: true }],
+  ['with a keep-alive is not probed', { keepalive: 1200, isProbed: false }],
+  [
+    'with a keep-alive is probed if its listener probes all clients',
+    { keepalive: 1200, probesAllClients: true, isProbed: true },
+  ],
+  [
+    'is never probed if idleProbeSeconds is 0',
+    { keepalive: 0, probesAllClients: true, idleProbeSeconds: 0, isProbed: false },
+  ],
+])('a silent client %s', (_, { keepalive, probesAllClients = false, idleProbeSeconds = 5, isProbed }) => {
+  open({ limits: { idleProbeSeconds } });
+  const client = broker.connect({ keepalive });
+  const probe = vi.fn();
+  Object.assign(client.socket, { probe });
+  Object.assign((client.socket.handler as ClientConnection).access, { probesAllClients });
+  broker.advance(4000);
+  expect(probe).not.toHaveBeenCalled();
+  broker.advance(2000);
+  if (isProbed) expect(probe).toHaveBeenNthCalledWith(1, idleProbeSeconds);
+  else expect(probe).not.toHaveBeenCalled();
+  expect(client.closed).toBe(false);
+});
 
 it.each([1, 4])('part of a record or message counts as activity, with a keep-alive of %i s', keepalive => {
   open();

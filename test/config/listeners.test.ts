@@ -1,8 +1,9 @@
 import { describe, expect, it } from 'vitest';
 import { loadConfig, withoutSecrets } from '../../src/config/config.js';
-import { authOf, listenersOf } from '../../src/config/listeners.js';
+import { authOf, authSettingsOf, listenersOf, strictListenersOf } from '../../src/config/listeners.js';
 import { planReload } from '../../src/config/reload.js';
 import { assertSecure } from '../../src/config/security.js';
+import { withChains } from '../../src/config/stored-chains.js';
 import { webSocketsOf } from '../../src/node/threads/listeners.js';
 
 /** Loads assignments that are separated by blanks. `~` stands for `listeners.`. */
@@ -169,4 +170,23 @@ it('trustedProxies takes only addresses and ranges', () => {
   expect(() => load('~ws.trustedProxies=proxy.example')).toThrow(
     'listeners.ws.trustedProxies has "proxy.example"',
   );
+});
+
+describe('stored chains', () => {
+  it('auth.requireLogins serves other machines, and no stored chain lets anonymous clients in then', () => {
+    const config = load('auth.requireLogins=true');
+    assertSecure(config);
+    expect(config.listeners.tcp.host).toBe('0.0.0.0');
+    expect(authSettingsOf(config).byListener.get('tcp')?.login).toEqual([{ kind: 'users' }]);
+    const stored = withChains(config, { login: { links: [{ kind: 'certificate' }], anonymous: true } });
+    expect(authSettingsOf(stored).byListener.get('tcp')).toMatchObject({
+      login: [{ kind: 'certificate' }],
+      anonymous: undefined,
+    });
+  });
+
+  it('only the listeners that use a stored chain refuse clients without a majority', () => {
+    const config = load('listeners.ws.auth.passwordFile=own');
+    expect([strictListenersOf(config), strictListenersOf(config, ['login'])]).toEqual([[], ['tcp']]);
+  });
 });

@@ -3,7 +3,7 @@ import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { expect, it } from 'vitest';
 import { fileVersion } from '../../../src/base/io/watched-file.js';
-import { defaultConfig } from '../../../src/config/config.js';
+import { defaultConfig, loadConfig } from '../../../src/config/config.js';
 import { probeCertificates, probeDisk, probeMemory } from '../../../src/ops/monitor/probes.js';
 import { authoritiesWithoutList } from '../../../src/transport/io/tls/tls-lifetimes.js';
 import {
@@ -124,4 +124,13 @@ it('reads the disk and the memory in bytes', async () => {
   expect(memory.usedBytes).toBeGreaterThan(2 ** 23);
   expect(memory.limitBytes).toBeGreaterThan(memory.usedBytes);
   expect(memory.limitBytes).toBeLessThanOrEqual(totalmem());
+});
+
+it('reads the lifetime of the certificates that are pasted into a bridge', async () => {
+  const { cert } = issue('pasted', IS_AUTHORITY).identity;
+  const config = loadConfig({
+    env: {},
+    set: ['bridges.a.url=mqtts://a.example', 'bridges.a.topics=[{filter: x}]', `bridges.a.caPem=${cert}`],
+  });
+  expect(await probeCertificates(config)).toMatchObject([{ key: 'bridges.a.caPem', part: 'authority' }]);
 });

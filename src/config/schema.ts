@@ -246,6 +246,12 @@ const cluster = z.strictObject({
     .describe(
       'nodes to contact in order to join the cluster; each entry is host:port, a DNS name (all its addresses are used), or an SRV name (beginning with _)',
     ),
+  bootstrapExpect: whole(
+    1,
+    1,
+    256,
+    'number of nodes that store data and must be present to found a new cluster. Set it to a majority of them. A node that has data ignores it',
+  ),
   keyFile: file(
     'file with the secret that all nodes share, and with which they encrypt and authenticate every gossip packet. A second line may hold another secret that is also accepted. The file is read again when it changes',
   ),

@@ -61,6 +61,8 @@ export interface ClusterState {
   readonly events: ReadonlyMap<string, number>;
   /** Says why the node serves no clients, if it has yielded to a node with other data or the same store. */
   readonly yielded: Finding | undefined;
+  /** Says why the node is not ready, while it has no data and has neither joined nor founded a cluster. */
+  readonly joining: Finding | undefined;
   links(): LinkHealth;
   modules(): Modules;
   leave(): Promise<void>;

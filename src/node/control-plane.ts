@@ -24,7 +24,7 @@ import { RemoteHosts } from './cluster/remote-hosts.js';
 import { RulesFile } from './cluster/rules-file.js';
 import { StoredData } from './cluster/stored-data.js';
 import type { ExtraStore } from './extra-stores.js';
-import { groupsOf, modulesOf } from './modules.js';
+import { groupsOf, modulesOf, servicesOf } from './modules.js';
 import { YoungBuffers } from './process/garbage.js';
 import type { PersistentClock } from './process/persistent-clock.js';
 import type { LinksControl } from './threads/links.js';
@@ -164,6 +164,8 @@ export class ControlPlane implements Closable {
       modules: () => remote.modulesByHost(),
       parts: [clientIds, remote, nodes],
       data: this.data,
+      isStoring: this.stores.some(group => servicesOf(modulesOf(group)).size > 0),
+      hasSeenRanges: () => this.groups.all.some(({ bootstrappedServices }) => bootstrappedServices.size > 0),
       membersFile: hasDataFiles(config)
         ? scope.own(new MembersFile(config.node.dataDir, config.cluster, env.log))
         : undefined,

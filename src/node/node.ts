@@ -347,6 +347,7 @@ class Node {
     if (known !== undefined) await this.unlessDead(known);
     control.remote.assertCompatible();
     await this.unlessDead(stored);
+    cluster?.joinWatch.check();
     control.remote.assertCompatible();
     // Only the store that migrates knows that it must refuse persistent clients meanwhile.
     if (!this.quorumWatches[0]?.isMigrating) await this.gateways.assign(this.threadsOf('mqtt'));
@@ -549,8 +550,8 @@ class Node {
     if (this.stopping !== undefined) reasons.push('the node is stopping');
     else if (!this.ready) reasons.push('the node is starting');
     const { cluster, features } = this.control;
-    const yielded = cluster?.yielded;
-    if (yielded !== undefined) reasons.push(`${yielded.what} ${yielded.remedy}`);
+    const refusal = cluster?.yielded ?? cluster?.joining;
+    if (refusal !== undefined) reasons.push(`${refusal.what} ${refusal.remedy}`);
     reasons.push(...features.reasons('unready'));
     if (isStrict) reasons.push(...features.reasons('unserved'));
     if (isStrict && this.refusals.reason !== undefined) reasons.push(this.refusals.reason);

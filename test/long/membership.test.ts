@@ -193,10 +193,22 @@ describe('a cluster key that changes', () => {
 describe('foreign nodes', () => {
   const otherKey = { 'cluster.key': 'a pass phrase of some length' };
 
+  /** An empty node that the cluster keeps out finishes its start, but is not ready. */
+  async function startUnready(foreign: readonly ClusterHost[]): Promise<void> {
+    for (const { broker } of foreign) broker.probe = '/healthz';
+    await startAll(foreign);
+    for (const { broker } of foreign)
+      await eventually(async () => {
+        const { body } = await get(broker.metricsPort, '/readyz');
+        expect(body).toContain('neither joined nor founded');
+        expect(body).not.toContain('the node is starting');
+      });
+  }
+
   it('of another cluster.env or with another key stay out, and the doctor says why', async () => {
     const other = await addHost('other', a, { ...sealed, 'cluster.env': 'staging' });
     const stranger = await addHost('stranger', a, otherKey);
-    await startAll([other, stranger]);
+    await startUnready([other, stranger]);
     await eventually(async () => {
       const lines = (await a.findings()).map(({ what }) => what).join('\n');
       expect(lines).toContain(
@@ -225,7 +237,7 @@ describe('foreign nodes', () => {
   it('serve clean sessions, refuse persistent ones, and stop in order', async () => {
     // The test needs a node that has just started, because a node begins its own cluster after a minute of silent seeds.
     const stranger = await addHost('newcomer', a, otherKey);
-    await stranger.broker.start();
+    await startUnready([stranger]);
     for (const version of [3, 4, 5] as const) {
       const client = await connect(stranger.broker, { version });
       await client.subscribe('lone/#');

@@ -20,6 +20,8 @@ const NO_THREADS: RelayWire = { send: nothing, congested: () => false, depthByte
 /** For a cluster that holds no data. */
 const noData = () => ({
   data: new StoredData(new Map([['', new KvRelay(envAhead(0), NO_THREADS)]])),
+  isStoring: false,
+  hasSeenRanges: () => true,
   setRefusing: nothing,
 });
 

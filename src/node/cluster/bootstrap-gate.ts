@@ -38,8 +38,10 @@ export function settledAtMs({ hasOtherHosts, hasSeeds, sinceMs }: DiscoveryState
  * stores must not bootstrap a key space or issue any other balancer command.
  *
  * A node settles after it has seen another host for a while, or has been alone for as long as `settledAtMs` requires.
- * It does not settle while other hosts tell of data whose stores it has not seen yet. It stays settled until it leaves
- * or is evicted. A lone node must settle eventually, because the first node of a cluster lists the others as seeds and
+ * It does not settle while other hosts tell of data whose stores it has not seen yet, or while it is empty and sees fewer
+ * nodes than `cluster.bootstrapExpect` (join-watch.ts). It stays settled until it leaves or is evicted.
+ *
+ * By default a lone node settles eventually, because the first node of a cluster lists the others as seeds and
  * still has to bootstrap. So a node with an empty data directory behind a partition can bootstrap a second key space.
  * If nothing was written to that key space, it is discarded when the nodes meet (kv/balance/redundant.ts); otherwise
  * the node is refused (underlay/admission/conflicts.ts). A node that has ever seen a key space never bootstraps another, alone or
@@ -47,14 +49,14 @@ export function settledAtMs({ hasOtherHosts, hasSeeds, sinceMs }: DiscoveryState
  * return.
  */
 export class BootstrapGate implements Closable {
+  isSettled = false;
   private readonly machine: UnderlayMachine;
   private readonly seeds: () => readonly SeedResolution[];
   private readonly clock: Clock;
   private readonly onStatus: (status: NodeClusterStatus) => void;
-  private readonly isExpectingData: () => boolean;
+  private readonly mustWait: () => boolean;
   private hasOtherHosts = false;
   private sinceMs: number | undefined;
-  private isSettled = false;
   private lastReported = '';
   private timer: NodeJS.Timeout | undefined;
   private isClosed = false;
@@ -64,13 +66,13 @@ export class BootstrapGate implements Closable {
     seeds: () => readonly SeedResolution[],
     clock: Clock,
     onStatus: (status: NodeClusterStatus) => void,
-    isExpectingData: () => boolean,
+    mustWait: () => boolean,
   ) {
     this.machine = machine;
     this.seeds = seeds;
     this.clock = clock;
     this.onStatus = onStatus;
-    this.isExpectingData = isExpectingData;
+    this.mustWait = mustWait;
   }
 
   /** Reports the status if it has changed. Call it when the cluster port has opened, and whenever the view changes. */
@@ -93,7 +95,7 @@ export class BootstrapGate implements Closable {
     clearTimeout(this.timer);
     if (this.isSettled) return;
     const { hasOtherHosts, hasSeeds } = this;
-    const dueMs = this.isExpectingData()
+    const dueMs = this.mustWait()
       ? Number.POSITIVE_INFINITY
       : settledAtMs({ hasOtherHosts, hasSeeds, sinceMs });
     if (nowMs >= dueMs) this.isSettled = true;

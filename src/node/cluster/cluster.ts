@@ -28,6 +28,7 @@ import { BootstrapGate } from './bootstrap-gate.js';
 import { ConflictWatch } from './conflict-watch.js';
 import { watchCredentials } from './credentials.js';
 import { logHostEvent } from './host-events.js';
+import { JoinWatch } from './join-watch.js';
 import type { MembersFile } from './members-file.js';
 import { openRpcPort } from './rpc-port.js';
 import type { StoredData } from './stored-data.js';
@@ -64,6 +65,10 @@ export interface ClusterOptions {
   readonly modules: () => Modules;
   readonly parts: readonly ClusterPart[];
   readonly data: StoredData;
+  /** True if this node stores sessions or retained messages. */
+  readonly isStoring: boolean;
+  /** Returns whether this node has ever seen a range with data or with replicas (store/relay/bootstrap-marker.ts). */
+  readonly hasSeenRanges: () => boolean;
   /** Undefined if the node has no data directory. */
   readonly membersFile: MembersFile | undefined;
   /** Disconnects and refuses all clients, or accepts them again. */
@@ -96,6 +101,7 @@ export class ClusterMembership implements ClusterState, Closable {
   readonly modules: () => Modules;
   standing: MembershipStatus = 'member';
   services: RpcHost | undefined;
+  readonly joinWatch: JoinWatch;
   private readonly config: Config;
   private readonly env: Env;
   private readonly stores: ClusterStores;
@@ -130,6 +136,7 @@ export class ClusterMembership implements ClusterState, Closable {
     this.underlay = underlay;
     options.membersFile?.follow(() => underlay.addressesToRemember());
     this.conflictWatch = this.watchConflicts(options);
+    this.joinWatch = this.watchJoin(options);
     this.machine = new Overlay({
       underlay,
       env,
@@ -161,7 +168,7 @@ export class ClusterMembership implements ClusterState, Closable {
       () => driver.seeds(),
       env.clock,
       membership => stores.setStatus(membership),
-      () => underlay.identity.isExpectingData,
+      () => underlay.identity.isExpectingData || this.joinWatch.lacksFounders,
     );
   }
 
@@ -177,9 +184,29 @@ export class ClusterMembership implements ClusterState, Closable {
       data,
       dataDir: config.node.dataDir,
       log: env.log,
-      setRefusing,
+      setRefusing: isRefusing => setRefusing(isRefusing || this.joinWatch.isRefusing),
       withdrawn,
     });
+  }
+
+  private watchJoin({ data, isStoring, hasSeenRanges, setRefusing }: Prepared): JoinWatch {
+    return new JoinWatch({
+      expected: this.config.cluster.bootstrapExpect,
+      setRefusing: isRefusing => setRefusing(isRefusing || this.yielded !== undefined),
+      state: () => ({
+        knowsRanges: data.keySpaces().length > 0 || hasSeenRanges(),
+        canFound: isStoring,
+        founders: data.storingNodes,
+        hasOtherHosts: this.machine.hosts().length > 1,
+        isSettled: this.bootstrapGate.isSettled,
+        seeds: this.driver.seeds(),
+        silentSeeds: this.machine.seedStates().flatMap(seed => (seed.answeredMs === 0 ? seed.address : [])),
+      }),
+    });
+  }
+
+  get joining(): Finding | undefined {
+    return this.isStarted ? this.joinWatch.finding : undefined;
   }
 
   get yielded(): Finding | undefined {
@@ -201,6 +228,7 @@ export class ClusterMembership implements ClusterState, Closable {
     this.isStarted = true;
     this.bootstrapGate.check();
     this.conflictWatch.start();
+    this.joinWatch.start();
     const renewed = () => {
       for (const part of this.parts) part.onCredentialsRenewed?.();
     };
@@ -258,6 +286,7 @@ export class ClusterMembership implements ClusterState, Closable {
   async close(): Promise<void> {
     this.aloneWarning?.close();
     this.conflictWatch.close();
+    this.joinWatch.close();
     this.bootstrapGate.close();
     await this.files.close();
     await this.leave();

@@ -63,6 +63,13 @@ export class StoredData implements DataSource {
     return this.keySpaces().some(({ isOwn, isWritten }) => isOwn && isWritten);
   }
 
+  /** The number of live nodes with a store that accepts ranges. */
+  get storingNodes(): number {
+    const stores = this.groups.flatMap(({ statuses }) => statuses.view().stores);
+    const storing = stores.filter(({ alive, services }) => alive && services.length > 0);
+    return new Set(storing.map(({ node }) => node)).size;
+  }
+
   get isReplicated(): boolean {
     return this.groups.some(group =>
       storesIn(group).some(({ store, isReplicated }) => {

@@ -9,7 +9,7 @@ export const LISTEN = threadMessage<SharedListener, { readonly port: number }>('
 export const PREPARE_RELOAD = threadMessage<Config>('prepare-reload');
 /** Puts the prepared configuration in force with these limits, or discards it. */
 export const END_RELOAD = threadMessage<ReloadEnd>('end-reload');
-/** While this is true, the node has yielded to another one, and disconnects and refuses all clients. */
+/** While this is true, the node disconnects and refuses all clients: it has yielded to another one, or has no cluster yet. */
 export const REFUSING = threadMessage<boolean>('refusing');
 
 export interface ReloadEnd {

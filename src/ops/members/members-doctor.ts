@@ -28,6 +28,8 @@ export interface LocalKnowledge extends LinkHealth {
   readonly conflicts: readonly Conflict[];
   /** Says why the node serves no clients, if it has yielded in a conflict. */
   readonly yielded: Finding | undefined;
+  /** Says why the node is not ready, while it has neither joined nor founded a cluster. */
+  readonly joining: Finding | undefined;
   /** Describes the node's full disk, if it has one. */
   readonly fullDisk: string | undefined;
 }
@@ -63,6 +65,7 @@ export function diagnose(input: DoctorInput): Finding[] {
 
 function ownFindings(input: DoctorInput): Finding[] {
   return [
+    ...(input.joining === undefined ? [] : [input.joining]),
     ...conflictFindings(
       input.conflicts.filter(({ lastMs }) => input.report.atMs - lastMs < CONFLICT_AGE_MS_MAX),
     ),

@@ -164,7 +164,7 @@ export class Members {
   }
 
   private diagnosisInput(): LocalKnowledge {
-    const { machine, driver, underlay, yielded } = this.cluster;
+    const { machine, driver, underlay, yielded, joining } = this.cluster;
     return {
       report: this.view(),
       ...this.cluster.links(),
@@ -176,6 +176,7 @@ export class Members {
       staleRefused: driver.counters.refusedStale,
       conflicts: underlay.conflicts.all(),
       yielded,
+      joining,
       fullDisk: this.context.node.fullDisk(),
     };
   }

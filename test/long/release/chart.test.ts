@@ -15,6 +15,7 @@ const CHART = resolve('docs/deploy/helm');
 /** The name is short because it becomes part of the name of a network interface. */
 const RELEASE = 'mq';
 const IMAGE = imageOf(readFileSync('docs/deploy/Dockerfile', 'utf8'));
+const EXPECT = 'SHOALMQ_CLUSTER__BOOTSTRAPEXPECT';
 const found = findKubernetes();
 const missing = typeof found === 'string' ? found : undefined;
 const noShell = await lacksShell();
@@ -40,7 +41,7 @@ interface PodSpec {
 
 interface Container {
   readonly args: readonly string[];
-  readonly env: readonly { readonly name: string; readonly value?: string; readonly valueFrom?: object }[];
+  readonly env: readonly Variable[];
   readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } };
   readonly readinessProbe: { readonly httpGet: { readonly path: string; readonly port: string } };
   readonly ports: readonly { readonly name: string; readonly containerPort: number }[];
@@ -49,6 +50,12 @@ interface Container {
     readonly mountPath: string;
     readonly subPath?: string;
   }[];
+}
+
+interface Variable {
+  readonly name: string;
+  readonly value?: string;
+  readonly valueFrom?: { readonly secretKeyRef?: { readonly name: string; readonly key: string } };
 }
 
 interface Volume {
@@ -66,6 +73,13 @@ function parsed(manifest: string): Objects {
 function filesOf(volume: Volume | undefined, all: Objects): Readonly<Record<string, string>> {
   const source = all.find(one => one.kind === 'Secret' && one.metadata.name === volume?.secret?.secretName);
   return source?.stringData ?? source?.data ?? {};
+}
+
+/** Returns the value of a variable, unless it comes from a field of the pod. */
+function variableValue({ value, valueFrom }: Variable, all: Objects): string | undefined {
+  if (valueFrom?.secretKeyRef === undefined) return value;
+  const { name, key } = valueFrom.secretKeyRef;
+  return filesOf({ name, secret: { secretName: name } }, all)[key];
 }
 
 describe.skipIf(lacks(missing))('the Helm chart', () => {
@@ -176,7 +190,15 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
         imagePullSecrets: values.imagePullSecrets,
         tolerations: [common, own],
         containers: [
-          { env: [{ name: 'SHOALMQ_CONFIG' }, { name: 'SHOALMQ_NODE__ZONE' }, fromSecret, cpus('3')] },
+          {
+            env: [
+              { name: 'SHOALMQ_CONFIG' },
+              { name: 'SHOALMQ_NODE__ZONE' },
+              { name: EXPECT },
+              fromSecret,
+              cpus('3'),
+            ],
+          },
         ],
       },
     });
@@ -216,6 +238,31 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
     expect(zone('groups.node.config.node.zone=north')).toBeUndefined();
   });
 
+  it('lets only a majority of the pods with storage found a cluster, and restarts no pod to scale', () => {
+    const expected = (...set: string[]) => {
+      const all = parsed(render(...set));
+      const variable = podOf(...set).containers[0].env.find(({ name }) => name === EXPECT);
+      return variable && variableValue(variable, all);
+    };
+    expect([0, 1, 3, 4, 5].map(count => expected(`groups.node.replicas=${count}`))).toEqual([...'11233']);
+    expect(expected('groups.front.replicas=9')).toBe('2');
+    expect(expected('groups.west.replicas=2', 'groups.west.storage.size=1Gi')).toBe('3');
+    expect(expected('config.cluster.bootstrapExpect=3')).toBeUndefined();
+    expect(['0.9.0', '0.10.0', '0.11.0'].map(tag => expected(`image.tag=${tag}`))).toEqual([
+      undefined,
+      undefined,
+      '2',
+    ]);
+    const templateOf = (count: number) =>
+      parsed(render(`groups.node.replicas=${count}`)).find(({ kind }) => kind === 'StatefulSet')!.spec
+        .template;
+    expect(templateOf(5)).toEqual(templateOf(3));
+  });
+
+  it('keeps Kubernetes from changing the owner of all files at each start', () => {
+    expect(podOf()).toMatchObject({ securityContext: { fsGroupChangePolicy: 'OnRootMismatch' } });
+  });
+
   it('has pods that meet the restricted security standard', async () => {
     const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' };
     await api.ask('/api/v1/namespaces', { metadata: { name: 'strict', labels } });
@@ -244,8 +291,8 @@ describe.skipIf(lacks(missing))('the Helm chart', () => {
         if (subPath === undefined) writeFileSync(join(place, file), inPod(text));
         else if (subPath === file) writeFileSync(place, inPod(text));
     }
-    // The only variable without a value is the CPU request.
-    const own = container.env.map(({ name, value = '1' }) => [name, value]);
+    // Variables that come from the pod's fields, such as the CPU request, are set to 1.
+    const own = container.env.map(variable => [variable.name, variableValue(variable, all) ?? '1']);
     const variables = Object.entries({ ...IMAGE.environment, ...Object.fromEntries(own) });
     const lines = variables.map(([name, value]) => `export ${name}=${quoted(inPod(value))}\n`);
     writeFileSync(join(folder, pod, 'env'), lines.join(''));

@@ -5,6 +5,10 @@
   "keyFile" "/etc/shoalmq/cluster/cluster.key"
   "tls" (dict "certFile" "/etc/shoalmq/cluster/node.pem" "keyFile" "/etc/shoalmq/cluster/node.key" "caFile" "/etc/shoalmq/cluster/ca.pem")
 }}
+{{- $storing := 0 }}
+{{- range .Values.groups }}{{ if (. | default dict).storage }}{{ $storing = add $storing .replicas }}{{ end }}{{ end }}
+{{- /* Releases up to 0.10 refuse to start with cluster.bootstrapExpect. */}}
+{{- $isOldImage := regexMatch "^v?0[.]([0-9]|10)([^0-9]|$)" (toString .Values.image.tag) }}
 {{- range $group, $of := .Values.groups }}
 {{- if $of }}
 {{- $name := printf "%s-%s" $root.Release.Name $group }}
@@ -24,6 +28,8 @@ metadata:
 stringData:
   shoalmq.yaml: |
     {{- toYaml $config | nindent 4 }}
+  # A majority of the pods with storage. It is kept out of the pod template, so that scaling restarts no pod.
+  bootstrapExpect: {{ div $storing 2 | add1 | quote }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -80,6 +86,8 @@ spec:
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
+        # By default Kubernetes would change the owner of every file, and the node would then check its whole data file.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       nodeSelector: {{- toYaml ($of.nodeSelector | default dict) | nindent 8 }}
       topologySpreadConstraints:
@@ -117,6 +125,10 @@ spec:
               {{- else }}
               value: "1"
               {{- end }}
+            {{- end }}
+            {{- if not (or $isOldImage $config.cluster.bootstrapExpect (hasKey $lastOf "SHOALMQ_CLUSTER__BOOTSTRAPEXPECT")) }}
+            - name: SHOALMQ_CLUSTER__BOOTSTRAPEXPECT
+              valueFrom: { secretKeyRef: { name: {{ $name }}-config, key: bootstrapExpect } }
             {{- end }}
             {{- range $at, $variable := $env }}
             {{- if eq $at (get $lastOf $variable.name) }}

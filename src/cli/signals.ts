@@ -1,7 +1,8 @@
 import { performance } from 'node:perf_hooks';
 import type { Log } from '../base/env.js';
 import { dieBy } from '../node/process/die.js';
-import { complain, report } from './report.js';
+import { standardError } from '../node/process/log.js';
+import { report } from './report.js';
 
 /**
  * Makes the first SIGINT or SIGTERM call `stop` and end the process, with code 0 on success and 1 on failure. If `stop`
@@ -25,8 +26,8 @@ export function stopOnSignal(
     const began = performance.now();
     log.info({ signal, timeoutMs }, 'stopping');
     setTimeout(() => {
-      complain(
-        `not stopped within shutdown.timeoutMs (${timeoutMs}), killing itself; what was acknowledged is stored`,
+      standardError().write(
+        `shoalmq: not stopped within shutdown.timeoutMs (${timeoutMs}), killing itself; what was acknowledged is stored\n`,
       );
       dieBy('SIGKILL');
     }, timeoutMs);

@@ -1,8 +1,11 @@
+import { standardError } from './log.js';
+
 /**
  * Ends the process by a signal, without clean-up. Everything acknowledged is already stored. The first process of a
  * container cannot kill itself with a signal, not even SIGKILL, so abort() follows and ends it with a fault.
  */
 export function dieBy(signal: NodeJS.Signals): void {
+  standardError().flush();
   process.removeAllListeners(signal);
   process.kill(process.pid, signal);
   process.abort();

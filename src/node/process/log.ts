@@ -1,8 +1,11 @@
 import { createRequire } from 'node:module';
-import { destination, type Logger, pino } from 'pino';
-import type { PrettyOptions } from 'pino-pretty';
+import { isatty } from 'node:tty';
+import { type Logger, pino } from 'pino';
+import type { prettyFactory } from 'pino-pretty';
 import type { Log } from '../../base/env.js';
+import { processMemory } from '../../base/io/process-memory.js';
 import type { Config } from '../../config/config.js';
+import { LOG_MEMORY_BYTES, LogOutput } from './log-output.js';
 
 const STDERR = 2;
 /** The keys that pino writes itself. */
@@ -24,37 +27,49 @@ function escapeControls(line: string, prefix: string): string {
 }
 
 /** Loads pino-pretty only when it is needed, because loading it in every thread would slow down the start. */
-function prettyStream(options: PrettyOptions): NodeJS.WritableStream {
-  return createRequire(import.meta.url)('pino-pretty')(options);
+function prettyFormat(): (line: string) => string {
+  const pretty: { prettyFactory: typeof prettyFactory } = createRequire(import.meta.url)('pino-pretty');
+  return pretty.prettyFactory({
+    colorize: isatty(STDERR),
+    ignore: 'pid,hostname',
+    translateTime: 'SYS:HH:MM:ss.l',
+  });
 }
 
 /** Returns whether the log is formatted for people rather than as JSON lines. */
 export function isPretty({ format }: Config['log']): boolean {
-  return format === 'pretty' || (format === 'auto' && process.stderr.isTTY);
+  return format === 'pretty' || (format === 'auto' && isatty(STDERR));
+}
+
+let output: LogOutput | undefined;
+
+/** Returns this thread's access to standard error, which never blocks. */
+export function standardError(): LogOutput {
+  if (output !== undefined) return output;
+  // Node.js makes a socket non-blocking when it creates this stream.
+  void process.stderr;
+  const memory = processMemory('log', LOG_MEMORY_BYTES);
+  output = new LogOutput(STDERR, memory);
+  if (memory.isOwner) process.once('exit', () => output?.flush());
+  return output;
 }
 
 /**
  * Creates the log of one thread. It writes to standard error, because standard output belongs to a command's result.
  *
- * Writes are synchronous, so the last lines before a crash are not lost and lines of different threads do not mix. The
- * data path never logs per message. `thread` names the writer in every entry, unless the entry has such a field to name
+ * The data path never logs per message. `thread` names the writer in every entry, unless the entry has such a field to name
  * the thread that it is about. No key appears twice.
  *
- * @param stream replaces standard error in tests.
+ * @param target replaces standard error in tests.
  */
-export function createLog(settings: Config['log'], thread: string, stream?: NodeJS.WritableStream): Log {
-  const sink = stream ?? destination({ fd: STDERR, sync: true });
-  const target = isPretty(settings)
-    ? prettyStream({
-        destination: sink,
-        sync: true,
-        colorize: process.stderr.isTTY,
-        ignore: 'pid,hostname',
-        translateTime: 'SYS:HH:MM:ss.l',
-      })
-    : sink;
+export function createLog(
+  settings: Config['log'],
+  thread: string,
+  target: { write(line: string): void; onGap?: LogOutput['onGap'] | undefined } = standardError(),
+): Log {
+  const format = isPretty(settings) ? prettyFormat() : undefined;
   // pino-pretty parses the JSON, which would undo a single escape.
-  const escapePrefix = isPretty(settings) ? '\\\\u' : '\\u';
+  const escapePrefix = format === undefined ? '\\u' : '\\\\u';
   const logger: Logger = pino(
     {
       level: settings.level,
@@ -63,8 +78,10 @@ export function createLog(settings: Config['log'], thread: string, stream?: Node
       formatters: { log: withoutReservedKeys },
       hooks: { streamWrite: line => escapeControls(line, escapePrefix) },
     },
-    target,
+    { write: line => target.write(format?.(line) ?? line) },
   );
+  target.onGap ??= omitted =>
+    logger.error({ omitted }, 'log lines were dropped here, because standard error was blocked');
   return logger;
 }
 

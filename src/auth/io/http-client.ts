@@ -1,5 +1,6 @@
 import http from 'node:http';
 import https from 'node:https';
+import { sharedLookup } from '../../base/io/host-lookup.js';
 import type { Closable } from '../../base/scope.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import { IDLE_MS, RESPONSE_BYTES_MAX, type RequestLimits, RequestQueue } from './request-queue.js';
@@ -37,9 +38,10 @@ export class HttpClient implements Closable {
       maxSockets,
       maxFreeSockets: maxSockets,
       timeout: IDLE_MS,
+      lookup: sharedLookup,
       ...(ca && { ca }),
     });
-    this.queue = new RequestQueue(limits);
+    this.queue = new RequestQueue(origin.hostname, limits);
   }
 
   /** @throws UnavailableError. */

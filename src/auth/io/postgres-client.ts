@@ -29,7 +29,7 @@ export class PostgresClient implements Closable {
   constructor(options: PostgresOptions, limits: RequestLimits) {
     this.options = { ...options, resultBytesMax: RESPONSE_BYTES_MAX };
     this.limits = limits;
-    this.queue = new RequestQueue(limits, QUERY_SHARE * limits.timeoutMs);
+    this.queue = new RequestQueue(options.url.hostname, limits, QUERY_SHARE * limits.timeoutMs);
   }
 
   /** @throws UnavailableError. */

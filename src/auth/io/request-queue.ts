@@ -1,3 +1,4 @@
+import { isResolving } from '../../base/io/host-lookup.js';
 import type { Closable } from '../../base/scope.js';
 import { UnavailableError } from '../../plugin/plugin.js';
 import type { ServerLimits } from '../chain/settings.js';
@@ -15,6 +16,7 @@ type Attempt<Response> = (deadline: AbortSignal) => Promise<Response | undefined
 
 /** Limits the requests to one server: those under way, those that wait, and the time of each. */
 export class RequestQueue implements Closable {
+  private readonly host: string;
   private readonly limits: RequestLimits;
   private readonly reserveMs: number;
   private readonly turns: Semaphore;
@@ -24,7 +26,8 @@ export class RequestQueue implements Closable {
    * A request stops waiting for a connection `reserveMs` before its time-out. Under a lasting overload, each would otherwise
    * get its turn just too late for a response.
    */
-  constructor(limits: RequestLimits, reserveMs = 0) {
+  constructor(host: string, limits: RequestLimits, reserveMs = 0) {
+    this.host = host;
     this.reserveMs = reserveMs;
     this.limits = limits;
     this.turns = new Semaphore(limits.connectionsMax, limits.queueMax);
@@ -45,7 +48,10 @@ export class RequestQueue implements Closable {
     const deadline = new AbortController();
     return new Promise((resolve, reject) => {
       const expire = () => {
-        reject(new ServerError('silent', `the server has not answered within ${timeoutMs} ms`));
+        const silent = isResolving(this.host)
+          ? `DNS has not resolved ${this.host}`
+          : 'the server has not answered';
+        reject(new ServerError('silent', `${silent} within ${timeoutMs} ms`));
         waiter.cancel?.();
         deadline.abort();
       };

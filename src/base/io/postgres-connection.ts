@@ -1,5 +1,6 @@
-import { connect as openTcp, type Socket } from 'node:net';
+import { connect as openTcp, Socket } from 'node:net';
 import pg from 'pg';
+import { sharedLookup } from './host-lookup.js';
 import { hostOf, type RemoteTls, SetupError, tlsOptionsOf } from './remote-host.js';
 
 export interface PostgresOptions extends RemoteTls {
@@ -136,6 +137,7 @@ export class PostgresConnection {
       options: optionsOf(url),
       connectionTimeoutMillis: 1_000 * Number(url.searchParams.get('connect_timeout')),
       keepAlive: true,
+      stream: socketWithSharedLookup,
     });
     this.client = client;
     // The next query fails too, and reports it.
@@ -192,4 +194,13 @@ function optionsOf(url: URL): string | undefined {
   const options = parameterOf(url, 'options');
   const isForm = /(^|[+ ])-[a-zA-Z]\+|\+-[a-zA-Z-]/.test(options ?? '');
   return isForm ? url.searchParams.get('options')! : options;
+}
+
+/** The library has no option for the lookup, and calls `connect` with a port and a host. */
+function socketWithSharedLookup(): Socket {
+  const socket = new Socket();
+  const open = socket.connect.bind(socket);
+  return Object.assign(socket, {
+    connect: (port: number, host: string) => open({ port, host, lookup: sharedLookup }),
+  });
 }

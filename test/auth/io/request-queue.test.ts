@@ -4,7 +4,7 @@ import { RequestQueue } from '../../../src/auth/io/request-queue.js';
 it('wastes no answer while requests arrive faster than the server answers them', async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const queue = new RequestQueue({ timeoutMs: 100, connectionsMax: 1, queueMax: 1_000 }, 10);
+  const queue = new RequestQueue('localhost', { timeoutMs: 100, connectionsMax: 1, queueMax: 1_000 }, 10);
   const query = vi.fn(() => new Promise(resolve => setTimeout(resolve, 8, true)));
   const results: Promise<unknown>[] = [];
   for (let at = 0; at < 200; at++) {

@@ -105,6 +105,25 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires soon, or has expired."
           description: GET /api/v1/alarms names the file. The node reads a new one without a restart.
+      - alert: ShoalmqThreadStalled
+        expr: max by (job, instance) (shoalmq_alarms{name="threads"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "A thread of {{ $labels.instance }} does not respond, so its clients are not served."
+          description: '"shoalmq status" names the thread, and says whether it waits for a disk.'
+      - alert: ShoalmqOutOfFileDescriptors
+        expr: max by (job, instance) (shoalmq_alarms{name="descriptors"}) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has run out of file descriptors, and cannot accept connections."
+          description: Raise its limit of open files, and look for descriptors that a plugin does not close.
+      - alert: ShoalmqLogBlocked
+        expr: max by (job, instance) (shoalmq_alarms{name="log"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} drops log lines, because its standard error is blocked."
+          description: Check the log collector, or the disk of the log file. Clients are not affected.
       - alert: ShoalmqFileNotApplied
         expr: max by (job, instance) (shoalmq_alarms{name="files"}) == 1
         for: 5m

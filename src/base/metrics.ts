@@ -471,6 +471,10 @@ export const KERNEL_THREAD = gauge(
   'Id of this thread in top -H and /proc, or 0 if it is unknown.',
 );
 export const THREAD_RESTARTS = counter('thread_restarts_total', 'Threads that died and were started again.');
+export const LOG_LINES_DROPPED = counter(
+  'log_lines_dropped_total',
+  'Log lines of all threads that were dropped because standard error was blocked.',
+);
 // -- Monitoring --------------------------------------------------------------------------------------------
 /** The reasons why an event of a client is lost: the offsets within {@link EVENTS_LOST}. */
 export const EVENT_LOSS = { SYS_BACKLOG: 0, WEBHOOK: 1, TOO_MANY_DROPS: 2 } as const;
@@ -503,6 +507,9 @@ export const ALARMS = gauge('alarms', '1 while the named alarm is raised on this
     'webhook',
     'fleet',
     'disk-load',
+    'threads',
+    'descriptors',
+    'log',
   ],
 });
 
@@ -533,6 +540,11 @@ export class CounterBlock {
     values[base + bucket]! += 1;
     values[base + bounds.length + 1]! += value;
     values[base + bounds.length + 2]! += 1;
+  }
+
+  /** Returns how many values the histogram at `base` has observed. */
+  observations(base: number): number {
+    return this.values[base + histogramAt(base).bounds.length + 2]!;
   }
 }
 

@@ -1,6 +1,6 @@
 import { isIP } from 'node:net';
 import { ShoalError } from '../base/errors.js';
-import { readPemSync, readWrittenSync } from '../base/io/written-file.js';
+import { readPem, readWritten } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, writtenLines } from '../base/written-text.js';
 import { formatAddress, type HostPort, parseAddress } from '../underlay/io/address.js';
 import { isClusterKey } from '../underlay/io/cluster-key.js';
@@ -157,15 +157,15 @@ export function assertSecureRpc(config: Config): void {
  *
  * @throws ShoalError SHOAL_CLUSTER_KEY, which names the configuration key or the file but never its content.
  */
-export function readClusterKeys({ cluster }: Config): string[] {
+export async function readClusterKeys({ cluster }: Config): Promise<string[]> {
   const keys = [
-    ...readKeys('cluster.key', cluster.key, 'cluster.keyFile', cluster.keyFile),
-    ...readKeys(
+    ...(await readKeys('cluster.key', cluster.key, 'cluster.keyFile', cluster.keyFile)),
+    ...(await readKeys(
       'cluster.previousKey',
       cluster.previousKey,
       'cluster.previousKeyFile',
       cluster.previousKeyFile,
-    ),
+    )),
   ];
   if (keys.length <= CLUSTER_KEYS_MAX) return keys;
   const { keyFile = 'cluster.key', previousKeyFile } = cluster;
@@ -176,14 +176,14 @@ export function readClusterKeys({ cluster }: Config): string[] {
   );
 }
 
-function readKeys(
+async function readKeys(
   name: ClusterKeyName,
   text: string | undefined,
   fileName: ClusterKeyName,
   file: string | undefined,
-): string[] {
+): Promise<string[]> {
   if (text === undefined && file === undefined) return [];
-  const keys = file === undefined ? [text!] : linesOf(readSecret(fileName, file));
+  const keys = file === undefined ? [text!] : linesOf(await readSecret(fileName, file));
   if (keys.length > 0 && keys.every(isClusterKey)) return keys;
   const where = file === undefined ? name : `${fileName} (${file})`;
   const message = `${where} holds neither 32 bytes in base64 nor a pass phrase of 16 characters or more`;
@@ -195,9 +195,9 @@ function linesOf(text: string): string[] {
   return Array.from(writtenLines(text, false), ({ line }) => line);
 }
 
-function readSecret(name: ClusterKeyName, file: string): string {
+async function readSecret(name: ClusterKeyName, file: string): Promise<string> {
   try {
-    return readWrittenSync(file, KEY_FILE_BYTES_MAX);
+    return await readWritten(file, KEY_FILE_BYTES_MAX);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ShoalError('SHOAL_CLUSTER_KEY', `cannot read ${name} (${file}): ${reason}`, {
@@ -208,17 +208,24 @@ function readSecret(name: ClusterKeyName, file: string): string {
 }
 
 /** @throws ShoalError SHOAL_TLS_CERTIFICATE when a file cannot be read. */
-export function readTls(config: Config, section: 'cluster' | 'rpc' | 'admin'): StreamTls | undefined {
+export async function readTls(
+  config: Config,
+  section: 'cluster' | 'rpc' | 'admin',
+): Promise<StreamTls | undefined> {
   const { certFile, keyFile, caFile }: Config['cluster']['tls'] = config[section].tls;
   if (certFile === undefined || keyFile === undefined) return undefined;
-  const cert = readPem(`${section}.tls.certFile`, certFile);
-  const key = readPem(`${section}.tls.keyFile`, keyFile);
-  return { cert, key, ...(caFile === undefined ? {} : { ca: readPem(`${section}.tls.caFile`, caFile) }) };
+  const cert = await readTlsFile(`${section}.tls.certFile`, certFile);
+  const key = await readTlsFile(`${section}.tls.keyFile`, keyFile);
+  return {
+    cert,
+    key,
+    ...(caFile === undefined ? {} : { ca: await readTlsFile(`${section}.tls.caFile`, caFile) }),
+  };
 }
 
-function readPem(name: string, file: string): Buffer {
+async function readTlsFile(name: string, file: string): Promise<Buffer> {
   try {
-    return readPemSync(file);
+    return await readPem(file);
   } catch (cause) {
     const reason = cause instanceof Error ? cause.message : String(cause);
     throw new ShoalError('SHOAL_TLS_CERTIFICATE', `cannot read ${name}: ${reason}`, { cause });

@@ -2,7 +2,7 @@ import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { ShoalError } from '../base/errors.js';
-import { readWrittenSync, withHome } from '../base/io/written-file.js';
+import { readWritten, readWrittenSync, withHome } from '../base/io/written-file.js';
 import { UNREAD_REMEDY, UNREADABLE, UNREADABLE_ERROR, unquoted } from '../base/written-text.js';
 import { sourceErrors } from './auth-sources.js';
 import { bridgeErrors } from './bridges.js';
@@ -112,20 +112,26 @@ export function defaultConfig(): Config {
  * @throws ShoalError SHOAL_CONFIG_UNREADABLE for the file, SHOAL_CONFIG_INVALID naming all faults at once.
  */
 export function loadConfig(input: ConfigInput): Config {
-  return configReader(input)();
+  return parseConfig(input, input.file === undefined ? '' : readConfigFile(input.file));
 }
 
 /**
  * Returns a function that loads the configuration, for the start and for each reload. It refuses a file that has
  * become empty, as a file is while it is rewritten, because the defaults have no logins.
  */
-export function configReader(input: ConfigInput): () => Config {
+export function configReader(input: ConfigInput): () => Promise<Config> {
+  const { file } = input;
   let hadContent = false;
-  return () => {
-    const text = input.file === undefined ? '' : readConfigFile(input.file);
+  return async () => {
+    const text =
+      file === undefined
+        ? ''
+        : await readWritten(withHome(file), FILE_BYTES_MAX).catch(cause => {
+            throw unreadable(file, cause);
+          });
     const hasContent = /^[^\S\n]*[^\s#]/m.test(text);
     if (hadContent && !hasContent)
-      throw new ShoalError('SHOAL_CONFIG_INVALID', `${input.file} has become empty`, {
+      throw new ShoalError('SHOAL_CONFIG_INVALID', `${file} has become empty`, {
         remedy: 'Reload again when the file is written. To return to the defaults, write {} into it.',
       });
     hadContent = hasContent;
@@ -203,12 +209,16 @@ function readConfigFile(file: string): string {
   try {
     return readWrittenSync(withHome(file), FILE_BYTES_MAX);
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause);
-    throw new ShoalError('SHOAL_CONFIG_UNREADABLE', `cannot read ${file}: ${reason}`, {
-      cause,
-      remedy: UNREAD_REMEDY,
-    });
+    throw unreadable(file, cause);
   }
+}
+
+function unreadable(file: string, cause: unknown): ShoalError {
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new ShoalError('SHOAL_CONFIG_UNREADABLE', `cannot read ${file}: ${reason}`, {
+    cause,
+    remedy: UNREAD_REMEDY,
+  });
 }
 
 type Outcome = { kind: 'value'; value: unknown } | { kind: 'fault'; text: string };

@@ -96,6 +96,7 @@ export interface LocalNode {
   readonly isEmbedded: boolean;
   status(): NodeStatus;
   hasQuorum(): boolean;
+  host(): HostState;
   /** Describes the disk of the data directory while it is full. */
   fullDisk(): string | undefined;
   /** Returns the node's share of the fullest control group that has other processes. */
@@ -105,6 +106,23 @@ export interface LocalNode {
   listeners(): readonly BoundListener[];
   /** The files that the main thread watches. Whoever opens one adds it, so that the monitor reports its faults. */
   readonly watchedFiles: WatchedFile[];
+}
+
+/** The faults of the host that the main thread has observed in its own process. */
+export interface HostState {
+  readonly stalledThreads: readonly StalledThread[];
+  /** True while the process cannot open a file or accept a connection. */
+  readonly lacksDescriptors: boolean;
+  /** The number of log lines that were dropped since the start. */
+  readonly droppedLogLines: number;
+}
+
+/** A worker thread whose event loop has not run for some time. */
+export interface StalledThread {
+  readonly name: string;
+  readonly seconds: number;
+  /** True if the thread is waiting for a disk. */
+  readonly isInDiskWait: boolean;
 }
 
 export interface BoundListener {

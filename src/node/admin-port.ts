@@ -43,12 +43,12 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
   const { config, env, use } = node.context;
   const { host, keysFile, tls: files } = config.admin;
   const { dataDir } = config.node;
-  const tls = readAdminTls(config);
+  const tls = await readAdminTls(config);
   await readClientSecret(config.admin.oidc);
   const { keys } = use(accessFeature);
   const { watchedFiles } = node.context.node;
   if (keysFile !== undefined) watchedFiles.push(scope.own(await watchKeys(keysFile, keys, env.log)));
-  const token = unlessFull(env.log, () => renewToken(dataDir)) ?? newSecret();
+  const token = (await unlessFull(env.log, () => renewToken(dataDir))) ?? newSecret();
   const staleRecords = () => config.auth.staleRecords;
   const gate = new Gate({ env, token, keys, isTls: tls !== undefined, staleRecords });
   let api: Promise<RequestListener> | undefined;
@@ -65,14 +65,14 @@ export async function openAdmin(node: ApiNode, scope: Scope): Promise<AdminListe
     );
   const urlOf = (name: string) =>
     `${tls === undefined ? 'http' : 'https'}://${formatAddress(name, server.port)}`;
-  unlessFull(env.log, () => {
-    announceCertificate(dataDir, tls?.cert);
+  await unlessFull(env.log, async () => {
+    await announceCertificate(dataDir, tls?.cert);
     scope.own(announceUrl(dataDir, urlOf(reachable(host))));
   });
-  const renew = () => {
-    const renewed = readAdminTls(config)!;
+  const renew = async () => {
+    const renewed = (await readAdminTls(config))!;
     server.renewTls(renewed);
-    announceCertificate(dataDir, renewed.cert);
+    await announceCertificate(dataDir, renewed.cert);
   };
   watchedFiles.push(...(await WatchedFile.openGroup(Object.values(files), renew, env.log, scope)));
   const url = urlOf(certifiedName(files.certFile, reachable(host)));
@@ -116,15 +116,15 @@ async function listen(
 export async function checkAdminFiles(config: Config, log: Log): Promise<void> {
   const { enabled, keysFile } = config.admin;
   if (enabled !== true) return;
-  readAdminTls(config);
+  await readAdminTls(config);
   await readClientSecret(config.admin.oidc);
   if (keysFile !== undefined)
-    await (await WatchedFile.open(keysFile, text => parseKeysFile(text, keysFile), log)).close();
+    (await WatchedFile.open(keysFile, text => void parseKeysFile(text, keysFile), log)).close();
 }
 
 /** @throws ShoalError SHOAL_TLS_CERTIFICATE. */
-function readAdminTls(config: Config): StreamTls | undefined {
-  const tls = readTls(config, 'admin');
+async function readAdminTls(config: Config): Promise<StreamTls | undefined> {
+  const tls = await readTls(config, 'admin');
   try {
     if (tls !== undefined) createSecureContext(tls);
     return tls;
@@ -136,9 +136,9 @@ function readAdminTls(config: Config): StreamTls | undefined {
 }
 
 /** Writes a file for the commands. A full disk does not prevent the start, because only a running node can free space. */
-function unlessFull<T>(log: Log, write: () => T): T | undefined {
+async function unlessFull<T>(log: Log, write: () => Promise<T> | T): Promise<T | undefined> {
   try {
-    return write();
+    return await write();
   } catch (error) {
     const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
     if (code !== 'ENOSPC' && code !== 'EDQUOT') throw error;

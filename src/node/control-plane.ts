@@ -182,7 +182,7 @@ export class ControlPlane implements Closable {
     // A cluster node that stores nothing may have no data directory.
     if (!isLone && storage.kind !== 'disk') return;
     if (storage.kind === 'disk') makeDirectoryDurably(dataDir);
-    if (!isLone) relay.useMarker(new BootstrapMarker(dataDir, log));
+    if (!isLone) relay.useMarker(this.scope.own(new BootstrapMarker(dataDir, log)));
     const isMapReady = () => isLone || relay.access !== undefined;
     this.scope.own(new RulesFile(dataDir, relay, log, isMapReady));
   }

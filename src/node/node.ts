@@ -11,7 +11,7 @@
  * | refusal-watch.ts | tells the strict readiness probe that the node refuses all new clients |
  * | reload.ts | the reload of the configuration |
  * | pool.ts | the Piscina pools, which load the entry points in `workers/` |
- * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the supervisor, the watchdog |
+ * | threads/ | the thread plan, the mqtt, match and store (`apply`) workers, their listeners and links, the supervisor, the watches for hangs |
  * | stop/ | the orderly stop, its record in the data directory, and the part of it that the next start finishes |
  * | cluster/ | membership, the RPC port, bootstrap gate and marker, quorum watch, the files of keys and certificates |
  * | migrate/ | migration of storage versions 1 and 2 |
@@ -38,7 +38,8 @@
  * A thread that dies is restarted with fresh rings, and all other threads receive `peer-replaced`. They drop or repeat
  * their pending requests to it, or close the affected connections, so that nothing is acknowledged without being
  * stored. The supervisor (threads/supervisor.ts) decides when a thread is restarted, and when it is given up.
- * A thread that hangs cannot be replaced, so the watchdog (threads/watchdog.ts) kills the process.
+ * A thread that hangs cannot be replaced. If it is deadlocked, the watchdog (threads/watchdog.ts) kills the process. If it
+ * stops serving in any other way, the health checks fail (threads/stall-watch.ts).
  */
 
 import { randomBytes, randomInt } from 'node:crypto';
@@ -47,11 +48,13 @@ import { openAuth } from '../auth/io/open-auth.js';
 import type { Env, Log } from '../base/env.js';
 import type { ShoalError } from '../base/errors.js';
 import { everyTick } from '../base/io/every-tick.js';
+import { releaseDirectories } from '../base/io/file-access.js';
 import { monotonicMs } from '../base/io/steady-clock.js';
 import { TIME_SCALE } from '../base/io/time-scale.js';
 import {
   CONNECTIONS_MAX,
   KV_ENTRIES,
+  LOG_LINES_DROPPED,
   MEMORY_PRESSURE,
   STORE_FULL,
   total,
@@ -69,6 +72,7 @@ import type { LocalNode, NodeStatus } from '../control/control.js';
 import { DataDir } from '../kv/io/data-dir.js';
 import { admissionMemory, releaseThreadSlots } from '../mqtt/connection/admission.js';
 import { withStoredChains } from '../ops/definitions/stored.js';
+import { healthFeature } from '../ops/health/feature.js';
 import { recordsFeature } from '../ops/records/feature.js';
 import { createMesh, type MeshMemory, ringBytesFor } from '../rings/mesh.js';
 import { STANDALONE_STATUS } from '../store/relay/relay.js';
@@ -83,8 +87,9 @@ import { configOf, groupsOf } from './modules.js';
 import { NodeListeners } from './node-listeners.js';
 import { dieBy } from './process/die.js';
 import { DiskWatch } from './process/disk-watch.js';
-import { watchDescriptors } from './process/file-limit.js';
+import { DescriptorWatch } from './process/file-limit.js';
 import { listenerHint } from './process/hint.js';
+import { standardError } from './process/log.js';
 import { MemoryWatch, type MemoryWatchInput, memoryWatchInput } from './process/memory-watch.js';
 import { PersistentClock } from './process/persistent-clock.js';
 import { RefusalWatch } from './refusal-watch.js';
@@ -99,6 +104,7 @@ import type { OpenListener } from './threads/listeners.js';
 import { REFUSING } from './threads/mqtt-messages.js';
 import type { AdmissionInput } from './threads/mqtt-worker.js';
 import { logPlan, type ThreadPlan } from './threads/plan.js';
+import { StallWatch } from './threads/stall-watch.js';
 import {
   forgetShard,
   forgetStore,
@@ -149,7 +155,7 @@ export async function startNode(
   config: Config,
   log: Log,
   openPool?: OpenPool,
-  read?: () => Config,
+  read?: () => Promise<Config>,
 ): Promise<RunningNode> {
   const isEmbedded = openPool !== undefined;
   const node = new Node(config, log, openPool ?? (await import('./pool.js')).openPool, read, isEmbedded);
@@ -190,6 +196,8 @@ class Node {
   );
   private readonly listeners: NodeListeners;
   private readonly refusals = new RefusalWatch();
+  private readonly stalls = new StallWatch();
+  private readonly descriptors: DescriptorWatch;
   private ready = false;
   private disk: DiskWatch | undefined;
   /** One watch for each store group. */
@@ -204,7 +212,7 @@ class Node {
     config: Config,
     log: Log,
     openPool: OpenPool,
-    read: (() => Config) | undefined,
+    read: (() => Promise<Config>) | undefined,
     isEmbedded: boolean,
   ) {
     this.openPool = openPool;
@@ -212,6 +220,7 @@ class Node {
     const isKept = stores.some(({ storage }) => storage.kind === 'disk');
     this.config = { ...stores[0]!, storage: { ...config.storage, kind: isKept ? 'disk' : 'memory' } };
     this.log = log;
+    this.descriptors = new DescriptorWatch(log);
     const { plan, extra, apply } = planWithStores(config, stores);
     this.plan = plan;
     this.extra = extra;
@@ -273,6 +282,11 @@ class Node {
       isEmbedded,
       status: () => this.status(),
       hasQuorum: () => this.noQuorumReason === undefined,
+      host: () => ({
+        stalledThreads: this.stalls.lasting,
+        lacksDescriptors: this.descriptors.isExhausted,
+        droppedLogLines: standardError().droppedLines,
+      }),
       fullDisk: () => this.disk?.error(),
       sharedMemory: () => this.ownMemoryWatch?.crowded,
       loopDelayMs: () => this.vitals.loopDelayMs(),
@@ -289,7 +303,7 @@ class Node {
     });
   }
 
-  private openReloads(loaded: Config, read: (() => Config) | undefined): Reloads {
+  private openReloads(loaded: Config, read: (() => Promise<Config>) | undefined): Reloads {
     return new Reloads(loaded, read, {
       config: this.config,
       env: this.env,
@@ -319,7 +333,6 @@ class Node {
     if (this.plan.mqtt > 0) await (await openAuth(authSettingsOf(config), env)).close();
     await control.features.check(config);
     this.vitals = scope.own(startVitals(this.control.threads.block, QUIET_BEAT_MS));
-    scope.own(watchDescriptors(log));
     this.startSampling();
     await control.open(this.time);
     const { cluster } = control;
@@ -379,7 +392,10 @@ class Node {
       metricsPort: metrics?.port ?? 0,
       admin,
       clusterAddress: this.control.cluster?.address,
-      failed: this.supervisor.failed,
+      failed: this.supervisor.failed.then(async error => {
+        await this.control.features.context.use(healthFeature).announceFailure(error);
+        return error;
+      }),
       isHealthy: () => this.status().healthy,
       reload: () => this.reloads.reload(),
       stop: () => (this.stopping ??= this.stop()),
@@ -481,6 +497,7 @@ class Node {
   private release(dead: Thread): void {
     const { peer, linkedAs } = dead;
     this.watchdog.threadDied(dead);
+    releaseDirectories();
     dead.closePort();
     this.control.groups.relayOfPeer(peer)?.peerLost(peer);
     if (dead.role === 'apply' && dead.hasWork && this.standalone) forgetStore(this.standalone, dead.index);
@@ -513,7 +530,12 @@ class Node {
       sampleRings(control.mesh, block);
       block.values[WAIT_TIMEOUTS + WAIT.CLAIM] = control.dict.claimTimeouts;
       this.ownMemoryWatch?.report();
+      block.values[LOG_LINES_DROPPED] = standardError().droppedLines;
+      const { down } = this.supervisor;
+      this.stalls.check(this.ready ? this.threads.filter(({ name }) => !down.includes(name)) : []);
+      this.descriptors.check();
       this.refusals.sample({
+        lacksDescriptors: this.descriptors.isExhausted,
         pressure: block.values[MEMORY_PRESSURE]!,
         connectionsMax: this.admission.connectionsMax,
         listeners: this.listeners.usage(this.config),
@@ -553,13 +575,14 @@ class Node {
     const refusal = cluster?.yielded ?? cluster?.joining;
     if (refusal !== undefined) reasons.push(`${refusal.what} ${refusal.remedy}`);
     reasons.push(...features.reasons('unready'));
-    if (isStrict) reasons.push(...features.reasons('unserved'));
+    reasons.push(...this.stalls.hung);
+    if (isStrict) reasons.push(...this.stalls.unserved, ...features.reasons('unserved'));
     if (isStrict && this.refusals.reason !== undefined) reasons.push(this.refusals.reason);
     const ready = reasons.length === 0;
     // These faults strike all nodes at once, and clients must still connect: only they can empty a full disk.
     for (const error of [this.disk?.error(), this.noQuorumReason, ...features.reasons('fault')])
       if (error !== undefined) reasons.push(error);
-    return { healthy: this.supervisor.isHealthy, ready, reasons };
+    return { healthy: this.supervisor.isHealthy && this.stalls.hung.length === 0, ready, reasons };
   }
 
   private get noQuorumReason(): string | undefined {
@@ -595,6 +618,7 @@ class Node {
     const leftMs = endMs - performance.now();
     await Promise.all(this.threadsOf('match', 'apply').map(thread => thread.stop(timeoutMs, leftMs)));
     await Promise.all(this.pools.map(pool => pool.destroy()));
+    releaseDirectories();
     await this.scope.close();
     this.watchdog.close();
   }

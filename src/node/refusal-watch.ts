@@ -4,6 +4,7 @@ import { PRESSURE } from '../base/memory-pressure.js';
 export interface AdmissionSample {
   /** The highest memory pressure since the last sample. */
   readonly pressure: number;
+  readonly lacksDescriptors?: boolean;
   readonly connectionsMax: number;
   readonly listeners: readonly { readonly open: number; readonly connectionsMax?: number | undefined }[];
 }
@@ -29,8 +30,14 @@ export class RefusalWatch {
   }
 }
 
-function causeOf({ pressure, connectionsMax, listeners }: AdmissionSample): string | undefined {
+function causeOf({
+  pressure,
+  lacksDescriptors,
+  connectionsMax,
+  listeners,
+}: AdmissionSample): string | undefined {
   if (listeners.length === 0) return undefined;
+  if (lacksDescriptors) return 'it has no file descriptors left';
   if (pressure >= PRESSURE.NO_CONNECTIONS) return 'it is short of memory';
   if (listeners.reduce((sum, { open }) => sum + open, 0) >= connectionsMax)
     return `it has reached its limit of ${connectionsMax} connections`;

@@ -37,14 +37,14 @@ export interface ReloadedNode {
  */
 export class Reloads {
   private readonly node: ReloadedNode;
-  private readonly read: (() => Config) | undefined;
+  private readonly read: (() => Promise<Config>) | undefined;
   /** The values in force as they were loaded, without the node's adjustments. */
   private running: Config;
   private last: Promise<unknown> = Promise.resolve();
   private waiting: Promise<ReloadReport> | undefined;
 
   /** `read` loads the configuration from the sources of the start. An embedded broker has none. */
-  constructor(loaded: Config, read: (() => Config) | undefined, node: ReloadedNode) {
+  constructor(loaded: Config, read: (() => Promise<Config>) | undefined, node: ReloadedNode) {
     this.running = structuredClone(loaded);
     this.read = read;
     this.node = node;
@@ -92,7 +92,7 @@ export class Reloads {
         remedy: 'Close the broker, and start it with other options.',
       });
     this.assertSteady();
-    const { config, applied, needRestart } = planReload(this.running, this.read());
+    const { config, applied, needRestart } = planReload(this.running, await this.read());
     await checkListenerFiles(config);
     if (threads.mqtt.length > 0) await (await openAuth(authSettingsOf(config), node.env)).close();
     await features.check(config);

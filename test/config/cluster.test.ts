@@ -115,27 +115,32 @@ describe('assertSecureCluster', () => {
 });
 
 describe('keys', () => {
-  it('come from files, the sealing one first', () => {
+  it('come from files, the sealing one first', async () => {
     const base64 = Buffer.alloc(32, 7).toString('base64');
     const config = load(
       `cluster.keyFile=${file('new', `${SECRET}\n`)}`,
       `cluster.previousKeyFile=${file('old', base64)}`,
     );
-    expect(readClusterKeys(config)).toEqual([SECRET, base64]);
-    expect(readClusterKeys(load())).toEqual([]);
+    expect(await readClusterKeys(config)).toEqual([SECRET, base64]);
+    expect(await readClusterKeys(load())).toEqual([]);
   });
 
-  it('are two in one file during a rotation, one in each line', () => {
+  it('are two in one file during a rotation, one in each line', async () => {
     const both = file('both', `${SECRET}\r\n\n another long pass phrase \n`);
-    expect(readClusterKeys(load(`cluster.keyFile=${both}`))).toEqual([SECRET, 'another long pass phrase']);
+    expect(await readClusterKeys(load(`cluster.keyFile=${both}`))).toEqual([
+      SECRET,
+      'another long pass phrase',
+    ]);
     const tooMany = load(`cluster.keyFile=${both}`, `cluster.previousKeyFile=${both}`);
-    expect(() => readClusterKeys(tooMany)).toThrow('4 secrets, one per line; at most two are allowed');
+    await expect(readClusterKeys(tooMany)).rejects.toThrow(
+      '4 secrets, one per line; at most two are allowed',
+    );
     const weak = file('weaker', `${SECRET}\nhunter2`);
     const run = () => readClusterKeys(load(`cluster.keyFile=${weak}`));
-    expect(run).toThrow(`cluster.keyFile (${weak}) holds neither`);
-    expect(run).not.toThrow(/hunter2|horse/);
+    await expect(run).rejects.toThrow(`cluster.keyFile (${weak}) holds neither`);
+    await expect(run).rejects.not.toThrow(/hunter2|horse/);
     const empty = file('empty', '\n');
-    expect(() => readClusterKeys(load(`cluster.keyFile=${empty}`))).toThrow('holds neither');
+    await expect(readClusterKeys(load(`cluster.keyFile=${empty}`))).rejects.toThrow('holds neither');
   });
 
   it('are never shown', () => {
@@ -153,27 +158,29 @@ describe('keys', () => {
   it.each([
     ['cluster.key=hunter2', /^cluster\.key holds neither/],
     ['cluster.keyFile=/nowhere/key', /^cannot read cluster\.keyFile \(\/nowhere\/key\): ENOENT/],
-  ])('%s is refused', (set, message) => {
+  ])('%s is refused', async (set, message) => {
     const fault = expect.objectContaining({
       code: 'SHOAL_CLUSTER_KEY',
       message: expect.stringMatching(message),
     });
-    expect(() => readClusterKeys(load(set))).toThrow(fault);
+    await expect(readClusterKeys(load(set))).rejects.toThrow(fault);
   });
 
-  it('in a file are refused by the name of the file, never with what is in it', () => {
+  it('in a file are refused by the name of the file, never with what is in it', async () => {
     const path = file('weak', 'hunter2');
     const run = () => readClusterKeys(load(`cluster.keyFile=${path}`));
-    expect(run).toThrow(`cluster.keyFile (${path}) holds neither`);
-    expect(run).not.toThrow(/hunter2/);
+    await expect(run).rejects.toThrow(`cluster.keyFile (${path}) holds neither`);
+    await expect(run).rejects.not.toThrow(/hunter2/);
     const large = file('large', 'x'.repeat(5_000));
-    expect(() => readClusterKeys(load(`cluster.keyFile=${large}`))).toThrow('it is larger than 4096 bytes');
+    await expect(readClusterKeys(load(`cluster.keyFile=${large}`))).rejects.toThrow(
+      'it is larger than 4096 bytes',
+    );
   });
 
-  it('of TLS that cannot be read are named', () => {
+  it('of TLS that cannot be read are named', async () => {
     const config = load('cluster.tls.certFile=/nowhere/c', 'cluster.tls.keyFile=/nowhere/k');
-    expect(() => readTls(config, 'cluster')).toThrow('cannot read cluster.tls.certFile: ENOENT');
-    expect(readTls(load(), 'cluster')).toBeUndefined();
+    await expect(readTls(config, 'cluster')).rejects.toThrow('cannot read cluster.tls.certFile: ENOENT');
+    expect(await readTls(load(), 'cluster')).toBeUndefined();
   });
 });
 

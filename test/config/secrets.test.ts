@@ -147,7 +147,7 @@ describe('a secret', () => {
       const token = await new SignJWT({}).setProtectedHeader({ alg: 'HS256' }).sign(Buffer.from(SECRET));
       expect((await rig.login('ann', token)).code).toBe(0);
       expect(await bridgePassword(file)).toBe(SECRET);
-      expect(readClusterKeys(load({ values: { 'cluster.keyFile': file } }))).toEqual([SECRET]);
+      expect(await readClusterKeys(load({ values: { 'cluster.keyFile': file } }))).toEqual([SECRET]);
       expect(readToken(fileWith(save('key:secret')))).toBe('key:secret');
 
       const certificates = makeCertificates();

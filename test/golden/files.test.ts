@@ -178,8 +178,10 @@ golden.lines('version and lock of a data directory', () => {
   ];
 });
 
-golden.value('marker of a bootstrapped service', () => {
-  new BootstrapMarker(folder, NO_LOG).add(0x6d);
+golden.value('marker of a bootstrapped service', async () => {
+  const marker = new BootstrapMarker(folder, NO_LOG);
+  marker.add(0x6d);
+  await marker.close();
   return [readdirSync(folder), new BootstrapMarker(folder, NO_LOG).all];
 });
 
@@ -224,9 +226,9 @@ golden.lines('time of the cluster', async () => {
   return [`bytes: ${textOf(readFileSync(join(folder, 'time')))}`];
 });
 
-golden.value('file of the storage rules', () => {
+golden.value('file of the storage rules', async () => {
   const statuses = { overrides: { changes: {}, stopped: [], atMs: NOW_MS } };
-  new RulesFile(folder, { statuses } as never, NO_LOG, () => false).close();
+  await new RulesFile(folder, { statuses } as never, NO_LOG, () => false).close();
   return readdirSync(folder);
 });
 

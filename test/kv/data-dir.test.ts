@@ -72,19 +72,27 @@ describe('DataDir', () => {
     }
   });
 
-  it('leaves its lock untouched for minutes, but answers a process that cannot see it', () => {
+  it('leaves its lock untouched for minutes, but answers a process that cannot see it', async () => {
+    const { setImmediate: realImmediate } = globalThis;
     vi.useFakeTimers();
     onTestFinished(() => void vi.useRealTimers());
+    /** Lets time pass, and each heartbeat finish its file operations. */
+    const advance = async (ms: number) => {
+      for (let passedMs = 0; passedMs < ms; passedMs += 1000) {
+        vi.advanceTimersByTime(1000);
+        while (owner.isTouching) await new Promise(realImmediate);
+      }
+    };
     const path = fresh();
     const [owner, lock] = [new DataDir(path), join(path, 'lock')];
     writeFileSync(lock, 'of another container');
-    vi.advanceTimersByTime(2000);
+    await advance(2000);
     const { mtimeMs } = statSync(lock);
-    vi.advanceTimersByTime(600_000);
+    await advance(600_000);
     expect(statSync(lock).mtimeMs).toBe(mtimeMs);
     for (const waitMs of [11_000, 3_600_000]) {
       expect(codeOf(path)).toBe('SHOAL_DATA_DIR_LOCKED');
-      vi.advanceTimersByTime(waitMs);
+      await advance(waitMs);
     }
     // The lock no longer has the owner's mark, so it stays as after a kill.
     owner.close();

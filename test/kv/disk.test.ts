@@ -43,11 +43,11 @@ it('file systems of several machines are told from those of one', () => {
   expect(isRemote('/image')).toBe(false);
 });
 
-it.skipIf(lacksProc())('the disk of a real directory is found, and space is reserved on it', () => {
+it.skipIf(lacksProc())('the disk of a real directory is found, and space is reserved on it', async () => {
   const path = mkdtempSync(join(tmpdir(), 'shoal-disk-'));
   try {
     expect(readFileSync('/proc/self/mounts', 'utf8')).toContain(diskOf(path)!.type);
-    keepReserve(path);
+    await keepReserve(path);
     expect(statSync(join(path, 'reserve')).size).toBe(reserveBytesOf(path));
     releaseReserve(path);
     expect(existsSync(join(path, 'reserve'))).toBe(true);

@@ -16,6 +16,7 @@ function reasons(...samples: Partial<AdmissionSample>[]): (string | undefined)[]
 
 it.each([
   [SHORT, 'short of memory'],
+  [{ lacksDescriptors: true }, 'no file descriptors'],
   [{ listeners: [{ open: 4 }, { open: 6 }] }, 'limit of 10 connections'],
   [{ listeners: [FULL_LISTENER] }, 'each listener'],
   [{ listeners: [FULL_LISTENER, { open: 0 }] }, undefined],

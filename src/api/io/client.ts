@@ -217,10 +217,16 @@ function trustOnly(ca: string): object {
   return { ca, allowPartialTrustChain: true, checkServerIdentity: () => undefined };
 }
 
+const RESET_REMEDY =
+  'The port has closed the connection at once. Check http or https in the URL, and read the log of the node: it may be stopping, or have run out of file descriptors.';
+
 function unreachable({ url, waitMs = 0 }: AdminPort, cause: unknown, isLate: boolean): ShoalError {
   const { code, message } = cause as NodeJS.ErrnoException;
   const reason = isLate ? `within ${(RESPONSE_TIMEOUT_MS + waitMs) / 1_000} s` : (code ?? message);
-  return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${shownUrl(url)} (${reason})`, { cause });
+  return new ShoalError('SHOAL_ADMIN_UNREACHABLE', `no answer from ${shownUrl(url)} (${reason})`, {
+    cause,
+    ...(!isLate && (code === 'ECONNRESET' || code === 'EPIPE') && { remedy: RESET_REMEDY }),
+  });
 }
 
 function refused({ url }: AdminPort, path: string, status: number, text: string): ShoalError {

@@ -1,8 +1,9 @@
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { existsSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { writeDurablySync } from '../../base/io/durable-file.js';
+import { writeDurably, writeDurablySync } from '../../base/io/durable-file.js';
 import type { Closable } from '../../base/scope.js';
 import { writtenText } from '../../base/written-text.js';
 
@@ -73,11 +74,14 @@ export function announcedUrl(dataDir: string): string | undefined {
 }
 
 /** Writes the port's certificate to the data directory, or removes the file if the port has none. */
-export function announceCertificate(dataDir: string, pem: string | Uint8Array | undefined): void {
+export async function announceCertificate(
+  dataDir: string,
+  pem: string | Uint8Array | undefined,
+): Promise<void> {
   const file = join(dataDir, CERTIFICATE_FILE);
-  rmSync(file, { force: true });
+  await rm(file, { force: true });
   // The certificate is written anew, because the configured file may hold the private key too.
-  if (pem !== undefined) writeDurablySync(file, new X509Certificate(pem).toString());
+  if (pem !== undefined) await writeDurably(file, new X509Certificate(pem).toString());
 }
 
 export function announcedCertificate(dataDir: string): string | undefined {

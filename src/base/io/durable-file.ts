@@ -37,7 +37,7 @@ export async function writeDurably(
   }
 }
 
-/** A synchronous {@link writeDurably}, for start-up and other rare events. */
+/** A synchronous {@link writeDurably}, for start-up and for the store threads. */
 export function writeDurablySync(file: string, data: string | Uint8Array): void {
   const temporary = `${file}.new`;
   rmSync(temporary, { force: true });
@@ -54,9 +54,14 @@ export function writeDurablySync(file: string, data: string | Uint8Array): void 
 /** Gives a file that is flushed already its final name, in the same directory. */
 export async function renameDurably(from: string, to: string): Promise<void> {
   await rename(from, to);
+  await flushDirectory(dirname(to));
+}
+
+/** An asynchronous {@link syncDirectory}. */
+export async function flushDirectory(path: string): Promise<void> {
   if (!canSyncDirectories()) return;
   try {
-    const directory = await open(dirname(to), 'r');
+    const directory = await open(path, 'r');
     await directory.sync().finally(() => directory.close());
   } catch (error) {
     if (!isUnflushable(error)) throw error;

@@ -10,8 +10,16 @@ export function anonymousBytes(): number {
   try {
     return Number(/^RssAnon:\s+(\d+) kB$/m.exec(readFileSync('/proc/self/status', 'latin1'))![1]) * 1024;
   } catch {
-    // On Linux `rss` reads a file too, and would throw in a process that has run out of descriptors.
-    return process.platform === 'linux' ? process.resourceUsage().maxRSS * 1024 : process.memoryUsage.rss();
+    return residentBytes();
+  }
+}
+
+/** Returns the resident size of the process. Use it in place of `process.memoryUsage`, which throws without a free descriptor. */
+export function residentBytes(): number {
+  try {
+    return process.memoryUsage.rss();
+  } catch {
+    return process.resourceUsage().maxRSS * 1024;
   }
 }
 

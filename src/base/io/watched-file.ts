@@ -3,9 +3,12 @@ import type { Log } from '../env.js';
 import { ShoalError } from '../errors.js';
 import type { Closable, Scope } from '../scope.js';
 import { UNREAD_REMEDY } from '../written-text.js';
+import { accessFile, hungFiles } from './file-access.js';
 import { readWritten } from './written-file.js';
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
+
+type Apply = (text: string) => Promise<void> | void;
 
 /** Reads a file, and passes its text to `apply` now and after each change. */
 export type Watch = (path: string, apply: (text: string) => void) => Promise<void>;
@@ -19,6 +22,15 @@ export interface FileState {
   readonly fault: string | undefined;
 }
 
+/** Returns a state for each file that this thread cannot check, because its file system does not respond. */
+export function hungFileStates(): FileState[] {
+  return hungFiles().map(file => ({
+    file,
+    version: UNREADABLE,
+    fault: `${file}: its file system does not respond`,
+  }));
+}
+
 /**
  * A file that may change while it is in use. It is polled every `pollMs`. New content replaces the old only if it parses, so
  * a half-edited file locks no user out. Unlike change notifications, polling works on every file system and with every way
@@ -28,7 +40,7 @@ export class WatchedFile implements Closable {
   /** If this is set, a deleted file does not stay in force, and this is called instead. */
   onDeleted: (() => void) | undefined;
   private readonly path: string;
-  private readonly apply: (text: string) => void;
+  private readonly apply: Apply;
   private readonly log: Log;
   private timer: NodeJS.Timeout | undefined;
   private seen: string;
@@ -37,8 +49,9 @@ export class WatchedFile implements Closable {
   /** The files that `apply` reads, which include this one. */
   private group: readonly WatchedFile[] = [this];
   private polling: Promise<void> | undefined;
+  private isClosed = false;
 
-  private constructor(path: string, seen: string, apply: (text: string) => void, log: Log) {
+  private constructor(path: string, seen: string, apply: Apply, log: Log) {
     this.path = path;
     this.seen = seen;
     this.applied = seen;
@@ -51,12 +64,7 @@ export class WatchedFile implements Closable {
    *
    * @throws ShoalError SHOAL_AUTH_FILE when it cannot be read, and whatever `apply` throws.
    */
-  static async open(
-    path: string,
-    apply: (text: string) => void,
-    log: Log,
-    pollMs = 2000,
-  ): Promise<WatchedFile> {
+  static async open(path: string, apply: Apply, log: Log, pollMs = 2000): Promise<WatchedFile> {
     let text: string;
     let seen: string;
     try {
@@ -69,7 +77,7 @@ export class WatchedFile implements Closable {
         remedy: UNREAD_REMEDY,
       });
     }
-    apply(text);
+    await apply(text);
     const file = new WatchedFile(path, seen, apply, log);
     file.timer = setInterval(() => void file.poll(), pollMs);
     file.timer.unref();
@@ -79,7 +87,7 @@ export class WatchedFile implements Closable {
   /** Watches files that `apply` reads together, such as a certificate and its key, until `scope` closes. */
   static async openGroup(
     paths: readonly (string | undefined)[],
-    apply: () => void,
+    apply: () => Promise<void>,
     log: Log,
     scope: Scope,
   ): Promise<WatchedFile[]> {
@@ -107,13 +115,16 @@ export class WatchedFile implements Closable {
       const now = await fileVersion(this.path);
       if (now === this.seen) return;
       this.seen = now;
-      this.apply(await readWritten(this.path, FILE_BYTES_MAX));
+      const text = await readWritten(this.path, FILE_BYTES_MAX);
+      if (this.isClosed) return;
+      await this.apply(text);
       for (const file of this.group) {
         file.applied = file.seen;
         file.fault = undefined;
       }
       this.log.info({ file: this.path }, 'reread a changed file');
     } catch (error) {
+      if (this.isClosed) return;
       if (this.onDeleted !== undefined && (error as NodeJS.ErrnoException).code === 'ENOENT') {
         if (this.seen !== DELETED) this.onDeleted();
         this.seen = DELETED;
@@ -131,9 +142,10 @@ export class WatchedFile implements Closable {
     }
   }
 
-  async close(): Promise<void> {
+  /** Does not wait for a poll, which may hang on its file system. */
+  close(): void {
     clearInterval(this.timer);
-    await this.polling;
+    this.isClosed = true;
   }
 }
 
@@ -143,6 +155,6 @@ const DELETED = 'deleted';
 
 /** Returns a text that changes when the file is written or replaced. */
 export async function fileVersion(path: string): Promise<string> {
-  const { mtimeNs, size, ino } = await stat(path, { bigint: true });
+  const { mtimeNs, size, ino } = await accessFile(path, () => stat(path, { bigint: true }));
   return `${mtimeNs}:${size}:${ino}`;
 }

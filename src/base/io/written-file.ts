@@ -3,13 +3,16 @@ import { readFile, stat } from 'node:fs/promises';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { UNREADABLE, UNREADABLE_ERROR, withoutEmptyLines, writtenPem, writtenText } from '../written-text.js';
+import { accessFile } from './file-access.js';
 
 /** Reads all files that people write: configuration, rules, passwords, keys and certificates. */
 
 /** Reads a file as text, whichever editor saved it. Throws if the file is too large or cannot be read. */
-export async function readWritten(path: string, bytesMax: number): Promise<string> {
-  checkSize((await stat(path)).size, bytesMax);
-  return writtenText(await readFile(path));
+export function readWritten(path: string, bytesMax: number): Promise<string> {
+  return accessFile(path, async () => {
+    checkSize((await stat(path)).size, bytesMax);
+    return writtenText(await readFile(path));
+  });
 }
 
 /** A synchronous {@link readWritten}, for start-up. */
@@ -27,11 +30,7 @@ export async function readSecret(path: string, bytesMax: number): Promise<string
 
 /** Reads a key or certificate for OpenSSL. */
 export async function readPem(path: string): Promise<Buffer> {
-  return writtenPem(await readFile(path));
-}
-
-export function readPemSync(path: string): Buffer {
-  return writtenPem(readFileSync(path));
+  return writtenPem(await accessFile(path, () => readFile(path)));
 }
 
 function checkSize(bytes: number, bytesMax: number): void {

@@ -72,9 +72,9 @@ async function checkConfig(options: ConfigOptions & { units?: true }): Promise<v
   assertSecure(config);
   assertSecureCluster(config);
   assertSecureRpc(config);
-  readClusterKeys(config);
-  readTls(config, 'cluster');
-  readTls(config, 'rpc');
+  await readClusterKeys(config);
+  await readTls(config, 'cluster');
+  await readTls(config, 'rpc');
   const { checkListenerFiles } = await import('../../node/threads/listeners.js');
   await checkListenerFiles(config, text => process.stderr.write(`warning: ${text}\n`));
   for (const feature of (await import('../../ops/ops.js')).FEATURES) await feature.check?.(config);

@@ -2,7 +2,7 @@ import type { Command } from 'commander';
 import { assertSecureCluster, assertSecureRpc } from '../../config/cluster.js';
 import { configReader } from '../../config/config.js';
 import { assertSecure } from '../../config/security.js';
-import { createLog } from '../../node/process/log.js';
+import { createLog, standardError } from '../../node/process/log.js';
 import { SystemdNotifier } from '../../node/process/systemd.js';
 import { announce } from '../announcement.js';
 import { type ConfigOptions, withConfig } from '../node-requests.js';
@@ -47,7 +47,7 @@ export function addStartCommand(program: Command): void {
 
 async function start(options: ConfigOptions): Promise<void> {
   const read = configReader({ file: options.config, set: options.set, env: process.env });
-  const config = read();
+  const config = await read();
   assertSecure(config);
   assertSecureCluster(config);
   assertSecureRpc(config);
@@ -62,10 +62,12 @@ async function start(options: ConfigOptions): Promise<void> {
     await (await starting).stop();
   };
   const end = stopOnSignal(stop, config.shutdown.timeoutMs, log, async () => (await starting).reload());
-  const node = await starting;
+  // The error that ends the process follows the lines that have led to it.
+  const node = await starting.finally(() => standardError().flush());
   announce(config, node, log);
   manager.ready(() => node.isHealthy());
   void node.failed.then(error => {
+    standardError().flush();
     report(error);
     process.exitCode = 1;
     end();

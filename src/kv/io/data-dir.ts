@@ -8,6 +8,7 @@ import {
   unlinkSync,
   utimesSync,
 } from 'node:fs';
+import { stat, utimes } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Log } from '../../base/env.js';
@@ -64,11 +65,14 @@ export class DataDir implements Closable {
   private readonly mark: string;
   private readonly heartbeat: NodeJS.Timeout;
   private closed = false;
+  private isTouching = false;
 
-  /** Opens the directory like the constructor, after {@link awaitHeartbeat}. */
+  /** Opens the directory like the constructor, after {@link awaitHeartbeat}, and creates its reserve of space. */
   static async open(path: string, log: Log): Promise<DataDir> {
     await awaitHeartbeat(path, log);
-    return new DataDir(path);
+    const directory = new DataDir(path);
+    await keepReserve(path);
+    return directory;
   }
 
   constructor(path: string) {
@@ -86,12 +90,11 @@ export class DataDir implements Closable {
     }
     try {
       checkVersion(path);
-      keepReserve(path);
     } catch (cause) {
       this.unlock();
       throw unusable(path, cause);
     }
-    this.heartbeat = setInterval(() => this.touch(), HEARTBEAT_MS);
+    this.heartbeat = setInterval(() => void this.touch(), HEARTBEAT_MS);
     this.heartbeat.unref();
   }
 
@@ -141,9 +144,18 @@ export class DataDir implements Closable {
     unlinkSync(aside);
   }
 
-  private touch(): void {
-    if (heartbeatMs(this.lockPath) < Date.now() + SILENCE_MS)
-      setHeartbeat(this.lockPath, Date.now() + LEASE_MS);
+  /** The calls are asynchronous, because a disk that hangs must not stop the main thread. */
+  private async touch(): Promise<void> {
+    if (this.isTouching) return;
+    this.isTouching = true;
+    try {
+      const { mtimeMs } = await stat(this.lockPath);
+      const until = new Date(Date.now() + LEASE_MS);
+      if (mtimeMs < Date.now() + SILENCE_MS && !this.closed) await utimes(this.lockPath, until, until);
+    } catch {
+      // The directory is gone or read-only, which the databases will report.
+    }
+    this.isTouching = false;
   }
 
   private unlock(): void {

@@ -14,7 +14,7 @@ import {
 import { constants } from 'node:os';
 import { join } from 'node:path';
 import { ShoalError } from '../../base/errors.js';
-import { writeDurablySync } from '../../base/io/durable-file.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 
 /** The file system that holds a directory. */
 export interface Disk {
@@ -206,16 +206,16 @@ export function reserveBytesOf(path: string): number {
  * Creates a file that only reserves space. If other programs fill the disk, the file is deleted, so that the node can
  * still start, answer requests and delete data.
  */
-export function keepReserve(path: string): void {
+export async function keepReserve(path: string): Promise<void> {
   const file = join(path, RESERVE_FILE);
   try {
     const bytes = reserveBytesOf(path);
     // A power cut may have emptied the file of an earlier release.
     if (statSync(file, { throwIfNoEntry: false })?.size || freeBytesOf(path) < 4 * bytes) return;
     // The bytes are random, so that no file system can compress them.
-    writeDurablySync(file, randomBytes(bytes));
+    await writeDurably(file, randomBytes(bytes));
   } catch {
-    rmSync(file, { force: true });
+    // The node works without a reserve.
   }
 }
 

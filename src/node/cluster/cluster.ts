@@ -18,6 +18,7 @@ import { Overlay } from '../../overlay/overlay.js';
 import type { RpcHost } from '../../rpc/io/rpc-host.js';
 import type { ClusterStores } from '../../store/relay/store-groups.js';
 import { UnderlayDriver } from '../../underlay/io/driver.js';
+import type { StreamTls } from '../../underlay/io/stream-tls.js';
 import type { Address, HostId } from '../../underlay/message.js';
 import { DEFAULT_TIMING } from '../../underlay/timing.js';
 import { type HostEvent, Underlay, type UnderlayTiming } from '../../underlay/underlay.js';
@@ -51,9 +52,10 @@ export async function makeCluster(
   env: Env,
   options: ClusterOptions,
 ): Promise<ClusterMembership> {
-  const keys = readClusterKeys(config);
+  const keys = await readClusterKeys(config);
   const address = await advertisedAddress(config, env.log);
-  return new ClusterMembership(config, env, { ...options, keys, address });
+  const tls = await readTls(config, 'cluster');
+  return new ClusterMembership(config, env, { ...options, keys, address, tls });
 }
 
 export interface ClusterOptions {
@@ -82,6 +84,7 @@ export interface ClusterOptions {
 interface Prepared extends ClusterOptions {
   readonly keys: readonly string[];
   readonly address: Address;
+  readonly tls: StreamTls | undefined;
 }
 
 /**
@@ -119,9 +122,8 @@ export class ClusterMembership implements ClusterState, Closable {
   private aloneWarning: Closable | undefined;
 
   constructor(config: Config, env: Env, options: Prepared) {
-    const { keys, time, stores, links, modules, parts, evicted } = options;
+    const { keys, tls, time, stores, links, modules, parts, evicted } = options;
     const { cluster } = config;
-    const tls = readTls(config, 'cluster');
     const clock = new HybridClock();
     this.config = config;
     this.env = env;

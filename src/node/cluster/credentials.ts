@@ -22,19 +22,21 @@ export interface CredentialOptions {
 export async function watchCredentials(options: CredentialOptions, scope: Scope): Promise<void> {
   const { config, log, driver, services, renewed, watchedFiles } = options;
   let { keys } = options;
-  const watch = async (files: readonly (string | undefined)[], renew: () => void) => {
+  const watch = async (files: readonly (string | undefined)[], renew: () => Promise<void>) => {
     watchedFiles.push(...(await WatchedFile.openGroup(files, renew, log, scope)));
   };
-  await watch([config.cluster.keyFile, config.cluster.previousKeyFile], () => {
-    const read = readClusterKeys(config);
+  await watch([config.cluster.keyFile, config.cluster.previousKeyFile], async () => {
+    const read = await readClusterKeys(config);
     if (read.join('\n') === keys.join('\n')) return;
     driver.renewKeys(read);
     keys = read;
     renewed();
   });
-  await watch(Object.values(config.cluster.tls), () => driver.renewTls(readTls(config, 'cluster')!));
-  await watch(Object.values(config.rpc.tls), () => {
-    services.renewTls(readTls(config, 'rpc')!);
+  await watch(Object.values(config.cluster.tls), async () =>
+    driver.renewTls((await readTls(config, 'cluster'))!),
+  );
+  await watch(Object.values(config.rpc.tls), async () => {
+    services.renewTls((await readTls(config, 'rpc'))!);
     renewed();
   });
 }

@@ -23,7 +23,7 @@ export async function openRpcPort(
     host: host.replace(/^\[(.*)\]$/, '$1'),
     port,
     announcedHost: isElsewhere ? address : host,
-    tls: readTls(config, 'rpc'),
+    tls: await readTls(config, 'rpc'),
     overlay: machine,
     overlayUsed,
   });

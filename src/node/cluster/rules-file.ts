@@ -1,16 +1,22 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
-import { writeDurablySync } from '../../base/io/durable-file.js';
+import { writeDurably } from '../../base/io/durable-file.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import type { Closable } from '../../base/scope.js';
-import { decodeOverrides, encodeOverrides, NO_OVERRIDES, RULES_KEY } from '../../kv/balance/rules-entry.js';
+import {
+  decodeOverrides,
+  encodeOverrides,
+  NO_OVERRIDES,
+  RULES_KEY,
+  type RuleOverrides,
+} from '../../kv/balance/rules-entry.js';
 import type { Publication, StoreStatuses } from '../../kv/balance/store-statuses.js';
 
 /** Reads and publishes the cluster's storage rules. */
 export interface RulesSource {
   readonly statuses: StoreStatuses;
-  onRulesChanged?: (() => void) | undefined;
+  saveRules?: (() => Promise<void>) | undefined;
   publish(changes: readonly Publication[]): void;
 }
 
@@ -27,6 +33,7 @@ export class RulesFile implements Closable {
   private readonly kv: RulesSource;
   private readonly log: Log;
   private saved = NO_OVERRIDES;
+  private writing = Promise.resolve();
   private readonly timer: Closable;
 
   /** `isMapReady` returns whether the shared map exists, or the node is standalone and will never have one. */
@@ -35,8 +42,7 @@ export class RulesFile implements Closable {
     this.kv = kv;
     this.log = log;
     this.read();
-    // A change is on the disk before the operator gets the response.
-    kv.onRulesChanged = () => this.save();
+    kv.saveRules = () => this.save();
     this.timer = everyTick(CHECK_MS, () => {
       if (isMapReady()) this.sync();
     });
@@ -57,17 +63,24 @@ export class RulesFile implements Closable {
 
   sync(): void {
     const { statuses } = this.kv;
-    this.save();
+    void this.save();
     if (statuses.areOverridesUnpublished)
       this.kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(statuses.overrides) }]);
   }
 
-  private save(): void {
+  /** Resolves when the present rules are on the disk, or the attempt has failed. */
+  private save(): Promise<void> {
     const { overrides } = this.kv.statuses;
-    if (overrides.atMs <= this.saved.atMs) return;
-    this.saved = overrides;
+    if (overrides.atMs > this.saved.atMs) {
+      this.saved = overrides;
+      this.writing = this.writing.then(() => this.write(overrides));
+    }
+    return this.writing;
+  }
+
+  private async write(overrides: RuleOverrides): Promise<void> {
     try {
-      writeDurablySync(this.file, encodeOverrides(overrides));
+      await writeDurably(this.file, encodeOverrides(overrides));
     } catch (error) {
       this.log.error(
         { file: this.file, err: error },
@@ -76,9 +89,9 @@ export class RulesFile implements Closable {
     }
   }
 
-  close(): void {
+  close(): Promise<void> {
     this.timer.close();
-    this.kv.onRulesChanged = undefined;
-    this.save();
+    this.kv.saveRules = undefined;
+    return this.save();
   }
 }

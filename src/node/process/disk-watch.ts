@@ -12,6 +12,7 @@ export class DiskWatch implements Closable {
   private readonly isFull: () => boolean;
   private readonly timer: Closable;
   private message: string | undefined;
+  private reserving = Promise.resolve();
 
   constructor(dataDir: string, log: Log, isFull: () => boolean) {
     this.dataDir = dataDir;
@@ -31,13 +32,14 @@ export class DiskWatch implements Closable {
       log.error(fields, `${this.message}; free some space, or empty retained messages`);
     } else {
       this.message = undefined;
-      keepReserve(dataDir);
+      this.reserving = this.reserving.then(() => keepReserve(dataDir));
       log.info(fields, `${disk} has room again`);
     }
     return this.message;
   }
 
-  close(): void {
+  close(): Promise<void> {
     this.timer.close();
+    return this.reserving;
   }
 }

@@ -1,13 +1,10 @@
 import { closeSync, openSync, readdirSync, readFileSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import type { Log } from '../../base/env.js';
-import { everyTick } from '../../base/io/every-tick.js';
-import type { Closable } from '../../base/scope.js';
 import { REFUSALS_MAX } from '../../mqtt/connection/admission.js';
 
 /** The descriptors reserved for the metrics server, `$SYS`, reloaded files and plugins. */
 const RESERVE = 128;
-const CHECK_MS = 1000;
 const LOG_MS = 60_000;
 export const DESCRIPTORS_REMEDY =
   'raise the limit of open files (ulimit -n; LimitNOFILE= of a systemd unit; --ulimit nofile= of a container)';
@@ -33,19 +30,28 @@ export function connectionsThatFit(mqttFiles: number): number {
 }
 
 /**
- * Logs an error once a minute while the process has no file descriptor left. Connections alone cannot cause this
+ * Detects that the process has no file descriptor left, and logs that once a minute. Connections alone cannot cause this
  * ({@link connectionsThatFit}), but other code in the process can.
  */
-export function watchDescriptors(log: Log): Closable {
-  let loggedAtMs = Number.NEGATIVE_INFINITY;
-  return everyTick(CHECK_MS, () => {
+export class DescriptorWatch {
+  isExhausted = false;
+  private readonly log: Log;
+  private loggedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(log: Log) {
+    this.log = log;
+  }
+
+  check(): void {
     try {
       closeSync(openSync('/dev/null', 'r'));
+      this.isExhausted = false;
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
-      if ((code !== 'EMFILE' && code !== 'ENFILE') || performance.now() - loggedAtMs < LOG_MS) return;
-      loggedAtMs = performance.now();
-      log.error({ code }, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
+      this.isExhausted = code === 'EMFILE' || code === 'ENFILE';
+      if (!this.isExhausted || performance.now() - this.loggedAtMs < LOG_MS) return;
+      this.loggedAtMs = performance.now();
+      this.log.error({ code }, `no file can be opened and no connection be accepted: ${DESCRIPTORS_REMEDY}`);
     }
-  });
+  }
 }

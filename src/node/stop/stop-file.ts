@@ -4,7 +4,7 @@ import { performance } from 'node:perf_hooks';
 import { crc32 } from 'node:zlib';
 import { ByteReader, ByteWriter } from '../../base/bytes.js';
 import type { Log } from '../../base/env.js';
-import { syncDirectory, writeDurably } from '../../base/io/durable-file.js';
+import { flushDirectory, writeDurably } from '../../base/io/durable-file.js';
 import type { NodeStop } from '../../contract/stop.js';
 import { closeToOldReleases, STOP_FILE } from '../../kv/io/data-dir.js';
 import { isStale } from './stale-stop.js';
@@ -122,7 +122,7 @@ export class StopFile {
   private async removeNow(mustFlush: boolean): Promise<void> {
     try {
       await rm(this.file);
-      if (mustFlush) syncDirectory(dirname(this.file));
+      if (mustFlush) await flushDirectory(dirname(this.file));
       this.onRemoved();
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') this.warn(error, 'removed');

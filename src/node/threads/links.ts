@@ -39,16 +39,17 @@ const TICK_MS = 100;
 const TICKS_BETWEEN_REPORTS = 10;
 
 /** Binds a thread's link port: the first free port above the RPC port, so that firewall rules can predict it. */
-export function listenForLinks(config: Config, group = ''): Promise<LinkPort> {
+export async function listenForLinks(config: Config, group = ''): Promise<LinkPort> {
   const { host, port } = config.cluster;
   const { internalBindings } = config.node;
   // On loopback any port is used: nodes on one machine have adjacent cluster ports and need no firewall.
   const first = isLoopback(host) ? 0 : port + PORTS_BEFORE;
-  return LinkPort.listen({ host, port: first, security: securityOf(config), realm: group, internalBindings });
+  const security = await securityOf(config);
+  return LinkPort.listen({ host, port: first, security, realm: group, internalBindings });
 }
 
-function securityOf(config: Config): LinkSecurity {
-  return { tls: readTls(config, 'rpc'), keys: readClusterKeys(config) };
+async function securityOf(config: Config): Promise<LinkSecurity> {
+  return { tls: await readTls(config, 'rpc'), keys: await readClusterKeys(config) };
 }
 
 export interface ThreadLinksOptions {
@@ -71,6 +72,8 @@ export class ThreadLinks implements Closable {
   private readonly timer: NodeJS.Timeout;
   private ticks = 0;
   private reported = '';
+  /** Renewals run one after the other, so that older files never replace newer ones. */
+  private renewing = Promise.resolve();
 
   constructor(options: ThreadLinksOptions) {
     const { env, shard, handler, port, counters, schedule, input } = options;
@@ -106,17 +109,19 @@ export class ThreadLinks implements Closable {
   }
 
   onControl(control: LinksControl): void {
-    const { config, port, env } = this.options;
     if (control.kind === 'hosts') this.linkSet.hosts(control);
-    else {
-      try {
-        port.renew(securityOf(config));
-      } catch (error) {
-        env.log.error(
-          { err: error },
-          'cannot load the changed certificates or keys; links to other nodes keep the previous ones',
-        );
-      }
+    else this.renewing = this.renewing.then(() => this.renew());
+  }
+
+  private async renew(): Promise<void> {
+    const { config, port, env } = this.options;
+    try {
+      port.renew(await securityOf(config));
+    } catch (error) {
+      env.log.error(
+        { err: error },
+        'cannot load the changed certificates or keys; links to other nodes keep the previous ones',
+      );
     }
   }
 

@@ -7,6 +7,8 @@ import type { Closable } from '../../base/scope.js';
 export interface SchedulerState {
   /** The thread is in interruptible sleep: it waits neither for the disk nor for a CPU. */
   readonly isAsleep: boolean;
+  /** The thread is in uninterruptible sleep, which nearly always means that it waits for a disk. */
+  readonly isInDiskWait: boolean;
   /** The thread's number of context switches, voluntary or not. */
   readonly switches: number;
 }
@@ -103,5 +105,9 @@ export function readSchedulerState(kernelThread: number): SchedulerState | undef
     Number(found[1]),
   );
   if (counts.length !== 2) return undefined;
-  return { isAsleep: /^State:\s*S/m.test(status), switches: counts[0]! + counts[1]! };
+  return {
+    isAsleep: /^State:\s*S/m.test(status),
+    isInDiskWait: /^State:\s*D/m.test(status),
+    switches: counts[0]! + counts[1]!,
+  };
 }

@@ -3,10 +3,12 @@
  * features, as the asked node collects them.
  */
 import { z } from 'zod';
+import type { ShoalError } from '../../base/errors.js';
 import { packageVersion } from '../../base/io/version.js';
 import { type FeatureContext, feature, type NamedFinding } from '../../control/control.js';
 import { clean, type Finding, wrong } from '../../control/finding.js';
 import { NOTHING, nodeRequest } from '../../control/nodes.js';
+import { FailedNodes } from './failed-nodes.js';
 import type { Status } from './routes.js';
 
 /** While nothing is wrong, the ports and ranges that look well are probed only this often, or for the doctor. */
@@ -19,6 +21,8 @@ const nodeStatus = z.object({
   version: z.string(),
 });
 
+const failure = z.object({ id: z.number(), name: z.string(), message: z.string(), remedy: z.string() });
+
 export const healthFeature = feature({
   name: 'health',
   start: context => new Health(context),
@@ -29,6 +33,7 @@ export const healthFeature = feature({
 export class Health {
   private readonly context: FeatureContext;
   private readonly requests;
+  private readonly failures: FailedNodes;
   /** The time at which each present finding was first seen, by its text without the figures. */
   private firstSeen = new Map<string, number>();
   private probeAtMs = 0;
@@ -38,9 +43,24 @@ export class Health {
     const version = packageVersion();
     const handle = () => ({ ...context.node.status(), version });
     this.context = context;
+    this.failures = new FailedNodes(context.env.clock);
     this.requests = context.nodes.serve('health', {
       status: nodeRequest({ request: NOTHING, response: nodeStatus, handle }),
+      failed: nodeRequest({
+        request: failure,
+        response: NOTHING,
+        handle: one => {
+          this.failures.add(one);
+          return {};
+        },
+      }),
     });
+  }
+
+  /** Tells the other nodes why this node is about to stop, because they would otherwise only see that it is gone. */
+  async announceFailure({ message, remedy }: ShoalError): Promise<void> {
+    const { id, name } = this.context.nodes.self;
+    await this.requests.failed.requestAll({ id, name, message, remedy }, { among: node => node.id !== id });
   }
 
   /** Returns the state of health. Callers that come at the same time share one examination. */
@@ -91,11 +111,15 @@ export class Health {
 
   async findings(): Promise<Finding[]> {
     const { responses } = await this.requests.status.requestAll({});
-    return responses
+    const unhealthy = responses
       .filter(({ value }) => !value.healthy)
       .map(({ name }) => ({
-        ...wrong(`The threads of ${clean(name)} keep dying.`, 'Read its log for the cause, and restart it.'),
+        ...wrong(
+          `The threads of ${clean(name)} keep dying, or one of them hangs.`,
+          'Read its log for the cause, and restart it.',
+        ),
         node: name,
       }));
+    return [...unhealthy, ...this.failures.findings(this.context.nodes.members())];
   }
 }

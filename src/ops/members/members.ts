@@ -1,4 +1,6 @@
+import { getHeapStatistics } from 'node:v8';
 import { assert } from '../../base/assert.js';
+import { residentBytes } from '../../base/io/resident-memory.js';
 import { CONNECTIONS, LOOP_UTILIZATION, TRANSPORT_INDEX, total } from '../../base/metrics.js';
 import type { ClusterState } from '../../control/cluster.js';
 import type { FeatureContext } from '../../control/control.js';
@@ -201,7 +203,7 @@ export class Members {
     const settings = await this.settings.read();
     const { machine } = this.cluster;
     const { env, threads, node } = this.context;
-    const { heapUsed, rss } = process.memoryUsage();
+    const [heapUsed, rss] = [getHeapStatistics().used_heap_size, residentBytes()];
     const findings = diagnose({
       ...this.diagnosisInput(),
       reached: new Map(),

@@ -3,11 +3,13 @@ import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
 import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
+import type { HostState } from '../../control/control.js';
 import { clean, list } from '../../control/finding.js';
 import { type CertificateReading, certificateProblem } from './certificate-alarm.js';
 import { DiskLoad } from './disk-load-alarm.js';
 import { type DropCounts, RecentLosses } from './drop-alarms.js';
 import { FleetEstimate, type FleetReading } from './fleet-alarm.js';
+import { BLOCKED_LOG, NO_DESCRIPTORS, readOnlyProblem, stalledThreadsProblem } from './host-alarms.js';
 import { type LimitReading, limitsProblem } from './limit-alarms.js';
 import { backlogsProblem, fullQueuesProblem } from './queue-alarms.js';
 import type { Alarm } from './reports.js';
@@ -27,6 +29,7 @@ export interface Readings {
   /** Undefined until the node has measured its memory. */
   readonly fleet?: FleetReading | undefined;
   readonly hasQuorum: boolean;
+  readonly host?: HostState | undefined;
   /** The messages that full queues have dropped since the start. */
   readonly queueDrops: number;
   readonly nearlyFullLimits: readonly LimitReading[];
@@ -54,6 +57,8 @@ export interface DiskReading {
   readonly totalBytes: number;
   /** True if the stores refuse new data. */
   readonly isFull: boolean;
+  /** True if the node may no longer write to the directory. */
+  readonly isReadOnly?: boolean;
 }
 
 export interface MemoryReading {
@@ -91,6 +96,9 @@ const HOLD_MS: Readonly<Record<Alarm['name'], number>> = {
   webhook: 0,
   fleet: 60_000,
   'disk-load': 30_000,
+  threads: 0,
+  descriptors: 10_000,
+  log: 60_000,
 };
 
 export const ALARM_NAMES = Object.keys(HOLD_MS) as Alarm['name'][];
@@ -119,6 +127,7 @@ export class Alarms {
   private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
   private queueDrops = 0;
   private refusals = 0;
+  private droppedLogLines = 0;
   private wasShortOfMemory = false;
   private readonly losses = new RecentLosses();
   private readonly diskLoad = new DiskLoad();
@@ -173,6 +182,7 @@ export class Alarms {
     sharedMemory,
     fleet,
     hasQuorum,
+    host,
     queueDrops,
     nearlyFullLimits,
     drops,
@@ -191,6 +201,7 @@ export class Alarms {
     this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);
+    if (host !== undefined) this.setHost(host);
     this.set('copies', copies);
     this.set('full-queues', queueDrops > this.queueDrops ? fullQueuesProblem(this.fullQueues) : undefined);
     this.set('certificate', certificateProblem(certificates, this.env.clock.wallMs()));
@@ -208,6 +219,13 @@ export class Alarms {
     this.setWithCauses('limit-drops', ...this.losses.atLimits());
     this.setWithCauses('drops', ...this.losses.others());
     this.queueDrops = queueDrops;
+  }
+
+  private setHost({ stalledThreads, lacksDescriptors, droppedLogLines }: HostState): void {
+    this.set('threads', stalledThreadsProblem(stalledThreads));
+    this.set('descriptors', lacksDescriptors ? NO_DESCRIPTORS : undefined);
+    this.set('log', droppedLogLines === this.droppedLogLines ? undefined : BLOCKED_LOG);
+    this.droppedLogLines = droppedLogLines;
   }
 
   /** A listener also counts the sockets that it closes for lack of memory, which the alarm for memory explains. */
@@ -271,7 +289,14 @@ export class Alarms {
 
 const inMib = (bytes: number) => `${Math.round(bytes / MIB)} MiB`;
 
-function diskProblem({ dataDir, freeBytes, totalBytes, isFull }: DiskReading): Problem | undefined {
+function diskProblem({
+  dataDir,
+  freeBytes,
+  totalBytes,
+  isFull,
+  isReadOnly,
+}: DiskReading): Problem | undefined {
+  if (isReadOnly) return readOnlyProblem(dataDir);
   if (!isFull && freeBytes >= Math.min(totalBytes * DISK_FREE_SHARE_MIN, DISK_FREE_BYTES_AMPLE))
     return undefined;
   const effect = isFull ? ', so new messages are not stored' : '';

@@ -1,6 +1,7 @@
 import { loadavg, totalmem } from 'node:os';
 import { z } from 'zod';
 import { everyTick } from '../../base/io/every-tick.js';
+import { residentBytes } from '../../base/io/resident-memory.js';
 import {
   ACL_DENIALS,
   AUTH_RESULT,
@@ -198,7 +199,7 @@ export class ClusterStats implements StatsSource, Hooks {
       load5,
       load15,
       memory_total: totalmem(),
-      memory_used: process.memoryUsage.rss(),
+      memory_used: residentBytes(),
     };
     const metrics = Object.entries(COUNTERS).map(([name, span]) => [name, total(blocks, ...span)]);
     return {

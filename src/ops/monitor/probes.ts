@@ -1,6 +1,6 @@
 /** Reads the facts for the alarms from the operating system. A fact that cannot be read raises no alarm. */
 
-import { statfs } from 'node:fs/promises';
+import { access, constants, statfs } from 'node:fs/promises';
 import { anonymousBytes } from '../../base/io/resident-memory.js';
 import { type FileState, fileVersion } from '../../base/io/watched-file.js';
 import { readPem } from '../../base/io/written-file.js';
@@ -8,7 +8,7 @@ import { writtenPem } from '../../base/written-text.js';
 import type { Config } from '../../config/config.js';
 import { isTls, listenersOf } from '../../config/listeners.js';
 import { presentMemoryBytesOf } from '../../config/memory.js';
-import { spaceOf } from '../../kv/io/disk.js';
+import { isSystemError, spaceOf } from '../../kv/io/disk.js';
 import { type Lifetime, latestOfEach, lifetimesIn } from '../../transport/io/tls/tls-lifetimes.js';
 import type { DiskReading, MemoryReading } from './alarms.js';
 import type { CertificateReading } from './certificate-alarm.js';
@@ -21,7 +21,11 @@ const BUNDLE_AUTHORITIES_MIN = 10;
 
 export async function probeDisk(dataDir: string): Promise<Omit<DiskReading, 'isFull'> | undefined> {
   const disk = await statfs(dataDir).catch(() => undefined);
-  return disk && { dataDir, ...spaceOf(dataDir, disk) };
+  const isReadOnly = await access(dataDir, constants.W_OK).then(
+    () => false,
+    error => isSystemError(error, 'EROFS', 'EPERM', 'EACCES'),
+  );
+  return disk && { dataDir, ...spaceOf(dataDir, disk), isReadOnly };
 }
 
 /** Compares the process's memory with the node's limit, or else with the memory of the machine. */

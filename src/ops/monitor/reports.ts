@@ -86,7 +86,10 @@ export interface Alarm {
     | 'auth-warnings'
     | 'webhook'
     | 'fleet'
-    | 'disk-load';
+    | 'disk-load'
+    | 'threads'
+    | 'descriptors'
+    | 'log';
   readonly node: string;
   readonly sinceMs: number;
   /** A sentence that says what is wrong, and one that says what to do. */

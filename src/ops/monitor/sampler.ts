@@ -1,6 +1,7 @@
 import { getHeapStatistics } from 'node:v8';
+import { residentBytes } from '../../base/io/resident-memory.js';
 import { packageVersion } from '../../base/io/version.js';
-import type { FileState } from '../../base/io/watched-file.js';
+import { type FileState, hungFileStates } from '../../base/io/watched-file.js';
 import {
   ALARMS,
   BYTES_RECEIVED,
@@ -81,6 +82,7 @@ export class Sampler {
   private readonly fullDiskHazard: NodeState['fullDiskHazard'];
   private samplesUntilProbe = 0;
   private isProbingDisk = false;
+  private isProbingCertificates = false;
   private disk: DiskReading | undefined;
   private memory: readonly MemoryReading[] = [];
   private certificates: readonly CertificateReading[] = [];
@@ -124,6 +126,7 @@ export class Sampler {
       sharedMemory: node.sharedMemory(),
       fleet: limitBytes > 0 ? { connections: reading.connections, usedBytes, limitBytes } : undefined,
       hasQuorum: node.hasQuorum(),
+      host: node.host(),
       copies: copiesProblem(ownLags(this.context.groups.all)),
       queueDrops: total(blocks, DROPS + DROP.QUEUE_FULL),
       nearlyFullLimits: this.nearlyFullLimits,
@@ -154,7 +157,6 @@ export class Sampler {
     block.values[QUEUED_BYTES] = rest(QUEUED_BYTES, AMOUNT.QUEUED_BYTES);
   }
 
-  /** The next probe is scheduled only when this one has ended, so a hung disk blocks one thread of libuv's pool at most. */
   private async probe(): Promise<void> {
     const { config, threads } = this.context;
     const limitBytes = getHeapStatistics().heap_size_limit;
@@ -167,11 +169,13 @@ export class Sampler {
     this.nearlyFullLimits = probeLimits(this.context);
     const files = await this.probeFiles();
     this.fileFaults = files.flatMap(({ fault }) => fault ?? []);
-    this.certificates = await probeCertificates(
-      { ...config, bridges: this.context.use(bridgesFeature).all },
-      files,
-    );
     this.samplesUntilProbe = SAMPLES_PER_PROBE - 1;
+    if (this.isProbingCertificates) return;
+    // These files may be on a hung file system, which must not stop the other probes.
+    this.isProbingCertificates = true;
+    const bridges = this.context.use(bridgesFeature).all;
+    this.certificates = await probeCertificates({ ...config, bridges }, files);
+    this.isProbingCertificates = false;
   }
 
   /** Returns the state of each watched file in each thread. A thread that does not answer keeps its last states. */
@@ -182,7 +186,11 @@ export class Sampler {
         this.filesOfThreads[at] = await threads.request(thread, FILE_STATES, undefined, THREAD_TIMEOUT_MS);
       }),
     );
-    return [...node.watchedFiles.map(({ state }) => state), ...this.filesOfThreads.flat()];
+    return [
+      ...node.watchedFiles.map(({ state }) => state),
+      ...hungFileStates(),
+      ...this.filesOfThreads.flat(),
+    ];
   }
 
   /** Reads the free space together with the stores' verdict, so that the alarm never pairs one with an older other. */
@@ -208,7 +216,7 @@ export class Sampler {
         version: packageVersion(),
         uptimeMs: Math.round(process.uptime() * 1_000),
         utilization: rounded(Math.max(...blocks.map(({ values }) => values[LOOP_UTILIZATION]!))),
-        residentBytes: process.memoryUsage.rss(),
+        residentBytes: residentBytes(),
         listeners: node.listeners().map(listener => describeListener(config, listener)),
       },
       offlineSessions: total(blocks, SESSIONS + CONNECTED_KINDS),

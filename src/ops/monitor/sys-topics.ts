@@ -1,6 +1,8 @@
 import { performance } from 'node:perf_hooks';
+import { getHeapStatistics } from 'node:v8';
 import { ByteWriter } from '../../base/bytes.js';
 import { everyTick } from '../../base/io/every-tick.js';
+import { residentBytes } from '../../base/io/resident-memory.js';
 import { packageVersion } from '../../base/io/version.js';
 import {
   BYTES_RECEIVED,
@@ -142,7 +144,7 @@ export class SysTopics {
     const disconnected = total(blocks, SESSIONS + 2);
     const retained = total(blocks, RETAINED);
     const stored = retained + total(blocks, QUEUED);
-    const { heapUsed, rss } = process.memoryUsage();
+    const [heapUsed, rss] = [getHeapStatistics().used_heap_size, residentBytes()];
     this.connectedPeak = Math.max(this.connectedPeak, connected);
     this.heapPeak = Math.max(this.heapPeak, heapUsed);
     return [

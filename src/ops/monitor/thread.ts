@@ -1,4 +1,4 @@
-import type { FileState } from '../../base/io/watched-file.js';
+import { type FileState, hungFileStates } from '../../base/io/watched-file.js';
 import type { Loss } from '../../contract/drops.js';
 import type { FillingQueue, FullQueue } from '../../contract/events.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
@@ -10,7 +10,7 @@ export const FILLING_QUEUES = threadMessage<readonly FillingQueue[]>('filling-qu
 export const FILE_STATES = threadMessage<undefined, readonly FileState[]>('file-states');
 
 export const monitorInThread: ThreadFeature = ({ main, shard, fileStates }) => {
-  main.on(FILE_STATES, fileStates);
+  main.on(FILE_STATES, () => [...fileStates(), ...hungFileStates()]);
   shard.dispatcher.dropLog.report = queue => main.report(FULL_QUEUE, queue);
   shard.drops.losses.report = loss => main.report(LOSS, loss);
 };

@@ -39,6 +39,7 @@ export interface KvSource {
   /** Sends a store a request to read or import stored state (contract/state.ts). */
   state(store: number, request: Uint8Array): Promise<RpcResult<Uint8Array>>;
   publish(changes: readonly Publication[]): void;
+  readonly saveRules?: (() => Promise<void>) | undefined;
 }
 
 const balancerRow = model('Balancer', {
@@ -287,7 +288,11 @@ export async function balancersReport({ kv, timers }: KvContext): Promise<Balanc
   };
 }
 
-export function setBalancer(context: KvContext, name: string, running: boolean): Response<OverridesReport> {
+export async function setBalancer(
+  context: KvContext,
+  name: string,
+  running: boolean,
+): Promise<Response<OverridesReport>> {
   const { kv } = context;
   const names = BALANCERS.map(balancer => balancer.name);
   if (!names.includes(name))
@@ -303,11 +308,11 @@ export function rulesReport(overrides: RuleOverrides): RulesReport {
   return { rules: names.map(name => ({ name, value: values[name], initial: DEFAULT_RULES[name] })) };
 }
 
-export function setRules(
+export async function setRules(
   context: KvContext,
   set: Readonly<Record<string, number>>,
   unset: readonly string[],
-): Response<OverridesReport> {
+): Promise<Response<OverridesReport>> {
   const { kv } = context;
   const { changes, stopped } = kv.statuses.overrides;
   const wanted: Record<string, unknown> = { ...changes, ...set };
@@ -326,12 +331,14 @@ export function setRules(
   return publishOverrides(context, { changes: Object.fromEntries(different), stopped });
 }
 
-function publishOverrides(
+/** The change is on this node's disk before the operator gets the response. */
+async function publishOverrides(
   { kv, clock }: KvContext,
   changed: Omit<RuleOverrides, 'atMs'>,
-): Response<OverridesReport> {
+): Promise<Response<OverridesReport>> {
   const atMs = Math.max(Math.round(clock.wallMs()), kv.statuses.overrides.atMs + 1);
   const overrides = { ...changed, atMs };
   kv.publish([{ key: RULES_KEY, bytes: encodeOverrides(overrides) }]);
+  await kv.saveRules?.();
   return { status: 200, body: { ...rulesReport(overrides), stopped: overrides.stopped } };
 }

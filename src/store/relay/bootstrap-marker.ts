@@ -1,7 +1,8 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Log } from '../../base/env.js';
-import { writeDurablySync } from '../../base/io/durable-file.js';
+import { writeDurably } from '../../base/io/durable-file.js';
+import type { Closable } from '../../base/scope.js';
 
 /**
  * Records the services for which this node has ever seen a range with data or with replicas. Each has an empty file in
@@ -14,10 +15,11 @@ import { writeDurablySync } from '../../base/io/durable-file.js';
  * If all of those stores and their disks are gone for good, the data is lost. An operator must confirm the loss with
  * `shoalmq kv recreate`.
  */
-export class BootstrapMarker {
+export class BootstrapMarker implements Closable {
   private readonly dataDir: string;
   private readonly log: Log;
   private readonly services = new Set<number>();
+  private writing = Promise.resolve();
 
   /** The caller must hold the lock of the data directory. */
   constructor(dataDir: string, log: Log) {
@@ -38,15 +40,20 @@ export class BootstrapMarker {
     if (this.services.has(service)) return false;
     this.services.add(service);
     const file = join(this.dataDir, `begun-${service.toString(16).padStart(2, '0')}`);
-    try {
-      writeDurablySync(file, '');
-    } catch (error) {
-      this.log.warn(
-        { file, err: error },
-        'cannot write the bootstrap marker; check the free space and permissions of the data directory',
+    this.writing = this.writing
+      .then(() => writeDurably(file, ''))
+      .catch(error =>
+        this.log.warn(
+          { file, err: error },
+          'cannot write the bootstrap marker; check the free space and permissions of the data directory',
+        ),
       );
-    }
     return true;
+  }
+
+  /** Resolves when all markers are on the disk. */
+  close(): Promise<void> {
+    return this.writing;
   }
 }
 

@@ -70,8 +70,8 @@ interface OwnStore {
 export class KvRelay implements Closable {
   /** The statuses of all stores of the cluster and of their ranges. */
   readonly statuses: StoreStatuses;
-  /** Called when the entry of the storage rules has changed. */
-  onRulesChanged: (() => void) | undefined;
+  /** Saves the storage rules if they have changed. It is undefined on a node without files. */
+  saveRules: (() => Promise<void>) | undefined;
   private readonly env: Env;
   private readonly wire: RelayWire;
   private readonly byPeer = new Map<number, OwnStore>();
@@ -209,7 +209,7 @@ export class KvRelay implements Closable {
 
   private changed(keys: readonly string[]): void {
     this.markBootstrapped(keys);
-    if (keys.includes(RULES_KEY)) this.onRulesChanged?.();
+    if (keys.includes(RULES_KEY)) void this.saveRules?.();
     for (const { thread } of this.byPeer.values()) thread.entriesChanged(keys);
     this.access?.changed();
   }

@@ -67,6 +67,7 @@ export class SeedResolver {
   private readonly options: SeedResolverOptions;
   private readonly resolver: Resolver;
   private readonly seeds: Seed[];
+  private ownIps: readonly string[] = [];
   private told: string | undefined;
   private timer: NodeJS.Timeout | undefined;
   private isClosed = false;
@@ -162,8 +163,14 @@ export class SeedResolver {
     if (target === undefined || target.port !== port) return false;
     if (target.host === host) return true;
     if (host !== '0.0.0.0' && host !== '::') return false;
-    const own = Object.values(networkInterfaces()).flatMap(list => list ?? []);
-    return own.some(({ address: ip }) => ip === target.host);
+    try {
+      this.ownIps = Object.values(networkInterfaces()).flatMap(
+        list => list?.map(({ address: ip }) => ip) ?? [],
+      );
+    } catch {
+      // The call needs a file descriptor. Without one, the previous addresses apply.
+    }
+    return this.ownIps.includes(target.host);
   }
 }
 

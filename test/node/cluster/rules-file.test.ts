@@ -15,8 +15,8 @@ beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'shoalmq-rules-'));
   rulesFiles = [];
 });
-afterEach(() => {
-  for (const rulesFile of rulesFiles) rulesFile.close();
+afterEach(async () => {
+  for (const rulesFile of rulesFiles) await rulesFile.close();
   rmSync(directory, { recursive: true });
 });
 
@@ -29,17 +29,19 @@ function begin(warnings: string[] = []) {
     for (const { key, bytes } of changes) statuses.applyEntry(key, bytes);
   };
   const log = { ...QUIET_LOG, warn: (_: object, words: string) => void warnings.push(words) };
-  const rulesFile = new RulesFile(directory, { statuses, publish }, log, () => true);
+  const source = { statuses, publish };
+  const rulesFile = new RulesFile(directory, source, log, () => true);
   rulesFiles.push(rulesFile);
-  return { statuses, told, rulesFile };
+  return { statuses, told, rulesFile, saved: () => source.saveRules() };
 }
 
 describe('rules', () => {
-  it('survive a stop of all nodes, and are published to a map that lacks them', () => {
+  it('survive a stop of all nodes, and are published to a map that lacks them', async () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
     first.rulesFile.sync();
     expect(first.told).toEqual([]);
+    await first.saved();
     const second = begin();
     expect(second.statuses.overrides).toEqual(FIVE);
     second.rulesFile.sync();
@@ -47,22 +49,23 @@ describe('rules', () => {
     expect(second.told).toEqual([{ key: RULES_KEY, bytes: encodeOverrides(FIVE) }]);
   });
 
-  it('that changed just before a stop are saved', () => {
+  it('that changed just before a stop are saved', async () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
-    first.rulesFile.close();
+    await first.rulesFile.close();
     expect(begin().statuses.overrides).toEqual(FIVE);
   });
 
-  it('that changed while a node was down replace its saved ones', () => {
+  it('that changed while a node was down replace its saved ones', async () => {
     const first = begin();
     first.statuses.applyEntry(RULES_KEY, encodeOverrides(FIVE));
-    first.rulesFile.sync();
+    await first.saved();
     const second = begin();
     const later = { changes: {}, stopped: ['merge'], atMs: 200 };
     second.statuses.applyEntry(RULES_KEY, encodeOverrides(later));
     second.rulesFile.sync();
     expect(second.told).toEqual([]);
+    await second.saved();
     expect(begin().statuses.overrides).toEqual(later);
   });
 

@@ -47,7 +47,19 @@ const certificate = (daysLeft: number, days: number, part = 'own') => ({
   ],
 });
 
+const host = (state: object) => ({
+  host: { stalledThreads: [], lacksDescriptors: false, droppedLogLines: 0, ...state },
+});
+const stalled = (isInDiskWait: boolean) =>
+  host({ stalledThreads: [{ name: 'mqtt-1', seconds: 16, isInDiskWait }] });
+
 it.each([
+  [host({}), undefined],
+  [stalled(false), 'The thread mqtt-1 has not responded for 16 s'],
+  [stalled(true), 'a disk that does not respond'],
+  [host({ lacksDescriptors: true }), 'run out of file descriptors'],
+  [host({ droppedLogLines: 1 }), 'standard error is blocked'],
+  [{ disk: { ...disk(6, 1_000).disk, isReadOnly: true } }, '/data has become read-only'],
   [disk(0.5, 10), 'The disk of /data has 512 MiB of 10240 MiB left.'],
   [disk(2, 10, true), 'so new messages are not stored'],
   [disk(2, 10), undefined],

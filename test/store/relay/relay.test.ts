@@ -366,7 +366,7 @@ describe('the cluster status of a node', () => {
       return begun.length === 0 ? { isSettled, self, hosts } : { isSettled, self, hosts, begun };
     });
 
-  it('lists every service ever seen bootstrapped, also after a restart', () => {
+  it('lists every service ever seen bootstrapped, also after a restart', async () => {
     const dataDir = mkdtempSync(join(tmpdir(), 'shoal-begun-'));
     const { log } = silentEnv;
     const status = (service: number, changes: object) =>
@@ -389,7 +389,8 @@ describe('the cluster status of a node', () => {
       );
     try {
       const { world, one } = two();
-      one.relay.useMarker(new BootstrapMarker(dataDir, log));
+      const marker = new BootstrapMarker(dataDir, log);
+      one.relay.useMarker(marker);
       one.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5]) });
       const publish = (range: number, bytes: Uint8Array) => {
         one.relay.publish([{ key: replicaKey(22, range), bytes }]);
@@ -407,6 +408,7 @@ describe('the cluster status of a node', () => {
       );
       const told = { isSettled: true, self: 5, hosts: [5], begun };
       expect(statusesAt(one)).toEqual([told]);
+      await marker.close();
       const again = new Relayed(world);
       again.relay.useMarker(new BootstrapMarker(dataDir, log));
       again.relay.setStatus({ isSettled: true, self: 5, hosts: new Set([5]) });

@@ -10,7 +10,8 @@ import { resolveCluster } from './cluster.js';
 import { queueBytesFor } from './contradictions.js';
 import { allowedText, type ConfigLeaf, factsOf, leafOf, unknownKeyText } from './keys.js';
 import { checkListenerKeys, checkListeners } from './listener-checks.js';
-import { memoryBytesOf } from './memory.js';
+import { memoryBytesOf, usableMemoryBytesOf } from './memory.js';
+import { packetBytesOn } from './oversized-limits.js';
 import {
   capWarnings,
   type GivenSettings,
@@ -275,6 +276,7 @@ function queueHostOf({ node, storage, limits }: Config): QueueHost {
   return {
     hasDisk: storage.kind === 'disk',
     memoryBytes: memoryBytesOf(node.memoryBytesMax),
+    usableBytes: usableMemoryBytesOf(node.memoryBytesMax),
     entryBytesMax: queueBytesFor(limits.packetBytesMax),
   };
 }
@@ -345,6 +347,7 @@ function crossCheck(config: Config, sourceOf: (key: string) => string, errors: s
   }
   const given = givenLimitsOf(config, key => sourceOf(key) !== 'the default');
   Object.assign(limits, resolveQueueSettings(given, queueHostOf(config)));
+  limits.packetBytesMax = packetBytesOn(limits, usableMemoryBytesOf(config.node.memoryBytesMax));
   if (!features.mqtt31 && !features.mqtt311 && !features.mqtt5) {
     errors.push(
       'features.mqtt31, features.mqtt311 and features.mqtt5 are all false, allowed is at least one true',

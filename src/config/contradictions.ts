@@ -1,3 +1,5 @@
+import { areImported } from './imported-limits.js';
+import { LIMITS } from './limits.js';
 import { loginWarnings } from './login-warnings.js';
 import type { Config } from './schema.js';
 
@@ -16,7 +18,11 @@ export function contradictions(config: Config): string[] {
   const { packetBytesMax, queueBytesMax, retainedBytesMax, keepAliveSecondsDefault, keepAliveSecondsMax } =
     limits;
   const packets = `limits.packetBytesMax (${packetBytesMax})`;
-  if (queueBytesMax < queueBytesFor(packetBytesMax))
+  // An import allows large packets although nobody has asked for them, so they need not fit into a queue.
+  const expectedBytes = areImported(limits)
+    ? Math.min(packetBytesMax, LIMITS.packetBytesMax.initial)
+    : packetBytesMax;
+  if (queueBytesMax < queueBytesFor(expectedBytes))
     found.push(
       `limits.queueBytesMax (${queueBytesMax}) is too small for a message of ${packets}: a session that is not online cannot get it, and its publisher is refused (0x97)`,
     );

@@ -49,6 +49,8 @@ export function translateQueues(
   settings.set('limits.backlogWhileConnected', mayGrow);
   if (bytes > 0)
     notes.push('max_queued_bytes becomes limits.queueBytesMax, which also counts topics and properties');
+  if (queueBytesMax < queueBytesFor(packetBytesMax))
+    notes.push('a message that is larger than max_queued_bytes reaches no session that is offline');
 }
 
 function within(value: number, { min, max }: { readonly min: number; readonly max: number }): number {

@@ -1,4 +1,4 @@
-import { LIMITS } from './limits.js';
+import { WIDER_LIMITS } from './imported-limits.js';
 import { translateBridges } from './mosquitto-bridges.js';
 import {
   type Directive,
@@ -47,15 +47,6 @@ const HEADER_BYTES = 65_536;
 const FOREVER_SECONDS = 0xffff_ffff;
 /** mosquitto's default of `max_inflight_messages`. With a wider window, a slow device waits long for each response. */
 const INFLIGHT_DEFAULT = 20;
-
-/** mosquitto has no options for these limits, and accepts more than our defaults. Its topics may have 200 separators. */
-const WIDER_LIMITS = {
-  topicLevelsMax: 201,
-  topicBytesMax: LIMITS.topicBytesMax.max,
-  topicLevelBytesMax: LIMITS.topicLevelBytesMax.max,
-  clientIdBytesMax: LIMITS.clientIdBytesMax.max,
-  subscriptionsPerSessionMax: LIMITS.subscriptionsPerSessionMax.max,
-};
 
 const OTHER_DIFFERENCES =
   'wills, IPv6, topics under $delayed/ and a few limits differ: see "Differences" in docs/from-mosquitto.md';
@@ -138,7 +129,13 @@ export function translate(conf: MosquittoConf, files: AccessFiles, machine: Mach
     );
   }
   translateBridges(conf.bridges, obstacles.length > 0, result);
-  if (!settings.has('limits.packetBytesMax')) settings.set('limits.packetBytesMax', packetBytesFor(machine));
+  if (!settings.has('limits.packetBytesMax')) {
+    const bytes = packetBytesFor(machine);
+    settings.set('limits.packetBytesMax', bytes);
+    notes.push(
+      `packets may have ${Math.floor(bytes / 2 ** 20)} MiB, a hundredth of this machine's memory: lower limits.packetBytesMax for a smaller machine`,
+    );
+  }
   translateQueues(conf.general, machine.memoryBytes, result);
   notes.push(OTHER_DIFFERENCES);
   return result;

@@ -1,29 +1,36 @@
 /** Resolves the keys that concern the length of queues, and says which of them end their growth. */
 import { OWN_BYTES_DEFAULT, OWN_MESSAGES_DEFAULT, QUEUE_LIMITS } from '../base/queue-limits.js';
 import { type QueueSettings, queuePolicyOf } from '../base/queue-policy.js';
+import { areImported } from './imported-limits.js';
 import { LIMITS, type Limits } from './limits.js';
 
 type Resolved = Required<Omit<QueueSettings, 'mayGrow' | 'waitsWhenFull'>> & Pick<Limits, 'burstBytesMax'>;
 /** The keys of `limits` that the operator has set. */
-export type GivenSettings = Partial<Resolved & Pick<Limits, 'connectionBufferBytesMax'>>;
+export type GivenSettings = Partial<Resolved & Limits>;
 
 export interface QueueHost {
   readonly hasDisk: boolean;
   /** It is infinite without a limit. */
   readonly memoryBytes: number;
+  /** The memory of the machine, if that is less than `memoryBytes`. */
+  readonly usableBytes?: number;
   /** The size of the largest entry, which the defaults must hold. */
   readonly entryBytesMax: number;
 }
 
 const BUDGET_BYTES = LIMITS.connectedQueuesBytesMax.initial;
+const BUDGET_BYTES_MIN = 2 * LIMITS.queueBytesMax.initial;
 
 /** Chooses the defaults so that none of them lifts a limit that the operator has set. */
 export function resolveQueueSettings(given: GivenSettings, host: QueueHost): Resolved {
   const hasQueueLimits = QUEUE_LIMITS.some(key => given[key] !== undefined);
   const mayGrow = !hasQueueLimits && host.hasDisk;
   const queueBytesMax = given.queueBytesMax ?? Math.max(LIMITS.queueBytesMax.initial, host.entryBytesMax);
-  const defaultBudget = Math.max(Math.min(BUDGET_BYTES, Math.floor(host.memoryBytes / 4)), 2 * queueBytesMax);
-  const budget = given.connectedQueuesBytesMax ?? (hasQueueLimits ? 0 : defaultBudget);
+  const defaultBudget = Math.max(
+    Math.min(BUDGET_BYTES, Math.floor(host.memoryBytes / 4)),
+    fitted(2 * queueBytesMax, given, host),
+  );
+  const budget = givenBudgetOf(given, host) ?? (hasQueueLimits ? 0 : defaultBudget);
   const burstBytes = Math.floor(Math.min(budget / 2, host.memoryBytes / 8));
   return {
     queueMessagesMax: given.queueMessagesMax ?? LIMITS.queueMessagesMax.initial,
@@ -36,6 +43,26 @@ export function resolveQueueSettings(given: GivenSettings, host: QueueHost): Res
     backlogWhileConnected:
       given.backlogWhileConnected ?? (mayGrow && budget >= Math.min(defaultBudget, BUDGET_BYTES)),
   };
+}
+
+/**
+ * Lowers a budget that nobody has chosen for this node, if it exceeds half of the memory. A packet limit that the operator
+ * has set keeps that half. An import's sizes suit another machine, so they give way to the usual quarter.
+ */
+function fitted(
+  budget: number,
+  given: GivenSettings,
+  { memoryBytes, usableBytes = memoryBytes }: QueueHost,
+): number {
+  if (budget <= Math.max(BUDGET_BYTES_MIN, usableBytes / 2)) return budget;
+  return Math.max(BUDGET_BYTES_MIN, Math.floor(usableBytes / (areImported(given) ? 4 : 2)));
+}
+
+/** An import writes the default budget of its own machine. Any other value is the operator's, and applies as it is. */
+function givenBudgetOf(given: GivenSettings, host: QueueHost): number | undefined {
+  const budget = given.connectedQueuesBytesMax;
+  if (budget === undefined || !areImported(given)) return budget;
+  return budget > Math.max(BUDGET_BYTES, 2 * host.entryBytesMax) ? budget : fitted(budget, given, host);
 }
 
 /** Returns a warning if a cap has taken something from queues, unless the operator has set the key that restores it. */

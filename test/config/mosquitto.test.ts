@@ -42,6 +42,7 @@ describe('a mosquitto.conf', () => {
     const { packetBytesMax, queueBytesMax } = limitsOf('');
     expect(packetBytesMax).toBe(40 * 2 ** 20);
     expect(queueBytesMax).toBeGreaterThan(packetBytesMax);
+    expect(read('').notes).toContainEqual(expect.stringContaining('packets may have 40 MiB'));
   });
 
   it('keeps QoS 0 for absent clients, and the births of Sparkplug', () => {

@@ -15,6 +15,8 @@ import {
 import { contradictions } from '../../config/contradictions.js';
 import { configMarkdown, configTable } from '../../config/keys.js';
 import { authSettingsOf } from '../../config/listeners.js';
+import { usableMemoryBytesOf } from '../../config/memory.js';
+import { memoryWarnings } from '../../config/oversized-limits.js';
 import { assertSecure } from '../../config/security.js';
 import { yaml } from '../../config/sources.js';
 import { createLog } from '../../node/process/log.js';
@@ -52,6 +54,7 @@ export function warningsOf({ config: file, set }: ConfigOptions, config: Config)
     ...pointedThousands({ file, set, env: process.env }),
     ...overriddenDataDir({ file, env: process.env }, config),
     ...contradictions(config),
+    ...memoryWarnings(config.limits, usableMemoryBytesOf(config.node.memoryBytesMax)),
     ...sectionsLeftOff({ file, set, env: process.env }, config),
     ...queueCaps({ file, set, env: process.env }, config),
   ];

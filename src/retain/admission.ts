@@ -16,6 +16,7 @@ import type { RetainLimits } from './commands.js';
 import { Leeway, type Usage } from './leeway.js';
 import type { RetainCoprocessor } from './retain.js';
 import { messageBytesOf } from './setter.js';
+import { isBridgeState } from './sys-topics.js';
 import { topicKey } from './topic-key.js';
 
 /** The value of a limit that a SET does not apply. */
@@ -42,6 +43,8 @@ export interface Admission {
 
 /** A stored message has its topic twice, so it takes less than this multiple of its command. */
 const STORED_PER_PROPOSED = 2;
+/** The states of a tenant's bridges may always take this much, which suffices for about 25,000 bridges. */
+export const BRIDGE_STATES_BYTES = 4 * 1024 * 1024;
 
 export class Admissions {
   /** The admission of a message that certainly fits. Replicas count only new topics against `messagesMax`. */
@@ -75,7 +78,11 @@ export class Admissions {
     const isNew = previous === undefined;
     const growth = isNew ? key.length + messageBytes : messageBytes - messageBytesOf(previous);
     if (growth <= 0) return this.fitting;
-    const quota = quotas && this.exceededQuota(tenant, quotas, coprocessors, isNew, growth);
+    const quota =
+      quotas &&
+      (isBridgeState(message.topic)
+        ? quotaExceededByStates(tenant, quotas, coprocessors, isNew, growth)
+        : this.exceededQuota(tenant, quotas, coprocessors, isNew, growth));
     if (quota !== undefined) return quota;
     if (hasCapacity || (!isNew && this.fitsLoweredLimit(coprocessors, growth))) return this.fitting;
     // A deduplication id lets only one command take effect, so such a message is decided here.
@@ -107,6 +114,25 @@ export class Admissions {
     const usage = sumOf(coprocessors);
     return (this.limitLeeway ??= new Leeway(this.limits.bytesMax, usage.bytes)).allows(usage, growth);
   }
+}
+
+/**
+ * The states of bridges use none of the tenant's quotas. Any client may publish to such a topic, so they need a bound of
+ * their own: beyond BRIDGE_STATES_BYTES, they may take as much again as the quotas allow.
+ */
+function quotaExceededByStates(
+  tenant: string,
+  { retainedMessagesMax, retainedBytesMax }: Required<RetainQuotas>,
+  coprocessors: readonly RetainCoprocessor[],
+  isNew: boolean,
+  growth: number,
+): RetainQuota | undefined {
+  const { messages, bytes } = sumOf(
+    coprocessors.map(({ tenants }) => tenants.bridgeStatesByTenant.get(tenant)),
+  );
+  if (bytes + growth <= BRIDGE_STATES_BYTES) return undefined;
+  if (isNew && messages >= retainedMessagesMax) return 'retainedMessages';
+  return bytes + growth > retainedBytesMax ? 'retainedBytes' : undefined;
 }
 
 function sumOf(parts: readonly (Usage | undefined)[]): Usage {

@@ -4,11 +4,12 @@
  */
 import { ByteWriter } from '../base/bytes.js';
 import type { KvReader } from '../kv/engine/engine.js';
-import { KIND_TOPIC, prefixEnd, SERVICE } from '../kv/keys.js';
-import { topicKey } from './topic-key.js';
+import { KIND_TOPIC, kindAt, prefixEnd, SERVICE } from '../kv/keys.js';
+import { topicKey, writeLevels } from './topic-key.js';
 
 const SYS = Buffer.from('$SYS/');
 const BRIDGE_STATES = Buffer.from('$SYS/broker/connection/');
+const BRIDGE_STATE_LEVELS = writeLevels(new ByteWriter(32), BRIDGE_STATES).copy();
 
 /** No wildcard matches `$SYS`, so a filter matches only such topics or none. */
 export function isSys(topicOrFilter: Uint8Array): boolean {
@@ -17,6 +18,11 @@ export function isSys(topicOrFilter: Uint8Array): boolean {
 
 export function isBridgeState(topicOrFilter: Uint8Array): boolean {
   return startsWith(topicOrFilter, BRIDGE_STATES);
+}
+
+/** Takes the key of a stored topic. */
+export function isBridgeStateKey(key: Uint8Array): boolean {
+  return startsWith(key, BRIDGE_STATE_LEVELS, kindAt(key) + 1);
 }
 
 /** Returns a reader that takes a tenant's states of bridges from `stored`, and all else from `own`. It scans only forwards. */
@@ -42,6 +48,6 @@ function isBelow(key: Uint8Array, other: Uint8Array): boolean {
   return Buffer.compare(key, other) < 0;
 }
 
-function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
-  return bytes[0] === prefix[0] && Buffer.compare(bytes.subarray(0, prefix.length), prefix) === 0;
+function startsWith(bytes: Uint8Array, prefix: Uint8Array, at = 0): boolean {
+  return bytes[at] === prefix[0] && Buffer.compare(bytes.subarray(at, at + prefix.length), prefix) === 0;
 }

@@ -3,6 +3,7 @@ import type { KvReader } from '../kv/engine/engine.js';
 import { compareKeys, copyOf, KIND_TOPIC, kindAt, tenantOf } from '../kv/keys.js';
 import type { Boundary } from '../kv/kv.js';
 import { messageBytesOf } from './setter.js';
+import { isBridgeStateKey } from './sys-topics.js';
 
 export interface Totals {
   messages: number;
@@ -15,9 +16,13 @@ const STEP_ENTRIES = 2_000; // @tiny 2 16
 /**
  * The retained messages of each tenant in one range, in memory. They are counted in short steps after the range has
  * opened, so the totals are too low until then. A change counts only if the steps have passed its key.
+ *
+ * The states of bridges are counted apart, because they are no data of the tenant. The replicated totals of the range
+ * include them, as those of every other release do.
  */
 export class TenantTotals {
   readonly byTenant = new Map<string, Totals>();
+  readonly bridgeStatesByTenant = new Map<string, Totals>();
   /** The keys that are not counted yet, or undefined if there are none. */
   private rest: Boundary | undefined;
   private readonly prefixes: RetainedPrefixes | undefined;
@@ -31,8 +36,16 @@ export class TenantTotals {
     return this.rest === undefined;
   }
 
+  /** The number of the states of bridges, of all tenants. */
+  get bridgeStates(): number {
+    let count = 0;
+    for (const { messages } of this.bridgeStatesByTenant.values()) count += messages;
+    return count;
+  }
+
   reset(boundary: Boundary): void {
     this.byTenant.clear();
+    this.bridgeStatesByTenant.clear();
     this.rest = boundary;
   }
 
@@ -66,10 +79,11 @@ export class TenantTotals {
 
   private add(tenant: string, key: Uint8Array, messages: number, bytes: number): void {
     if (messages > 0) this.prefixes?.add(tenant, key, kindAt(key) + 1);
-    let totals = this.byTenant.get(tenant);
-    if (totals === undefined) this.byTenant.set(tenant, (totals = { messages: 0, bytes: 0 }));
+    const byTenant = isBridgeStateKey(key) ? this.bridgeStatesByTenant : this.byTenant;
+    let totals = byTenant.get(tenant);
+    if (totals === undefined) byTenant.set(tenant, (totals = { messages: 0, bytes: 0 }));
     totals.messages += messages;
     totals.bytes += bytes;
-    if (totals.messages === 0) this.byTenant.delete(tenant);
+    if (totals.messages === 0) byTenant.delete(tenant);
   }
 }

@@ -223,3 +223,30 @@ it.skipIf(lacksCommit(EIGHTH_RELEASE))(
     await eventually(() => expect(connect(eighth, { version: 5 })).rejects.toThrow());
   },
 );
+
+it('the state of a bridge neither blocks a restore nor uses a quota', { tags: 'smoke' }, async () => {
+  const original = await openAlone();
+  await leaveSubscribed(original, 'backend', 'site/#');
+  await run(original, 'backup', file);
+  const [{ broker }] = await openCluster([undefined]);
+  const site = await connect(broker, { version: 5 });
+  const retain = (topic: string) => site.publish(topic, '1', { qos: 1, retain: true });
+  const api = new ApiClient(broker);
+  const expectStates = (count: number) =>
+    eventually(async () => {
+      const { items } = (await api.send('GET /api/v1/retained?filter=$SYS/broker/connection/%23')).body;
+      expect(items).toHaveLength(count);
+    });
+  await retain('$SYS/broker/connection/plant/state');
+  await expectStates(1);
+  expect(await run(broker, 'restore', file)).toContain('restored');
+
+  await run(broker, 'tenants', 'set', 'default', 'quotas.retainedMessagesMax=1');
+  await retain('site/first');
+  await retain('$SYS/broker/connection/shop/state');
+  await expectStates(2);
+  expect((await api.send('GET /api/v1/retained')).body.items).toMatchObject([{ topic: 'site/first' }]);
+  expect(
+    await api.status('POST /api/v1/publish', { topic: 'site/second', payload: '1', qos: 1, retain: true }),
+  ).toBe(503);
+});

@@ -2,9 +2,11 @@
 import { expect, it } from 'vitest';
 import { OP, STATUS } from '../../src/contract/contract.js';
 import { WILL_ID_MIN, writeDeduplicationId } from '../../src/contract/will.js';
+import { MemoryEngine } from '../../src/kv/engine/memory-engine.js';
 import { SERVICE } from '../../src/kv/keys.js';
 import { keyWords } from '../../src/ops/storage/ranges.js';
-import { StoreHarness } from '../kv/store-harness.js';
+import { Admissions, BRIDGE_STATES_BYTES } from '../../src/retain/admission.js';
+import { message, StoreHarness, TENANT } from '../kv/store-harness.js';
 import { cases, SEED } from '../seed.js';
 import { SeededRandom } from '../sim/random.js';
 import { page, set, setRequest } from './retain-calls.js';
@@ -91,4 +93,34 @@ it('a limit that is lowered below the usage keeps states that change a little', 
   for (const topic of TOPICS) set(store, topic, 'offline');
   expect(TOPICS.map(topic => served(store, topic))).toEqual(TOPICS.map(() => 'offline'));
   expect([set(store, 'new', 'x'), set(store, 'a', 'x'.repeat(100))]).toEqual([STATUS.LIMIT, STATUS.LIMIT]);
+});
+
+it('the states of bridges are admitted beyond a quota, but not without a bound', () => {
+  const bridgeStatesByTenant = new Map([[TENANT, { messages: 5, bytes: 0 }]]);
+  const byTenant = new Map([[TENANT, { messages: 3, bytes: 300 }]]);
+  const proposer = {
+    coprocessors: [{ bytes: 0, tenants: { byTenant, bridgeStatesByTenant } }],
+    unappliedBytes: 0,
+  };
+  const admissions = new Admissions(new MemoryEngine(), { messagesMax: 2 ** 40, bytesMax: 2 ** 40 });
+  const decide = (topic: string, retainedMessagesMax: number) => {
+    const quotas = { retainedMessagesMax, retainedBytesMax: 2 ** 30 };
+    const request = {
+      tenant: TENANT,
+      message: message(topic, '1'),
+      messageBytes: 50,
+      deduplicationId: 0,
+      quotas,
+    };
+    const decision = admissions.decide(request, proposer as never);
+    return typeof decision === 'string' ? decision : 'admitted';
+  };
+  const state = '$SYS/broker/connection/plant/state';
+  expect([decide(state, 3), decide('plant', 3), decide('plant', 4)]).toEqual([
+    'admitted',
+    'retainedMessages',
+    'admitted',
+  ]);
+  bridgeStatesByTenant.get(TENANT)!.bytes = BRIDGE_STATES_BYTES;
+  expect([decide(state, 5), decide(state, 6)]).toEqual(['retainedMessages', 'admitted']);
 });

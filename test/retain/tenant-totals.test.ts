@@ -6,11 +6,14 @@ import { wholeService } from '../../src/kv/kv.js';
 import { TenantTotals } from '../../src/retain/tenant-totals.js';
 import { topicKey } from '../../src/retain/topic-key.js';
 
+const keyOf = (tenant: string, topic: string) =>
+  topicKey(new ByteWriter(32), SERVICE.RETAINED, tenant, KIND_TOPIC, Buffer.from(topic)).copy();
+
 it('counts each retained message once, although messages change before and behind the count', () => {
   const engine = new MemoryEngine();
   const totals = new TenantTotals();
   const add = (tenant: string, topic: string) => {
-    const key = topicKey(new ByteWriter(32), SERVICE.RETAINED, tenant, KIND_TOPIC, Buffer.from(topic)).copy();
+    const key = keyOf(tenant, topic);
     engine.write(
       writer => writer.put(key, Buffer.alloc(1)),
       () => undefined,
@@ -30,4 +33,22 @@ it('counts each retained message once, although messages change before and behin
     b: before,
     c: { messages: 2 },
   });
+});
+
+it("counts the states of bridges apart from their tenant's messages, also after a restart", () => {
+  const engine = new MemoryEngine();
+  const totals = new TenantTotals();
+  for (const topic of ['$SYS/broker/connection/plant/state', '$SYS/broker/connections', 'plant']) {
+    const key = keyOf('a', topic);
+    engine.write(
+      writer => writer.put(key, Buffer.alloc(1)),
+      () => undefined,
+    );
+    totals.change('a', key, 1, key.length + 1);
+  }
+  const counts = () => [totals.byTenant.get('a')!.messages, totals.bridgeStates];
+  expect(counts()).toEqual([2, 1]);
+  totals.reset(wholeService(SERVICE.RETAINED));
+  totals.step(engine);
+  expect(counts()).toEqual([2, 1]);
 });

@@ -37,7 +37,7 @@ export interface RangeStatus {
   readonly start: Uint8Array;
   readonly range: number;
   readonly appliedIndex: number;
-  /** The number of sessions or retained messages. It is exact only if the query has a source. */
+  /** The number of sessions or retained messages, without the states of bridges. It is exact only if the query has a source. */
   readonly held: number;
   readonly steps: number;
   /** The number of the source's sessions that the range had already. */
@@ -143,7 +143,10 @@ export class Survey {
       start: replica.heldBoundary!.start,
       range: replica.rangeId,
       appliedIndex: replica.appliedIndex,
-      held: coprocessor instanceof InboxCoprocessor ? coprocessor.tally.total.sessions : coprocessor.messages,
+      held:
+        coprocessor instanceof InboxCoprocessor
+          ? coprocessor.tally.total.sessions
+          : coprocessor.messages - coprocessor.tenants.bridgeStates,
       steps: coprocessor.importProgress.stepsOf(source, this.engine),
       merged: coprocessor instanceof InboxCoprocessor ? coprocessor.importer.mergedOf(source) : 0,
       placement: coprocessor.placements.of(tenant),

@@ -128,16 +128,17 @@ describe.skipIf(process.getuid?.() !== 0 && lacks('root, to mount a small disk')
     let sent = 0;
     const publish = () => publisher.publish('news', `${sent++}`.padEnd(100_000), { qos: 1 });
     while (sent < 200) await publish();
-    for (let night = 0; night < 7; night++) {
-      expect(await backup('--keep', '7', backups)).toMatchObject({
-        code: 0,
-        stderr: expect.stringContaining('own disk'),
-      });
+    const complaints: string[] = [];
+    for (let night = 0; night < 8; night++) {
+      const { code, stderr } = await backup('--keep', '8', backups);
+      expect(code, stderr).toBe(0);
+      complaints.push(stderr);
       await publish();
     }
+    expect([complaints[0], complaints[7]]).toEqual(['', expect.stringContaining('fewer backups are kept')]);
     const kept = files();
     expect(kept.length).toBeGreaterThan(1);
-    expect(kept.length).toBeLessThan(7);
+    expect(kept.length).toBeLessThan(8);
 
     leaveFree(2 * statSync(join(backups, kept[0])).size + 4 * MIB, 'other');
     expect(await backup('--keep', '7', backups)).toMatchObject({
@@ -153,6 +154,48 @@ describe.skipIf(process.getuid?.() !== 0 && lacks('root, to mount a small disk')
     const received = await (await connect(broker, reader)).receiveTexts(sent);
     expect(received.map(Number)).toEqual([...received.keys()]);
   });
+
+  it.each([
+    { queues: 'a backlog', sessions: 1, freeMib: 56 },
+    { queues: 'queues within their limits', sessions: 4, freeMib: 40 },
+  ])(
+    'a backup that costs no message is written beside $queues, with a warning',
+    async ({ sessions, freeMib }) => {
+      const dataDir = join(backups, 'data');
+      const broker = await openAlone(undefined, { 'node.dataDir': dataDir, 'threads.apply': 1 });
+      const readers = Array.from(
+        { length: sessions },
+        (_, at) => ({ version: 4, clean: false, clientId: `reader-${at}` }) as const,
+      );
+      for (const reader of readers) {
+        const absent = await connect(broker, reader);
+        await absent.subscribe(reader.clientId, { qos: 1 });
+        await absent.disconnect();
+      }
+      const publisher = await connect(broker, { version: 5 });
+      let sent = 0;
+      const publish = () =>
+        publisher.publish(`reader-${sent % sessions}`, `${sent++}`.padEnd(100_000), { qos: 1 });
+      while (sent < 200) await publish();
+      // The restart writes all messages to the data file, so that the free space stays as the test leaves it.
+      await broker.restart();
+      const api = new ApiClient(broker);
+      await eventually(async () => {
+        const { queuedDiskBytes, hasBacklogs } = (await api.send('GET /api/v1/backups')).body;
+        expect([queuedDiskBytes > 20_000_000, hasBacklogs]).toEqual([true, sessions === 1]);
+      });
+      leaveFree(freeMib * MIB, 'other');
+      expect(
+        await runCli(['backup', '--keep', '7', backups, '--set', `node.dataDir=${dataDir}`]),
+      ).toMatchObject({
+        code: 0,
+        stderr: expect.stringContaining('space is short'),
+      });
+      await (await connect(broker, { version: 5 })).publish('reader-0', 'later', { qos: 1 });
+      const received = await (await connect(broker, readers[0])).receiveTexts(200 / sessions + 1);
+      expect(received.at(-1)).toBe('later');
+    },
+  );
 });
 
 it.skipIf(lacksProgram('openssl'))(

@@ -32,12 +32,16 @@ A backup contains all persistent sessions with their subscriptions and waiting m
 the cluster's map and its rules. It is made while the broker serves. "shoalmq restore" loads it.
 
 The command checks every record of the file. Only then does it record the backup in the cluster, and delete older files.
-Write backups to another disk than the node's. On the same disk, --keep gives way to the queues: it keeps fewer, or fails.
+Write backups to another disk than the node's. On the same disk, --keep gives way to the queues: it keeps fewer files,
+and fails if the new one would cost queued messages.
 
 Exit code 0: all is done. 1: it is not; a line says why.`;
 
 const UNREADABLE_REMEDY =
   'No backup was written. Delete that record, or add --partial to save all other data.';
+
+/** The next run is expected to need this multiple of the file's size, for its spool (state/spool.ts) and for growth. */
+const NEXT_RUN_FACTOR = 1.25;
 
 interface BackupOptions extends NodeRequestOptions {
   partial?: true;
@@ -87,7 +91,8 @@ async function rotate(
   port: AdminPort,
   disk: SharedDisk | undefined,
 ): Promise<void> {
-  if (disk !== undefined)
+  // cron mails whatever a job writes, so only a person gets this advice.
+  if (disk !== undefined && process.stderr.isTTY)
     complain(
       "the backups are on the node's own disk, so they take room from its queues; choose another disk",
     );
@@ -105,17 +110,21 @@ async function rotate(
     );
   await recordInCluster(port, file, bytes, older.fuller.length === 0);
   printDeleted(await deleteParts(file));
-  // The next run needs up to twice the size of its file.
-  await deleteOlder(older, disk === undefined ? 0 : 2 * bytes - (await disk.spareBytes()));
+  await deleteOlder(older, disk === undefined ? 0 : NEXT_RUN_FACTOR * bytes - (await disk.spareBytes()));
 }
 
-/** Deletes the outdated backups, and as many further ones as it takes to free `lackingBytes`. */
+/** Deletes the outdated backups, and as many further ones as it takes to free `lackingBytes`, if they have that much. */
 async function deleteOlder({ outdated, spare }: OlderBackups, lackingBytes: number): Promise<void> {
-  const displaced = (await firstWith(lackingBytes, [...outdated, ...spare])).slice(outdated.length);
+  const enough = await firstWith(lackingBytes, [...outdated, ...spare]);
+  const displaced = enough?.slice(outdated.length) ?? [];
   await deleteAll([...outdated, ...displaced]);
   printDeleted([...outdated, ...displaced]);
   if (displaced.length > 0)
     complain("fewer backups are kept than --keep asks for, because the node's queues need the room");
+  if (enough === undefined)
+    complain(
+      "space is short on the node's disk: its queues may stop growing, and the next backup may fail; choose another disk",
+    );
 }
 
 function printDeleted(files: readonly string[]): void {

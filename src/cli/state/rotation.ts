@@ -52,8 +52,8 @@ export async function olderBackups(newest: string, keep: number): Promise<OlderB
   return older;
 }
 
-/** Returns the first files that together have at least `bytes`, or all of them. */
-export async function firstWith(bytes: number, files: readonly string[]): Promise<string[]> {
+/** Returns the first files that together have at least `bytes`, or undefined if all of them have less. */
+export async function firstWith(bytes: number, files: readonly string[]): Promise<string[] | undefined> {
   const chosen: string[] = [];
   let chosenBytes = 0;
   for (const file of files) {
@@ -61,7 +61,7 @@ export async function firstWith(bytes: number, files: readonly string[]): Promis
     chosen.push(file);
     chosenBytes += (await stat(file).catch(fail)).size;
   }
-  return chosen;
+  return chosenBytes >= bytes ? chosen : undefined;
 }
 
 export async function deleteAll(files: readonly string[]): Promise<void> {

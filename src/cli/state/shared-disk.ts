@@ -8,15 +8,23 @@ import type { Room } from './backup-file.js';
 import { isUnknownRoute } from './record-import.js';
 
 /** A backlog stops growing when the free space falls to 1.25 times the queues (inbox/backlog/capacity-grants.ts). */
-const FREE_BYTES_PER_QUEUED = 1.5;
+const FREE_BYTES_PER_QUEUED = 1.25;
 const MEASURE_EACH_MS = 1_000;
+
+/** The free space that a node needs. */
+interface Demand {
+  /** With less, no queue can grow beyond its limits. */
+  readonly growthBytes: number;
+  /** With less, messages are lost now. Queues within their limits need only the node's reserve. */
+  readonly neededBytes: number;
+}
 
 /** A disk that has both a backup and the node's data. The backup must leave the free space that the queues need. */
 export class SharedDisk implements Room {
   private readonly file: string;
   private readonly dataDir: string;
   private readonly port: AdminPort;
-  private neededBytes = 0;
+  private demand: Demand = { growthBytes: 0, neededBytes: 0 };
   private measuredMs = Number.NEGATIVE_INFINITY;
 
   private constructor(file: string, dataDir: string, port: AdminPort) {
@@ -31,26 +39,33 @@ export class SharedDisk implements Room {
     return isShared ? new SharedDisk(file, dataDir, port) : undefined;
   }
 
-  /** Returns the free space that the node does not need. It is negative if the node lacks some. */
+  /** Returns the free space beyond what the present queues need in order to grow. It is negative if they lack some. */
   async spareBytes(): Promise<number> {
-    if (performance.now() - this.measuredMs >= MEASURE_EACH_MS) {
-      // A node of a large cluster has only a part of the queues, and stores a message for many sessions once.
-      const queuedBytes = Math.min(await queuedDiskBytesOf(this.port), bytesIn(this.dataDir));
-      this.neededBytes = FREE_BYTES_PER_QUEUED * queuedBytes + 2 * reserveBytesOf(this.dataDir);
-      this.measuredMs = performance.now();
-    }
-    return freeBytesOf(this.dataDir) - this.neededBytes;
+    return freeBytesOf(this.dataDir) - (await this.measure()).growthBytes;
   }
 
-  /** @throws ShoalError SHOAL_STORAGE_FULL unless the node can spare this much. */
+  /** @throws ShoalError SHOAL_STORAGE_FULL if the node would drop or refuse messages without this much space. */
   async require(bytes: number): Promise<void> {
-    if ((await this.spareBytes()) >= bytes) return;
-    const needed = `${Math.ceil(this.neededBytes / 2 ** 20)} MiB`;
+    const { neededBytes } = await this.measure();
+    if (freeBytesOf(this.dataDir) - bytes >= neededBytes) return;
+    const needed = `${Math.ceil(neededBytes / 2 ** 20)} MiB`;
     throw new ShoalError(
       'SHOAL_STORAGE_FULL',
       `not enough disk space for ${this.file}: the node on the same disk needs ${needed} free for its messages`,
       { remedy: 'Write backups to another disk, or move older ones away.' },
     );
+  }
+
+  private async measure(): Promise<Demand> {
+    if (performance.now() - this.measuredMs < MEASURE_EACH_MS) return this.demand;
+    const { queuedDiskBytes = 0, hasBacklogs = true } = await queuesOf(this.port);
+    // A node of a large cluster has only a part of the queues, and stores a message for many sessions once.
+    const queuedBytes = Math.min(queuedDiskBytes, bytesIn(this.dataDir));
+    const reserveBytes = 2 * reserveBytesOf(this.dataDir);
+    const growthBytes = FREE_BYTES_PER_QUEUED * queuedBytes + reserveBytes;
+    this.demand = { growthBytes, neededBytes: hasBacklogs ? growthBytes : reserveBytes };
+    this.measuredMs = performance.now();
+    return this.demand;
   }
 }
 
@@ -70,12 +85,14 @@ function poolOf(path: string): string | undefined {
   return disk?.type === 'btrfs' ? disk.device : undefined;
 }
 
-/** Releases up to 0.9.0 do not report this. */
-async function queuedDiskBytesOf(port: AdminPort): Promise<number> {
+/** Releases up to 0.9.0 report neither field, and 0.10.0 only the first. */
+async function queuesOf(
+  port: AdminPort,
+): Promise<{ queuedDiskBytes?: number | undefined; hasBacklogs?: boolean | undefined }> {
   try {
-    return (await call(port, 'GET /api/v1/backups')).queuedDiskBytes ?? 0;
+    return await call(port, 'GET /api/v1/backups');
   } catch (error) {
-    if (isUnknownRoute(error)) return 0;
+    if (isUnknownRoute(error)) return {};
     throw error;
   }
 }

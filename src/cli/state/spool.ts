@@ -4,20 +4,26 @@ import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { piecesOf } from './file-pieces.js';
 import { FlushingWriter } from './flushing-writer.js';
 
-/** Each file is freed once it has been read, so a copy of the spool needs only this much more disk space. */
-const FILE_BYTES = 64 * 1024 * 1024;
+/**
+ * Each file is freed once it has been read, so a copy of the spool needs only the disk space of one file more. A file has
+ * this share of the bytes before it, within these bounds.
+ */
+const FILE_SHARE = 1 / 16;
+const FILE_BYTES_MIN = 1024 * 1024;
+const FILE_BYTES_MAX = 64 * 1024 * 1024;
 
 /** Keeps bytes on disk until they are read once. Its files are unlinked at once, so that the end of the process frees them. */
 export class Spool {
   private readonly path: string;
-  private readonly fileBytes: number;
+  private readonly fileBytesMax: number;
   private readonly handles: FileHandle[] = [];
   private output: FlushingWriter | undefined;
+  private bytes = 0;
   private freeBytes = 0;
 
-  constructor(path: string, fileBytes = FILE_BYTES) {
+  constructor(path: string, fileBytesMax = FILE_BYTES_MAX) {
     this.path = path;
-    this.fileBytes = fileBytes;
+    this.fileBytesMax = fileBytesMax;
   }
 
   async write(bytes: Uint8Array): Promise<void> {
@@ -27,9 +33,10 @@ export class Spool {
       this.handles.push(await open(path, 'wx+', PRIVATE_FILE));
       this.output = new FlushingWriter(this.handles.at(-1)!);
       await rm(path);
-      this.freeBytes = this.fileBytes;
+      this.freeBytes = Math.min(this.fileBytesMax, Math.max(FILE_BYTES_MIN, FILE_SHARE * this.bytes));
     }
     await this.output!.write(bytes);
+    this.bytes += bytes.length;
     this.freeBytes -= bytes.length;
   }
 

@@ -24,6 +24,10 @@ export const backupsSchema = model('Backups', {
     .number()
     .optional()
     .describe("The estimated disk space of the cluster's queues, for which a backup leaves room."),
+  hasBacklogs: z
+    .boolean()
+    .optional()
+    .describe('True if a queue has grown beyond its limits into free disk space.'),
 });
 type BackupsReport = Data<typeof backupsSchema>;
 

@@ -35,8 +35,7 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
       role: 'viewer',
       scope: 'cluster',
       response: backupsSchema,
-      handle: () =>
-        ok({ ...reportBackups(sources.records, context), queuedDiskBytes: queuedDiskBytesOf(context) }),
+      handle: () => ok({ ...reportBackups(sources.records, context), ...reportQueues(context) }),
     }),
     route({
       method: 'PUT',
@@ -64,9 +63,12 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
   ];
 }
 
-function queuedDiskBytesOf({ use }: FeatureContext): number {
+function reportQueues({ use }: FeatureContext): { queuedDiskBytes: number; hasBacklogs: boolean } {
   const { total } = use(tenantsFeature).exchange;
-  return diskBytesOf(total[STATISTIC.QUEUED_MESSAGES] ?? 0, total[AMOUNT.QUEUED_BYTES] ?? 0);
+  return {
+    queuedDiskBytes: diskBytesOf(total[STATISTIC.QUEUED_MESSAGES] ?? 0, total[AMOUNT.QUEUED_BYTES] ?? 0),
+    hasBacklogs: (total[STATISTIC.GROWN_CONNECTED] ?? 0) + (total[STATISTIC.GROWN_OTHERS] ?? 0) > 0,
+  };
 }
 
 const STATE_ROUTES = [

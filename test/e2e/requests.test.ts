@@ -79,6 +79,22 @@ it("a named topic serves one call, which gets a new retained message, but no sto
   await eventually(async () => expect(await isHeard(responseTopic)).toBe(false));
 });
 
+it('a call may ignore the retained status that a device publishes on its response topic', async () => {
+  const { device, topic, responseTopic } = await newDevice({ version: 4 });
+  const calls = [
+    async () => textOf(await ask({ topic, responseTopic, ignoreRetained: true })),
+    async () =>
+      (await api.run('request', topic, '--response-topic', responseTopic, '--ignore-retained')).stdout,
+  ];
+  for (const call of calls) {
+    const response = call();
+    await device.receive();
+    device.post(responseTopic, 'status', { retain: true });
+    device.post(responseTopic, 'answer');
+    expect(await response).toBe('answer');
+  }
+});
+
 it('a JSON field tells the responses of MQTT 3 apart, and is added without another change', async () => {
   const { device, ...topics } = await newDevice({ version: 4 });
   const askWith = (payload: string) => ask({ ...topics, payload, correlationField: 'id' });

@@ -197,8 +197,18 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     const folder = process.env.SHOALMQ_SCREENSHOTS;
     if (folder !== undefined) await page.screenshot({ path: join(folder, 'request.png') });
 
+    const plug = await connect(broker, { version: 4 });
+    await plug.subscribe('plug');
+    await page.getByLabel('JSON field').fill('');
+    await page.getByLabel('Ignore retained messages').check();
+    await send('plug');
+    await plug.receive();
+    plug.post('meter/result', 'a periodic status', { retain: true });
+    plug.post('meter/result', 'switched on');
+    await response.getByText('switched on').waitFor();
+
     await send('nobody');
     expect(await page.getByRole('alert').textContent()).toContain('No connected client');
-    expect(await response.textContent()).not.toContain('bold');
+    expect(await response.textContent()).not.toContain('switched on');
   });
 });

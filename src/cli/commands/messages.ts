@@ -82,6 +82,7 @@ interface RequestOptions extends Omit<PublishOptions, 'retain' | 'expiry' | 'cor
   readonly timeout: number;
   readonly correlationField?: string;
   readonly requireCorrelationData?: true;
+  readonly ignoreRetained?: true;
 }
 
 interface DeleteOptions extends TenantOptions {
@@ -180,6 +181,7 @@ function addRequest(program: Command, requests: TenantRequests): void {
       'a JSON field that the device copies; it is added if the payload lacks it',
     )
     .option('--require-correlation-data', 'ignore messages on the response topic that lack Correlation Data')
+    .option('--ignore-retained', 'ignore messages with the retain flag, such as a periodic status')
     .addOption(new Option('-q, --qos <qos>', 'quality of service').choices(['0', '1', '2']).default('0'))
     .option('--content-type <type>', 'Content Type')
     .option('--property <name=value>', 'a User Property; can be repeated', addProperty)
@@ -194,6 +196,7 @@ function addRequest(program: Command, requests: TenantRequests): void {
         responseTopic,
         correlationField,
         requireCorrelationData,
+        ignoreRetained: options.ignoreRetained,
         properties: { contentType, userProperties: options.property },
       };
       printPayload(

@@ -2,7 +2,7 @@ import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant } from '../session.js';
-import { Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
+import { Checkbox, Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
 import { Card, Empty, Heading, Name } from '../widgets/layout.js';
 import { Message, type StoredMessage } from '../widgets/message.js';
 import { payloadIn } from './topic.js';
@@ -26,6 +26,7 @@ export function RequestPage({ params }: PageProps): VNode {
         timeoutSeconds: Number(values.timeout),
         responseTopic: values.responseTopic,
         correlationField: values.correlationField || undefined,
+        ignoreRetained: values.ignoreRetained !== undefined || undefined,
       };
       setState({ response: await call('POST /api/v1/request', { tenant, body }) });
     } catch (error) {
@@ -76,15 +77,22 @@ export function RequestPage({ params }: PageProps): VNode {
 
 function ResponseFields(): VNode {
   return (
-    <div class="inline">
-      <Input
-        label="Response topic"
-        name="responseTopic"
-        blanks="ask"
-        placeholder="devices/lamp/result"
-        required
-      />
-      <Input label="JSON field that the device copies (optional)" name="correlationField" placeholder="id" />
-    </div>
+    <>
+      <div class="inline">
+        <Input
+          label="Response topic"
+          name="responseTopic"
+          blanks="ask"
+          placeholder="devices/lamp/result"
+          required
+        />
+        <Input
+          label="JSON field that the device copies (optional)"
+          name="correlationField"
+          placeholder="id"
+        />
+      </div>
+      <Checkbox label="Ignore retained messages, such as a periodic status" name="ignoreRetained" />
+    </>
   );
 }

@@ -1,5 +1,4 @@
 import type { PublishResult } from '../../clients/clients.js';
-import { counted, quote } from '../../clients/words.js';
 import type { MainThread } from '../../control/worker.js';
 import { publish } from '../../mqtt/operator/operator-publisher.js';
 import type { Shard } from '../../mqtt/shard.js';
@@ -11,12 +10,16 @@ import {
   publishedMessageOf,
   type RequestFailure,
   type RequestOutcome,
-  SUBSCRIBE_MS_MAX,
+  type TimedRequest,
+  timedOut,
 } from './thread-messages.js';
 
-const NOT_SUBSCRIBED: RequestFailure = {
+/** A call waits for at most this share of its remaining time until all nodes know its subscription. */
+const SUBSCRIBE_SHARE = 1 / 3;
+
+const TOO_BUSY: RequestFailure = {
   kind: 'unavailable',
-  message: `the node could not subscribe to the response topic in time, so ${NOT_SENT}`,
+  message: `the node was too busy to publish within the time-out, so ${NOT_SENT}`,
 };
 
 const FAILURES: Partial<Record<PublishResult, RequestFailure>> = {
@@ -49,12 +52,12 @@ export class Exchanges {
     this.main = main;
   }
 
-  async run(request: DeviceRequest): Promise<RequestOutcome> {
-    const { tenant, responseTopic, correlationDataBase64 } = request;
+  async run(timed: TimedRequest): Promise<RequestOutcome> {
+    const { tenant, responseTopic, correlationDataBase64 } = timed.request;
     const key = `${tenant}\0${responseTopic}`;
     const topic =
       this.topics.get(key) ?? this.inTurn(() => new ResponseTopic(this.shard, tenant, responseTopic));
-    const exchange = new TimedExchange(request);
+    const exchange = new TimedExchange(timed);
     this.topics.set(key, topic);
     this.byCorrelationData.set(correlationDataBase64, exchange);
     topic.exchanges.add(exchange);
@@ -77,12 +80,12 @@ export class Exchanges {
   }
 
   private async send(exchange: TimedExchange, topic: ResponseTopic): Promise<void> {
-    await topic.subscribed;
+    await atMost(SUBSCRIBE_SHARE * exchange.leftMs, topic.subscribed);
     await (this.nextTurn ??= this.main.ownTurn().finally(() => (this.nextTurn = undefined)));
     if (exchange.state === 'ended') return;
     const { request } = exchange;
-    exchange.onSent();
-    const messages = [publishedMessageOf(request)];
+    exchange.state = 'sent';
+    const messages = [publishedMessageOf(request, Math.max(1, Math.ceil(exchange.leftMs / 1_000)))];
     const published = await this.inTurn(() => publish(this.shard, { tenant: request.tenant, messages }));
     if (published.kind !== 'ok')
       return exchange.end({ ...published, kind: published.kind === 'invalid' ? 'invalid' : 'conflict' });
@@ -107,18 +110,19 @@ class TimedExchange implements Exchange {
   state: Exchange['state'] = 'subscribing';
   ignored = 0;
   private resolve!: (outcome: RequestOutcome) => void;
-  private timer = setTimeout(() => this.end(NOT_SUBSCRIBED), SUBSCRIBE_MS_MAX).unref();
+  private readonly endMs: number;
+  private readonly timer: NodeJS.Timeout;
 
-  constructor(request: DeviceRequest) {
+  constructor({ request, leftMs }: TimedRequest) {
     this.request = request;
     this.outcome = new Promise(resolve => (this.resolve = resolve));
+    this.endMs = performance.now() + leftMs;
+    const expire = () => this.end(this.state === 'sent' ? timedOut(request, this.ignored) : TOO_BUSY);
+    this.timer = setTimeout(expire, leftMs).unref();
   }
 
-  /** The time-out begins only now, so that it ends when the message expires. */
-  onSent(): void {
-    this.state = 'sent';
-    clearTimeout(this.timer);
-    this.timer = setTimeout(() => this.end(timedOut(this)), this.request.timeoutSeconds * 1_000).unref();
+  get leftMs(): number {
+    return this.endMs - performance.now();
   }
 
   end(outcome: RequestOutcome): void {
@@ -128,8 +132,9 @@ class TimedExchange implements Exchange {
   }
 }
 
-function timedOut({ request: { responseTopic, timeoutSeconds }, ignored }: Exchange): RequestFailure {
-  const silence = `no response came on ${quote(responseTopic)} within ${timeoutSeconds} s; ${MAY_HAVE_ARRIVED}`;
-  const others = `. The node ignored ${counted(ignored, 'message')} there, for a missing or different id, or as a repeat`;
-  return { kind: 'timed-out', message: ignored === 0 ? silence : silence + others };
+/** Resolves with `work`, or after `waitMs` without it. */
+async function atMost(waitMs: number, work: Promise<unknown>): Promise<void> {
+  let timer: NodeJS.Timeout | undefined;
+  await Promise.race([work, new Promise(resolve => (timer = setTimeout(resolve, waitMs).unref()))]);
+  clearTimeout(timer);
 }

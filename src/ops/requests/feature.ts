@@ -12,7 +12,8 @@
  * A request and its response are ordinary messages, so the device may be on any node, of any release.
  *
  * Invariants
- * - A request is published at most once, and only when all nodes that can be reached know the subscription.
+ * - A request is published at most once, when all nodes that answer in time know the subscription.
+ * - The time-out covers the whole call. The waits for other nodes take at most half of it.
  * - A request expires with its time-out. It is never retained or delayed.
  * - A message answers at most one call, of its own tenant, and only after that call's request was published.
  * - A call lives only in memory, and ends with its node.

@@ -18,19 +18,19 @@ export interface Reservation {
 export class Reservations {
   /** The reservations of this node's calls. The value is false while the other nodes are being asked. */
   private readonly own = new Map<Reservation, boolean>();
-  private readonly othersObject: (wanted: Reservation) => Promise<boolean>;
+  private readonly othersObject: (wanted: Reservation, waitMs: number) => Promise<boolean>;
 
-  constructor(othersObject: (wanted: Reservation) => Promise<boolean>) {
+  constructor(othersObject: (wanted: Reservation, waitMs: number) => Promise<boolean>) {
     this.othersObject = othersObject;
   }
 
-  /** Returns whether the call may be sent. It must be released in either case. */
-  async reserve(wanted: Reservation): Promise<boolean> {
+  /** Returns whether the call may be sent. It must be released in either case. The other nodes have `waitMs` to object. */
+  async reserve(wanted: Reservation, waitMs: number): Promise<boolean> {
     if (this.rivalsOf(wanted).length > 0) return false;
     // No call takes a message with the Correlation Data of another.
     if (wanted.match.by !== 'correlation-data') {
       this.own.set(wanted, false);
-      if ((await this.othersObject(wanted)) || !this.own.has(wanted)) return false;
+      if ((await this.othersObject(wanted, waitMs)) || !this.own.has(wanted)) return false;
     }
     this.own.set(wanted, true);
     return true;

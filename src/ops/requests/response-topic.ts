@@ -76,10 +76,11 @@ export class ResponseTopic implements Subscriber {
   }
 
   /** Correlation Data decides whenever a message has some. */
-  private exchangeOf({ properties, payload }: Message): Exchange | undefined {
+  private exchangeOf({ properties, payload, retain }: Message): Exchange | undefined {
     const { correlationDataBase64 } = decodeProperties(bufferOf(properties));
     let fields: Readonly<Record<string, unknown>> | undefined;
-    const answers = ({ match, correlationDataBase64: own }: DeviceRequest) => {
+    const answers = ({ match, correlationDataBase64: own, ignoreRetained }: DeviceRequest) => {
+      if (retain && ignoreRetained) return false;
       if (correlationDataBase64) return correlationDataBase64 === own;
       if (match.by !== 'field') return match.by === 'topic';
       fields ??= fieldsOf(bufferOf(payload).toString()) ?? {};

@@ -31,7 +31,12 @@ const newRequest = z
       .int()
       .default(0)
       .describe('Above 0, MQTT repeats a delivery that has begun, even after the time-out.'),
-    timeoutSeconds: z.int().min(1).max(60).default(10).describe('The request expires after this time.'),
+    timeoutSeconds: z
+      .int()
+      .min(1)
+      .max(60)
+      .default(10)
+      .describe('The call ends, and the request expires, after this time.'),
     responseTopic: z
       .string()
       .optional()
@@ -48,6 +53,10 @@ const newRequest = z
       .boolean()
       .optional()
       .describe('Ignores messages on responseTopic that lack Correlation Data, so that calls can share it.'),
+    ignoreRetained: z
+      .boolean()
+      .optional()
+      .describe('Ignores messages with the retain flag, such as a periodic status on responseTopic.'),
     properties: properties
       .pick({ payloadFormatIndicator: true, contentType: true, userProperties: true })
       .strict()
@@ -120,6 +129,7 @@ function requestOf(body: NewRequest, tenant: string, ownTopic: string, limits: C
     correlationDataBase64: Buffer.from(newId()).toString('base64'),
     timeoutSeconds,
     match: { by: responseTopic === undefined || body.requireCorrelationData ? 'correlation-data' : 'topic' },
+    ignoreRetained: body.ignoreRetained,
   };
   const request = correlationField === undefined ? plain : matchedByField(plain, correlationField);
   checkMessage(publishedMessageOf(request), limits);

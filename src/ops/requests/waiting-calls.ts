@@ -9,7 +9,7 @@ import {
   MAY_HAVE_ARRIVED,
   NOT_SENT,
   type RequestOutcome,
-  SUBSCRIBE_MS_MAX,
+  timedOut,
 } from './thread-messages.js';
 
 interface Load {
@@ -23,11 +23,12 @@ export const TENANT_LOAD_MAX: Readonly<Load> = { calls: 500, bytes: 16 * MIB };
 /** The calls leave half of a thread's questions (control/threads.ts) to the other features. */
 export const NODE_LOAD_MAX: Readonly<Load> = { calls: 2_000, bytes: 64 * MIB };
 
-/** The mqtt thread ends each call itself. It is given this much longer before it counts as stalled. */
-const GRACE_MS = 2_000;
+/** The mqtt thread ends each call at its time-out. If that thread or its node is stalled, the call ends this much later. */
+const GRACE_MS = 500;
 
-/** A call waits this long for the objection of another node. */
+/** A call waits this long for the objection of another node, but at most for this share of its time-out. */
 const OBJECTION_MS_MAX = 3_000;
+const OBJECTION_SHARE = 1 / 4;
 
 const TAKEN: RequestOutcome = {
   kind: 'conflict',
@@ -60,15 +61,15 @@ export class WaitingCalls {
       request: objectOf<Reservation>(),
       response: z.object({ objects: z.boolean() }),
       handle: foreign => ({ objects: this.reservations.objectsTo(foreign) }),
-      deadlineMs: OBJECTION_MS_MAX,
     });
     const options = { groups: rpc.groups, isResponding: services.mqtt.enabled };
     this.context = context;
     const requests = context.nodes.serve('requests', { ask, reserve }, options);
     this.remote = requests.ask;
-    this.reservations = new Reservations(async wanted => {
+    this.reservations = new Reservations(async (wanted, deadlineMs) => {
       const { responses } = await requests.reserve.requestAll(wanted, {
         among: ({ id }) => id !== context.nodes.self.id,
+        deadlineMs,
       });
       return responses.some(({ value }) => value.objects);
     });
@@ -126,31 +127,41 @@ export class WaitingCalls {
   private async pass(request: DeviceRequest, signal: AbortSignal | undefined): Promise<RequestOutcome> {
     const { threads } = this.context;
     const { tenant, responseTopic, match, correlationDataBase64: id } = request;
-    const deadlineMs = SUBSCRIBE_MS_MAX + request.timeoutSeconds * 1_000 + GRACE_MS;
+    const timeoutMs = request.timeoutSeconds * 1_000;
+    const endMs = performance.now() + timeoutMs;
     const [thread] = threads.mqtt;
-    if (thread === undefined) {
-      const result = await this.remote.requestAny(request, {
-        tenant,
-        deadlineMs: deadlineMs + OBJECTION_MS_MAX,
-      });
-      if (result.kind === 'ok') return result.value;
-      return unavailable(`no node with the mqtt module has answered (${result.detail}); ${MAY_HAVE_ARRIVED}`);
-    }
+    if (thread === undefined) return this.forward(request, timeoutMs + GRACE_MS);
     const reservation = { id, tenant, responseTopic, match };
     const cancel = () => threads.send(thread, CANCEL_REQUEST, id);
     signal?.addEventListener('abort', cancel);
     try {
-      if (!(await this.reservations.reserve(reservation))) return TAKEN;
+      const objectionMs = Math.min(OBJECTION_MS_MAX, OBJECTION_SHARE * timeoutMs);
+      if (!(await this.reservations.reserve(reservation, objectionMs))) return TAKEN;
       if (signal?.aborted || this.isStopping) return { kind: 'cancelled', message: NOT_SENT };
-      return await threads.request(thread, DEVICE_REQUEST, request, deadlineMs);
+      const leftMs = Math.max(0, endMs - performance.now());
+      return await threads.request(thread, DEVICE_REQUEST, { request, leftMs }, leftMs + GRACE_MS);
     } catch (error) {
       // A stalled thread must not publish the request when it resumes.
       cancel();
+      if (performance.now() >= endMs) return timedOut(request);
       return unavailable(`${(error as Error).message}; ${MAY_HAVE_ARRIVED}`);
     } finally {
       this.reservations.release(reservation);
       signal?.removeEventListener('abort', cancel);
     }
+  }
+
+  private async forward(request: DeviceRequest, deadlineMs: number): Promise<RequestOutcome> {
+    const result = await this.remote.requestAny(request, { tenant: request.tenant, deadlineMs });
+    if (result.kind === 'deadline') return timedOut(request);
+    if (result.kind !== 'ok')
+      return unavailable(`no node with the mqtt module has answered (${result.detail}); ${MAY_HAVE_ARRIVED}`);
+    const { value } = result;
+    if (request.ignoreRetained && value.kind === 'answered' && value.response.retain)
+      return unavailable(
+        `a node of an older release has run the call, and cannot ignore retained messages; ${MAY_HAVE_ARRIVED}`,
+      );
+    return value;
   }
 }
 

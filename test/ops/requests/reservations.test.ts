@@ -22,6 +22,7 @@ it('exactly one of several rival calls goes on, in any order of their messages',
             responseTopic: 'result',
             match: { by: 'topic' },
           } as const),
+          1_000,
         ),
       );
       const sent = (await network.waitFor(Promise.all(calls))).filter(Boolean);

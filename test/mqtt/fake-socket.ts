@@ -1,6 +1,6 @@
 import { generate, type Packet, parser } from 'mqtt-packet';
 import type { ClientConnection } from '../../src/mqtt/server/client-connection.js';
-import type { ClientSocket, SocketHandler } from '../../src/transport/transport.js';
+import type { ClientSocket, CloseCause, SocketHandler } from '../../src/transport/transport.js';
 
 /** The size of one read from a socket. */
 const READ_BYTES = 64 * 1024;
@@ -141,14 +141,14 @@ export class FakeSocket implements ClientSocket {
   }
 
   /** The connection is cut. */
-  cut(): void {
+  cut(cause?: CloseCause): void {
     this.ended = true;
-    this.close();
+    this.close(cause);
   }
 
-  private close(): void {
+  private close(cause?: CloseCause): void {
     if (this.closed) return;
     this.closed = true;
-    this.handler?.onClose(undefined);
+    this.handler?.onClose(cause);
   }
 }

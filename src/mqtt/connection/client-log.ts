@@ -92,8 +92,8 @@ export class ClientLog {
     this.count(connection, isMessage ? 'message' : 'connection', reasonCode, reason);
   }
 
-  /** Logs a socket that has closed without a DISCONNECT, and returns the reason. */
-  lost(connection: Logged, cause: CloseCause | undefined): string {
+  /** Logs a socket that has closed without a DISCONNECT, unless it is a health check, and returns the reason. */
+  lost(connection: Logged, cause: CloseCause | undefined, isHealthCheck: boolean): string {
     if (cause?.kind === 'protocol')
       this.count(
         connection,
@@ -103,7 +103,7 @@ export class ClientLog {
       );
     const failure = cause?.kind === 'error' ? `the socket failed with ${cause.code}` : cause?.reason;
     const reason = failure ?? 'the client closed its socket without a DISCONNECT';
-    if (connection.identity !== null && !connection.isInternal)
+    if (connection.identity !== null && !connection.isInternal && !isHealthCheck)
       this.losses.write(() => nameOf(connection), reason);
     return reason;
   }

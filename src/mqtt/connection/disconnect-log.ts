@@ -43,10 +43,10 @@ export class DisconnectLog {
   }
 
   /** Records the end of a connection that had a session, once its last traffic is metered. */
-  closed(connection: Connection, identity: Identity, hasAssignedId: boolean): void {
+  closed(connection: Connection, identity: Identity, hasAssignedId: boolean, isHealthCheck: boolean): void {
     const key = deviceKey(identity);
     this.logins.set(key, { atMs: connection.turns.wallMs(), identity, access: connection.access });
-    this.ended?.add(key, connection, identity.user, hasAssignedId);
+    this.ended?.add(key, connection, identity.user, hasAssignedId, isHealthCheck);
   }
 
   refused(connection: Connection, tenant: string | undefined, reasonCode: number, reason: string): void {

@@ -10,7 +10,7 @@ const BATCH_BYTES = 32 * 1024;
 /** Further ends are not recorded while the main thread has not confirmed this much. */
 const UNCONFIRMED_BYTES_MAX = 4 * 1024 * 1024;
 /** A shorter connection does not show that its client id belongs to a device. */
-const BRIEF_MS = 2_000;
+export const BRIEF_MS = 2_000;
 const REASON_LENGTH_MAX = 1_024;
 
 /** The broker ends a connection with these reason codes through no fault of the device. */
@@ -42,14 +42,21 @@ export class EndedConnections {
     this.send = send;
   }
 
-  add(key: string, connection: Connection, user: string, hasAssignedId: boolean): void {
+  add(
+    key: string,
+    connection: Connection,
+    user: string,
+    hasAssignedId: boolean,
+    isHealthCheck = false,
+  ): void {
     if (this.unconfirmedBytes > UNCONFIRMED_BYTES_MAX) return void (this.hasGap = true);
     const { writer } = this;
     const { ending, socket, connectedAtMs, turns } = connection;
     if (writer.length === 0) turns.atNextTick(this.flush);
     const atMs = turns.wallMs();
     const summary = connection.summaryAt(atMs);
-    summary.outcome = hasAssignedId || connection.isInternal ? OUTCOME.UNLISTED : outcomeOf(ending);
+    summary.outcome =
+      hasAssignedId || connection.isInternal ? OUTCOME.UNLISTED : outcomeOf(ending, isHealthCheck);
     summary.breaks = isBreak(summary.outcome) ? 1 : 0;
     if (hasAssignedId) summary.standing = STANDING.RANDOM;
     else if (ending.by === 'client' || atMs - connectedAtMs < BRIEF_MS) summary.standing = STANDING.ONCE;
@@ -83,8 +90,8 @@ export class EndedConnections {
   }
 }
 
-function outcomeOf({ by, reasonCode }: DisconnectReason): number {
-  if (by === 'client') return OUTCOME.DISCONNECTED;
+function outcomeOf({ by, reasonCode }: DisconnectReason, isHealthCheck: boolean): number {
+  if (by === 'client' || isHealthCheck) return OUTCOME.DISCONNECTED;
   if (by === 'takeover') return OUTCOME.TAKEN_OVER;
   return by === 'server' && BROKERS_REASONS.has(reasonCode) ? OUTCOME.SENT_AWAY : OUTCOME.LOST;
 }

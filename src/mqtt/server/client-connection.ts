@@ -21,6 +21,7 @@ import type { ClientSocket, CloseCause } from '../../transport/transport.js';
 import { continueAuthentication } from '../auth/authentication.js';
 import type { ClientName } from '../connection/client-log.js';
 import { Connection, PAUSE, type WillPolicy } from '../connection/connection.js';
+import { BRIEF_MS } from '../connection/ended-connections.js';
 import type { ListenerAccess } from '../connection/listener-access.js';
 import type { ThreadHooks } from '../monitor/shard-monitor.js';
 import { respondInOrder } from '../retained/output-order.js';
@@ -313,13 +314,29 @@ export class ClientConnection extends Connection implements WorkWaiter {
     // A transport may report the close of a socket that is not being read.
     if (this.session !== null && this.decoder.holds) this.keepInput(this.session);
     if (this.readAhead !== null) return this.readAhead.onClose(cause);
-    this.ending = { by: 'network', reasonCode: undefined, reason: this.io.clientLog.lost(this, cause) };
+    const isHealthCheck = this.isHealthCheck(cause);
+    this.ending = {
+      by: 'network',
+      reasonCode: undefined,
+      reason: this.io.clientLog.lost(this, cause, isHealthCheck),
+    };
     this.io.counters.values[DISCONNECTS + ENDED_BY.NETWORK]! += 1;
-    this.onClosed('keep-will');
+    this.onClosed('keep-will', isHealthCheck);
     this.turns.endTurn();
   }
 
-  private onClosed(willPolicy: WillPolicy): void {
+  /**
+   * Returns true for a connection that a load balancer's check would make: only a CONNECT, without a will or a persistent
+   * session, and a reset right after it. That decides only how the end is reported to operators.
+   */
+  private isHealthCheck(cause: CloseCause | undefined): boolean {
+    const { session } = this;
+    if (cause?.kind !== 'error' || (cause.code !== 'ECONNRESET' && cause.code !== 'EPIPE')) return false;
+    if (session === null || session.will !== null || session.queue.isStored) return false;
+    return this.receivedPackets === 1 && this.turns.wallMs() - this.connectedAtMs < BRIEF_MS;
+  }
+
+  private onClosed(willPolicy: WillPolicy, isHealthCheck = false): void {
     this.overflow?.close();
     this.openSocket = null;
     this.stopped = true;
@@ -332,7 +349,7 @@ export class ClientConnection extends Connection implements WorkWaiter {
     this.server.connections.remove(this);
     this.sessions.tenants.release(this);
     if (session !== null) {
-      this.server.disconnects.closed(this, session.identity, session.hasAssignedId);
+      this.server.disconnects.closed(this, session.identity, session.hasAssignedId, isHealthCheck);
       // A persistent session's pending SUBSCRIBE packets must reach the inbox before the detach.
       if (session.queue.isStored) session.beginSteps();
       endSession(session, discardsWill ? 'drop-will' : willPolicy);

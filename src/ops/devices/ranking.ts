@@ -159,7 +159,7 @@ export function describeDevice(known: KnownDevice, nowMs: number, isWhole: boole
 }
 
 function absenceOf({ outcome }: Summary, { by }: DeviceConnection): Device['state'] {
-  if (by === 'client') return 'disconnected';
+  if (by === 'client' || outcome === OUTCOME.DISCONNECTED) return 'disconnected';
   return by === 'server' && !isBreak(outcome) ? 'sent-away' : 'lost';
 }
 

@@ -17,6 +17,8 @@ import { type EndedBatch, EndedConnections } from '../../../src/mqtt/connection/
 import { SLOW } from '../../e2e/tiers.js';
 import { DAY_MS, DeviceRig } from './rig.js';
 
+const RESET = { kind: 'error', code: 'ECONNRESET' } as const;
+
 const drain = ({ broker }: DeviceRig) => {
   for (const { server } of broker.shards) server.sendAway(REASON.useAnotherServer, 'a drain', 'defer-will');
   broker.advance(200);
@@ -196,4 +198,28 @@ it('bounds the ends that wait for a stalled main thread, and reports the gap', (
   ended.flush();
   expect(batches.reduce((sum, { records }) => sum + records.length, 0)).toBeLessThan(4.3e6);
   expect(batches.at(-1).hasGap).toBe(true);
+});
+
+it("takes a load balancer's check for an orderly visit, but no device that has done more", async () => {
+  const rig = new DeviceRig();
+  const will = { topic: 'status', payload: 'offline' };
+  for (let round = 0; round < 4; round++) {
+    const clients = [
+      rig.connect('check'),
+      rig.connect('pinging'),
+      rig.connect('testator', '10.0.0.1', { will }),
+      rig.connect('persistent', '10.0.0.1', { clean: false, version: 4 }),
+    ];
+    clients[1].send({ cmd: 'pingreq' });
+    for (const client of clients) client.socket.cut(RESET);
+    const lingering = rig.connect('lingering');
+    rig.wait(3_000);
+    lingering.socket.cut(RESET);
+    rig.broker.pump();
+  }
+  const devices = ['lingering', 'persistent', 'pinging', 'testator'];
+  expect((await rig.rank('reconnecting')).ids.sort()).toEqual(devices);
+  const logged = rig.broker.log.filter(({ message }) => message.includes('ECONNRESET'));
+  expect([...new Set(logged.map(({ clientId }) => clientId))].sort()).toEqual(devices);
+  expect(await rig.history('check')).toMatchObject({ state: 'disconnected' });
 });

@@ -5,6 +5,8 @@ const SEE_STATUS = 'Run "shoalmq status" to see what the cluster lacks. The clie
 const SWITCHED_OFF =
   'Let the client do without it, or switch it on in the features of the node or the tenant.';
 const BAD_PACKET = 'Check that the client speaks MQTT, and uses TLS or WebSocket only where the port does.';
+const BAD_PACKET_IN_SESSION =
+  'The client has logged in, and has then sent a packet that MQTT forbids. Correct the client, or update its MQTT library.';
 const BAD_TOPIC = 'Correct the topic, or raise limits.topicBytesMax, topicLevelsMax or topicLevelBytesMax.';
 const ELSEWHERE = 'Let the client connect to another node.';
 
@@ -78,11 +80,15 @@ export function remedyOf({
   kind,
   reasonCode,
   cause,
-}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause'>): string {
+  tenant,
+}: Pick<RefusalGroup, 'kind' | 'reasonCode' | 'cause' | 'tenant'>): string {
   const words = cause.split(' (', 1)[0]!;
   const special = BY_CAUSE.find(([pattern]) => pattern.test(words));
   if (special !== undefined) return special[1];
   if (reasonCode === undefined)
     return "Check that the client's port, scheme and path are those of the listener.";
-  return reasonCode === REASON.notAuthorized ? NOT_AUTHORIZED[kind] : (BY_CODE[reasonCode] ?? SEE_STATUS);
+  if (reasonCode === REASON.notAuthorized) return NOT_AUTHORIZED[kind];
+  const remedy = BY_CODE[reasonCode] ?? SEE_STATUS;
+  // Only a client that has logged in has a tenant, so its port and its transport are right.
+  return remedy === BAD_PACKET && tenant !== undefined ? BAD_PACKET_IN_SESSION : remedy;
 }

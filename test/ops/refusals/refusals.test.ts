@@ -173,3 +173,15 @@ it('the remedies name only keys that exist', () => {
   const keys = readFileSync('src/ops/refusals/remedies.ts', 'utf8').match(/\b(limits|auth)\.\w+/g)!;
   expect(keys.filter(key => !configLeaves().has(key))).toEqual([]);
 });
+
+it('a forbidden packet points to the transport only before the login', () => {
+  const { broker, list } = started();
+  broker.connect({ version: 4 }).socket.send(Buffer.from([0x32, 5, 0, 1, 0x61, 0, 0]));
+  broker.socket().socket.send(Buffer.from('GET / HTTP/1.1\r\n\r\n'));
+  broker.pump();
+  const remedies = Object.fromEntries(list().map(({ tenant = 'stranger', remedy }) => [tenant, remedy]));
+  expect(remedies).toEqual({
+    default: expect.stringContaining('update its MQTT library'),
+    stranger: expect.stringContaining('TLS or WebSocket'),
+  });
+});

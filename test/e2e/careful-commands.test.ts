@@ -89,6 +89,17 @@ describe('--dry-run', () => {
 });
 
 describe('a typed rule', () => {
+  it('gets a warning if it ends with a blank, whose advice keeps the blank', async () => {
+    const stored = async () =>
+      (await api.send('GET /api/v1/access-rules')).body.items.find(({ name }) => name === 'carl').rules[0]
+        .topic;
+    const { stderr } = await run('acl set --user carl', 'allow publish lamp ');
+    expect(await stored()).toBe('lamp');
+    await run('acl set --user carl', /write '(.*)'/.exec(stderr)![1]);
+    expect(await stored()).toBe('lamp ');
+    await run('acl set --user carl', 'allow publish lamp');
+  });
+
   beforeAll(async () => void (await run('chains set rights rules')));
 
   it('denies by its condition', async () => {

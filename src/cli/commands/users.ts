@@ -1,6 +1,6 @@
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import { call, callPages } from '../../api/io/client.js';
-import { parseRule, type TypedRule } from '../../auth/chain/rule-lines.js';
+import { parseRule, ruleLine, type TypedRule } from '../../auth/chain/rule-lines.js';
 import { type UserName, userNamed } from '../../ops/access/user-names.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
@@ -13,6 +13,7 @@ import {
   withNodeOptions,
 } from '../node-requests.js';
 import { askTwice, readLine } from '../prompt.js';
+import { complain } from '../report.js';
 import { rulesText, usersText } from '../tables/access.js';
 import { addChainCommands, offerLogins } from './chains.js';
 import { addUserImportCommand } from './import-users.js';
@@ -171,5 +172,10 @@ function withRule(line: string, earlier: TypedRule[] = []): TypedRule[] {
   const rule = parseRule(line);
   if (rule === undefined)
     throw new InvalidArgumentError('Write a rule in quotes, such as "allow publish home/#".');
+  const blanks = line.slice(line.trimEnd().length);
+  if (blanks.startsWith(' ') && !line.trimEnd().endsWith('"'))
+    complain(
+      `the blank after the topic ${JSON.stringify(rule.topic)} is left out; if it belongs to the topic, write '${ruleLine({ ...rule, topic: rule.topic + blanks })}'`,
+    );
   return [...earlier, rule];
 }

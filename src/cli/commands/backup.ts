@@ -78,7 +78,7 @@ async function backup(path: string, options: BackupOptions): Promise<void> {
   const file = keep === undefined ? path : datedFileIn(path);
   const disk = SharedDisk.of(file, configOf(options).node.dataDir, port);
   if (keep !== undefined) return rotate(file, keep, port, disk);
-  const { bytes, isWhole } = await write(file, port, undefined, partial);
+  const { bytes, isWhole } = await write(file, port, { isPartial: partial });
   // A single backup never fails for this reason, because an upgrade or a repair may depend on it.
   if (disk !== undefined && (await disk.spareBytes()) < 0)
     complain("the backup takes room that the node's queues need; move it to another disk now");
@@ -91,17 +91,18 @@ async function rotate(
   port: AdminPort,
   disk: SharedDisk | undefined,
 ): Promise<void> {
-  // cron mails whatever a job writes, so only a person gets this advice.
-  if (disk !== undefined && process.stderr.isTTY)
+  // cron mails a job's standard error, so only a person gets progress and advice.
+  const isSilent = !process.stderr.isTTY;
+  if (disk !== undefined && !isSilent)
     complain(
       "the backups are on the node's own disk, so they take room from its queues; choose another disk",
     );
   // A part may belong to a run that is still under way, so it is deleted only if it is in the way or outdated.
-  const { bytes } = await write(file, port, disk).catch(async (error: ShoalError) => {
+  const { bytes } = await write(file, port, { disk, isSilent }).catch(async (error: ShoalError) => {
     const parts = error.code === 'SHOAL_STORAGE_FULL' ? await deleteParts(file) : [];
     if (parts.length === 0) throw error;
     printDeleted(parts);
-    return write(file, port, disk);
+    return write(file, port, { disk, isSilent });
   });
   const older = await olderBackups(file, keep);
   if (older.fuller.length > 0)
@@ -131,10 +132,18 @@ function printDeleted(files: readonly string[]): void {
   for (const file of files) print(`${file} is deleted`);
 }
 
-async function write(file: string, port: AdminPort, disk: SharedDisk | undefined, isPartial = false) {
+interface WriteOptions {
+  readonly disk?: SharedDisk | undefined;
+  readonly isPartial?: boolean;
+  /** True if no progress is printed. */
+  readonly isSilent?: boolean;
+}
+
+async function write(file: string, port: AdminPort, { disk, isPartial = false, isSilent }: WriteOptions) {
   const writer = await BackupWriter.create(file, disk);
-  const { contents, lacks } = await Progress.during(progress =>
-    fill(writer, port, progress, isPartial),
+  const { contents, lacks } = await Progress.during(
+    progress => fill(writer, port, progress, isPartial),
+    isSilent,
   ).finally(() => writer.close());
   print(`${file} has ${countsText(contents.counts)}: ${writer.bytes.toLocaleString('en')} bytes`);
   printLacks(lacks);

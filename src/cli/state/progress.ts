@@ -11,10 +11,12 @@ export class Progress {
   private bytes = 0;
   private totalBytes: number | undefined;
   private printedMs = performance.now();
+  private isSilent = false;
   private readonly timer = setInterval(() => this.add(0), POLL_MS);
 
-  static async during<T>(work: (progress: Progress) => Promise<T>): Promise<T> {
+  static async during<T>(work: (progress: Progress) => Promise<T>, isSilent = false): Promise<T> {
     const progress = new Progress();
+    progress.isSilent = isSilent;
     try {
       return await work(progress);
     } finally {
@@ -36,7 +38,8 @@ export class Progress {
   /** It prints by itself, because no timer runs while a command reads a database. */
   add(bytes: number): void {
     this.bytes += bytes;
-    if (this.stage === '' || performance.now() - this.printedMs < PROGRESS_INTERVAL_MS) return;
+    if (this.isSilent || this.stage === '' || performance.now() - this.printedMs < PROGRESS_INTERVAL_MS)
+      return;
     this.printedMs = performance.now();
     const total = this.totalBytes === undefined ? '' : ` of ${bytesText(this.totalBytes)}`;
     complain(`${this.stage}: ${bytesText(this.bytes)}${total} so far`);

@@ -29,3 +29,13 @@ it('the progress is shown in bytes, also while no timer can run', async () => {
   });
   expect(write.mock.calls).toEqual([['shoalmq: loading: 2.0 MiB of 1.0 GiB so far\n']]);
 });
+
+it('the progress of an unattended job is not shown', async () => {
+  const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true);
+  await Progress.during(async progress => {
+    progress.begin('reading');
+    nowMs += PROGRESS_INTERVAL_MS;
+    progress.add(2 ** 20);
+  }, true);
+  expect(write).not.toHaveBeenCalled();
+});

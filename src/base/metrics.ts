@@ -358,6 +358,10 @@ export const DISK_LIMITED_SECONDS = counter(
   'disk_limited_seconds_total',
   'Time spent in flushes that took 40 ms or more, or during which the store held back writes.',
 );
+export const DISK_READ_SECONDS = counter(
+  'disk_read_seconds_total',
+  'Time in which a store on Linux waited for data that was not in the page cache, except for backups and copies.',
+);
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge(
   'store_full',

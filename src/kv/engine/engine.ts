@@ -70,6 +70,8 @@ export interface SnapshotEngine extends Engine {
   freeBytes?(): number;
   /** The total time of the waits for the disk that can also happen outside `write`. */
   readonly waitedMs?: number;
+  /** The total time of the waits for pages that were not in the page cache, except those of snapshots. It is no part of `waitedMs`. */
+  readonly readWaitedMs?: number;
   fileSizes?(): FileSizes;
   /**
    * Flushes what is unflushed, and does other periodic work. Call it once a second. Throws SHOAL_STORAGE_IO.

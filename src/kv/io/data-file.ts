@@ -14,6 +14,7 @@ import { CheckStamp, discardCheckStamp } from './check-stamp.js';
 import { diskError, freeBytesOf, isOutOfSpace, isSystemError } from './disk.js';
 import { checkLmdbFile, checkLmdbHeaders } from './lmdb-check.js';
 import { withLockFile } from './lmdb-lock.js';
+import { type CommitView, REPLACES_SYSTEM_READ_AHEAD, ReadAhead } from './read-ahead.js';
 
 export const DATA_FILE = 'data.mdb';
 /** This record holds the id of the last transaction, which exposes a meta page from another commit. */
@@ -30,10 +31,14 @@ export interface DataFileOptions {
   readonly stampedBytesMin?: number;
   /** The size of the pages of a new file. By default, it is that of the system. */
   readonly pageBytes?: number | undefined;
+  /** The memory of the store, of which the write buffers and the page cache take their shares. */
+  readonly memoryBytes?: number | undefined;
 }
 
 interface ReadOptions {
   readonly transaction: Transaction;
+  /** The commit that a snapshot shows. Other reads show the last one. */
+  readonly view?: CommitView | undefined;
 }
 
 /**
@@ -58,12 +63,14 @@ export class DataFile implements KvWriter {
   /** Reads share this transaction until the next write. The package would renew its own with a timer after each turn. */
   private reading: ReadOptions | undefined;
   private statistics: Statistics | undefined;
+  private readAhead: ReadAhead | undefined;
+  private lastView: CommitView | undefined;
 
   /** Opens the file in the folder `path`. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
   constructor(
     path: string,
     mustExist: boolean,
-    { isReadOnly = false, onChecked, stampedBytesMin, pageBytes }: DataFileOptions = {},
+    { isReadOnly = false, onChecked, stampedBytesMin, pageBytes, memoryBytes }: DataFileOptions = {},
   ) {
     const file = join(path, DATA_FILE);
     this.path = path;
@@ -78,6 +85,13 @@ export class DataFile implements KvWriter {
         isPrivate && isReadOnly,
       ]);
     } catch (cause) {
+      throw diskError(`cannot open ${path}`, cause);
+    }
+    try {
+      if (REPLACES_SYSTEM_READ_AHEAD)
+        this.readAhead = new ReadAhead(file, this.sizes().pageBytes, memoryBytes);
+    } catch (cause) {
+      void this.db.close();
       throw diskError(`cannot open ${path}`, cause);
     }
     this.stamp?.renew();
@@ -99,7 +113,10 @@ export class DataFile implements KvWriter {
   // -- Reading -------------------------------------------------------------------------------------------------
 
   get(key: Uint8Array, options = this.readOptions()): Uint8Array | undefined {
+    const { readAhead } = this;
+    if (readAhead?.isActive) readAhead.beforeGet(this.viewOf(options), key);
     const stored = (this.db as unknown as Undeclared).getBinaryFast(key, options);
+    readAhead?.count(stored?.length ?? 0);
     if (stored === undefined) return undefined;
     const { length } = stored;
     return this.verified(key, checksumOf(stored, length), stored.subarray(CRC_BYTES, length));
@@ -118,11 +135,28 @@ export class DataFile implements KvWriter {
       ? { start: end, end: start, reverse, exclusiveStart: true, inclusiveEnd: true }
       : { start, end };
     if (options !== undefined) range.transaction = options.transaction;
+    const { readAhead } = this;
+    if (readAhead?.isActive) {
+      if (reverse) readAhead.beforeLeaf(this.viewOf(options), end);
+      else readAhead.beforeScan(this.viewOf(options), start, end);
+    }
+    readAhead?.count(0);
     for (const entry of this.db.getRange(range)) {
       const { checksum, value: found } = entry.value as ScannedRecord;
       const value = values === undefined ? duplicate(found) : values.reset().raw(found).view();
+      readAhead?.count(value.length);
       if (!visit(entry.key, this.verified(entry.key, checksum, value))) return;
+      if (readAhead?.isActive && !reverse) readAhead.afterEntry(this.viewOf(options), entry.key, end);
     }
+  }
+
+  /** The total time of the reads that have waited for the disk, except those of snapshots. */
+  get readWaitedMs(): number {
+    return this.readAhead?.clientsWaitedMs ?? 0;
+  }
+
+  private viewOf(options?: ReadOptions): CommitView {
+    return options?.view ?? (this.lastView ??= this.readAhead!.viewOf(this.lastCommit, false));
   }
 
   private readOptions(): ReadOptions | undefined {
@@ -145,7 +179,8 @@ export class DataFile implements KvWriter {
 
   /** Opens a read transaction. The pages that it can see are not reused, so the file grows while it is open. */
   snapshot({ reusesValues }: SnapshotOptions = {}): EngineSnapshot {
-    const options = { transaction: this.db.useReadTransaction() };
+    const view = this.readAhead?.viewOf(this.lastCommit, true);
+    const options = { transaction: this.db.useReadTransaction(), view };
     let isOpen = true;
     // The outermost scan owns this buffer, and a value in it lasts for one visit. A nested scan makes copies.
     let idleValues = reusesValues ? new ByteWriter() : undefined;
@@ -200,11 +235,19 @@ export class DataFile implements KvWriter {
   put(key: Uint8Array, value: Uint8Array): void {
     const record = this.scratch.reset();
     record.u32(crc32c(value, 0, value.length, crc32c(key, 0, key.length))).raw(value);
+    this.beforeChange(key);
     this.db.put(key, record.view());
   }
 
   remove(key: Uint8Array): void {
+    this.beforeChange(key);
     this.db.remove(key);
+  }
+
+  private beforeChange(key: Uint8Array): void {
+    const { readAhead } = this;
+    if (readAhead?.isActive) readAhead.beforeLeaf(this.viewOf(), key);
+    readAhead?.count(0);
   }
 
   /** Commits and flushes. If it throws, the transaction is rolled back. */
@@ -221,6 +264,7 @@ export class DataFile implements KvWriter {
       throw this.commitFailure(error);
     }
     this.lastCommit = id;
+    this.lastView = undefined;
     this.stamp?.renew();
   }
 
@@ -280,6 +324,8 @@ export class DataFile implements KvWriter {
     if (!this.isBroken) this.stamp?.close();
     else if (this.stamp !== undefined) discardCheckStamp(this.path);
     process.off('exit', this.abort);
+    this.readAhead?.close();
+    this.readAhead = undefined;
     return this.db.close();
   }
 }
@@ -360,8 +406,8 @@ const DISK_FULL_BYTES = 16 * 1024 * 1024;
 /** The initial size of the memory map, which grows automatically. */
 const MAP_BYTES = 256 * 1024 * 1024;
 
-/** The package reads this option, but its types do not declare it. */
-const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE };
+/** The package reads these options, but its types do not declare them. */
+const UNDECLARED_OPTIONS = { permissionsMode: PRIVATE_FILE, noReadAhead: REPLACES_SYSTEM_READ_AHEAD };
 
 /**
  * Yields each value of a scan as a view of the package's buffer, which its next read overwrites, so `scan` copies it at

@@ -7,6 +7,7 @@ import { compareKeys } from '../keys.js';
 import { diskError } from './disk.js';
 import {
   childOf,
+  F_BIGDATA,
   findRoots,
   NODE_HEADER_BYTES,
   P_BRANCH,
@@ -14,6 +15,7 @@ import {
   P_META,
   P_OVERFLOW,
   PAGE_HEADER_BYTES,
+  type TreeRoot,
   u64At,
 } from './lmdb-pages.js';
 import { loadNativeChecksum } from './native-checksum.js';
@@ -92,21 +94,18 @@ function checkWith(path: string, check: (fd: number, bytes: number) => number): 
 
 const MAGIC = 0xbeefc0de;
 const VERSION = 2;
-const F_BIGDATA = 1;
 /** All bits are set, which `u64At` rounds to this number. */
 const NO_PAGE = 2 ** 64;
 const META_AT = PAGE_HEADER_BYTES;
 const META_DBS_AT = META_AT + 24;
 const DB_BYTES = 48;
-const META_BYTES = META_DBS_AT + 2 * DB_BYTES + 24;
+export const META_BYTES = META_DBS_AT + 2 * DB_BYTES + 24;
 const CRC_BYTES = 4;
 /** A queue of this size holds about half a million pages. A file with more is read in several passes. */
 const QUEUE_BYTES_MAX = 32 * 1024 * 1024; // @tiny 64 4096
 const BAD_CHECKSUM = 'a record fails its checksum';
 
-interface Tree {
-  readonly depth: number;
-  readonly root: number;
+interface Tree extends TreeRoot {
   /** The numbers of pages and entries are unknown if the header is lost. */
   readonly counts?: Counts;
 }
@@ -523,6 +522,12 @@ function isIntact(key: Uint8Array, data: Uint8Array, start: number, end: number)
     end - start >= CRC_BYTES &&
     crc32c(data, start + CRC_BYTES, end, crc32c(key, 0, key.length)) === u32At(data, start)
   );
+}
+
+/** Returns the main tree that a meta page names, or undefined if it is empty. Nothing is verified. */
+export function mainTreeOf(meta: Buffer): TreeRoot | undefined {
+  const tree = readTree(meta, META_DBS_AT + DB_BYTES);
+  return tree.root === NO_PAGE ? undefined : tree;
 }
 
 function readTree(page: Buffer, at: number): Tree {

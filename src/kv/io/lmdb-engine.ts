@@ -26,8 +26,6 @@ export interface LmdbOptions extends DataFileOptions {
   readonly durability: 'flush' | 'async';
   /** True if the database was created earlier, so that an empty one is damaged. */
   readonly mustExist?: boolean;
-  /** The memory of the store, of which the write buffers take a share. */
-  readonly memoryBytes?: number | undefined;
 }
 
 /** Short-lived values between these sizes may stay in the segments of the log. */
@@ -79,6 +77,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
 
   get waitedMs(): number {
     return this.data.waitedMs;
+  }
+
+  get readWaitedMs(): number {
+    return this.data.file.readWaitedMs;
   }
 
   get isBehind(): boolean {

@@ -9,6 +9,8 @@ export const P_BRANCH = 1;
 export const P_LEAF = 2;
 export const P_OVERFLOW = 4;
 export const P_META = 8;
+/** The flag of a node whose value has pages of its own. */
+export const F_BIGDATA = 1;
 
 const PAGE_SIZES = [4096, 8192, 16_384, 32_768, 65_536];
 /** The pages of older commits have mostly been used again. */
@@ -16,11 +18,14 @@ const COMMITS_MAX = 3;
 const ROOTS_MAX = 16;
 const DEPTH_MAX = 32;
 
-export interface Root {
-  readonly pageBytes: number;
-  readonly txnId: number;
+export interface TreeRoot {
   readonly root: number;
   readonly depth: number;
+}
+
+export interface Root extends TreeRoot {
+  readonly pageBytes: number;
+  readonly txnId: number;
 }
 
 /** A number beyond 2^53 is rounded. Only damage gives one, and it is still out of all bounds. */

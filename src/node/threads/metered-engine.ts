@@ -5,6 +5,7 @@ import {
   COMMITS,
   type CounterBlock,
   DISK_LIMITED_SECONDS,
+  DISK_READ_SECONDS,
   FLUSH_SECONDS,
   STORE_FAILURES,
   STORE_FILE_BYTES,
@@ -23,7 +24,7 @@ import type {
 /** An overloaded engine keeps catching up and falling behind, so it counts as behind for this long. */
 const BEHIND_MS = 1000;
 
-/** Counts and times the commits of an engine. */
+/** Counts and times the commits of an engine, and its waits for reads. */
 export class MeteredEngine implements SnapshotEngine {
   /** The number of flushes so far, and the time that they have taken. */
   flushes = 0;
@@ -106,6 +107,7 @@ export class MeteredEngine implements SnapshotEngine {
     const { waitedMs = 0 } = engine;
     engine.second?.(rangeVersion);
     this.observeWaitSince(waitedMs);
+    counters.values[DISK_READ_SECONDS] = (engine.readWaitedMs ?? 0) / 1000;
     const sizes = engine.fileSizes?.();
     counters.values[STORE_FILE_BYTES] = sizes?.fileBytes ?? 0;
     counters.values[STORE_UNUSED_BYTES] = sizes?.unusedBytes ?? 0;

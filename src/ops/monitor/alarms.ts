@@ -20,6 +20,10 @@ export interface Readings {
   readonly disk: DiskReading | undefined;
   /** The time for which the disk has limited each thread since its start. */
   readonly diskLimitedSeconds?: readonly number[];
+  /** The time for which each thread has waited for reads since its start. */
+  readonly diskReadSeconds?: readonly number[];
+  /** The pages in use of all data files. */
+  readonly dataBytes?: number;
   /** The process's own memory, and the heap of each thread. */
   readonly memory: readonly MemoryReading[];
   /** The highest level of PRESSURE (base/memory-pressure.ts) in the last second. */
@@ -176,7 +180,9 @@ export class Alarms {
 
   update({
     disk,
-    diskLimitedSeconds = [],
+    diskLimitedSeconds: flushSeconds = [],
+    diskReadSeconds: readSeconds = [],
+    dataBytes = 0,
     memory,
     memoryPressure,
     sharedMemory,
@@ -197,7 +203,12 @@ export class Alarms {
     connectionsFitting,
   }: Readings): void {
     this.set('disk', disk && diskProblem(disk));
-    this.set('disk-load', this.diskLoad.update(diskLimitedSeconds, this.env.clock.monotonicMs()));
+    const own = memory.find(({ thread }) => thread === undefined);
+    const cache = own && { dataBytes, cacheBytes: Math.max(0, own.limitBytes - own.usedBytes) };
+    this.set(
+      'disk-load',
+      this.diskLoad.update({ flushSeconds, readSeconds }, cache, this.env.clock.monotonicMs()),
+    );
     this.setMemory(memory, memoryPressure, sharedMemory);
     this.set('fleet', fleet && this.fleet.update(fleet, this.env.clock.monotonicMs()));
     this.set('quorum', hasQuorum ? undefined : NO_QUORUM);

@@ -1,26 +1,71 @@
+import { bytesText } from '../../base/units.js';
 import type { Alarm } from './reports.js';
 
 const WINDOW_MS = 15_000;
 const SATURATED_SHARE = 0.5;
+/** Reads are named if they make up this share of the waits. Their pages would also spare the write-back its reads. */
+const READ_SHARE_MIN = 1 / 3;
+/** The program and the redo log take about this much of the page cache. */
+const OTHER_FILES_BYTES = 64 * 2 ** 20;
 
-/** Decides whether the disk is the limit of a node, by the times that its stores count (node/threads/metered-engine.ts). */
+/** The times for which each thread has waited for the disk since its start (node/threads/metered-engine.ts). */
+export interface DiskWaits {
+  readonly flushSeconds: readonly number[];
+  readonly readSeconds: readonly number[];
+}
+
+export interface CacheReading {
+  /** The pages in use of all data files. */
+  readonly dataBytes: number;
+  /** The memory that the process leaves for the page cache. */
+  readonly cacheBytes: number;
+}
+
+type Problem = Pick<Alarm, 'what' | 'remedy'>;
+
+/** Decides whether the disk is the limit of a node, and whether more memory or a faster disk would help. */
 export class DiskLoad {
   /** The oldest sample is the last one before the window. */
-  private readonly samples: { readonly atMs: number; readonly seconds: readonly number[] }[] = [];
+  private readonly samples: (DiskWaits & { readonly atMs: number })[] = [];
 
-  /** `seconds` is the time for which the disk has limited each thread since its start. */
-  update(seconds: readonly number[], atMs: number): Pick<Alarm, 'what' | 'remedy'> | undefined {
+  update(waits: DiskWaits, cache: CacheReading | undefined, atMs: number): Problem | undefined {
     const { samples } = this;
-    samples.push({ atMs, seconds });
+    samples.push({ ...waits, atMs });
     while (samples.length > 1 && samples[1]!.atMs <= atMs - WINDOW_MS) samples.shift();
     const oldest = samples[0]!;
-    const waitedMs = 1000 * Math.max(0, ...seconds.map((now, at) => now - (oldest.seconds[at] ?? now)));
-    const share = Math.min(1, waitedMs / Math.max(WINDOW_MS, atMs - oldest.atMs));
+    const seconds = Math.max(WINDOW_MS, atMs - oldest.atMs) / 1000;
+    const shareOf = (kind: keyof DiskWaits, thread: number) =>
+      Math.max(0, (waits[kind][thread] ?? 0) - (oldest[kind][thread] ?? Number.POSITIVE_INFINITY)) / seconds;
+    const shares = waits.flushSeconds.map(
+      (_, at) => shareOf('flushSeconds', at) + shareOf('readSeconds', at),
+    );
+    const share = Math.max(0, ...shares);
     if (share < SATURATED_SHARE) return undefined;
-    return {
-      what: `The disk is the limit: a store waits for it ${Math.round(100 * share)} % of the time, which slows down publishers and persistent clients.`,
-      remedy:
-        'Give the volume more IOPS or throughput (docs/sizing.md), move other programs off it, or retain and queue fewer messages.',
-    };
+    const waited = `${Math.round(100 * Math.min(1, share))} % of the time, which slows down publishers and persistent clients`;
+    const isReading = shareOf('readSeconds', shares.indexOf(share)) >= READ_SHARE_MIN * share;
+    return isReading && cache !== undefined ? readProblem(waited, cache) : flushProblem(waited);
   }
+}
+
+function flushProblem(waited: string): Problem {
+  return {
+    what: `The disk is the limit: a store waits for it ${waited}.`,
+    remedy:
+      'Give the volume more IOPS or throughput (docs/sizing.md), move other programs off it, or retain and queue fewer messages.',
+  };
+}
+
+function readProblem(waited: string, { dataBytes, cacheBytes: allBytes }: CacheReading): Problem {
+  const cacheBytes = allBytes - OTHER_FILES_BYTES;
+  const [data, cache] = [bytesText(dataBytes), bytesText(Math.max(0, cacheBytes))];
+  if (dataBytes > cacheBytes)
+    return {
+      what: `The memory is too small for the stored data: ${data} do not fit into the ${cache} of page cache that are left for it, so a store waits for the disk ${waited}.`,
+      remedy: `Give the node at least ${bytesText(dataBytes - cacheBytes)} more memory to end these reads. If that is too much, give the volume more IOPS (docs/sizing.md).`,
+    };
+  return {
+    what: `A store reads data that is not in the page cache, although its ${data} fit into the memory, and waits for the disk ${waited}.`,
+    remedy:
+      'This ends once the data is cached, and more IOPS shorten it. If it lasts, other programs take the memory of the page cache: move them, or add memory.',
+  };
 }

@@ -10,6 +10,7 @@ import {
   type CounterBlock,
   DELIVERIES,
   DISK_LIMITED_SECONDS,
+  DISK_READ_SECONDS,
   DROP,
   DROPS,
   HEAP_BYTES,
@@ -121,6 +122,8 @@ export class Sampler {
     alarms.update({
       disk,
       diskLimitedSeconds: threads.all.map(({ block }) => block.values[DISK_LIMITED_SECONDS]!),
+      diskReadSeconds: threads.all.map(({ block }) => block.values[DISK_READ_SECONDS]!),
+      dataBytes: total(blocks, STORE_FILE_BYTES) - total(blocks, STORE_UNUSED_BYTES),
       memory,
       memoryPressure: threads.block.values[MEMORY_PRESSURE]!,
       sharedMemory: node.sharedMemory(),

@@ -1,14 +1,15 @@
 import { performance } from 'node:perf_hooks';
 import { expect, it, vi } from 'vitest';
-import { CounterBlock, DISK_LIMITED_SECONDS } from '../../../src/base/metrics.js';
+import { CounterBlock, DISK_LIMITED_SECONDS, DISK_READ_SECONDS } from '../../../src/base/metrics.js';
 import { MeteredEngine } from '../../../src/node/threads/metered-engine.js';
 import { Alarms } from '../../../src/ops/monitor/alarms.js';
 import { alarmFields } from '../../../src/ops/monitor/merge.js';
 
+const MIB = 2 ** 20;
 const nothing = () => undefined;
 
 /** A node with an idle store and a busy one. The result plays a load, and returns its alarms, by the fields in which other nodes get them. */
-function watch(isBehind = false) {
+function watch(isBehind = false, { dataMib = 0, readMsPerSecond = 0 } = {}) {
   let [nowMs, nextFlushMs] = [0, 0];
   vi.spyOn(performance, 'now').mockImplementation(() => nowMs);
   const clock = { wallMs: () => nowMs, monotonicMs: () => nowMs };
@@ -19,10 +20,12 @@ function watch(isBehind = false) {
     durable();
   };
   const block = new CounterBlock();
-  const engine = new MeteredEngine({ write, isBehind } as never, block);
+  const disk = { write, isBehind, readWaitedMs: 0 };
+  const engine = new MeteredEngine(disk as never, block);
   const well = {
     hasQuorum: true,
-    memory: [],
+    memory: [{ thread: undefined, usedBytes: 200 * MIB, limitBytes: 512 * MIB }],
+    dataBytes: dataMib * MIB,
     memoryPressure: 0,
     nearlyFullLimits: [],
     drops: {},
@@ -34,7 +37,13 @@ function watch(isBehind = false) {
     for (let second = 0; second < seconds; second++) {
       for (let at = 0; at < flushesPerSecond; at++) engine.write(nothing, nothing);
       nowMs += 1000 - flushesPerSecond * flushMs;
-      alarms.update({ ...well, diskLimitedSeconds: [0, block.values[DISK_LIMITED_SECONDS]] } as never);
+      disk.readWaitedMs += readMsPerSecond;
+      engine.second(0);
+      alarms.update({
+        ...well,
+        diskLimitedSeconds: [0, block.values[DISK_LIMITED_SECONDS]],
+        diskReadSeconds: [0, block.values[DISK_READ_SECONDS]],
+      } as never);
     }
     return alarmFields(alarms.list);
   };
@@ -60,4 +69,36 @@ it('a saturated disk raises an alarm that no release takes for a fault, until th
     mildAlarms: [{ name: 'disk-load', what: expect.stringContaining('90 %') }],
   });
   expect(run(40, 100, 1)).toEqual(alarmFields([]));
+});
+
+it.each([
+  [
+    'reads data that does not fit',
+    1000,
+    800,
+    0,
+    /memory is too small.* 80 %/,
+    'at least 752.0 MiB more memory',
+  ],
+  ['reads data that fits', 100, 800, 0, /fit into the memory.* 80 %/, 'more IOPS shorten it'],
+  [
+    'is saturated only by reads and flushes together',
+    1000,
+    300,
+    3,
+    /memory is too small.* 60 %/,
+    'more memory',
+  ],
+  ['mostly flushes', 1000, 100, 8, /The disk is the limit.* 90 %/, 'Give the volume more IOPS'],
+])('the alarm of a store that %s names the remedy', (_, dataMib, readMsPerSecond, flushes, what, remedy) => {
+  expect(watch(false, { dataMib, readMsPerSecond })(20, flushes, 100)).toMatchObject({
+    alarms: [],
+    mildAlarms: [
+      { name: 'disk-load', what: expect.stringMatching(what), remedy: expect.stringContaining(remedy) },
+    ],
+  });
+});
+
+it('occasional reads of a large file raise no alarm', () => {
+  expect(watch(false, { dataMib: 1000, readMsPerSecond: 300 })(20, 0, 0)).toEqual(alarmFields([]));
 });

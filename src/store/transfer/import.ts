@@ -34,6 +34,7 @@ import {
 import type { StoreRanges } from '../store.js';
 import { isChainGuard } from './chain-guard.js';
 import { carriesCleanWill } from './clean-wills.js';
+import { retainedUntil, willUntil } from './postdated.js';
 import { type MessageRecord, type QueuePart, readChecked, recordName } from './record-check.js';
 
 /**
@@ -123,7 +124,8 @@ export class StateImport {
     // A leftover message of a tenant that has moved out does not count as present.
     const isThere = !ranges.retain.placements?.isMovedOut(tenant) && ranges.retain.has(tenant, message.topic);
     if (isThere && !isExpired) skipped.present++;
-    ranges.retain.importMessage(source, step, tenant, isExpired || isThere ? EMPTY_MESSAGE : value);
+    const imported = isExpired || isThere ? EMPTY_MESSAGE : retainedUntil(this.nowMs(), message, value);
+    ranges.retain.importMessage(source, step, tenant, imported);
   }
 
   private takeSession(session: SessionExport, step: number): void {
@@ -141,7 +143,7 @@ export class StateImport {
       queue,
       queueLimits: this.limitsOf(session),
       detachedAtMs,
-      will: will && willFrom(will, expirySeconds, nowMs),
+      will: will && willFrom({ ...will, value: willUntil(nowMs, will.value) }, expirySeconds, nowMs),
     };
     this.submit(INBOX_COMMAND.ADD, step, command => writeSessionExport(command, since));
   }

@@ -43,7 +43,7 @@ import {
 } from '../../inbox/inbox-calls.js';
 import { FullEngine } from '../../kv/full-engine.js';
 import { message, StoreHarness } from '../../kv/store-harness.js';
-import { page, set } from '../../retain/retain-calls.js';
+import { page, set, setRequest } from '../../retain/retain-calls.js';
 import { answerOf } from './answers.js';
 
 const SOURCE = 77;
@@ -289,6 +289,22 @@ describe('export and import', () => {
     expect(world.give(SERVICE.SESSIONS, from.records(SERVICE.SESSIONS)).state).toBe(STATE.OK);
     const { will } = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
     expect(readStoredWill(readWillValue(will!.value).will)).toMatchObject({ origin, stamp });
+  });
+
+  it('lets no message or connection of a cluster whose time was ahead seem newer than its own', () => {
+    const [from, world] = [new World(), new World()];
+    const { nowMs } = world.store;
+    const origin = { clientId: 'c', user: 'ann', address: '10.0.0.1', listener: 'tcp', login: '' };
+    const stamp = { connectedMs: nowMs + 40_000, client: 2, nonce: 3 };
+    attach(from.store, {
+      clientId: 'c',
+      will: { delaySeconds: 60, message: message('state', 'offline'), origin, stamp },
+    });
+    from.store.call(1, OP.RETAIN_SET, setRequest('state', 'restored', { publishedAtMs: nowMs + 40_000 }));
+    for (const service of [SERVICE.RETAINED, SERVICE.SESSIONS]) world.give(service, from.records(service));
+    expect(page(world.store, 'state').messages).toMatchObject([{ publishedAtMs: nowMs }]);
+    const { will } = readSessionExport(new ByteReader(world.records(SERVICE.SESSIONS)[0]!.body));
+    expect(readStoredWill(readWillValue(will!.value).will).stamp!.connectedMs).toBeLessThan(nowMs);
   });
 
   it('fires the will of a clean session as due at its import, and leaves no session', () => {

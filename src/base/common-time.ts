@@ -8,6 +8,17 @@ export interface TimeSample {
   readonly nowMs: number;
 }
 
+/** A node has found that its time, which was `fromMs`, lagged behind the cluster's by `stepMs`. */
+export interface TimeStep {
+  readonly fromMs: number;
+  readonly stepMs: number;
+}
+
+/** Returns by how much a node's time turned out to be behind after the node had read it as `timeMs`. */
+export function lagAt(timeMs: number, steps: readonly TimeStep[]): number {
+  return steps.reduce((sum, { fromMs, stepMs }) => (timeMs <= fromMs ? sum + stepMs : sum), 0);
+}
+
 /**
  * The largest accepted time, after the year 10,000. Intervals are added to stored times, and the sums must stay exact.
  */
@@ -24,6 +35,8 @@ export const TIME_MAX_MS = 2 ** 48;
  *   last; otherwise the smaller `sinceMs` wins.
  * - Nodes on the same timeline follow the one that is furthest ahead. A delay cannot push the time forward, and it
  *   never goes back.
+ * - A node adopts no time that lies before what its stores have recorded. It joins the timeline at that later time, and
+ *   the others then follow it. After a power cut, a node with older data may have started the timeline.
  */
 export class CommonTime {
   private readonly elapsedMs: () => number;
@@ -48,14 +61,16 @@ export class CommonTime {
   }
 
   /**
-   * Adopts a received sample if it prevails. Returns the step of the local time in milliseconds, which may be negative.
+   * Adopts a received sample if it prevails, but no time before `floorMs`. Returns the step of the local time in
+   * milliseconds, which may be negative.
    */
-  hear(sample: TimeSample): number {
+  hear(sample: TimeSample, floorMs = 0): number {
     const own = this.tell();
     if (!prevails(sample, own)) return 0;
     this.sinceMs = sample.sinceMs;
-    this.zeroMs[0] = sample.nowMs - this.elapsedMs();
-    return sample.nowMs - own.nowMs;
+    const nowMs = Math.max(sample.nowMs, floorMs);
+    this.zeroMs[0] = nowMs - this.elapsedMs();
+    return nowMs - own.nowMs;
   }
 }
 

@@ -13,6 +13,8 @@ export interface Clock {
    * ignores changes of the system clock. Elsewhere the value may jump.
    */
   wallMs(): number;
+  /** Returns how far the present date is ahead of `wallMs` (dates.ts). A clock without this method shows the date. */
+  dateAheadMs?(): number;
   /** Monotonic milliseconds with a fraction. For keep-alive, latency, rates. */
   monotonicMs(): number;
 }

@@ -62,7 +62,14 @@ export function encodeBatch(items: readonly Numbered[], bytes: number): Buffer {
   return writer.bytes.subarray(0, writer.length);
 }
 
-export function decodeBatch(batch: Buffer, bridge: string, tenant: string, checksum: Checksum): SinkRecord[] {
+/** Without `timestamps`, the records have their cluster times. */
+export function decodeBatch(
+  batch: Buffer,
+  bridge: string,
+  tenant: string,
+  checksum: Checksum,
+  timestamps?: readonly number[],
+): SinkRecord[] {
   const reader = new ByteReader(batch);
   const message = new Message();
   const seed = seedOf(bridge, tenant, checksum);
@@ -85,7 +92,7 @@ export function decodeBatch(batch: Buffer, bridge: string, tenant: string, check
       topic: topic.toString(),
       clientid: publisher?.clientId || null,
       username: publisher?.user || null,
-      timestamp: publishedAtMs,
+      timestamp: timestamps?.[records.length] ?? publishedAtMs,
       qos,
       retain,
       properties: expirySeconds < 0 ? properties : { ...properties, messageExpiryInterval: expirySeconds },

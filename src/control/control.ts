@@ -7,6 +7,7 @@
  * | nodes.ts | questions and messages to the other nodes |
  * | threads.ts, worker.ts | questions and messages between the main thread and its workers: one file for each side |
  * | cluster.ts | the membership, RPC and the overlay themselves, for the few parts that need more than nodes.ts |
+ * | clock.ts | cluster time, and the dates in which it leaves the broker |
  * | election.ts | the choice of the one node that runs a task, such as a bridge |
  * | route.ts, invoke.ts, answer.ts | a route of the HTTP API; the checks of rights and schemas; a handler's response |
  * | finding.ts | a problem with its remedy, and the helpers that phrase it |
@@ -21,6 +22,7 @@
  * - A feature loads its routes, metrics and findings with `import()`, so they cost nothing until somebody asks.
  * - Text from another machine passes through `clean` before it reaches a terminal.
  */
+
 import { assert } from '../base/assert.js';
 import type { Env } from '../base/env.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
@@ -30,6 +32,7 @@ import { type Closable, Scope } from '../base/scope.js';
 import type { Config } from '../config/config.js';
 import type { HostList } from '../contract/hosts.js';
 import type { StoreGroups } from '../store/relay/store-groups.js';
+import type { NodeClock } from './clock.js';
 import type { ChainAnnouncements, ClusterState } from './cluster.js';
 import type { Finding } from './finding.js';
 import type { CollectedMetric } from './metrics.js';
@@ -76,6 +79,8 @@ export interface FeatureContext {
   readonly config: Config;
   readonly env: Env;
   readonly origin: TimeOrigin;
+  /** Cluster time and its dates. `env.clock` is the wall clock of this machine. */
+  readonly time: NodeClock;
   readonly nodes: Nodes;
   readonly threads: Threads;
   readonly groups: StoreGroups;

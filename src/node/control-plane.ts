@@ -138,6 +138,7 @@ export class ControlPlane implements Closable {
       config,
       env,
       origin: time.origin,
+      time,
       nodes,
       threads,
       groups,
@@ -152,7 +153,7 @@ export class ControlPlane implements Closable {
     const { config, env, scope, remote, options } = this;
     const { makeCluster } = await import('./cluster/cluster.js');
     const publishers = Array.from({ length: options.mqttThreads }, (_, at) => at + 1);
-    const clock = { wallMs: () => time.tell().nowMs, monotonicMs: () => env.clock.monotonicMs() };
+    const clock = { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() };
     const clientIds = scope.own(
       new ClientIds(this.dict, { ...env, clock }, publishers, this.loop.schedule, config.node),
     );

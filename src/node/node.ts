@@ -347,6 +347,7 @@ class Node {
     this.open('apply', this.applyThreads, 1 + this.plan.mqtt + this.plan.match);
     const stored = this.watchStores();
     await Promise.all(this.threadsOf('match', 'apply').map(thread => this.launch(thread, previous?.stop)));
+    this.time.onStoresOpened(cluster !== undefined);
     // The balancers of a lone node run only if it has stores to balance.
     if (cluster === undefined && this.extra.length > 0)
       control.groups.all[0]!.setStatus({ ...STANDALONE_STATUS, isSettled: true });

@@ -1,3 +1,4 @@
+import { Dates, type Period } from '../base/dates.js';
 import { isObject } from '../base/json.js';
 import { prefixOf, type RecordKind } from './records.js';
 
@@ -39,3 +40,9 @@ export const CHAIN: RecordKind<ChainRecord> = {
 export function isDefinitionKey(key: string): boolean {
   return key.startsWith(prefixOf(BRIDGE)) || key.startsWith(prefixOf(CHAIN));
 }
+
+/** The dates of a sink (sink/sink-dates.ts), by its name. The broker writes this record after a correction of the clock. */
+export const SINK_PERIODS: RecordKind<readonly Period[]> = {
+  name: 'dates',
+  read: json => Dates.from(json)?.periods,
+};

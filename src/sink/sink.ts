@@ -5,6 +5,7 @@
  * | --- | --- |
  * | sink.ts, batch-limits.ts | form the batches, and repeat those that fail |
  * | triage.ts, rejection-time.ts | decide whether a rejected record is given up |
+ * | sink-dates.ts | gives a repeated record the same timestamp, also after a step of the clock |
  * | io/sink-bridge.ts | connects a sink to its session, its target and its dead letters |
  * | io/sink-thread.ts, io/targets.ts | the two sides of the thread that runs the libraries |
  * | io/target.ts, io/kafka-target.ts, io/postgres-target.ts, io/http-target.ts | one connection of a sink |
@@ -45,6 +46,7 @@ import {
 import type { Publication } from '../mqtt/message/publication.js';
 import { BatchLimits } from './batch-limits.js';
 import { RejectionTime } from './rejection-time.js';
+import { type SavedDates, SinkDates } from './sink-dates.js';
 import { type Candidate, LONE_MS, Triage } from './triage.js';
 
 interface Problem {
@@ -76,6 +78,8 @@ export interface Write {
   readonly url: string;
   /** An empty batch only checks the target. */
   readonly batch: Uint8Array;
+  /** The timestamp of each record, as a date. The batch has cluster times, from which the ids follow. */
+  readonly timestamps: readonly number[];
   /** The JSON that replaces the payload of each record. It is undefined unless the sink decodes. */
   readonly json?: readonly (string | undefined)[] | undefined;
   /** True if the batch before is still under way. This one is then written only if that one is stored. */
@@ -98,6 +102,7 @@ export interface SinkOptions {
   readonly name: string;
   readonly settings: BridgeSettings;
   readonly env: Env;
+  readonly savedDates: SavedDates;
   /** Calls `done` once, in a later turn. The outcomes come in the order of the batches. */
   write(write: Write, done: (outcome: Outcome) => void): void;
   deadLetter(publication: Publication, reason: string, done: () => void, numbered: Numbered): void;
@@ -113,6 +118,8 @@ interface Item extends Numbered, Candidate {
   readonly connection: number;
   /** The number of times that the target has rejected the message alone. */
   attempts: number;
+  /** Undefined until the message is first written. */
+  timestamp: number | undefined;
 }
 
 /** The sink takes stored messages up to this many batches. */
@@ -140,6 +147,8 @@ export class Sink {
   private readonly limits: BatchLimits;
   private readonly triage: Triage<Item>;
   private readonly rejectionTime: RejectionTime;
+  /** Undefined unless the sink is durable. */
+  private readonly dates: SinkDates | undefined;
   /** True while the sink that this one replaces may still write. */
   private isHeld = false;
   private subscribedAtMs: number | undefined;
@@ -169,6 +178,7 @@ export class Sink {
     this.limits = new BatchLimits(settings, env.clock);
     this.triage = new Triage(this.waiting, env.clock);
     this.rejectionTime = new RejectionTime(env.clock);
+    this.dates = settings.durable ? new SinkDates(env.clock, options.savedDates) : undefined;
     this.lingerMs = settings.lingerMs;
     this.local = settings.durable ? undefined : { isReady: true };
     // Each thread begins elsewhere in the upper half of the numbers.
@@ -274,6 +284,7 @@ export class Sink {
       id,
       connection: this.connection,
       attempts: 0,
+      timestamp: undefined,
       stream: undefined,
     };
     this.count(item, 1);
@@ -335,7 +346,7 @@ export class Sink {
   /** Starts the next batch, a repetition or a check of an idle target, if one is due. Call it ten times a second too. */
   flush(): void {
     if (this.settings.paused) this.report();
-    while (this.isWriteDue) this.write();
+    while (this.isWriteDue && this.dates?.update() !== false) this.write();
   }
 
   /** Ends all waits for a fuller batch, because the sink is about to close. */
@@ -372,7 +383,9 @@ export class Sink {
     this.reconnects = false;
     if (!isPipelined) this.startedMs = this.nowMs;
     const json = this.settings.sparkplug && batch.map(({ message }) => message.json);
-    this.options.write({ url, batch: encodeBatch(batch, bytes), json, isPipelined, reconnects }, outcome => {
+    const timestamps = batch.map(item => (item.timestamp ??= this.timestampOf(item)));
+    const write = { url, batch: encodeBatch(batch, bytes), timestamps, json, isPipelined, reconnects };
+    this.options.write(write, outcome => {
       if (underWay[0] !== batch) return;
       underWay.shift();
       if (outcome.kind === 'stored') {
@@ -390,6 +403,11 @@ export class Sink {
       this.startedMs = this.nowMs;
       this.flush();
     });
+  }
+
+  private timestampOf({ publication: { publishedAtMs } }: Item): number {
+    const { clock } = this.options.env;
+    return this.dates?.timestampOf(publishedAtMs) ?? publishedAtMs + (clock.dateAheadMs?.() ?? 0);
   }
 
   /** Delays all writes until `inherit`, which keeps the order. */

@@ -39,6 +39,7 @@ import { RaftStore } from '../kv/replicated/raft-store.js';
 import { RANGE_VERSION } from '../kv/replicated/records.js';
 import type { RangeSink, Replica } from '../kv/replicated/replica.js';
 import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
+import type { TimeMark } from '../kv/replicated/time-mark.js';
 import type { RetainLimits } from '../retain/commands.js';
 import { LateWills } from '../retain/late-wills.js';
 import { RetainCoprocessor } from '../retain/retain.js';
@@ -95,6 +96,7 @@ export interface StoreRangesOptions {
   readonly env: Env;
   /** Returns the time that this node's threads use for timestamps, in milliseconds. */
   readonly nowMs: () => number;
+  readonly timeMark?: TimeMark;
   readonly limits: { readonly inbox: QueueSettings; readonly retain: RetainLimits };
   readonly hashKeys: HashKeys;
   readonly onSessionEnded?: InboxServiceOptions['onSessionEnded'];
@@ -189,6 +191,7 @@ export class StoreRanges {
       engine,
       env,
       nowMs: options.nowMs,
+      timeMark: options.timeMark,
       send: sendFrame,
       sink: this.sink,
       journal: this.journal,

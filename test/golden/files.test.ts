@@ -226,6 +226,19 @@ golden.lines('time of the cluster', async () => {
   return [`bytes: ${textOf(readFileSync(join(folder, 'time')))}`];
 });
 
+golden.lines('steps of the wall clock', async () => {
+  for (const wallMs of [NOW_MS, NOW_MS - 90_000]) {
+    const clock = new PersistentClock(folder, NO_LOG, {
+      wallMs: () => wallMs,
+      awakeMs: () => 0,
+      uptimeMs: () => 0,
+    });
+    clock.onStoresOpened(false);
+    await clock.close();
+  }
+  return [`bytes: ${textOf(readFileSync(join(folder, 'clock-steps')))}`];
+});
+
 golden.value('file of the storage rules', async () => {
   const statuses = { overrides: { changes: {}, stopped: [], atMs: NOW_MS } };
   await new RulesFile(folder, { statuses } as never, NO_LOG, () => false).close();

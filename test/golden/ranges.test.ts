@@ -80,6 +80,7 @@ import {
   PART,
   PROGRESS,
 } from '../../src/kv/replicated/snapshot.js';
+import { TimeMark } from '../../src/kv/replicated/time-mark.js';
 import { type Codec, fields, Golden, textOf } from './golden.js';
 import { type Selector, type Store, Stores } from './stores.js';
 import { BOUNDARY, NOW_MS, PLACEMENT, QUEUE_LIMITS, SUBSCRIPTIONS, TENANT, utf8 } from './values.js';
@@ -296,6 +297,11 @@ golden.lines('runs of a store', () => {
   const lines = stored(writer => history.write(writer, true), engine);
   history.durable();
   return [...lines, `report: ${textOf(history.reportTo(4))}`];
+});
+
+golden.lines('time of the last entries of a store', () => {
+  const engine = new MemoryEngine();
+  return stored(writer => new TimeMark(engine, () => NOW_MS).write(writer, true), engine);
 });
 
 golden.value('key of a range with a large id', () =>

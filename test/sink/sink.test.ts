@@ -66,6 +66,7 @@ class World {
         random,
         log: { debug: ignore, info: ignore, warn: ignore, error: ignore },
       },
+      savedDates: { read: () => undefined, isReading: () => false, save: ignore },
       write: ({ batch, isPipelined }, done) =>
         this.writes.push(() => {
           const records = decodeBatch(batch as Buffer, 'sink', 'default', crc32);

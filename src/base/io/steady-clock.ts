@@ -40,36 +40,54 @@ export interface TimeOrigin {
    * One shared number: the time at which `elapsedMs` was 0. A node adjusts it to cluster time (base/common-time.ts).
    */
   readonly zeroMs: Float64Array;
+  /** One shared number: a cluster time that the node's stores may have recorded, and to before which it never returns. */
+  readonly floorMs: Float64Array;
+  /** One shared number: how long the machine has been suspended since the origin. */
+  readonly sleptMs: Float64Array;
+  /** One shared number: how far the present date is ahead of cluster time (base/dates.ts). */
+  readonly dateAheadMs: Float64Array;
   /** How far `uptimeMs` was ahead of `awakeMs` at the origin. */
   readonly aheadMs: number;
+  /** True if the uptime at the origin was a whole second. It always is on Linux if `/proc/uptime` is hidden. */
+  readonly hadWholeSecond: boolean;
 }
 
 /** Creates an origin at which the current time is `nowMs`. */
 export function originOf(nowMs: number, readings = MACHINE): TimeOrigin {
   const awakeMs = readings.awakeMs();
-  const zeroMs = new Float64Array(new SharedArrayBuffer(Float64Array.BYTES_PER_ELEMENT)).fill(
-    nowMs - awakeMs,
-  );
-  return { zeroMs, aheadMs: readings.uptimeMs() - awakeMs };
+  const uptimeMs = readings.uptimeMs();
+  return {
+    zeroMs: sharedNumber(nowMs - awakeMs),
+    floorMs: sharedNumber(0),
+    sleptMs: sharedNumber(0),
+    dateAheadMs: sharedNumber(0),
+    aheadMs: uptimeMs - awakeMs,
+    hadWholeSecond: uptimeMs % SECOND_MS === 0,
+  };
+}
+
+function sharedNumber(value: number): Float64Array {
+  return new Float64Array(new SharedArrayBuffer(Float64Array.BYTES_PER_ELEMENT)).fill(value);
 }
 
 /** If the wall clock and the awake clock diverge by this much, the wall clock was set or the machine was suspended. */
 const JUMP_MS = 20;
 /** Smaller differences are caused by the coarse resolution of `uptimeMs`. */
 const SLEEP_MS_MIN = 50;
+const SECOND_MS = 1000;
 
 /**
  * A clock that keeps counting during system suspend and does not jump when the wall clock is set. Delays, expiries and
  * leases use it.
  *
  * The only clock in Node.js that counts suspend is `os.uptime`, which opens a file. So it is read only when the wall
- * clock and the monotonic clock have diverged, as they do at once when the machine resumes.
+ * clock and the monotonic clock have diverged, as they do at once when the machine resumes. The first thread that
+ * notices a suspend counts it for all, because threads whose times differed would misjudge the order of messages.
  */
 export class SteadyClock {
   private readonly origin: TimeOrigin;
   private readonly readings: ClockSource;
   private gapMs: number;
-  private sleptMs = 0;
 
   constructor(origin: TimeOrigin, readings = MACHINE) {
     this.origin = origin;
@@ -80,8 +98,10 @@ export class SteadyClock {
 
   private countSleep(): void {
     const { readings, origin } = this;
-    const sleptMs = readings.uptimeMs() - readings.awakeMs() - origin.aheadMs;
-    if (sleptMs > this.sleptMs + SLEEP_MS_MIN) this.sleptMs = sleptMs;
+    const uptimeMs = readings.uptimeMs();
+    const sleptMs = uptimeMs - readings.awakeMs() - origin.aheadMs;
+    const roundingMs = origin.hadWholeSecond && uptimeMs % SECOND_MS === 0 ? SECOND_MS : 0;
+    if (sleptMs > origin.sleptMs[0]! + SLEEP_MS_MIN + roundingMs) origin.sleptMs[0] = sleptMs;
   }
 
   /** Milliseconds with a fraction, from an arbitrary beginning. */
@@ -92,11 +112,24 @@ export class SteadyClock {
       this.gapMs = gapMs;
       this.countSleep();
     }
-    return awakeMs + this.sleptMs;
+    return awakeMs + this.origin.sleptMs[0]!;
   }
 
   /** Whole milliseconds since 1970, by the origin. */
   nowMs(): number {
     return Math.floor(this.origin.zeroMs[0]! + this.elapsedMs());
+  }
+
+  /** Returns the present date, in milliseconds since 1970. Unlike `nowMs`, it follows corrections of the wall clock. */
+  dateMs(): number {
+    return this.nowMs() + this.origin.dateAheadMs[0]!;
+  }
+
+  /** Moves the time of all threads forward to a time that a store has recorded, and keeps it from going back behind that. */
+  raiseTo(timeMs: number): void {
+    const { floorMs, zeroMs } = this.origin;
+    if (timeMs > floorMs[0]!) floorMs[0] = timeMs;
+    const lowestZeroMs = timeMs - this.elapsedMs();
+    if (lowestZeroMs > zeroMs[0]!) zeroMs[0] = lowestZeroMs;
   }
 }

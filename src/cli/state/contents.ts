@@ -2,7 +2,7 @@
 import { ByteReader } from '../../base/bytes.js';
 import { RECORD, type StateRecord } from '../../contract/state.js';
 import { LAST_BACKUP_KEY } from '../../ops/backups/last-backup.js';
-import { BRIDGE, type BridgeRecord, CHAIN } from '../../records/definitions.js';
+import { BRIDGE, type BridgeRecord, CHAIN, SINK_PERIODS } from '../../records/definitions.js';
 import { prefixOf, readRecord } from '../../records/records.js';
 import { isChainGuard } from '../../store/transfer/chain-guard.js';
 import { isCleanWill } from '../../store/transfer/clean-wills.js';
@@ -35,6 +35,10 @@ function entryKeyOf({ kind, body }: StateRecord): string | undefined {
 
 export function isLastBackup(record: StateRecord): boolean {
   return entryKeyOf(record) === LAST_BACKUP_KEY;
+}
+
+export function isSinkDates(record: StateRecord): boolean {
+  return entryKeyOf(record)?.startsWith(prefixOf(SINK_PERIODS)) === true;
 }
 
 export function bridgeIn(

@@ -34,6 +34,7 @@ import { type Creation, type Destruction, ReplicaTable } from './replica-table.j
 import { RunHistory } from './run-history.js';
 import { SNAPSHOT_LIMITS, SnapshotSender } from './snapshot.js';
 import { APPLY_BYTES_MAX, FULL_PAUSE_MS, type RaftStoreOptions, REPLICA_LIMITS } from './store-options.js';
+import type { TimeMark } from './time-mark.js';
 import { Turn } from './turn.js';
 import { mustFlush, mustWrite, type TurnBatch } from './turn-batch.js';
 
@@ -69,6 +70,7 @@ import { mustFlush, mustWrite, type TurnBatch } from './turn-batch.js';
  *   dispatch.ts, frames.ts        messages between stores
  *   liveness.ts                   failure detection between stores
  *   run-history.ts                detecting that the store was put back to an older copy
+ *   time-mark.ts                  the cluster time from which a node continues after a crash
  *   turn.ts, turn-batch.ts        a turn's transaction, and when its flush can be deferred
  *   commit-pacer.ts               when new proposals wait for others, to share a commit
  *   descriptor.ts, commands.ts    the formats of a range's metadata and of its commands
@@ -95,6 +97,7 @@ export class RaftStore implements ReplicaHost {
   private readonly messageDispatch: MessageDispatch;
   private readonly liveness: Liveness;
   private readonly history: RunHistory;
+  private readonly timeMark: TimeMark | undefined;
   private readonly reconfigurer: Reconfigurer;
   private readonly notice = new VarintWriter(32);
   private readonly current = new Turn();
@@ -140,6 +143,7 @@ export class RaftStore implements ReplicaHost {
     this.pacer = new CommitPacer(options.commitDelayMs ?? 0, env.clock);
     this.identity = openIdentity(engine, env.random);
     this.history = new RunHistory(engine, env.clock, this.timing.heartbeatMs);
+    this.timeMark = options.timeMark;
     this.sink = interceptSink(
       sink,
       () => this.reconfigurer,
@@ -200,7 +204,8 @@ export class RaftStore implements ReplicaHost {
     const { engine } = this;
     const isEngineBusy = engine.isBehind === true || engine.hasUpkeep === true;
     const hasUpkeep = (!this.table.garbage.isEmpty || isEngineBusy) && !this.isClosing;
-    return this.history.isDue || hasUpkeep || this.parts.journal?.hasWork === true;
+    const hasRecord = this.history.isDue || this.timeMark?.isDue === true;
+    return hasRecord || hasUpkeep || this.parts.journal?.hasWork === true;
   }
 
   /** True if the store needs ticks, for example because a replica is awake or a range is shared with other stores. */
@@ -399,6 +404,7 @@ export class RaftStore implements ReplicaHost {
     if (stoodStillMs > 0) for (const { raft } of this.awake) raft.stalled(stoodStillMs);
     this.peers ??= peerStores(this.id, this.replicas);
     this.history.retain(this.peers);
+    this.timeMark?.tick();
     for (const store of this.liveness.tick(this.peers, nowMs, this.sendHeartbeat))
       this.notifyReplicas(store, false);
     this.repeatFirstCampaigns(nowMs);
@@ -569,6 +575,7 @@ export class RaftStore implements ReplicaHost {
     const { current, table, parts } = this;
     const { journal, shared } = parts;
     current.begin(writer);
+    this.timeMark?.write(writer, active.some(hasNewEntries));
     if (journal?.hasWork) journal.step(writer);
     table.garbage.step(writer, parts);
     for (const { replica, target } of toDestroy) table.destroy(replica, writer, target);
@@ -658,6 +665,7 @@ export class RaftStore implements ReplicaHost {
     this.toCreate = [...toCreate, ...this.toCreate];
     this.failures++;
     this.history.failed();
+    this.timeMark?.failed();
     this.pausedUntilMs = this.env.clock.monotonicMs() + FULL_PAUSE_MS;
     this.env.log.error(
       { store: this.id },
@@ -707,4 +715,8 @@ export class RaftStore implements ReplicaHost {
     this.isClosing = true;
     this.sender.close();
   }
+}
+
+function hasNewEntries({ ready }: Replica): boolean {
+  return ready !== undefined && ready.entries.length > 0;
 }

@@ -27,6 +27,8 @@ export const RECORD = {
   IDENTITY: 0x69,
   /** The store's recent runs and its restored ranges, kept under range id 0 (run-history.ts). */
   RUNS: 0x68,
+  /** The latest cluster time of the store's log entries, kept under range id 0 (time-mark.ts). Releases up to 0.10.0 ignore it. */
+  TIME: 0x6d,
 } as const;
 
 /**

@@ -9,12 +9,15 @@ import { LOG_LIMITS } from './log.js';
 import type { RangeSink, ReplicaLimits } from './replica.js';
 import type { CoprocessorFactory } from './replica-table.js';
 import type { SnapshotLimits } from './snapshot.js';
+import type { TimeMark } from './time-mark.js';
 
 export interface RaftStoreOptions extends StoreParts {
   readonly engine: SnapshotEngine;
   readonly env: Env;
   /** Returns the cluster's time, which a recovery records. The default is the machine's clock. */
   readonly nowMs?: () => number;
+  /** Keeps the cluster's time from going back across a crash. */
+  readonly timeMark?: TimeMark | undefined;
   readonly sink: RangeSink;
   readonly coprocessors: CoprocessorFactory;
   /** Returns true if the sink also gets the outputs of a range's entries from other stores' proposal queues. */

@@ -46,7 +46,7 @@ export class RecordsGate {
     this.setStatus(this.status);
   }
 
-  private get state(): CopyState {
+  get state(): CopyState {
     return this.holds === 0 && this.nowMs() < this.status.untilMs ? this.status.state : 'reading';
   }
 

@@ -131,7 +131,7 @@ export class WillRights {
     const isLocalBridge = client.clientId.startsWith(BRIDGE_ID_PREFIX);
     return !records.bans.reasonAgainst(
       { ...client, tenant: isLocalBridge ? undefined : tenant },
-      this.io.turns.wallMs(),
+      this.io.turns.dateMs(),
     );
   }
 

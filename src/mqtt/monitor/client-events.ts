@@ -87,7 +87,7 @@ export class ClientEvents {
       reason:
         REASON_BY_ORIGIN[by] ?? REASON_BY_CODE.get(reasonCode) ?? reasonName(reasonCode).replaceAll(' ', '_'),
       detail: reason,
-      disconnected_at: Math.floor(this.thread.io.turns.wallMs()),
+      disconnected_at: Math.floor(this.thread.io.turns.dateMs()),
     }));
   }
 
@@ -99,7 +99,7 @@ export class ClientEvents {
       sockport: access.port,
       proto_name: version === 3 ? 'MQIsdp' : 'MQTT',
       proto_ver: version,
-      connected_at: Math.floor(connectedAtMs),
+      connected_at: Math.floor(this.thread.io.turns.dateMs(connectedAtMs)),
     };
   }
 
@@ -128,7 +128,7 @@ export class ClientEvents {
       node: this.options.node,
       tenant,
       clientid,
-      ts: Math.floor(this.thread.io.turns.wallMs()),
+      ts: Math.floor(this.thread.io.turns.dateMs()),
     };
   }
 
@@ -182,7 +182,7 @@ export class ClientEvents {
       }
       message.topic = Buffer.from(topicOf(event));
       message.payload = Buffer.from(JSON.stringify(event));
-      message.publishedAtMs = event.ts;
+      message.publishedAtMs = io.turns.wallMs();
       broker.publish(router.tenant(event.tenant), Publication.of(message));
     }
   }

@@ -175,7 +175,7 @@ export class Server implements Sweeper<ClientConnection> {
     const expiresAtMs = session.identity.grant?.expiresAtMs ?? Number.POSITIVE_INFINITY;
     return Math.min(
       nowMs < shrinksAtMs ? shrinksAtMs : nowMs + QUIET_MS_MAX,
-      nowMs + expiresAtMs - this.turns.wallMs(),
+      nowMs + expiresAtMs - this.turns.dateMs(),
       this.keepAlive.dueMs(connection, nowMs, this.io.limits.idleProbeSeconds),
     );
   }
@@ -213,7 +213,7 @@ export class Server implements Sweeper<ClientConnection> {
     const tenant = policy.rules.hasTenantBans ? client.tenant : undefined;
     const reason = bans.reasonAgainst(
       { ...client, tenant, address: socket.remoteAddress },
-      this.turns.wallMs(),
+      this.turns.dateMs(),
     );
     if (reason === undefined) return false;
     if (session === null) connect?.refuse(REASON.banned, reason);

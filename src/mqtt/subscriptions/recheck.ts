@@ -55,7 +55,7 @@ export function recheckRights(session: Session, policy?: 'suspend-refused'): voi
 
 /** Disconnects a client whose login has expired, and returns whether it has. */
 export function closeIfExpired({ identity: { grant }, turns, connection }: Session): boolean {
-  if (grant?.expiresAtMs === undefined || turns.wallMs() < grant.expiresAtMs) return false;
+  if (grant?.expiresAtMs === undefined || turns.dateMs() < grant.expiresAtMs) return false;
   connection.fail(REASON.notAuthorized, 'rights', 'the login has expired');
   return true;
 }

@@ -81,6 +81,11 @@ export class Turns {
     return this.nowMs;
   }
 
+  /** Returns the date of a cluster time since the node's start, by default that of `wallMs` (base/dates.ts). */
+  dateMs(timeMs = this.nowMs): number {
+    return timeMs + (this.clock.dateAheadMs?.() ?? 0);
+  }
+
   /** Updates `wallMs`. */
   readWallClock(): void {
     this.hasReadClock = true;

@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { CommonTime, type TimeSample } from '../../base/common-time.js';
+import { CommonTime, type TimeSample, type TimeStep } from '../../base/common-time.js';
+import { DATE_ERROR_MS, Dates, type Period } from '../../base/dates.js';
 import type { Log } from '../../base/env.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { everyTick } from '../../base/io/every-tick.js';
@@ -12,6 +13,8 @@ import {
   type TimeOrigin,
 } from '../../base/io/steady-clock.js';
 import type { Closable } from '../../base/scope.js';
+import { LARGE_OFFSET_MS, type NodeClock } from '../../control/clock.js';
+import { WallClocks } from './wall-clocks.js';
 
 const CHECK_MS = 1000;
 /** The file is rewritten when the wall clock's offset changes by this much, through a step or through drift. */
@@ -21,8 +24,14 @@ const WRITE_MS = 60_000;
 const IDLE_WRITE_MS = 3_600_000;
 /** A step to the cluster's time is logged if it is at least this large. */
 const STEP_MS = 2000;
+/** This many steps are remembered. They outlast a request to a store, even if each gossip packet causes one. */
+const STEPS_MAX = 256;
+
+/** A starting node waits this long to hear of other wall clocks, before it trusts its own. */
+const FIRST_CONTACT_MS = 3000;
 
 const FILE = 'time';
+const STEPS_FILE = 'clock-steps';
 
 interface SavedClock {
   /** How far the wall clock was ahead of cluster time. */
@@ -30,26 +39,52 @@ interface SavedClock {
   readonly nowMs: number;
 }
 
+/** What the node knows of the steps of its wall clock. The file exists only after one, and releases up to 0.10.0 ignore it. */
+interface SavedSteps {
+  /** The highest value that `aheadMs` has had, if the wall clock has gone back since. */
+  readonly aheadMaxMs?: number | undefined;
+  readonly periods: readonly Period[];
+  readonly correctedAtMs?: number | undefined;
+}
+
 /**
- * Carries cluster time across restarts of this node. Stored times, such as a session's disconnect or a will's deadline,
- * are in cluster time, which advances steadily and is shared by all nodes (base/common-time.ts).
+ * Carries cluster time across restarts of this node, and keeps its dates current (base/dates.ts). Stored times, such as a
+ * session's disconnect or a will's deadline, are in cluster time, which advances steadily and is shared by all nodes
+ * (base/common-time.ts).
  *
  * Only the wall clock can tell how long all nodes were down. Its last known offset from cluster time is subtracted at
  * the start. Otherwise a wall clock that was corrected while the node ran would expire sessions at the next start. A
- * restart never moves cluster time backwards, whatever the wall clock shows.
+ * restart never moves cluster time backwards, whatever the wall clock shows. After a crash the file is out of date, so
+ * each store also raises the time to that of its last entry (kv/replicated/time-mark.ts).
  *
- * The state is in the file `time` in the data directory. Without that file, cluster time starts at the wall clock's
- * time.
+ * A correction of the wall clock changes the dates of all times since the node's start, because the clock was probably
+ * wrong from the boot on. Earlier times keep their dates, because cluster time may have missed the downtime in between.
+ *
+ * The state is in the files `time` and `clock-steps` in the data directory. Without them, cluster time starts at the
+ * wall clock's time.
  */
-export class PersistentClock implements Closable {
+export class PersistentClock implements Closable, NodeClock {
   readonly origin: TimeOrigin;
-  private readonly file: string | undefined;
+  readonly steps: TimeStep[] = [];
+  dates: Dates;
+  correctedAtMs: number | undefined;
+  private readonly dataDir: string | undefined;
   private readonly log: Log;
   private readonly readings: ClockSource;
-  private readonly time: CommonTime;
+  private readonly clock: SteadyClock;
+  private time: CommonTime;
+  private readonly wallClocks = new WallClocks();
+  /** The dates as the previous run has left them, and the cluster time at which this run began. */
+  private readonly earlierDates: Dates;
+  private beganMs: number;
+  /** The monotonic time from which the dates follow the wall clocks. */
+  private correctsFromMs = Number.POSITIVE_INFINITY;
   private readonly timer: Closable;
   private saved: SavedClock;
+  private savedSteps: SavedSteps | undefined;
   private savedWrites = 0;
+  /** The count of writes at the last tick, if the node was in contact with others then. */
+  private sharedWrites: number | undefined;
   /** A slow disk must not stop the main thread, so the file is written in the background. */
   private writing: Promise<void> = Promise.resolve();
   /** Counts the node's writes. Without new ones, no stored time is newer than the file. */
@@ -57,54 +92,130 @@ export class PersistentClock implements Closable {
 
   /** The caller must hold the lock of the data directory. Without a directory nothing is saved. */
   constructor(dataDir: string | undefined, log: Log, readings = MACHINE) {
-    this.file = dataDir === undefined ? undefined : join(dataDir, FILE);
+    this.dataDir = dataDir;
     this.log = log;
     this.readings = readings;
-    const previous = read(this.file) ?? { aheadMs: 0, nowMs: 0 };
-    const nowMs = Math.max(readings.wallMs() - previous.aheadMs, previous.nowMs);
-    this.origin = originOf(nowMs, readings);
-    const clock = new SteadyClock(this.origin, readings);
-    this.time = new CommonTime(() => clock.elapsedMs(), this.origin.zeroMs);
-    this.saved = this.sample();
-    this.write();
-    this.timer = everyTick(CHECK_MS, () => this.saveIfChanged());
+    const previous = dataDir === undefined ? undefined : savedClockOf(dataDir);
+    this.savedSteps = previous && savedStepsOf(dataDir!);
+    this.origin = originOf(
+      previous ? startAfter(previous, this.savedSteps, readings.wallMs()) : readings.wallMs(),
+      readings,
+    );
+    this.clock = new SteadyClock(this.origin, readings);
+    this.time = this.newTimeline();
+    this.beganMs = previous === undefined ? 0 : this.nowMs();
+    this.dates = this.earlierDates =
+      previous === undefined ? new Dates() : datesOf(previous, this.savedSteps);
+    this.origin.dateAheadMs[0] = this.dates.aheadMs;
+    this.correctedAtMs = this.savedSteps?.correctedAtMs;
+    this.saved = previous ?? { aheadMs: 0, nowMs: 0 };
+    this.save();
+    this.timer = everyTick(CHECK_MS, () => this.tick());
+  }
+
+  private newTimeline(): CommonTime {
+    return new CommonTime(() => this.clock.elapsedMs(), this.origin.zeroMs);
+  }
+
+  /** Call it when the stores have raised the time, and before the node contacts others. A raise must not count as age. */
+  onStoresOpened(isClustered: boolean): void {
+    this.time = this.newTimeline();
+    if (this.beganMs > 0) this.beginDates();
+    this.correctsFromMs = this.clock.elapsedMs() + (isClustered ? FIRST_CONTACT_MS : 0);
+    this.tick();
+  }
+
+  nowMs(): number {
+    return this.clock.nowMs();
   }
 
   tell(): TimeSample {
     return this.time.tell();
   }
 
-  hear(told: TimeSample): void {
-    const stepMs = this.time.hear(told);
+  /** `sender` has the wall clock of the node that has told its time, at the same moment. */
+  hear(told: TimeSample, sender?: { readonly address: string; readonly wallMs: number }): void {
+    const timeline = this.tell().sinceMs;
+    const stepMs = this.time.hear(told, this.origin.floorMs[0]);
+    const { sinceMs, nowMs } = this.tell();
+    if (stepMs < 0) this.steps.length = 0;
+    if (stepMs > 0 && this.steps.push({ fromMs: nowMs - stepMs, stepMs }) > STEPS_MAX) this.steps.shift();
+    if (sinceMs !== timeline) this.wallClocks.clear();
+    if (sender !== undefined && told.sinceMs === sinceMs && nowMs - told.nowMs < DATE_ERROR_MS)
+      this.wallClocks.hear(sender.address, sender.wallMs - told.nowMs, this.clock.elapsedMs());
     if (Math.abs(stepMs) < STEP_MS) return;
-    this.saveIfChanged();
+    if (nowMs < this.beganMs) this.beginDates();
+    this.tick();
     this.log.info(
       { seconds: Math.round(stepMs / 1000) },
       'the time of the cluster differs from the local time by this many seconds; expiries and delays follow the cluster',
     );
   }
 
+  private beginDates(): void {
+    this.beganMs = this.nowMs();
+    this.dates = this.earlierDates.changedFrom(this.beganMs, this.dates.aheadMs);
+  }
+
+  /** Lets the dates follow the wall clocks, and saves the clock if its offset has changed or the file is old. */
+  tick(): void {
+    const { aheadMs, nowMs } = this.sample();
+    const hasNewDates = this.correctDates(aheadMs);
+    const isSame = !hasNewDates && Math.abs(aheadMs - this.saved.aheadMs) < CHANGE_MS;
+    const writes = this.writes();
+    // A cluster that stores something must not go back to the time of a node that was cut off since its start.
+    if (writes > (this.sharedWrites ?? writes)) this.origin.floorMs[0] = nowMs;
+    this.sharedWrites = this.wallClocks.hasOthers ? writes : undefined;
+    if (isSame && nowMs - this.saved.nowMs < (writes === this.savedWrites ? IDLE_WRITE_MS : WRITE_MS)) return;
+    this.savedWrites = writes;
+    this.save();
+  }
+
+  /** Returns true if the dates have changed. */
+  private correctDates(ownAheadMs: number): boolean {
+    const elapsedMs = this.clock.elapsedMs();
+    if (elapsedMs < this.correctsFromMs) return false;
+    const beforeMs = this.dates.aheadMs;
+    const aheadMs = this.wallClocks.agreedAheadMs(ownAheadMs, beforeMs, elapsedMs);
+    if (aheadMs === beforeMs) return false;
+    this.dates = this.earlierDates.changedFrom(this.beganMs, aheadMs);
+    this.origin.dateAheadMs[0] = aheadMs;
+    if (Math.abs(aheadMs - beforeMs) < LARGE_OFFSET_MS) return true;
+    this.correctedAtMs = this.nowMs();
+    this.log.warn(
+      { seconds: Math.round((aheadMs - beforeMs) / 1000) },
+      'the wall clock has stepped by this many seconds; dates follow it, and expiries count elapsed time; if the clock is wrong, synchronize it with NTP',
+    );
+    return true;
+  }
+
   private sample(): SavedClock {
-    const nowMs = this.time.nowMs();
+    const nowMs = this.nowMs();
     return { aheadMs: Math.round(this.readings.wallMs() - nowMs), nowMs };
   }
 
-  /** Saves the clock if its offset has changed or the file is old. */
-  saveIfChanged(): void {
-    const { aheadMs, nowMs } = this.sample();
-    const isSame = Math.abs(aheadMs - this.saved.aheadMs) < CHANGE_MS;
-    const writes = this.writes();
-    if (isSame && nowMs - this.saved.nowMs < (writes === this.savedWrites ? IDLE_WRITE_MS : WRITE_MS)) return;
-    this.savedWrites = writes;
-    this.saved = { aheadMs, nowMs };
-    this.write();
+  private save(): void {
+    const { dates, correctedAtMs } = this;
+    const highestMs = Math.max(this.saved.aheadMs, this.savedSteps?.aheadMaxMs ?? Number.NEGATIVE_INFINITY);
+    const saved = (this.saved = this.sample());
+    const aheadMaxMs = highestMs - saved.aheadMs >= CHANGE_MS ? highestMs : undefined;
+    const steps = { aheadMaxMs, periods: dates.periods, correctedAtMs };
+    const hasStepped =
+      aheadMaxMs !== undefined || Math.abs(saved.aheadMs) >= DATE_ERROR_MS || dates.aheadMs !== 0;
+    if (
+      this.savedSteps === undefined ? hasStepped : JSON.stringify(steps) !== JSON.stringify(this.savedSteps)
+    ) {
+      this.savedSteps = steps;
+      this.write(STEPS_FILE, steps, () => steps === this.savedSteps);
+    }
+    this.write(FILE, saved, () => saved === this.saved);
   }
 
-  private write(): void {
-    const { file, saved } = this;
-    if (file === undefined) return;
+  private write(name: string, json: object, isLatest: () => boolean): void {
+    const { dataDir } = this;
+    if (dataDir === undefined) return;
     this.writing = this.writing
-      .then(() => (saved === this.saved ? writeDurably(file, `${JSON.stringify(saved)}\n`) : undefined))
+      .then(() => (isLatest() ? writeDurably(join(dataDir, name), `${JSON.stringify(json)}\n`) : undefined))
       // The stores report a full or missing disk, and the previous file is nearly as accurate.
       .catch(() => undefined);
   }
@@ -116,23 +227,44 @@ export class PersistentClock implements Closable {
 
   close(): Promise<void> {
     this.timer.close();
-    this.saved = this.sample();
-    this.write();
+    this.save();
     return this.writing;
   }
 }
 
-/** Returns the clock as the last node on a directory has saved it. Each start and each stop saves it. */
-export function savedClockOf(dataDir: string): SavedClock | undefined {
-  return read(join(dataDir, FILE));
+/**
+ * Returns the cluster time at which a node starts. If its wall clock had gone back, it may have been corrected since, and
+ * that step is no downtime. In doubt less time has passed, because a session must not expire early.
+ */
+function startAfter({ aheadMs, nowMs }: SavedClock, steps: SavedSteps | undefined, wallMs: number): number {
+  const aheadMaxMs = Math.max(aheadMs, steps?.aheadMaxMs ?? aheadMs);
+  return [wallMs - aheadMaxMs, wallMs - aheadMs].find(startMs => startMs >= nowMs) ?? nowMs;
 }
 
-function read(file: string | undefined): SavedClock | undefined {
-  if (file === undefined) return undefined;
+/** An earlier release has saved no periods. Its offset is then that of all times so far. */
+function datesOf({ aheadMs }: SavedClock, steps: SavedSteps | undefined): Dates {
+  return Dates.from(steps?.periods) ?? new Dates([[0, Math.abs(aheadMs) < DATE_ERROR_MS ? 0 : aheadMs]]);
+}
+
+/** Returns the clock as the last node on a directory has saved it. Each start and each stop saves it. */
+export function savedClockOf(dataDir: string): SavedClock | undefined {
+  const { aheadMs, nowMs } = readJson<SavedClock>(join(dataDir, FILE));
+  return Number.isFinite(aheadMs) && Number.isFinite(nowMs)
+    ? { aheadMs: aheadMs!, nowMs: nowMs! }
+    : undefined;
+}
+
+function savedStepsOf(dataDir: string): SavedSteps | undefined {
+  const { aheadMaxMs, periods, correctedAtMs } = readJson<SavedSteps>(join(dataDir, STEPS_FILE));
+  const isValid = periods !== undefined && [aheadMaxMs ?? 0, correctedAtMs ?? 0].every(Number.isFinite);
+  return isValid ? { aheadMaxMs, periods, correctedAtMs } : undefined;
+}
+
+/** Returns an empty object for a file that is missing or damaged. */
+function readJson<Fields>(file: string): Partial<Fields> {
   try {
-    const { aheadMs, nowMs } = JSON.parse(readFileSync(file, 'utf8')) as SavedClock;
-    return Number.isFinite(aheadMs) && Number.isFinite(nowMs) ? { aheadMs, nowMs } : undefined;
+    return { ...JSON.parse(readFileSync(file, 'utf8')) };
   } catch {
-    return undefined;
+    return {};
   }
 }

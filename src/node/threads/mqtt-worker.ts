@@ -146,12 +146,14 @@ export async function runMqttWorker(input: MqttWorkerInput, embedder?: Embedder)
   const time = new SteadyClock(input.origin);
   const env: Env = {
     // Keep-alive timers exclude system suspend, because packets that clients sent meanwhile are still unread.
-    clock: { wallMs: () => time.nowMs(), monotonicMs },
+    clock: { wallMs: () => time.nowMs(), dateAheadMs: () => input.origin.dateAheadMs[0]!, monotonicMs },
     random: { u32: () => randomBytes(4).readUInt32LE(0) },
     log,
   };
   const helpers = new HelperThreads(input.hashThreads, input.cpu >= 0);
-  const configured = await openAuth(authSettingsOf(input.config), env, helpers.check);
+  // Tokens and login servers state dates.
+  const authEnv: Env = { ...env, clock: { wallMs: () => time.dateMs(), monotonicMs } };
+  const configured = await openAuth(authSettingsOf(input.config), authEnv, helpers.check);
   const auth = embedder?.hooks(configured) ?? configured;
   const port = input.remote === undefined ? undefined : await listenForLinks(input.config);
   const worker = new MqttWorker(input, env, auth, helpers, port, embedder);

@@ -21,6 +21,7 @@ import type { SnapshotEngine } from '../../kv/engine/engine.js';
 import { SERVICE } from '../../kv/keys.js';
 import { wholeService } from '../../kv/kv.js';
 import { RANGE_VERSION } from '../../kv/replicated/records.js';
+import { TimeMark } from '../../kv/replicated/time-mark.js';
 import type { LinkPort } from '../../links/io/link-port.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
@@ -283,7 +284,9 @@ class StoreWorker {
     const { mqttPeers, matchPeer, standalone } = input;
     const services = servicesOf(modules);
     const keys = hashKeys(input.hashSeed);
-    const reportEvent = sessionEndReporter(input.config, () => time.nowMs(), this.main);
+    const reportEvent = sessionEndReporter(input.config, () => time.dateMs(), this.main);
+    const timeMark = new TimeMark(engine, () => time.nowMs());
+    time.raiseTo(timeMark.untilMs);
     const sendFrame = this.siblings?.frame ?? wire?.frame ?? kv.frame;
     return new StoreRanges({
       engine,
@@ -295,6 +298,7 @@ class StoreWorker {
       choosingPeers: input.siblings === undefined || input.extra?.isRetiring ? undefined : mqttPeers,
       matchPeer: matchPeer !== 0 ? matchPeer : undefined,
       nowMs: () => time.nowMs(),
+      timeMark,
       limits: {
         inbox: limits,
         retain: { messagesMax: limits.retainedMessagesMax, bytesMax: limits.retainedBytesMax },

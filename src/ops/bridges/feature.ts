@@ -34,6 +34,7 @@ import {
   withBacklogs,
   withLosses,
 } from './report.js';
+import { keepSinkDates } from './sink-dates.js';
 import { ASSIGNED_BRIDGES, BRIDGE_STATUSES, LEFTOVERS } from './thread.js';
 
 const TICK_MS = 250;
@@ -107,9 +108,14 @@ export class BridgeControl implements Hooks {
     });
     if (config.admin.definitions)
       context.use(recordsFeature).records.watch(BRIDGE, (key, record) => this.onRecord(key, record));
+    keepSinkDates(context);
     this.election = new Election(context, 'bridges', () => Object.keys(this.all).length > 0);
     threads.onReport(BRIDGE_STATUSES, (statuses, { ended }) => {
-      this.reports.set(ended, statuses);
+      const { dates } = context.time;
+      this.reports.set(
+        ended,
+        statuses.map(one => ({ ...one, sinceMs: dates.dateOf(one.sinceMs) })),
+      );
       this.watchLosses();
     });
   }

@@ -16,6 +16,7 @@ import type { Tap } from '../../mqtt/dispatch/taps.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { SinkBridge, tapsOfDurable } from '../../sink/io/sink-bridge.js';
 import { type SinkPool, SinkThread } from '../../sink/io/sink-thread.js';
+import type { SavedDates } from '../../sink/sink-dates.js';
 import { MessageCounter } from '../../sparkplug/message-counts.js';
 
 const TICK_MS = 100;
@@ -27,6 +28,7 @@ export interface RunnerOptions {
   /** The name of the cluster, or of a standalone node. It is part of the default client id. */
   readonly origin: string;
   openSinkPool(): Promise<SinkPool>;
+  savedDatesOf(sink: string): SavedDates;
   /** Receives the status of all bridges once a second, and at each change of state. */
   report(statuses: readonly BridgeStatus[]): void;
 }
@@ -131,6 +133,7 @@ export class BridgeRunner {
       shard,
       env,
       thread: this.sinkThread,
+      savedDates: this.options.savedDatesOf(name),
       onStateChanged: this.report,
     });
   }

@@ -1,7 +1,9 @@
+import { Dates, type Period } from '../../base/dates.js';
 import type { BridgeSettings, Bridges } from '../../config/bridges.js';
 import { isClustered } from '../../config/cluster.js';
 import type { BridgeStatus, TestResult } from '../../contract/bridges.js';
 import { type ThreadFeature, threadMessage } from '../../control/worker.js';
+import type { SavedDates } from '../../sink/sink-dates.js';
 import type { BridgeRunner } from './runner.js';
 
 export interface BridgeTest {
@@ -19,6 +21,9 @@ export const AWAIT_BRIDGES = threadMessage<undefined>('await-bridges');
 export const TEST_BRIDGE = threadMessage<BridgeTest, TestResult[]>('test-bridge');
 export const BRIDGE_STATUSES = threadMessage<readonly BridgeStatus[]>('bridge-statuses');
 export const LEFTOVERS = threadMessage<readonly string[]>('leftover-bridges');
+/** The saved dates of all sinks, by their names, and a sink's request to replace its own (sink-dates.ts). */
+export const SINK_DATES = threadMessage<ReadonlyMap<string, readonly Period[]>>('sink-dates');
+export const SAVE_SINK_DATES = threadMessage<readonly [sink: string, readonly Period[]]>('save-sink-dates');
 
 /** The code of bridges is loaded for the first one. */
 export const bridgesInThread: ThreadFeature = context => {
@@ -29,9 +34,15 @@ export const bridgesInThread: ThreadFeature = context => {
   let assigned: Bridges = {};
   let stored: Bridges = {};
   let isClosed = false;
+  let sinkDates: ReadonlyMap<string, readonly Period[]> = new Map();
+  const savedDatesOf = (sink: string): SavedDates => ({
+    read: () => (sinkDates.has(sink) ? new Dates(sinkDates.get(sink)) : undefined),
+    isReading: () => shard.server.records.gate?.state === 'reading',
+    save: ({ periods }) => main.report(SAVE_SINK_DATES, [sink, periods]),
+  });
   const load = () =>
     (runner ??= import('./runner.js').then(
-      loaded => new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool }),
+      loaded => new loaded.BridgeRunner({ shard, env, origin, report, openSinkPool, savedDatesOf }),
     ));
   const all = () => ({ ...stored, ...context.config.bridges });
   const update = async () => {
@@ -42,6 +53,9 @@ export const bridgesInThread: ThreadFeature = context => {
     assigned = assignment.byThread[shard.links.shard]!;
     stored = assignment.stored;
     return update();
+  });
+  main.on(SINK_DATES, all => {
+    sinkDates = all;
   });
   main.on(AWAIT_BRIDGES, async () => void (await runner));
   main.on(TEST_BRIDGE, async ({ name, settings }) => (await load()).test(name, settings));

@@ -1,4 +1,5 @@
 /** Carries the questions of `Clients` (clients/clients.ts) to the threads of all nodes. */
+
 import { z } from 'zod';
 import { ClientsError } from '../../clients/clients.js';
 import {
@@ -17,6 +18,7 @@ import { devicesFeature } from '../devices/feature.js';
 import { absentHolders } from '../storage/holes.js';
 import type { ClientLimits } from './checks.js';
 import { clusterClients } from './cluster-clients.js';
+import { datedClients } from './dated-clients.js';
 import type { ClusterAccess } from './request-context.js';
 import { CLIENTS_REQUEST } from './thread-messages.js';
 
@@ -24,7 +26,7 @@ export const clientsFeature = feature({
   name: 'clients',
   start(context) {
     const access = connect(context);
-    return { access, clients: clusterClients(access) };
+    return { access, clients: datedClients(clusterClients(access), () => context.time.dates) };
   },
   routes: async ({ clients }) => [
     ...(await import('./routes.js')).clientRoutes(clients),
@@ -43,7 +45,7 @@ const REQUEST_SCHEMAS = {
   isOnce: true,
 };
 
-function connect({ config, env, nodes, threads, groups, use }: FeatureContext): ClusterAccess {
+function connect({ config, env, time, nodes, threads, groups, use }: FeatureContext): ClusterAccess {
   const ofAllThreads = async (requested: ThreadRequest) => {
     const responses = await requestFromThreads(
       threads,
@@ -67,7 +69,7 @@ function connect({ config, env, nodes, threads, groups, use }: FeatureContext): 
     { groups: config.rpc.groups, isResponding: hasMqtt },
   );
   return {
-    clock: env.clock,
+    clock: { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
     limits: limitsOf(config),
     nodes: () => nodes.members(),
     lost: () => nodes.lost(),

@@ -22,6 +22,7 @@ import type { ClientLimits } from './checks.js';
 
 /** The cluster as the asking node sees it. A standalone node is a cluster of one. */
 export interface ClusterAccess {
+  /** Its `wallMs` is cluster time, like all times of the threads. */
   readonly clock: Clock;
   readonly limits: ClientLimits;
   /** Asks the threads of the selected nodes. A node is silent if one of its threads did not answer in time. */

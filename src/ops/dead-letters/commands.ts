@@ -1,5 +1,7 @@
 /** Lists dead letters, sends them again, and deletes them. Each function may throw a ClientsError. */
+
 import { bufferOf } from '../../base/bytes.js';
+import type { Dates } from '../../base/dates.js';
 import {
   ClientsError,
   type MessageView,
@@ -33,6 +35,7 @@ import type { SourceName } from './report.js';
 
 export interface LetterSources {
   readonly access: ClusterAccess;
+  readonly dates: Dates;
   readonly limits: { readonly deadLetterSecondsMax: number };
   /** Returns whether any node has this sink or queue. */
   exists(name: SourceName): Promise<boolean>;
@@ -71,7 +74,7 @@ export function listLetters(
       ...scan,
       payloadBytesMax,
     });
-    return { items: entries.map(letterOf), next };
+    return { items: sources.dates.within(entries.map(letterOf)), next };
   });
 }
 
@@ -83,7 +86,7 @@ export async function getLetter(
   const [entry] = (await readEntries(new RequestContext(sources.access), sessionOf(sources, name), scan))
     .entries;
   if (entry?.seq !== name.number) throw noSuchLetter(name);
-  return letterOf(entry);
+  return sources.dates.within(letterOf(entry));
 }
 
 /** Moves letters to the end of the queue of `to`. No other subscriber of their topics gets them again. */

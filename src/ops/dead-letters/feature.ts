@@ -1,4 +1,5 @@
 /** Shows the dead letters that sinks and queues keep (contract/dead-letters.ts), and deletes those that are too old. */
+import type { Dates } from '../../base/dates.js';
 import { everyTick } from '../../base/io/every-tick.js';
 import { DROP, DROPS } from '../../base/metrics.js';
 import type { Closable } from '../../base/scope.js';
@@ -38,6 +39,10 @@ export class DeadLetterControl implements Hooks, LetterSources {
     this.access = context.use(clientsFeature).access;
     this.bridges = context.use(bridgesFeature);
     this.queues = context.use(queuesFeature);
+  }
+
+  get dates(): Dates {
+    return this.context.time.dates;
   }
 
   get limits(): LetterSources['limits'] {

@@ -1,4 +1,5 @@
 /** Stores, tests and deletes bridges. Each command throws a RecordsError to refuse, and answers when its change is in force. */
+
 import { z } from 'zod';
 import { covers } from '../../auth/acl.js';
 import { ShoalError } from '../../base/errors.js';
@@ -11,7 +12,7 @@ import { readSecrets } from '../../connector/io/secrets.js';
 import { BIRTHS_ID_PREFIX, BRIDGE_ID_PREFIX, shownUrl, type TestResult } from '../../contract/bridges.js';
 import { tenantId } from '../../control/invoke.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { BRIDGE, type Settings } from '../../records/definitions.js';
+import { BRIDGE, type Settings, SINK_PERIODS } from '../../records/definitions.js';
 import { prefixOf, RecordsError } from '../../records/records.js';
 import { bridgesFeature } from '../bridges/feature.js';
 import { clientsFeature } from '../clients/feature.js';
@@ -181,6 +182,7 @@ export async function deleteBridge(
     definitions,
     nodes => isInFile || nodes.every(({ running }) => !(name in running)),
   );
+  if (!isInFile && records.get(SINK_PERIODS, name)) await records.update(SINK_PERIODS, name, () => undefined);
   if (!isInFile)
     await clients.endSession({ tenant, clientId }).catch(error => {
       if (!(error instanceof ClientsError)) throw error;

@@ -49,7 +49,7 @@ export const devicesFeature = feature({
     const records = await loadRecords(context);
     return new Devices(context.nodes, context.threads, records, context.use(recordsFeature).records);
   },
-  routes: async devices => (await import('./routes.js')).deviceRoutes(devices),
+  routes: async (devices, context) => (await import('./routes.js')).deviceRoutes(devices, context),
 });
 
 async function loadRecords({ config, env, node, origin }: FeatureContext): Promise<NodeRecords> {

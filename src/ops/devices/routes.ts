@@ -6,6 +6,7 @@ import { deviceHistory, deviceRanking } from '../../clients/devices.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { whole } from '../../clients/schemas.js';
 import { quote, silenceOf } from '../../clients/words.js';
+import type { FeatureContext } from '../../control/control.js';
 import { paging } from '../../control/paging.js';
 import { ok, refusal } from '../../control/response.js';
 import { route } from '../../control/route.js';
@@ -32,7 +33,11 @@ function clientOf(clientId: string, tenant: string | undefined): ClientKey {
   return { tenant: tenantIn({ tenant }), clientId };
 }
 
-export function deviceRoutes(devices: Pick<Devices, 'survey'>) {
+export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<FeatureContext, 'time'>) {
+  const dated = <Report extends { readonly recordedSinceMs: number }>(report: Report): Report => {
+    const { dates } = context.time;
+    return { ...dates.within(report), recordedSinceMs: dates.dateOf(report.recordedSinceMs) };
+  };
   const rankings = new Semaphore(RANKINGS_RUNNING_MAX, RANKINGS_WAITING_MAX);
   return [
     route({
@@ -45,7 +50,7 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>) {
         checkText('the prefix', query.prefix);
         if (!(await rankings.enter())) return refusal(503, 'too many rankings are waiting; try again');
         try {
-          return ok(await (await devices.survey()).rank({ ...query, tenant }));
+          return ok(dated(await (await devices.survey()).rank({ ...query, tenant })));
         } finally {
           rankings.leave();
         }
@@ -61,7 +66,7 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>) {
         const client = clientOf(params.id, tenant);
         const survey = await devices.survey();
         const history = await survey.history(client);
-        if (history !== undefined) return ok(history);
+        if (history !== undefined) return ok(dated(history));
         const { missing, warnings = [] } = survey.coverage();
         const absent = `tenant ${quote(client.tenant)} has no connection of ${quote(client.clientId)} on record`;
         if (missing.length > 0) return refusal(503, `${absent}; but ${silenceOf(missing)}`);

@@ -7,7 +7,7 @@ import { CLIENT_EVENTS } from './thread-messages.js';
 /** Returns the function with which a store thread reports ended sessions, or undefined if that event is off. */
 export function sessionEndReporter(
   { events, node }: Config,
-  nowMs: () => number,
+  dateMs: () => number,
   main: MainThread,
 ): InboxServiceOptions['onSessionEnded'] {
   if (!wantedEvents(events).has('session_ended')) return undefined;
@@ -17,7 +17,7 @@ export function sessionEndReporter(
       node: node.name,
       tenant,
       clientid: clientId,
-      ts: Math.floor(nowMs()),
+      ts: dateMs(),
       reason,
       queued_messages: queueMessages,
     };

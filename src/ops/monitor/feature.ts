@@ -151,7 +151,7 @@ export class ClusterStats implements StatsSource, Hooks {
     const [publisher] = threads.mqtt;
     if (publisher === undefined) return;
     const send = (bytes: Uint8Array, end: number) => threads.sendFrame(publisher, bytes, end);
-    this.sys = announceSys(config.sys.intervalSeconds, threads.blocks, send);
+    this.sys = announceSys(config.sys.intervalSeconds, threads.blocks, send, () => this.context.time.nowMs());
   }
 
   isReady(): boolean {

@@ -92,10 +92,11 @@ export function announceSys(
   intervalSeconds: number,
   blocks: readonly CounterBlock[],
   send: (bytes: Uint8Array, end: number) => void,
+  clusterMs: () => number,
 ): Closable {
   if (intervalSeconds === 0) return { close: () => undefined };
   const topics = new SysTopics(packageVersion(), performance.now());
-  const publish = () => topics.publish(blocks, performance.now(), send);
+  const publish = () => topics.publish(blocks, performance.now(), send, clusterMs());
   publish();
   return everyTick(intervalSeconds * 1000, publish);
 }
@@ -126,12 +127,13 @@ export class SysTopics {
     blocks: readonly CounterBlock[],
     nowMs: number,
     send: (bytes: Uint8Array, end: number) => void,
+    publishedAtMs = 0,
   ): void {
     const { message, writer } = this;
     for (const [topic, value] of [...this.states(blocks, nowMs), ...this.counts(blocks, nowMs)]) {
       message.qos = 0;
       message.retain = true;
-      message.publishedAtMs = Date.now();
+      message.publishedAtMs = publishedAtMs;
       message.topic = Buffer.from(`$SYS/broker/${topic}`);
       message.payload = Buffer.from(String(value));
       writePublish(writer.reset().u8(OP.SHARD_ANNOUNCE).u32(0), DEFAULT_TENANT, message);

@@ -88,7 +88,9 @@ export class QueueControl implements Hooks, QueueSources {
       'queues',
       () => Object.keys(config.queues).length + this.stored.size > 0,
     );
-    threads.onReport(QUEUE_STATUSES, (statuses, { ended }) => this.reports.set(ended, statuses));
+    threads.onReport(QUEUE_STATUSES, (statuses, { ended }) =>
+      this.reports.set(ended, context.time.dates.within(statuses)),
+    );
   }
 
   get lostNodes(): number {

@@ -14,7 +14,7 @@ const THREAD_TIMEOUT_MS = 1_000;
 
 export const refusalsFeature = feature({
   name: 'refusals',
-  start({ nodes, threads }) {
+  start({ nodes, threads, time }) {
     const handle = async (filter: RefusalFilter) => {
       const request = { filter, node: nodes.self.name };
       const lists = await Promise.all(
@@ -36,7 +36,7 @@ export const refusalsFeature = feature({
         const { responses, missing } = await list.requestAll(filter);
         const partial = responses.filter(({ value }) => !value.isWhole).map(({ name }) => name);
         return {
-          groups: mergeRefusals(responses.flatMap(({ value }) => value.groups)),
+          groups: time.dates.within(mergeRefusals(responses.flatMap(({ value }) => value.groups))),
           missing: [...missing, ...partial].sort(),
         };
       },

@@ -139,7 +139,8 @@ export class WaitingCalls {
       if (!(await this.reservations.reserve(reservation, objectionMs))) return TAKEN;
       if (signal?.aborted || this.isStopping) return { kind: 'cancelled', message: NOT_SENT };
       const leftMs = Math.max(0, endMs - performance.now());
-      return await threads.request(thread, DEVICE_REQUEST, { request, leftMs }, leftMs + GRACE_MS);
+      const outcome = await threads.request(thread, DEVICE_REQUEST, { request, leftMs }, leftMs + GRACE_MS);
+      return this.context.time.dates.within(outcome);
     } catch (error) {
       // A stalled thread must not publish the request when it resumes.
       cancel();

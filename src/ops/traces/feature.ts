@@ -13,7 +13,7 @@ const TICK_MS = 250;
 
 export const tracesFeature = feature({
   name: 'traces',
-  start({ env, nodes, threads }) {
+  start({ env, time, nodes, threads }) {
     const channel = nodes.channel({
       agent: 'traces',
       member: 'hub',
@@ -21,7 +21,7 @@ export const tracesFeature = feature({
       onMessage: (from, message) => hub.onMessage(from, message),
     });
     const hub: TraceHub = new TraceHub({
-      clock: env.clock,
+      clock: { wallMs: () => time.nowMs(), monotonicMs: () => env.clock.monotonicMs() },
       self: nodes.self,
       hosts: () => nodes.members(),
       send: (host, message) => channel.tell(host, message),

@@ -1,6 +1,11 @@
 import { z } from 'zod';
 import { parseRange } from '../../base/address.js';
-import { TRACE_SECONDS_DEFAULT, TRACE_SECONDS_MAX, type Traces } from '../../contract/trace.js';
+import {
+  TRACE_SECONDS_DEFAULT,
+  TRACE_SECONDS_MAX,
+  type TraceEvent,
+  type Traces,
+} from '../../contract/trace.js';
 import { sparkplugViewSchema, traceEventSchema } from '../../contract/trace-event.js';
 import type { FeatureContext } from '../../control/control.js';
 import { checkedText } from '../../control/invoke.js';
@@ -9,6 +14,7 @@ import { route } from '../../control/route.js';
 import { TENANT } from '../../records/tenants.js';
 import { parseTopicOrCertificate } from '../../sparkplug/topics.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../../topic/topic.js';
+import { clusterClients } from '../clients/cluster-clients.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import type { SparkplugTraceOptions } from './sparkplug-trace.js';
@@ -66,7 +72,7 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
           decoder?.admit,
         );
         if (typeof events === 'string') return refusal(429, events);
-        return { status: 200, items: decoder?.decode(events, signal) ?? events };
+        return { status: 200, items: withDates(decoder?.decode(events, signal) ?? events, context) };
       },
     }),
     route({
@@ -91,6 +97,13 @@ export function traceRoutes(traces: Traces, context: FeatureContext) {
   ];
 }
 
+async function* withDates(
+  events: AsyncIterable<TraceEvent>,
+  { time }: FeatureContext,
+): AsyncIterable<TraceEvent> {
+  for await (const event of events) yield { ...event, atMs: time.dates.dateOf(event.atMs) };
+}
+
 /** Certificates count only while the broker keeps them. Otherwise they may be stale, and any client may write them. */
 function optionsOf({ env, config, use }: FeatureContext): SparkplugTraceOptions {
   return {
@@ -98,7 +111,8 @@ function optionsOf({ env, config, use }: FeatureContext): SparkplugTraceOptions 
     async readCertificate(tenant, topic) {
       const own = use(recordsFeature).records.get(TENANT, tenant)?.features.sparkplugAware;
       const isAware = own ?? config.features.sparkplugAware;
-      return isAware ? use(clientsFeature).clients.getRetained({ tenant, topic }) : undefined;
+      // The decoder compares cluster times, not dates.
+      return isAware ? clusterClients(use(clientsFeature).access).getRetained({ tenant, topic }) : undefined;
     },
   };
 }

@@ -14,6 +14,7 @@ import type { Shard } from '../../mqtt/shard.js';
 import { COUNTS_PROPERTY, type MessageCounter } from '../../sparkplug/message-counts.js';
 import { isReserved, matchesBytes } from '../../topic/topic.js';
 import { Sink } from '../sink.js';
+import type { SavedDates } from '../sink-dates.js';
 import type { SinkThread, TargetHandle } from './sink-thread.js';
 import { SparkplugInput } from './sparkplug-input.js';
 
@@ -23,6 +24,7 @@ export interface SinkBridgeOptions {
   readonly shard: Shard;
   readonly env: Env;
   readonly thread: SinkThread;
+  readonly savedDates: SavedDates;
   onStateChanged(): void;
 }
 
@@ -98,6 +100,7 @@ export class SinkBridge {
       name,
       settings,
       env,
+      savedDates: options.savedDates,
       write: (write, done) =>
         void this.target.write(write).then(outcome => {
           if (this.isClosed) return;

@@ -78,7 +78,7 @@ export class SparkplugInput {
     this.rebirthsDueMs = nowMs + 1_000;
     for (const edgeNode of this.missing.takeDue(nowMs, REBIRTHS_PER_SECOND)) {
       const publishedAtMs = shard.turns.wallMs();
-      const { topic, payload } = rebirthRequest(edgeNode, publishedAtMs);
+      const { topic, payload } = rebirthRequest(edgeNode, shard.turns.dateMs());
       const message = Object.assign(new Message(), { topic: Buffer.from(topic), payload, publishedAtMs });
       // Under the sink's own client id, the request becomes no row of this sink.
       const publisher = new BrokerPublisher(shard.dispatcher, BRIDGE_ID_PREFIX + name);

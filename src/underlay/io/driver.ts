@@ -34,7 +34,10 @@ export interface DriverOptions {
   /** The clock is shared with the layers above, so that their stamps exceed every received stamp. */
   readonly clock?: HybridClock;
   /** Cluster time. It travels with every packet, so a host that knows another has also received its time. */
-  readonly time?: { tell(): TimeSample; hear(told: TimeSample): void };
+  readonly time?: {
+    tell(): TimeSample;
+    hear(told: TimeSample, sender?: { address: Address; wallMs: number }): void;
+  };
 }
 
 /** Receives the machine's output. It may call `act`, whose output is delivered after the callback returns. */
@@ -217,7 +220,8 @@ export class UnderlayDriver {
     }
     if (packet.environment === this.environment && !machine.isForeign(packet)) {
       this.clock.observe(packet.hlc, wallMs);
-      if (packet.time !== undefined) this.options.time?.hear(packet.time);
+      const sender = path === 'datagram' ? { address: from, wallMs: packet.wallMs } : undefined;
+      if (packet.time !== undefined) this.options.time?.hear(packet.time, sender);
     }
     machine.receive(packet, from, path);
     this.processReady();

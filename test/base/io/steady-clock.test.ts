@@ -37,6 +37,25 @@ describe('time that passes', () => {
     expect(Math.abs(first.nowMs() - second.nowMs())).toBeLessThanOrEqual(10);
   });
 
+  it('is the same in all threads, and gains nothing, if the uptime has only whole seconds', () => {
+    const machine = new FakeMachine();
+    machine.uptimeMs = () => Math.floor(machine.up / 1000) * 1000;
+    machine.pass(990);
+    const origin = originOf(machine.wall, machine);
+    const threads = [100, 300, 500].map(ms => {
+      machine.pass(ms);
+      return new SteadyClock(origin, machine);
+    });
+    expect(threads.map(clock => clock.nowMs() - machine.wall)).toEqual([0, 0, 0]);
+    machine.sleep(60_000);
+    const errors = threads.map(clock => {
+      machine.pass(300);
+      return clock.nowMs() - machine.wall;
+    });
+    expect(errors).toEqual([errors[0], errors[0], errors[0]]);
+    expect(Math.abs(errors[0])).toBeLessThan(1000);
+  });
+
   it('follows the real monotonic clock from its origin', () => {
     const beforeMs = performance.now();
     const clock = new SteadyClock(originOf(1_000_000), MACHINE);

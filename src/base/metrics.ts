@@ -106,6 +106,7 @@ export const DROP = {
   SUPERSEDED: 15,
   LINK_LOST: 16,
   PUBLISHER_WAITING: 17,
+  RETAIN_OVERTAKEN: 18,
 } as const;
 export type Drop = (typeof DROP)[keyof typeof DROP];
 

@@ -14,11 +14,13 @@ import { readDeduplicationId, writeDeduplicationId } from './will.js';
  *   request: text tenant, Message (contract/message.ts), [u53 deduplication id (contract/will.ts),
  *            [u53 messagesMax, u53 bytesMax: the quotas of the tenant,
  *            [ConnectionStamp, u8 SET_BY, u53 sentMs, [u53 aliveMs, [u53 dueMs]]]]]
- *   reply:   u8 STATUS, [after LIMIT, u8 the exceeded quota; after OK, u53 the time of an earlier attempt at this will]
+ *   reply:   u8 STATUS, [after LIMIT, u8 the exceeded quota; after OK, u53 the time of an earlier attempt at this will,
+ *            or u53 the message's own time and u8 OVERTAKEN]
  * - An empty payload clears the topic [MQTT-3.3.1-6]. A message with a deduplication id is set only once.
  * - The reply is OK once the change is durable, and LIMIT if retainedMessagesMax or retainedBytesMax is reached,
  *   or a quota. The topic then has no message. Older releases ignore the quotas. A message at QoS 0 may be flushed a second
  *   after its reply.
+ * - Releases up to 0.10.0 neither send nor read OVERTAKEN. They take the time before it for that of a first attempt, which changes nothing.
  * - The reply is GONE if a newer connection with the same client id has set the topic (fence.ts). Ranges below version 9 ignore the stamp.
  *
  * RETAIN_LOOKUP
@@ -57,6 +59,7 @@ export type RetainQuota = (typeof QUOTAS)[number];
 /** A LATE_WILL has waited for its turn or for a majority. It does not replace what others have published meanwhile. */
 export const SET_BY = { CLIENT: 0, WILL: 1, LATE_WILL: 2 } as const;
 const SET_BY_NOBODY = 3;
+const TIME_BYTES = 8;
 
 /** A busy broker may read a packet this late. Connections that overlap for longer belong to different devices. */
 export const OVERLAP_MS_MAX = 15_000;
@@ -214,6 +217,18 @@ export function readExceededQuota(reader: ByteReader): RetainQuota | undefined {
 /** Reads the rest of a reply with the status OK. Returns undefined unless the store has had the will before. */
 export function readFirstAttemptMs(reader: ByteReader): number | undefined {
   return reader.remaining > 0 ? reader.u53() : undefined;
+}
+
+/** Says whether a topic has kept a later message in place of the one that was sent. A store that is catching up may not know. */
+export const OVERTAKEN = { NO: 0, YES: 1, MAYBE: 2 } as const;
+
+export function writeOvertaken(reply: ByteWriter, { publishedAtMs }: Message, overtaken: number): ByteWriter {
+  return reply.u53(publishedAtMs).u8(overtaken);
+}
+
+/** Returns one of {@link OVERTAKEN}, given the rest of a reply with the status OK. It leaves the reader's position as it is. */
+export function peekOvertaken({ bytes, position, remaining }: ByteReader): number {
+  return remaining > TIME_BYTES ? bytes[position + TIME_BYTES]! : OVERTAKEN.NO;
 }
 
 export interface LookupRequest {

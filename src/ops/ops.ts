@@ -36,11 +36,13 @@
  *    thread gets again, `threads.request` calls one thread, and `threads.onReport` listens.
  * 4. Add its command to cli/command-line.ts, and its page to dashboard/shell.tsx. Both get their types from its routes.
  */
+
 import type { Feature, FeatureContext } from '../control/control.js';
 import { accessFeature } from './access/feature.js';
 import { backupsFeature } from './backups/feature.js';
 import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
+import { clockFeature } from './clock/feature.js';
 import { deadLettersFeature } from './dead-letters/feature.js';
 import { definitionsFeature } from './definitions/feature.js';
 import { devicesFeature } from './devices/feature.js';
@@ -70,6 +72,7 @@ import { tracesFeature } from './traces/feature.js';
 export const FEATURES = [
   healthFeature,
   membersFeature,
+  clockFeature,
   servingFeature,
   maintenanceFeature,
   recordsFeature,

@@ -2,6 +2,7 @@ import type { ThreadFeature } from '../control/worker.js';
 import { backupsInThread } from './backups/thread.js';
 import { bridgesInThread } from './bridges/thread.js';
 import { clientsInThread } from './clients/thread.js';
+import { clockInThread } from './clock/thread.js';
 import { definitionsInThread } from './definitions/thread.js';
 import { devicesInThread } from './devices/thread.js';
 import { maintenanceInThread } from './maintenance/thread.js';
@@ -22,6 +23,7 @@ export const THREAD_FEATURES: readonly ThreadFeature[] = [
   backupsInThread,
   bridgesInThread,
   clientsInThread,
+  clockInThread,
   definitionsInThread,
   devicesInThread,
   maintenanceInThread,

@@ -54,6 +54,7 @@ import type { RetainLimits } from './commands.js';
 import { RETAIN_COMMAND, readExpire, readSetLimits, SET_HEAD_BYTES } from './commands.js';
 import { CLUSTER_CLOCKS, type ClockBounds, decide, LONE_CLOCK, precedesStored } from './fence.js';
 import { LateWills } from './late-wills.js';
+import { OvertakenNotes } from './overtaken-notes.js';
 import { Scan } from './scan.js';
 import { messageBytesOf, type Setter, setterOf, writeSetter } from './setter.js';
 import { TenantTotals } from './tenant-totals.js';
@@ -115,6 +116,7 @@ export class RetainCoprocessor implements Coprocessor {
   private readonly seenIds: SeenIds;
   /** All ranges of a store share these, because a lookup continues from one range into the next. */
   private readonly lateWills: LateWills;
+  private readonly overtaken: OvertakenNotes;
   messages = 0;
   bytes = 0;
   readonly tenants: TenantTotals;
@@ -136,7 +138,9 @@ export class RetainCoprocessor implements Coprocessor {
     prefixes?: RetainedPrefixes,
     isLone = false,
     lateWills = new LateWills(),
+    overtaken = new OvertakenNotes(),
   ) {
+    this.overtaken = overtaken;
     this.lateWills = lateWills;
     this.isLone = isLone;
     this.rangeId = rangeId;
@@ -191,9 +195,13 @@ export class RetainCoprocessor implements Coprocessor {
       if (decision?.setter === undefined) this.noteLateWills(key, message, fence, undefined);
       else if (this.knows(SUCCESSOR_VERSION))
         this.replaceSetter(tenant, key, previous!, decision.setter, writer);
+      if (!isRepeated && decision?.verdict === 'keep') this.overtaken.add(request);
       return decision?.verdict === 'superseded' ? STATUS.GONE : STATUS.OK;
     }
-    if (previous !== undefined && this.isOutdated(request, previous, limits === undefined)) return STATUS.OK;
+    if (previous !== undefined && this.isOutdated(request, previous, limits === undefined)) {
+      this.overtaken.add(request);
+      return STATUS.OK;
+    }
     if (fence === undefined || message.payload.length === 0)
       this.noteLateWills(key, message, fence, previous);
     const previousBytes = previous === undefined ? 0 : key.length + previous.length;

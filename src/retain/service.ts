@@ -4,14 +4,16 @@ import type { Clock } from '../base/env.js';
 import { Fifo } from '../base/fifo.js';
 import { TIMINGS } from '../base/timings.js';
 import { OP, type Op, STATUS, type Status } from '../contract/contract.js';
+import { isNewer } from '../contract/fence.js';
 import { writeMessage } from '../contract/message.js';
 import type { Placement } from '../contract/placement.js';
 import {
+  OVERTAKEN,
   RetainReader,
-  readFirstAttemptMs,
   readLookup,
   SET_BY,
   writeExceededQuota,
+  writeOvertaken,
   writePartialMark,
   writeRetain,
 } from '../contract/retain.js';
@@ -45,6 +47,7 @@ import {
   writeExpire,
 } from './commands.js';
 import { Expiry } from './expiry.js';
+import type { OvertakenNotes } from './overtaken-notes.js';
 import { RequestTimes } from './request-times.js';
 import { RetainCoprocessor } from './retain.js';
 import { isBridgeState, isSys, withBridgeStates } from './sys-topics.js';
@@ -79,6 +82,8 @@ export interface RetainServiceOptions {
   /** Returns the cluster's time. */
   readonly nowMs: () => number;
   readonly isInCluster: boolean;
+  /** The notes of the local replicas. */
+  readonly overtaken: OvertakenNotes;
   readonly prefixes?: RetainedPrefixes | undefined;
 }
 
@@ -124,6 +129,7 @@ export class RetainService implements RangeProposerOwner {
   /** The refused messages whose topics are being cleared, by peer and call id. Each has a command in the proposer. */
   private readonly refusals = new Map<number, Map<number, Refusal>>();
   private readonly frame = new ByteWriter(64 * 1024);
+  private readonly details = new ByteWriter(16);
   private readonly reader = new ByteReader();
   private readonly request = new RetainReader();
   private hasCopiedStates = false;
@@ -362,9 +368,33 @@ export class RetainService implements RangeProposerOwner {
 
   applied(peer: number, callId: number, command: ByteReader, output: ByteReader | undefined): void {
     if (peer === SELF) return;
+    const { bytes, position, end } = command;
     const status = output === undefined ? this.inferStatus(command) : (output.u8() as Status);
     if (status === STATUS.NO_QUORUM) this.refuseLater(peer, callId, TIMINGS.refuseAfterMs);
-    else this.reply(peer, callId, status, output && readFirstAttemptMs(output));
+    else if (status !== STATUS.OK || callId === 0) this.reply(peer, callId, status);
+    else
+      this.reply(
+        peer,
+        callId,
+        status,
+        this.detailsOf(this.reader.over(bytes, position + SET_HEAD_BYTES, end), output),
+      );
+  }
+
+  /** Returns the rest of the reply OK to a request that was applied. It is valid until the next call. */
+  private detailsOf(body: ByteReader, output: ByteReader | undefined): Uint8Array {
+    if (output !== undefined && output.remaining > 0) return output.raw(output.remaining);
+    const { overtaken, isInCluster, nowMs } = this.options;
+    if (overtaken.isEmpty && !isInCluster) return NO_BYTES;
+    const request = this.request.over(body).readRest();
+    const { message } = request;
+    if (!overtaken.isEmpty && overtaken.take(request))
+      return writeOvertaken(this.details.reset(), message, OVERTAKEN.YES).view();
+    if (!isInCluster || !isNewer(nowMs(), message.publishedAtMs)) return NO_BYTES;
+    // A replica that is catching up, as after a long pause, has not made its note yet.
+    const key = topicKey(this.key, SERVICE.RETAINED, request.tenant, KIND_TOPIC, message.topic).view();
+    if (this.proposer.directory.servesLocally(key)) return NO_BYTES;
+    return writeOvertaken(this.details.reset(), message, OVERTAKEN.MAYBE).view();
   }
 
   /** Infers the status of a SET that was applied but whose output was lost. */
@@ -389,7 +419,7 @@ export class RetainService implements RangeProposerOwner {
     this.refused.push({ peer, callId, dueMs: this.options.clock.monotonicMs() + waitMs });
   }
 
-  private reply(peer: number, callId: number, status: Status, firstAttemptMs?: number): void {
+  private reply(peer: number, callId: number, status: Status, details: Uint8Array = NO_BYTES): void {
     if (callId === 0) return;
     const refusal = this.refusals.get(peer)?.get(callId);
     if (refusal !== undefined) this.refusals.get(peer)!.delete(callId);
@@ -400,7 +430,7 @@ export class RetainService implements RangeProposerOwner {
       .u32(callId)
       .u8(isRefused ? STATUS.LIMIT : status);
     if (isRefused && refusal !== 'limit') writeExceededQuota(frame, refusal);
-    if (!isRefused && firstAttemptMs !== undefined) frame.u53(firstAttemptMs);
+    if (!isRefused) frame.raw(details);
     this.options.send(peer, frame.bytes, 0, frame.length);
   }
 
@@ -477,6 +507,7 @@ export class RetainService implements RangeProposerOwner {
   tick(): void {
     const { proposer, range, options } = this;
     this.refused.refuseOverdue(options.clock.monotonicMs());
+    options.overtaken.tick();
     if (range === undefined) {
       for (const waiting of this.parked.values())
         for (const lookup of waiting.takeAll()) this.lookups.push(lookup);

@@ -42,6 +42,7 @@ import type { RaftStoreOptions } from '../kv/replicated/store-options.js';
 import type { TimeMark } from '../kv/replicated/time-mark.js';
 import type { RetainLimits } from '../retain/commands.js';
 import { LateWills } from '../retain/late-wills.js';
+import { OvertakenNotes } from '../retain/overtaken-notes.js';
 import { RetainCoprocessor } from '../retain/retain.js';
 import { RetainService } from '../retain/service.js';
 import type { HashKeys } from '../topic/hash.js';
@@ -158,6 +159,7 @@ export class StoreRanges {
   private readonly wire: GatewayWire;
   private readonly dueWork: DueWork;
   private readonly lateWills = new LateWills();
+  private readonly overtaken = new OvertakenNotes();
   /** The number of requests received from mqtt threads. */
   requests = 0;
   readonly expiryLimits = new ExpiryLimits();
@@ -256,6 +258,7 @@ export class StoreRanges {
       dueWork: this.dueWork,
       nowMs: options.nowMs,
       limits: options.limits.retain,
+      overtaken: this.overtaken,
       isInCluster: options.isInCluster ?? false,
       prefixes: options.retainedPrefixes,
     });
@@ -276,6 +279,7 @@ export class StoreRanges {
         this.options.retainedPrefixes,
         this.options.isLone,
         this.lateWills,
+        this.overtaken,
       );
     if (service === SERVICE.MAP) return new MapCoprocessor(range);
     const name = `0x${service.toString(16)}`;

@@ -54,11 +54,13 @@ import {
 import {
   departureFence,
   isStatusLookup,
+  OVERTAKEN,
   type RetainFence,
   RetainReader,
   readLookup,
   readStatusHead,
   SET_BY,
+  writeOvertaken,
   writeRetain,
   writeStatusHead,
   writeStatusLookup,
@@ -205,6 +207,11 @@ golden.format(
     reader => new RetainReader().over(reader).readRest().fence,
   ),
   { stamp: STATUS_STAMP, setBy: SET_BY.WILL, sentMs: NOW_MS + 1, aliveMs: NOW_MS - 2 },
+);
+
+golden.codes('verdict on a retained message', OVERTAKEN);
+golden.value('end of the reply to an overtaken message', () =>
+  writeOvertaken(new ByteWriter(), ONLINE, OVERTAKEN.YES).view(),
 );
 
 golden.format(

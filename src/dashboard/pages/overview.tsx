@@ -36,6 +36,7 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   payload_format: 'Payload is not UTF-8 (payload_format)',
   delay_invalid: 'Invalid $delayed topic (delay_invalid)',
   superseded: 'The client has a newer connection (superseded)',
+  retain_overtaken: 'Delayed, and a newer message stays retained (retain_overtaken)',
   delay_unsupported: 'Delay needs the upgrade to finish (delay_unsupported)',
   publisher_waiting: 'Sent behind a waiting message (publisher_waiting)',
   link_lost: 'Link to a node lost (link_lost)',

@@ -121,6 +121,12 @@ export class RangeDirectory {
     return stores.includes(id) && !replica.isCatchingUp ? id : leader;
   }
 
+  /** Returns true if this store's own replica serves the range of a key. */
+  servesLocally(key: Uint8Array): boolean {
+    const location = this.find(key);
+    return location !== undefined && this.serverOf(location) === this.store.id;
+  }
+
   /** Returns the leader's store, or 0 if it is unknown. A local replica that serves knows best. */
   leaderOf(location: RangeLocation): number {
     const server = this.serverOf(location);

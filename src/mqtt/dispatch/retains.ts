@@ -20,6 +20,7 @@ import { quotaReached, type Tenant } from '../message/tenant.js';
 import { type Call, callback } from '../peers/caller.js';
 import type { Router } from '../routing/router.js';
 import { AckCall, countRefusal } from './ack-call.js';
+import { OvertakenWrites } from './overtaken-writes.js';
 
 /** A status counts as stored late if its write has taken this long. */
 const LATE_MS = 1000;
@@ -31,6 +32,7 @@ export class Retains {
   /** The steps that have retained their messages and not dispatched them yet. The next flush takes them. */
   readonly undispatched = new Set<{ onDispatched: (() => void) | null }>();
   readonly drops: Drops;
+  readonly overtaken: OvertakenWrites;
   private readonly router: Pick<Router, 'caller' | 'retainedPrefixes'>;
   private readonly wallMs: () => number;
   private readonly onStoredLate: (status: Publication) => void;
@@ -47,6 +49,7 @@ export class Retains {
     this.deviceTopics = deviceTopics;
     this.router = router;
     this.drops = drops;
+    this.overtaken = new OvertakenWrites(drops, (...write) => this.write(...write));
     this.wallMs = wallMs;
     this.onStoredLate = onStoredLate;
   }
@@ -56,7 +59,7 @@ export class Retains {
     if (publication.qos > 0 || source.awaitsStoresAtQos0) {
       publication.waits++;
       new RetainCall(this, publication, source).send();
-    } else this.send(publication, this.qos0CallOf(source));
+    } else this.write(publication, this.overtaken.watch(publication, this.qos0CallOf(source), false), 0);
   }
 
   /** Call it when the store has accepted a message. */
@@ -73,14 +76,22 @@ export class Retains {
     return callback(onReply, () => onReply(STATUS.UNAVAILABLE));
   }
 
+  /** The publication must stay unchanged until the reply. */
   send(publication: Publication, call: Call): void {
+    this.write(publication, this.overtaken.watch(publication, call, true), 0);
+  }
+
+  /** `lagMs` is how far the node's time was behind when it dated the message. */
+  private write(publication: Publication, call: Call, lagMs: number): void {
     const { caller, retainedPrefixes } = this.router;
     const { deduplicationId } = publication;
     const { name, retainStore, account } = publication.topic!.tenant;
     const message = publication.toMessage(this.message);
     message.origin = null;
     if (message.payload.length > 0) retainedPrefixes?.add(name, message.topic);
-    const fence = this.fenceOf(publication);
+    const fence = this.fenceOf(publication, lagMs);
+    // A status keeps the time of its live copies, by which subscribers recognize it. Its fence decides the order.
+    if (fence === undefined) message.publishedAtMs += lagMs;
     writeRetain(
       caller.begin(OP.RETAIN_SET, call),
       name,
@@ -105,12 +116,16 @@ export class Retains {
     return this.deviceTopics.some(filter => matches(filter, topic));
   }
 
-  private fenceOf({ stamp, kind, topic, publishedAtMs }: Publication): RetainFence | undefined {
+  private fenceOf(
+    { stamp, kind, topic, publishedAtMs }: Publication,
+    lagMs: number,
+  ): RetainFence | undefined {
     if (stamp === null) return undefined;
     const sentMs = this.wallMs();
     const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
-    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs);
-    return { stamp, setBy: kind.isWill ? byWill : SET_BY.CLIENT, sentMs, aliveMs, dueMs: stamp.dueMs };
+    const dueMs = stamp.dueMs + lagMs;
+    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : aliveMsWithoutDevice(dueMs);
+    return { stamp, setBy: kind.isWill ? byWill : SET_BY.CLIENT, sentMs, aliveMs, dueMs };
   }
 }
 

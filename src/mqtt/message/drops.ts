@@ -4,8 +4,8 @@ import type { LossLog } from './loss-log.js';
 import type { Publication } from './publication.js';
 import { Source } from './source.js';
 
-/** Traces and events do not know `superseded`. */
-type CountedReason = DropReason | 'superseded';
+/** Traces and events do not know these two. */
+type CountedReason = DropReason | 'superseded' | 'retain_overtaken';
 
 const dropsOf = (drop: number): readonly number[] => [DROPS + drop];
 const limitDropsOf = (limit: number): readonly number[] => [DROPS + DROP.LIMIT, LIMIT_DROPS + limit];
@@ -30,6 +30,7 @@ const COUNTERS: Readonly<Record<CountedReason, readonly number[]>> = {
   plugin_refused: dropsOf(DROP.PLUGIN_REFUSED),
   plugin_failed: dropsOf(DROP.PLUGIN_FAILED),
   superseded: dropsOf(DROP.SUPERSEDED),
+  retain_overtaken: dropsOf(DROP.RETAIN_OVERTAKEN),
   link_lost: dropsOf(DROP.LINK_LOST),
   link_congested: [LINK_DROPS],
   topic_limit: limitDropsOf(LIMIT_DROP.topic_limit),
@@ -90,7 +91,7 @@ export class Drops {
   count(reason: CountedReason, messages = 1, client?: DropClient | null): void {
     const counters = COUNTERS[reason];
     for (let i = 0; i < counters.length; i++) this.counters.values[counters[i]!]! += messages;
-    if (client && messages > 0 && reason !== 'superseded')
+    if (client && messages > 0 && reason !== 'superseded' && reason !== 'retain_overtaken')
       this.losses.note(reason, client.tenant, client.clientId);
   }
 }

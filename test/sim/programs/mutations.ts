@@ -8,7 +8,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/mqtt/dispatch/retains',
-        'stamp.aliveMs : aliveMsWithoutDevice(stamp.dueMs)',
+        'stamp.aliveMs : aliveMsWithoutDevice(dueMs)',
         'stamp.aliveMs : stamp.aliveMs',
       ),
     ],

@@ -1,0 +1,66 @@
+/**
+ * Reports how far the date is from cluster time (base/dates.ts), and compares the time with all other nodes when an mqtt
+ * thread cannot wait for gossip (mqtt/dispatch/overtaken-writes.ts).
+ */
+import { z } from 'zod';
+import { TIME_MAX_MS } from '../../base/common-time.js';
+import { duration } from '../../base/duration.js';
+import { LARGE_OFFSET_MS, type NodeClock } from '../../control/clock.js';
+import { feature } from '../../control/control.js';
+import { type Finding, note } from '../../control/finding.js';
+import { collected } from '../../control/metrics.js';
+import { NOTHING, nodeRequest } from '../../control/nodes.js';
+import { COMPARE_TIME, TIME_COMPARED } from './thread.js';
+
+/** A publisher waits for the comparison, so a silent node may delay it only this long. */
+const COMPARISON_MS_MAX = 1_000;
+/** The offset stays for good and does no harm, so the status mentions it only this long after it has changed. */
+const NOTE_MS = 3_600_000;
+
+const timeMs = z.int().min(0).max(TIME_MAX_MS);
+
+export const clockFeature = feature({
+  name: 'clock',
+  start({ nodes, threads, time }) {
+    const { tell } = nodes.serve('clock', {
+      tell: nodeRequest({
+        request: NOTHING,
+        response: z.object({ sinceMs: timeMs, nowMs: timeMs }),
+        handle: () => time.tell(),
+        deadlineMs: COMPARISON_MS_MAX,
+      }),
+    });
+    threads.onReport(COMPARE_TIME, async (_, thread) => {
+      // Each answer counts as soon as it arrives, because it ages while it waits for the others.
+      const compareWith = async (host: number) => {
+        const { responses } = await tell.requestAll({}, { among: ({ id }) => id === host });
+        for (const { value, isSelf } of responses) if (!isSelf) time.hear(value);
+      };
+      await Promise.all(nodes.members().map(({ id }) => compareWith(id)));
+      threads.send(thread, TIME_COMPARED, time.steps);
+    });
+  },
+  metrics: async (_, { time }) => [
+    collected(
+      'gauge',
+      'shoalmq_clock_offset_seconds',
+      "How far the wall clock is ahead of the cluster's time, which counts expiries and ignores steps of the clock.",
+      [],
+      () => [[{}, time.dates.aheadMs / 1000]],
+    ),
+  ],
+  findings: async (_, { time }) => clockFindings(time),
+});
+
+export function clockFindings(time: Pick<NodeClock, 'dates' | 'correctedAtMs' | 'nowMs'>): Finding[] {
+  const { dates, correctedAtMs } = time;
+  const { aheadMs } = dates;
+  if (correctedAtMs === undefined || time.nowMs() - correctedAtMs > NOTE_MS) return [];
+  if (Math.abs(aheadMs) < LARGE_OFFSET_MS) return [];
+  const offset = `${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'}`;
+  const finding = note(
+    `The wall clock has stepped, and is now ${offset} the cluster's time. Dates follow the wall clock, and expiries count elapsed time.`,
+    'If the clock is wrong, synchronize it with NTP. If it is right, nothing needs repair, and this note ends after an hour. Start nodes after time-sync.target.',
+  );
+  return [{ ...finding, sinceMs: dates.dateOf(correctedAtMs) }];
+}

@@ -15,6 +15,7 @@ import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
 import { backupMetrics } from '../src/ops/backups/last-backup.js';
 import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
+import { clockMetrics } from '../src/ops/clock/feature.js';
 import { deadLetterMetrics } from '../src/ops/dead-letters/metrics.js';
 import { clusterMetrics } from '../src/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
@@ -96,6 +97,7 @@ function metrics(): string {
     'Bridges and sinks': bridgeMetrics(NOBODY),
     'Dead letters': deadLetterMetrics(NOBODY),
     Backups: backupMetrics(NOBODY, NOBODY),
+    Clock: clockMetrics(NOBODY),
     'Requests to devices': requestMetrics(NOBODY),
     Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };

@@ -45,10 +45,10 @@ async function sinkTo(statusOf: HttpServer['statusOf']): Promise<Settings> {
   };
 }
 
-/** Returns the errors of all dates in a report, in whole hours. */
+/** Returns the errors of all dates in a report except those of expiry, in whole hours. */
 function errorsIn(report: unknown): number[] {
   const dates = JSON.stringify(report).matchAll(
-    /"(?:\w*[aA]tMs|\w*[sS]inceMs|\w*BeforeMs|ts|\w+_at)":(\d+)/g,
+    /"(?!expires)(?:\w*[aA]tMs|\w*[sS]inceMs|\w*BeforeMs|ts|\w+_at)":(\d+)/g,
   );
   return [...new Set(Array.from(dates, ([, ms]) => Math.round(Math.abs(Number(ms) - Date.now()) / HOUR_MS)))];
 }

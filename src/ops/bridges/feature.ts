@@ -50,7 +50,7 @@ export const bridgesFeature = feature({
       await (await import('../../connector/io/secrets.js')).readSecrets(name, settings);
   },
   start: context => new BridgeControl(context),
-  routes: async bridges => (await import('./routes.js')).bridgeRoutes(bridges),
+  routes: async (bridges, context) => (await import('./routes.js')).bridgeRoutes(bridges, context),
   metrics: async bridges => (await import('./metrics.js')).bridgeMetrics(bridges),
   async findings(bridges, { env, nodes, use }, isThorough) {
     const { items, leftovers, missing } = await bridges.report(undefined, isThorough);

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { BRIDGE_DROPS, BRIDGE_ID_PREFIX, BRIDGE_STATES } from '../../contract/bridges.js';
+import type { FeatureContext } from '../../control/control.js';
 import { ok } from '../../control/response.js';
 import { route } from '../../control/route.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
@@ -56,7 +57,7 @@ const bridge = z.object({
   topics: z.array(z.object({ filter: z.string(), direction: z.string(), qos: z.number() })).optional(),
 });
 
-export function bridgeRoutes(bridges: BridgeControl) {
+export function bridgeRoutes(bridges: BridgeControl, context: Pick<FeatureContext, 'time'>) {
   return [
     route({
       method: 'GET',
@@ -72,7 +73,11 @@ export function bridgeRoutes(bridges: BridgeControl) {
           .describe('The queues of bridges that were renamed or removed, if there are any.'),
         missing: z.array(z.string()).describe('The names of the nodes that did not answer.'),
       }),
-      handle: async ({ tenant }) => ok(await bridges.report(tenant)),
+      async handle({ tenant }) {
+        const report = await bridges.report(tenant);
+        // A hand-over compares `subscribedAtMs` with the times of messages, so the report has it in cluster time.
+        return ok(context.time.dates.within(report));
+      },
     }),
     route({
       method: 'POST',

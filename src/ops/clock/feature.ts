@@ -6,9 +6,9 @@ import { z } from 'zod';
 import { TIME_MAX_MS } from '../../base/common-time.js';
 import { duration } from '../../base/duration.js';
 import { LARGE_OFFSET_MS, type NodeClock } from '../../control/clock.js';
-import { feature } from '../../control/control.js';
+import { type FeatureContext, feature } from '../../control/control.js';
 import { type Finding, note } from '../../control/finding.js';
-import { collected } from '../../control/metrics.js';
+import { type CollectedMetric, collected } from '../../control/metrics.js';
 import { NOTHING, nodeRequest } from '../../control/nodes.js';
 import { COMPARE_TIME, TIME_COMPARED } from './thread.js';
 
@@ -40,19 +40,19 @@ export const clockFeature = feature({
       threads.send(thread, TIME_COMPARED, time.steps);
     });
   },
-  metrics: async (_, { time }) => [
-    collected(
-      'gauge',
-      'shoalmq_clock_offset_seconds',
-      "How far the wall clock is ahead of the cluster's time, which counts expiries and ignores steps of the clock.",
-      [],
-      () => [[{}, time.dates.aheadMs / 1000]],
-    ),
-  ],
+  metrics: async (_, context) => clockMetrics(context),
   findings: async (_, { time }) => clockFindings(time),
 });
 
-export function clockFindings(time: Pick<NodeClock, 'dates' | 'correctedAtMs' | 'nowMs'>): Finding[] {
+export function clockMetrics({ time }: Pick<FeatureContext, 'time'>): CollectedMetric[] {
+  const help =
+    'How far the wall clock is ahead of cluster time, which measures expiries and ignores steps of the clock.';
+  return [
+    collected('gauge', 'shoalmq_clock_offset_seconds', help, [], () => [[{}, time.dates.aheadMs / 1000]]),
+  ];
+}
+
+function clockFindings(time: NodeClock): Finding[] {
   const { dates, correctedAtMs } = time;
   const { aheadMs } = dates;
   if (correctedAtMs === undefined || time.nowMs() - correctedAtMs > NOTE_MS) return [];

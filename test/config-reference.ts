@@ -13,13 +13,14 @@ const KEY_NAMES = new Set(
 
 const code = (text: string) => `\`${text}\``;
 
+/** A description quotes its commands and values, because a terminal and the dashboard show it as plain text. */
 function description({ meaning }: Row): string {
   return meaning
     .replace(/^[a-z]+(?=[ ,;:]|-)/, word => word[0]!.toUpperCase() + word.slice(1))
-    .replace(/"(shoalmq [^"]+)"/g, (_, command) => code(command))
-    .replace(/\$\w[\w/$-]*/g, code)
-    .replace(/\w+(\.\w+)*/g, word =>
-      KEY_NAMES.has(word) || /^(auto|true|false)$/.test(word) ? code(word) : word,
+    .replace(/"([^"]+)"|\$\w[\w/$-]*|\w+(?:\.\w+)*/g, (word, quoted?: string) =>
+      quoted !== undefined || KEY_NAMES.has(word) || /^(\$.*|auto|true|false)$/.test(word)
+        ? code(quoted ?? word)
+        : word,
     )
     .replace(/docs\/([\w-]+\.md)/, '[$1]($1)');
 }

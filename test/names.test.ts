@@ -88,7 +88,7 @@ interface Member {
 
 function metrics(): string {
   const item = ({ name, labelNames, help }: CollectedMetric) =>
-    `- \`${name}${labelNames.length > 0 ? `{${labelNames.join(',')}}` : ''}\`: ${help}`;
+    `- \`${name}${labelNames.length > 0 ? `{${labelNames.join(',')}}` : ''}\`: ${help.replace(/"([^"]+)"/g, '`$1`')}`;
   const sections = {
     Node: [releaseMetric(), ...collectFamilies(NOBODY)],
     Listeners: listenerMetrics(NOBODY, NOBODY),

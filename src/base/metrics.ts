@@ -157,7 +157,7 @@ export const CONNECTIONS_MAX = gauge(
 /** The index is the base + 4 × transport + event. */
 export const LISTENER_EVENTS = counter(
   'listener_events_total',
-  'Socket events before the MQTT handshake. The event refused_at_limit counts sockets that were closed without being read.',
+  'Socket events before the MQTT handshake. The event "refused_at_limit" counts sockets that the node closed at the connection limit, without reading from them.',
   transport,
   { name: 'event', values: ['accepted', 'refused_at_limit', 'handshake_failed', 'accept_error'] },
 );
@@ -181,7 +181,7 @@ export const DISCONNECTS = counter('disconnects_total', 'Connections that have e
 export const UNSERVED = { REFUSED: 0, UNREACHED: 1, GAP: 2 } as const;
 export const UNSERVED_CLIENTS = counter(
   'unserved_clients_total',
-  'Clients that were refused because their session could not be stored, or that were disconnected because the range with their session was unreachable or they may have missed messages.',
+  'Clients that this node could not serve. The node refuses a client whose session cannot be stored, and disconnects a client whose stored session is unreachable, or that may have missed messages.',
   reasons(UNSERVED),
 );
 export const TAKEOVERS = counter(
@@ -217,7 +217,7 @@ export const STATUS_REPEATS = counter(
 );
 export const STATUS_CHECKS_SKIPPED = counter(
   'status_checks_skipped_total',
-  'Checks for an outdated device status that were skipped for lack of memory. Such a check compares a delivered retained message, or the result of a slow lookup, with the store.',
+  'Checks of a device status that were skipped for lack of memory. In such a check, the broker reads the store to find out whether a subscriber has an outdated retained message, or has missed one because a lookup was slow.',
 );
 
 // -- Packets and messages ----------------------------------------------------------------------------------
@@ -241,7 +241,7 @@ export const HOST_HOPS = counter('host_hops_total', 'Messages handed to other no
 export const WAIT = { FLUSH: 0, WRITE_BARRIER: 1, CLAIM: 2 } as const;
 export const WAIT_TIMEOUTS = counter(
   'wait_timeouts_total',
-  'Times that the broker stopped waiting for a slow thread, store or node, while it waited for earlier messages or to take over a client id.',
+  'Times that the broker gave up waiting for a slow thread, store or node. The broker waits in this way until earlier messages have been handled, or until it can take over a client id.',
   { name: 'wait', values: ['flush', 'write_barrier', 'claim'] },
 );
 export const READ_PAUSES = counter(
@@ -357,11 +357,11 @@ export const FLUSH_SECONDS = histogram(
 );
 export const DISK_LIMITED_SECONDS = counter(
   'disk_limited_seconds_total',
-  'Time spent in flushes that took 40 ms or more, or during which the store held back writes.',
+  'Time in which the disk limited the store: the duration of flushes that took 40 ms or more, and the time for which the store held back writes.',
 );
 export const DISK_READ_SECONDS = counter(
   'disk_read_seconds_total',
-  'Time in which a store on Linux waited for data that was not in the page cache, except for backups and copies.',
+  'Time for which a store waited to read data that was not in the page cache. It is measured only on Linux, and excludes the reads for backups and for copies to other nodes.',
 );
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge(
@@ -372,9 +372,12 @@ export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file
 export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Bytes of the data file that hold no data.');
 export const KV_REPLICAS = gauge(
   'kv_replicas',
-  'Replicas in this store of ranges that are shared with other stores.',
+  'Replicas in this store, counting only the ranges that also have replicas on other stores.',
 );
-export const KV_LEADERS = gauge('kv_leaders', 'Shared ranges of which this store is the leader.');
+export const KV_LEADERS = gauge(
+  'kv_leaders',
+  'Ranges with replicas on several stores, of which this store is the leader.',
+);
 export const KV_SESSIONS = gauge('kv_sessions', 'Stored sessions in the replicas of this store.');
 export const KV_QUEUED_BYTES = gauge(
   'kv_queued_bytes',

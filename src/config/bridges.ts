@@ -67,7 +67,7 @@ const topic = z
 
 const keys = z.strictObject({
   url: withFacts({ isSecret: true, holds: 'items' }, urls).describe(
-    'URL of the target: mqtt(s)://, ws(s)://, kafka(s)://, postgres:// or http(s)://; NAME is a lower-case name of your choice',
+    'URL of the target: "mqtt(s)://", "ws(s)://", "kafka(s)://", "postgres://" or "http(s)://"; NAME is a lower-case name of your choice',
   ),
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
     'topic filters to forward, each with its direction, QoS and prefixes (docs/bridges.md)',
@@ -79,7 +79,7 @@ const keys = z.strictObject({
     .default('5')
     .describe('version of MQTT; by default 5'),
   clientId: optional(
-    'client id at the remote broker; by default node.name or cluster.env, followed by a dot and NAME',
+    'client id at the remote broker; by default node.name (or cluster.env in a cluster), followed by a dot and the name of the bridge',
   ),
   username: optional('user name at the target'),
   password: secret(optional('password at the target')),
@@ -87,7 +87,7 @@ const keys = z.strictObject({
   caFile: file(
     "PEM file with the certificate authorities (CAs) that verify the target's certificate; by default those built into Node.js",
   ),
-  caDir: file('directory with additional CA certificates under hashed names, such as /etc/ssl/certs'),
+  caDir: file('directory with additional CA certificates under hashed names, such as "/etc/ssl/certs"'),
   certFile: file("PEM file with the bridge's client certificate"),
   keyFile: file('PEM file with the private key of certFile'),
   passphraseFile: file('file holding the passphrase of the private key'),
@@ -119,7 +119,7 @@ const keys = z.strictObject({
   notifications: choice(
     ['off', 'local', 'both'],
     'off',
-    'where the bridge publishes its connection state (1 or 0): nowhere, at the local broker, or at both brokers',
+    'where the bridge publishes its connection state (1 or 0): nowhere ("off"), at the local broker ("local"), or at the local and the remote broker ("both")',
   ),
   notificationTopic: publishable
     .optional()
@@ -129,12 +129,12 @@ const keys = z.strictObject({
   queueMessagesMax: optionalWhole(
     1,
     10_000_000,
-    'maximum number of queued outgoing messages; by default 1000000, but if neither queue limit is set, the queue grows beyond that while the disk has room',
+    'maximum number of queued outgoing messages; by default 1000000. If you set neither this key nor the limit in bytes, the queue grows beyond the default while the disk has room',
   ),
   queueBytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'maximum total size of queued outgoing messages; by default 1 GiB, but if neither queue limit is set, the queue grows beyond that while the disk has room',
+    'maximum total size of queued outgoing messages; by default 1 GiB. If you set neither this key nor the limit on the number of messages, the queue grows beyond the default while the disk has room',
   ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when the queue is full'),
   packetBytesMax: whole(
@@ -152,14 +152,14 @@ const keys = z.strictObject({
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what a sink does when its queue is full: refuse drops new messages, and wait applies backpressure by not acknowledging them until there is room',
+    'what a sink does when its queue is full: with "refuse", it drops new messages; with "wait", their publishers get no acknowledgement until there is room (backpressure)',
   ),
   storeQos0: flag(false, 'also store QoS 0 messages in the queue of the bridge or sink'),
   sparkplug: z
     .enum(['json', 'rows'])
     .optional()
     .describe(
-      'decode Sparkplug B payloads in a sink: json writes them as JSON, and rows writes one PostgreSQL row per metric',
+      'decode Sparkplug B payloads in a sink: "json" writes them as JSON, and "rows" writes one PostgreSQL row per metric',
     ),
   sparkplugRebirth: z
     .boolean()
@@ -185,7 +185,7 @@ const keys = z.strictObject({
     0,
     0,
     1_000,
-    'number of rejections after which a sink gives up on a message, even if the target accepts no other message either; 0 means no limit',
+    'number of times that the target may reject a message before the sink gives up on that message; 0 means no limit',
   ),
   kafkaKey: choice(
     ['topic', 'clientid'],
@@ -195,24 +195,24 @@ const keys = z.strictObject({
   saslMechanism: choice(
     ['PLAIN', 'SCRAM-SHA-256', 'SCRAM-SHA-512'],
     'PLAIN',
-    'SASL mechanism for authentication at Kafka, used if username is set',
+    'SASL mechanism for authentication at Kafka, used if "username" is set',
   ),
   table: text
     .regex(/^[^.]+(\.[^.]+)?$/)
     .default('mqtt_messages')
     .describe(
-      'PostgreSQL table to write to, as TABLE or SCHEMA.TABLE; for Sparkplug rows, the default is sparkplug_metrics',
+      'PostgreSQL table to write to, as "TABLE" or "SCHEMA.TABLE"; with "sparkplug: rows", the default is "sparkplug_metrics"',
     ),
   statement: text
     .regex(/\bbatch\b/i, 'must read the messages from the relation batch')
     .optional()
     .describe(
-      'SQL statement to run instead of the built-in INSERT; it reads the messages from a relation named batch',
+      'SQL statement to run instead of the built-in INSERT; it reads the messages from a relation named "batch"',
     ),
   format: choice(
     ['json', 'ndjson', 'lines'],
     'json',
-    'format of the HTTP request body; lines sends only the payloads, one per line',
+    'format of the HTTP request body; "lines" sends only the payloads, one per line',
   ),
   gzip: flag(false, 'compress the body of an HTTP request'),
   headers: withFacts({ isSecret: true, holds: 'items' }, headers)

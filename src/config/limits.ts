@@ -77,14 +77,14 @@ export const LIMITS = {
     60,
     0,
     32_767,
-    'idle time after which the broker probes the connection of a client that has no keep-alive, or whose listener sets probeAllClients; 0 never probes',
+    'idle time after which the broker probes the connection of a client that has no keep-alive. On a listener with probeAllClients, the broker probes clients with a keep-alive too. With 0, it never probes',
   ),
   clientIdBytesMax: perTenant(
     whole(
       1024,
       23,
       65_535,
-      'maximum length of a client id; it also applies to MQTT 3.1, whose specification allows only 23',
+      'maximum length of a client id; this limit also applies to MQTT 3.1 clients, although their specification allows only 23 characters',
     ),
   ),
   topicBytesMax: perTenant(fixed(whole(4096, 16, 65_535, 'maximum length of a topic name or filter'))),
@@ -129,7 +129,7 @@ export const LIMITS = {
       1000,
       1,
       10_000_000,
-      'maximum number of messages queued for one session; as long as no queue limit is set explicitly, a queue may grow beyond the default',
+      'maximum number of messages queued for one session; a queue may grow beyond the default unless you set this key, queueBytesMax or queueDropPolicy',
     ),
   ),
   queueBytesMax: perTenant(
@@ -153,25 +153,25 @@ export const LIMITS = {
     3600,
     0,
     0xffff_ffff,
-    'time after a client disconnects during which the queue of its persistent session may grow on disk beyond the queue limits; by default 0 if queueMessagesMax, queueBytesMax or queueDropPolicy is set',
+    'how long the queue of a persistent session may keep growing on disk, beyond the queue limits, after its client has disconnected. The default is 0 if you set queueMessagesMax, queueBytesMax or queueDropPolicy',
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a connected persistent session grow on disk beyond the queue limits; by default false if queueMessagesMax, queueBytesMax or queueDropPolicy is set, or if connectedQueuesBytesMax is below its default',
+    'let the queue of a connected persistent session grow on disk beyond the queue limits. The default is false if you set queueMessagesMax, queueBytesMax or queueDropPolicy. It is also false if you set connectedQueuesBytesMax below the default of that key',
   ),
   connectionBufferBytesMax: perTenant(
     whole(
       MIB,
       16 * KIB,
       GIB,
-      'size of the output buffer of one connection; when it is full, further QoS 0 messages are kept within burstBytesMax or are dropped',
+      'size of the output buffer of one connection; when it is full, further QoS 0 messages wait in the memory that burstBytesMax allows, and are dropped if there is no room',
     ),
   ),
   burstBytesMax: whole(
     128 * MIB,
     0,
     64 * GIB,
-    'memory in which the node keeps QoS 0 messages for up to ten seconds while the output buffers of their subscribers are full; by default half of connectedQueuesBytesMax, or 0 if connectionBufferBytesMax is set',
+    'memory in which the node keeps QoS 0 messages for up to ten seconds while the output buffers of their subscribers are full. The default is half of connectedQueuesBytesMax. If you set connectionBufferBytesMax, the default is 0',
   ),
   pendingPublishMax: whole(
     1024,
@@ -263,7 +263,7 @@ export const FEATURES = {
   mqtt311: flag(true, 'serve MQTT 3.1.1'),
   mqtt5: flag(true, 'serve MQTT 5'),
   retain: flag(true, 'accept retained messages'),
-  wildcards: flag(true, 'accept the wildcards + and # in filters'),
+  wildcards: flag(true, 'accept the wildcards "+" and "#" in filters'),
   sharedSubscriptions: flag(true, 'accept shared subscriptions, which begin with $share or $oshare'),
   subscriptionIdentifiers: flag(true, 'accept subscription identifiers (MQTT 5)'),
   delayedMessages: flag(
@@ -272,7 +272,7 @@ export const FEATURES = {
   ),
   copyPerSubscription: flag(
     true,
-    'if several subscriptions of a client match a message, send a separate copy for each that has a subscription identifier; with false, send one copy with all identifiers',
+    'what a client receives if several of its subscriptions match one message. With true, it receives a separate copy for each subscription that has a subscription identifier. With false, it receives one copy that carries all the identifiers',
   ),
   queueQos0: flag(
     false,

@@ -36,7 +36,7 @@ export const oidc = z.strictObject({
     .array(z.string().regex(/^\S+$/))
     .max(64)
     .default(['profile', 'email'])
-    .describe('scopes to request in addition to openid'),
+    .describe('scopes to request in addition to "openid"'),
   rules: withFacts({ holds: 'items' }, z.array(rule).max(RULES_MAX))
     .default([])
     .describe(

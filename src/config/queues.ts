@@ -19,23 +19,23 @@ export const queueKeys = {
   messagesMax: optionalWhole(
     1,
     10_000_000,
-    'maximum number of jobs in the queue; by default 1000000, but if neither queue limit is set, the queue grows beyond that while the disk has room',
+    'maximum number of jobs in the queue; by default 1000000. If you set neither this key nor the limit in bytes, the queue grows beyond the default while the disk has room',
   ),
   bytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'maximum total size of the jobs in the queue; by default 1 GiB, but if neither queue limit is set, the queue grows beyond that while the disk has room',
+    'maximum total size of the jobs in the queue; by default 1 GiB. If you set neither this key nor the limit on the number of messages, the queue grows beyond the default while the disk has room',
   ),
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what the queue does when it is full: refuse drops new jobs, and wait applies backpressure by not acknowledging them until there is room',
+    'what the queue does when it is full: with "refuse", it drops new jobs; with "wait", their publishers get no acknowledgement until there is room (backpressure)',
   ),
   ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which an unfinished job becomes a dead letter'),
   attemptsMax: optionalWhole(
     1,
     1_000_000,
-    'number of failed attempts after which a job becomes a dead letter; by default 5, and an outage of all workers does not use them up',
+    'number of failed attempts after which a job becomes a dead letter; by default 5',
   ),
   ackTimeoutSeconds: whole(30, 1, 86_400, 'time within which a worker must acknowledge a job'),
   inflightMax: whole(10, 1, 10_000, 'maximum number of unacknowledged jobs per worker'),

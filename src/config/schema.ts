@@ -88,7 +88,7 @@ const tlsVersion = (meaning: string) =>
   z.enum(['TLSv1', 'TLSv1.1', 'TLSv1.2', 'TLSv1.3']).optional().describe(meaning);
 
 const tlsProtocol = {
-  pskFile: file('file with pre-shared keys, one identity:hex per line'),
+  pskFile: file('file with pre-shared keys, one "identity:hex" per line'),
   pskHint: text
     .max(128)
     .optional()
@@ -109,13 +109,13 @@ const web = {
   library: choice(
     ['auto', 'ws'],
     'auto',
-    'WebSocket library; auto uses uWebSockets.js where possible, and ws always uses the ws package, which takes more CPU time',
+    'WebSocket library; auto uses uWebSockets.js where possible, and "ws" always uses the ws package, which takes more CPU time',
   ),
   path: z
     .string()
     .regex(/^(\/\S*|\*)$/, 'begins with /, or is * for any path')
     .default('/mqtt')
-    .describe('path of the WebSocket endpoint; * serves every path'),
+    .describe('path of the WebSocket endpoint; "*" serves every path'),
   onePacketPerMessage: flag(
     false,
     'send each MQTT packet in a WebSocket message of its own, for clients that require this',
@@ -148,18 +148,18 @@ const access = {
     z.strictObject({
       anonymous: z.boolean().optional().describe('overrides auth.anonymous for this listener'),
       passwordFile: file(
-        'password file of this listener; it replaces all authentication sources of the auth section',
+        'password file of this listener; it replaces all authentication sources of the section "auth"',
       ),
       login: loginSources
         .optional()
-        .describe('authentication sources of this listener; they replace all those of the auth section'),
+        .describe('authentication sources of this listener; they replace all those of the section "auth"'),
       certificateLogin: certificateLogin
         .optional()
         .describe('overrides auth.certificateLogin for this listener'),
-      aclFile: file('ACL file of this listener; it replaces all authorization sources of the auth section'),
+      aclFile: file('ACL file of this listener; it replaces all authorization sources of the section "auth"'),
       rights: rightsSources
         .optional()
-        .describe('authorization sources of this listener; they replace all those of the auth section'),
+        .describe('authorization sources of this listener; they replace all those of the section "auth"'),
       widerSubscriptions: widerSubscriptions
         .optional()
         .describe('overrides auth.widerSubscriptions for this listener'),
@@ -223,7 +223,7 @@ const cluster = z.strictObject({
     .union([z.literal('auto'), z.boolean()])
     .default('auto')
     .describe(
-      'whether the node joins a cluster; auto means true if seeds, key, keyFile, host, port or advertise is set in this section',
+      'whether the node joins a cluster; auto means true if one of the keys "seeds", "key", keyFile, "host", "port" or "advertise" is set in this section',
     ),
   env: z
     .string()
@@ -238,19 +238,21 @@ const cluster = z.strictObject({
   port: whole(4800, 1, 65_535, 'port to listen on, for both UDP and TCP'),
   advertise: text
     .optional()
-    .describe('host or host:port at which the other nodes reach this node; it is detected if not set'),
+    .describe(
+      'address at which the other nodes reach this node, as "host" or "host:port"; by default the node detects it',
+    ),
   seeds: z
     .array(text)
     .max(256)
     .default([])
     .describe(
-      'nodes to contact in order to join the cluster; each entry is host:port, a DNS name (all its addresses are used), or an SRV name (beginning with _)',
+      'nodes to contact in order to join the cluster; each entry is "host:port", a DNS name (all its addresses are used), or an SRV name (beginning with "_")',
     ),
   bootstrapExpect: whole(
     1,
     1,
     256,
-    'number of nodes that store data and must be present to found a new cluster. Set it to a majority of them. A node that has data ignores it',
+    'number of data-storing nodes that must be present before they create a new cluster. Set it to a majority of the nodes that will store data. A node that already has data ignores this key',
   ),
   keyFile: file(
     'file with the secret that all nodes share, and with which they encrypt and authenticate every gossip packet. A second line may hold another secret that is also accepted. The file is read again when it changes',
@@ -289,7 +291,7 @@ const cluster = z.strictObject({
   ),
   disconnectUnserved: flag(
     true,
-    'disconnect the QoS 1 and 2 subscribers that this node cannot serve, or that have missed messages, because of a network partition',
+    'disconnect a QoS 1 or 2 subscriber if a network partition keeps this node from serving it, or has made it miss messages',
   ),
   seedRetryMsMax: whole(
     30_000,
@@ -303,7 +305,7 @@ const rpc = z.strictObject({
   host: address
     .default('auto')
     .describe(
-      'address to bind; auto uses cluster.host; any address other than loopback requires rpc.tls with caFile',
+      'address to bind; auto uses cluster.host; any address other than loopback requires TLS with rpc.tls.caFile',
     ),
   port: port(4801),
   groups: groupNames.describe(
@@ -312,7 +314,7 @@ const rpc = z.strictObject({
   tls: z
     .strictObject({
       certFile: file(
-        'PEM file with the certificate chain of this node; if no key of rpc.tls is set, cluster.tls is used',
+        'PEM file with the certificate chain of this node; if no key of "rpc.tls" is set, "cluster.tls" is used',
       ),
       keyFile: file('PEM file with the private key of certFile'),
       caFile: file(
@@ -418,7 +420,7 @@ export const configSchema = z.strictObject({
         DEFAULT_GRACE.reconnectGraceMs,
         DEFAULT_GRACE.reconnectGraceMs,
         3_600_000,
-        'time that the clients of a failed node have to reconnect before their last wills are published; it starts again whenever one of them reconnects',
+        'time that the clients of a failed node have to reconnect before their last wills are published; this time starts again whenever one of those clients reconnects',
       ),
       reconnectGraceMsMax: whole(
         DEFAULT_GRACE.reconnectGraceMsMax,
@@ -462,13 +464,13 @@ export const configSchema = z.strictObject({
         'has no effect, because a node always has one match thread; to match more messages, raise threads.mqtt',
       ),
       apply: threadCount(
-        'number of stores (storage threads), among which the persistent sessions are divided; auto starts one for every four CPUs, up to eight. Each group in storage.groups uses one of these stores, or an additional one with auto',
+        'number of stores (storage threads), among which the persistent sessions are divided; auto starts one for every four CPUs, up to eight. Each group in storage.groups needs a store of its own. With auto, the node starts these stores in addition; a number that you set includes them',
       ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])
         .default('auto')
         .describe(
-          'whether to pin threads to CPUs; auto pins them if there are enough CPUs, off never does, and a list names the CPU numbers to use',
+          'whether to pin threads to CPUs; auto pins them if there are enough CPUs, "off" never does, and a list names the CPU numbers to use',
         ),
     })
     .prefault({}),
@@ -483,13 +485,13 @@ export const configSchema = z.strictObject({
         ),
       requireLogins: flag(
         false,
-        'require authentication even if this file names no source, so that listeners may serve other machines. The node then uses the authentication chain that is stored in the cluster, or the stored users if there is no such chain. Also remove auth.anonymous, which would still admit clients without a user name',
+        'require authentication even if this file configures no authentication source. Listeners may then serve other machines. The node authenticates clients with the chain of sources that is stored in the cluster, or with the stored users if there is no such chain. When you set this key, remove auth.anonymous, which would still admit clients without a user name',
       ),
       passwordFile: file('file with user names and password hashes, as written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .default('fallback')
         .describe(
-          'when a client is authenticated as the common name of its certificate: with fallback, unless it sends a user name for the password file; with always, in every case; with never, it needs a password as well. An authenticator in auth.plugin ignores this key',
+          'whether a client certificate authenticates the client as the user in its common name. With "fallback", it does unless the client sends a user name to be checked against the password file. With "always", it does in every case. With "never", the client also needs a password. An authenticator in auth.plugin ignores this key',
         ),
       aclFile: file(
         'access control list (ACL) file, which says who may publish and subscribe to which topics',
@@ -497,13 +499,13 @@ export const configSchema = z.strictObject({
       widerSubscriptions: widerSubscriptions
         .default('refuse')
         .describe(
-          'what happens if a subscription covers topics that the client may not read: refuse rejects it, and filter accepts it but delivers only the allowed topics, as mosquitto does',
+          'what happens if a subscription covers topics that the client may not read: "refuse" rejects the subscription, and "filter" accepts it but delivers only the allowed topics, as mosquitto does',
         ),
       deniedWills: z
         .enum(['refuse', 'drop'])
         .default('refuse')
         .describe(
-          'what happens if a client may not publish to the topic of its last will: refuse rejects the client, and drop accepts it without the will, as mosquitto does',
+          'what happens if a client may not publish to the topic of its last will: "refuse" rejects the client, and "drop" accepts the client without the will, as mosquitto does',
         ),
       plugin: file('JavaScript module with your own authenticator or authorizer'),
       login: loginSources
@@ -519,7 +521,7 @@ export const configSchema = z.strictObject({
       staleRecords: choice(
         ['auto', 'refuse', 'use'],
         'auto',
-        'what a cluster node does with new clients while it has no quorum, so that its copy of users, rules and bans may be outdated: auto refuses the clients that depend on stored users or rules, refuse refuses all clients, and use checks them against the copy',
+        'how a node treats new clients while it has no quorum, when its copy of the stored users, rules and bans may be outdated. With auto, the node refuses the clients that depend on stored users or rules. With "refuse", it refuses all new clients. With "use", it checks them against its copy',
       ),
     }),
   ).prefault({}),
@@ -528,23 +530,23 @@ export const configSchema = z.strictObject({
       kind: choice(
         ['disk', 'memory'],
         'disk',
-        'where data is kept; with memory, sessions and retained messages are lost when the process ends, and the node cannot be part of a cluster',
+        'where data is kept; with "memory", sessions and retained messages are lost when the process ends, and the node cannot be part of a cluster',
       ),
       durability: choice(
         ['flush', 'async'],
         'flush',
-        'when a stored message is acknowledged: after fsync has written it to disk (flush), or once it is in the page cache (async)',
+        'when the broker acknowledges a stored message: with "flush", after fsync has written the message to disk; with "async", as soon as it is in the page cache',
       ),
       commitDelayMs: whole(
         2,
         0,
         50,
-        'time for which a write waits to share one fsync with later writes (group commit), when messages arrive singly at a steady rate; 0 never waits',
+        'longest time for which a write waits so that it can share one fsync with later writes (group commit). Writes wait only while single messages arrive at a steady rate; with 0, they never wait',
       ),
       pages: choice(
         ['auto', 'small', 'large'],
         'auto',
-        'page size of a new or compacted data file: small is 4 KiB, and large is 16 KiB, which needs fewer disk operations; auto chooses large on a standalone node with at least 1 GiB of free disk, and keeps the present size in a compaction',
+        'page size of a new or compacted data file: "small" is 4 KiB, and "large" is 16 KiB, which needs fewer disk operations. With auto, a new file has large pages on a standalone node with at least 1 GiB of free disk space, and small pages otherwise. With auto, a compaction keeps the present page size',
       ),
       groups: groupNames.describe(
         'names of store groups, which give chosen tenants a storage thread of their own on every node; use the same list on all nodes, and assign tenants with "shoalmq traffic place"',
@@ -591,11 +593,11 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'serve the HTTP API, the dashboard and the commands; auto means true, except when storage.kind is memory and no other admin key is set',
+          'serve the HTTP API, the dashboard and the commands; auto normally means true. It means false if storage.kind is "memory" and no other key of this section is set',
         ),
       host: address
         .default('127.0.0.1')
-        .describe('address to bind; for any address other than loopback, also set admin.tls'),
+        .describe('address to bind; for any address other than loopback, also set "admin.tls"'),
       allowedHosts: z
         .array(z.string().regex(/^[\w.-]+$/, 'is a name without a scheme or a port'))
         .max(256)
@@ -606,13 +608,13 @@ export const configSchema = z.strictObject({
       port: z
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')
-        .describe('port; 0 takes any free one; auto is 9465, or a free one if that is in use'),
+        .describe('port; 0 takes any free one; auto uses 9465, or a free port if 9465 is in use'),
       definitions: flag(
         true,
         'use the bridges and the authentication and authorization chains that are stored in the cluster; with false, the node uses only those of its own configuration',
       ),
       keysFile: file(
-        'file with API keys, one KEY:SECRET:ROLE[:TENANT] per line; it is read again when it changes',
+        'file with API keys, one "KEY:SECRET:ROLE[:TENANT]" per line; it is read again when it changes',
       ),
       oidc: live(oidc).prefault({}),
       tls: z
@@ -630,7 +632,7 @@ export const configSchema = z.strictObject({
           0,
           0,
           86_400,
-          'idle time after which the node checks the health of an external server for authentication, authorization, JWT keys or events; with 0, it checks only after a start, a change or a failure',
+          'idle time after which the node checks the health of an external server that it uses for authentication, authorization, JWT keys or events. With 0, the node checks a server only at startup, after its settings have changed, or after a failure',
         ),
       ),
     })
@@ -668,12 +670,12 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'what happens to last wills when the node is stopped or drained: auto gives the clients a minute to reconnect first, true publishes the wills at once, and false is like auto but drops the non-retained wills of clean sessions',
+          'what happens to last wills when the node is stopped or drained. With auto, the clients have a minute to reconnect before their wills are published. With true, the wills are published at once. With false, the non-retained wills of clean sessions are dropped, and all other wills are treated as with auto',
         ),
       serverReference: text
         .optional()
         .describe(
-          'server to which MQTT 5 clients are referred when a shutdown, a drain or a rebalance disconnects them, as host:port or several of these separated by spaces',
+          'server to which MQTT 5 clients are referred when a shutdown, a drain or a rebalance disconnects them, as "host:port"; separate several servers with spaces',
         ),
     })
     .prefault({}),
@@ -689,7 +691,7 @@ export const configSchema = z.strictObject({
       format: choice(
         ['auto', 'pretty', 'json'],
         'auto',
-        'format of the log; auto uses pretty on a terminal, and json otherwise',
+        'format of the log; auto uses "pretty" on a terminal, and "json" otherwise',
       ),
     })
     .prefault({}),

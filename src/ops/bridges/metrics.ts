@@ -63,7 +63,7 @@ export function bridgeMetrics(bridges: BridgeControl): CollectedMetric[] {
     family(
       'gauge',
       'rejection_lag_seconds',
-      'Lag of a sink that rejected messages have caused, or 0.',
+      'How far a sink has fallen behind because its target rejects messages, or 0.',
       [],
       row => one((row.rejectionLagMs ?? 0) / 1_000),
     ),

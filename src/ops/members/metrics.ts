@@ -27,7 +27,7 @@ function family<Label extends string = never>(
 /** Reports the nodes whose subscription index lacks some of this node's subscriptions. */
 function indexMetric({ links }: ClusterState): CollectedMetric {
   const help =
-    'For each node that lacks some subscriptions of this node, the seconds since it last confirmed any.';
+    'Seconds since another node last confirmed subscriptions of this node. A node is listed only while it lacks some of these subscriptions.';
   return collected('gauge', 'shoalmq_index_behind', help, ['host'], () =>
     links().laggards.map(({ host, sinceMs }) => [{ host }, (Date.now() - sinceMs) / 1000]),
   );
@@ -46,7 +46,7 @@ function viewMetrics(cluster: ClusterState): CollectedMetric[] {
     family(
       'gauge',
       'hosts',
-      'Hosts by state as this node sees them, including itself. Lost hosts are still contacted.',
+      'Hosts by state as this node sees them, including itself. The node keeps trying to contact the hosts that it has lost.',
       ['state'],
       () => {
         const hosts = hostsInView(machine, cluster.standing);
@@ -90,7 +90,7 @@ function seedMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'gauge',
       'seeds',
-      'Seed addresses by whether they have ever answered, and seed names that do not resolve.',
+      'Seeds by state: addresses that have answered, addresses that have never answered, and names that do not resolve.',
       ['state'],
       () => {
         const states = machine.seedStates();
@@ -119,7 +119,7 @@ function protocolMetrics({ machine: { counters } }: ClusterState): CollectedMetr
     count('suspicions_total', 'Times that a host was suspected of having failed.', () => counters.suspicions),
     count(
       'refutations_total',
-      'Gossip messages about this host that it refuted.',
+      'Times that this host refuted a gossip message about itself.',
       () => counters.refutations,
     ),
     count('failures_total', 'Hosts that were declared failed.', () => counters.failures),
@@ -154,7 +154,7 @@ function networkMetrics({ machine, driver }: ClusterState): CollectedMetric[] {
     family(
       'counter',
       'packets_total',
-      'Cluster packets sent and received. The path datagram is UDP, and stream is TCP.',
+      'Cluster packets sent and received. The path "datagram" is UDP, and "stream" is TCP.',
       ['path', 'direction'],
       () => [
         [{ path: 'datagram', direction: 'in' }, counters.datagramsIn],

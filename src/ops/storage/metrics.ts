@@ -36,7 +36,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
     collected(
       'gauge',
       'shoalmq_kv_ranges',
-      'Replicated ranges by state, as this node sees them; alert on no_quorum and no_leader.',
+      'Replicated ranges by state, as this node sees them; alert on the states "no_quorum" and "no_leader".',
       ['service', 'state'],
       () => {
         const rows = ranges().flat();
@@ -51,7 +51,7 @@ export function kvMetrics(...groups: readonly KvMetricsSource[]): CollectedMetri
     collected(
       'gauge',
       'shoalmq_kv_key_spaces',
-      'Key spaces of a service that were bootstrapped separately and hold data. A value above 1 needs action by an operator.',
+      'Number of separately created data sets (key spaces) of a service, not counting empty ones. A value above 1 means that nodes have created the service independently of each other, and needs action by an operator.',
       ['service'],
       () => {
         const all = ranges();

@@ -181,7 +181,7 @@ export const DISCONNECTS = counter('disconnects_total', 'Connections that have e
 export const UNSERVED = { REFUSED: 0, UNREACHED: 1, GAP: 2 } as const;
 export const UNSERVED_CLIENTS = counter(
   'unserved_clients_total',
-  'Clients that this node could not serve. The node refuses a client whose session cannot be stored, and disconnects a client whose stored session is unreachable, or that may have missed messages.',
+  'Clients that this node could not serve. The node refuses a client whose session cannot be stored, and disconnects a client that needs an unreachable range, or that may have missed messages.',
   reasons(UNSERVED),
 );
 export const TAKEOVERS = counter(

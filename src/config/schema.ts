@@ -291,7 +291,7 @@ const cluster = z.strictObject({
   ),
   disconnectUnserved: flag(
     true,
-    'disconnect a QoS 1 or 2 subscriber if a network partition keeps this node from serving it, or has made it miss messages',
+    'disconnect a QoS 1 or 2 subscriber or publisher if a network partition or a broken link keeps this node from serving it, or has made it miss messages',
   ),
   seedRetryMsMax: whole(
     30_000,

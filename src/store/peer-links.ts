@@ -31,6 +31,7 @@ export class StoreWire implements WriteBarrierWire {
   private peerOfLinkId = new Map<number, number>();
   /** The peer number of each node's first store, which holds its retained messages. */
   private firstPeers: readonly number[] = [];
+  private firstPeerOfHost = new Map<number, number>();
   private readonly writer = new ByteWriter(64 * 1024);
   private readonly reader = new ByteReader();
   /** The number of Raft frames that were dropped because their link was full. */
@@ -46,7 +47,8 @@ export class StoreWire implements WriteBarrierWire {
         hosts.filter(({ storePort }) => storePort > 0).map(({ id, number }) => [id, HOST_PEER + number]),
       );
     this.peerOfLinkId = peersOf(forStoreLinks(list, 0));
-    this.firstPeers = [...peersOf(list).values()];
+    this.firstPeerOfHost = peersOf(list);
+    this.firstPeers = [...this.firstPeerOfHost.values()];
   }
 
   private send(peer: number): void {
@@ -71,6 +73,11 @@ export class StoreWire implements WriteBarrierWire {
   reaches(store: number): boolean {
     const { linkSet, linkIdOf } = this.options;
     return linkSet.isUp(this.peerOfLinkId.get(linkIdOf(store)) ?? 0);
+  }
+
+  /** Returns, by host id, whether the link to each other node is connected. Nodes that store nothing have one too. */
+  linkStates(): Map<number, boolean> {
+    return new Map([...this.firstPeerOfHost].map(([host, peer]) => [host, this.options.linkSet.isUp(peer)]));
   }
 
   // -- Write barriers ------------------------------------------------------------------------------------------

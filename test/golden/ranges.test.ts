@@ -587,12 +587,14 @@ const LAGS = (['log', 'waiting', 'copy', 'install', 'no-room'] as const).map(ste
   bytesPerSecond: 24,
   restarts: 25,
 }));
-for (const [name, isFull, stop, lags] of [
+for (const [name, isFull, stop, lags, brokenLinks] of [
   ['draining store', false],
   ['full store', true],
   ['store that stops and defers wills', false, { defersWills: true }],
   ['store that stops and publishes wills', false, { defersWills: false }],
   ['store that is behind', false, undefined, LAGS],
+  ['store without a broken link', false, undefined, undefined, []],
+  ['store with broken links', false, undefined, undefined, [11, 12]],
 ] as const)
   golden.format(
     `status of a ${name}`,
@@ -605,6 +607,7 @@ for (const [name, isFull, stop, lags] of [
       name: 'name',
       cores: 6,
       ...(lags && { lags }),
+      ...(brokenLinks && { brokenLinks }),
       draining: !isFull,
       isFull,
       ...(stop && { stop }),

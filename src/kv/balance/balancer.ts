@@ -25,7 +25,8 @@ import type { Rules } from './rules.js';
  * operators' overrides (rules-entry.ts). store-manager.ts executes commands for one store. order-codec.ts and orders.ts
  * handle an operator's orders, and holes.ts and recovery-orders.ts find and replace lost ranges. departure.ts predicts
  * the effect of draining a node, and arrival.ts tells when a node that has started has taken its place.
- * failure-domains.ts keeps the replicas of a range on different nodes and zones.
+ * failure-domains.ts keeps the replicas of a range on different nodes and zones. slowness.ts and broken-links.ts find
+ * the stores that should lead no range.
  *
  * ## Which store decides
  *

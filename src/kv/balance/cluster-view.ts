@@ -34,6 +34,8 @@ export interface StoreStatus {
   readonly capacityBytes?: number | undefined;
   /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
   readonly lags?: readonly Lag[] | undefined;
+  /** The nodes to which the store's link is or was recently broken (broken-links.ts). Undefined up to release 0.10.0. */
+  readonly brokenLinks?: readonly number[] | undefined;
   readonly cores: number;
   /** The store's human-readable name, which is empty until the store's own entry has arrived. */
   readonly name: string;

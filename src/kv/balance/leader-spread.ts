@@ -1,4 +1,5 @@
 import { type Balancer, type BalancerInput, type Decision, NO_ACTION } from './balancer.js';
+import { isReachedByAll } from './broken-links.js';
 import {
   canVote,
   eligible,
@@ -17,7 +18,8 @@ import {
  * Evens out how many ranges each store leads, first per service and then in total, by transferring leadership to the
  * voter whose store leads the fewest. The process converges: only a store above the mean gives up a range, and only to
  * a store that is not above the mean, leads at least two fewer, and leads fewer of that service. A store that is draining
- * or has a full disk gives up all the ranges that it can, and gets none. Neither does a slow one (slowness.ts).
+ * or has a full disk gives up all the ranges that it can, and gets none. Neither does a slow one (slowness.ts). A store
+ * that some node does not reach (broken-links.ts) gets only ranges that must leave their leader.
  */
 export const leaderSpread: Balancer = {
   name: 'leader-spread',
@@ -59,10 +61,12 @@ function spreadLeaders(
   const led = new Map(view.stores.map(one => [one.store, one.replicas.filter(isCounted).length]));
   const leadsFewer = (store: number) =>
     statusOf(view, store)!.replicas.filter(one => isLedOf(one, service)).length < own.length;
-  const open = eligible(view, service).filter(one => !one.isFull && !isSlow(one));
   const mine = led.get(self) ?? 0;
   const status = statusOf(view, self);
   const givesUpAll = status?.draining === true || status?.isFull === true;
+  const open = eligible(view, service).filter(
+    one => !one.isFull && !isSlow(one) && (givesUpAll || isReachedByAll(view, one)),
+  );
   const mean = open.reduce((sum, { store }) => sum + led.get(store)!, 0) / open.length;
   if (!givesUpAll && mine <= Math.ceil(mean)) return NO_ACTION;
   let best: { readonly replica: ReplicaStatus; readonly to: number } | undefined;

@@ -7,6 +7,7 @@ import {
   NO_ACTION,
   sooner,
 } from './balancer.js';
+import { isReachedByAll } from './broken-links.js';
 import {
   eligible,
   hasLag,
@@ -109,6 +110,7 @@ function towards(
     return { kind: 'change', range, membersAt, voters, learners: storesOf(replica.members, MEMBER.LEARNER) };
   }
   if (status.store === self || silent.length > 0 || isSlow(status)) return undefined;
+  if (!isReachedByAll(view, status)) return undefined;
   return { kind: 'transfer', range, term, to: status.store };
 }
 

@@ -6,6 +6,7 @@ import { ReplicaRecord } from '../../schema/gen/replica-record.js';
 import { StoreRecord } from '../../schema/gen/store-record.js';
 import type { MessageBuilder } from '../../schema/schema.js';
 import { LAG_STEPS, type Lag } from '../replicated/lag.js';
+import { BROKEN_LINKS_MAX } from './broken-links.js';
 import {
   type Delays,
   LOAD_FIGURES,
@@ -43,6 +44,8 @@ export interface PublishedStore {
   readonly capacityBytes?: number | undefined;
   /** The store's replicas that are behind, if there are any. Releases up to 0.8.0 report none. */
   readonly lags?: readonly Lag[] | undefined;
+  /** The nodes to which the store's link is or was recently broken (broken-links.ts). Undefined up to release 0.10.0. */
+  readonly brokenLinks?: readonly number[] | undefined;
   /** The services whose ranges the store accepts (SERVICE in keys.ts). */
   readonly services: readonly number[];
   /** The highest range version that the store supports. */
@@ -166,6 +169,7 @@ const stores = table<PublishedStore>({
       delays,
       capacityBytes,
       lags,
+      brokenLinks,
       services,
       version,
     },
@@ -174,6 +178,7 @@ const stores = table<PublishedStore>({
     const place = builder.createString(zone);
     const taken = StoreRecord.createServicesVector(builder, services as number[]);
     const behind = lags === undefined ? 0 : writeLags(builder, lags);
+    const broken = brokenLinks?.length ? StoreRecord.createBrokenLinksVector(builder, [...brokenLinks]) : 0;
     return StoreRecord.createStoreRecord(
       builder,
       host,
@@ -192,6 +197,8 @@ const stores = table<PublishedStore>({
       capacityBytes ?? -1,
       stop === undefined ? STOP.NONE : stop.defersWills ? STOP.DEFERS_WILLS : STOP.PUBLISHES_WILLS,
       behind,
+      broken,
+      brokenLinks !== undefined,
     );
   },
   read(buffer) {
@@ -212,6 +219,7 @@ const stores = table<PublishedStore>({
           : { flushMs: found.flushMs(), stallMs: found.stallMs(), slow: found.slow() },
       capacityBytes: found.room() >= 0 ? Math.floor(found.room()) : undefined,
       ...(found.lagsLength() > 0 && { lags: readLags(found) }),
+      ...(found.watchesLinks() && { brokenLinks: readBrokenLinks(found) }),
       services: [...bytesOf(found.servicesArray())],
       version: found.version(),
     };
@@ -248,6 +256,11 @@ function readLags(store: StoreRecord): Lag[] {
     };
     return step !== undefined && Object.values(figures).every(isCount) ? [{ step, ...figures }] : [];
   });
+}
+
+function readBrokenLinks(store: StoreRecord): number[] {
+  const length = Math.min(store.brokenLinksLength(), BROKEN_LINKS_MAX);
+  return Array.from({ length }, (_, at) => store.brokenLinks(at)!).filter(isId);
 }
 
 /** Encodes a replica's status into a new buffer, and asserts that it is within the limits. */

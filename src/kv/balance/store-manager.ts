@@ -9,6 +9,7 @@ import { isConverted } from '../replicated/replay.js';
 import type { RangeSizes } from '../replicated/replica.js';
 import type { Command } from './balancer.js';
 import { BalancerLoop } from './balancer-loop.js';
+import { BrokenLinks } from './broken-links.js';
 import {
   eligible,
   hasLag,
@@ -90,6 +91,7 @@ export class StoreManager {
   private lastSequence = 0;
   private rangeRequest: RangeRequest | undefined;
   private readonly slowness = new Slowness();
+  private readonly brokenLinks = new BrokenLinks();
   private readonly ownStatus: OwnStatus;
   /** Caches the effective rules together with the overrides and base rules that they were built from. */
   private inEffect:
@@ -154,9 +156,24 @@ export class StoreManager {
   measured(sample: DelaySample): void {
     const delays = this.slowness.second(sample, this.statuses.view(), this.options.store.id);
     if (delays !== this.status.delays) this.status = { ...this.status, delays };
-    if (delays.slow === SLOW.NONE || this.overrides.stopped.includes(leaderSpread.name)) return;
+    if (delays.slow !== SLOW.NONE) this.yieldTo(() => true);
+  }
+
+  /** Takes the state of the links once a second. A store that some node does not reach hands over like a slow one. */
+  watchLinks(states: ReadonlyMap<number, boolean>): void {
+    const { brokenLinks: links, status } = this;
+    links.second(states, this.statuses.view(), this.options.store.id);
+    if (links.nodes !== status.brokenLinks) this.status = { ...status, brokenLinks: links.nodes };
+    const { successors } = links;
+    if (successors.length > 0) this.yieldTo(({ store }) => successors.includes(store));
+  }
+
+  private yieldTo(isBetter: (status: StoreStatus) => boolean): void {
+    if (this.overrides.stopped.includes(leaderSpread.name)) return;
     // A range takes no proposals until its next leader has the whole log.
-    this.handOver((status, hasCommitted) => hasCommitted && !status.isFull && !isSlow(status));
+    this.handOver(
+      (status, hasCommitted) => hasCommitted && !status.isFull && !isSlow(status) && isBetter(status),
+    );
   }
 
   tick(): void {

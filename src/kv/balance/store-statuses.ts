@@ -253,6 +253,7 @@ export class StoreStatuses {
       delays: store?.delays,
       capacityBytes: store?.capacityBytes,
       lags: store?.lags,
+      brokenLinks: store?.brokenLinks,
       cores: store?.cores ?? 1,
       name: store?.name ?? '',
       node: store?.node || id,

@@ -67,6 +67,12 @@ export abstract class Publisher extends Source {
     return this.heldCount;
   }
 
+  /** The unfinished message behind which all others wait, if there is one. */
+  get oldestPending(): Publication | undefined {
+    const entry = this.entries[this.head];
+    return entry instanceof Publication ? entry : undefined;
+  }
+
   get pendingBytes(): number {
     return this.heldBytes;
   }

@@ -1,8 +1,9 @@
 import { monotonicMs } from '../../base/io/steady-clock.js';
 import { MODULE } from '../../contract/hosts.js';
 import type { MainThread } from '../../control/worker.js';
+import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 import { CLOSE_FRONTENDS, REACH } from '../../ops/serving/thread-messages.js';
-import { ALL_SESSIONS, unreachedRanges } from '../../ops/serving/unreached.js';
+import { ALL_RETAINED, ALL_SESSIONS, type KeySpan, unreachedRanges } from '../../ops/serving/unreached.js';
 import type { StoreDriver } from '../../store/io/driver.js';
 import type { StoreRanges } from '../../store/store.js';
 import { groupsOf, modulesOf } from '../modules.js';
@@ -24,11 +25,15 @@ const SAMPLE_MS = 1_000 - TICK_MS / 2;
 /** A disk that has limited its store for this share of a sample is near its limit. */
 const LIMITED_SHARE = 1 / 3;
 
-/** Measures how slow a store of a cluster is (kv/balance/slowness.ts), and reports which leaders it reaches (ops/serving). */
+/**
+ * Measures how slow a store of a cluster is (kv/balance/slowness.ts), samples its links (kv/balance/broken-links.ts), and
+ * reports which leaders it reaches (ops/serving).
+ */
 export class StoreHealth {
   private readonly parts: StoreParts;
   private readonly group: string;
   private readonly hasSessions: boolean;
+  private readonly hasRetained: boolean;
   /** The start of the current sample, and the engine's totals at that time. */
   private sampled = { atMs: monotonicMs(), flushes: 0, flushMs: 0, limitedMs: 0 };
   /** The time without work or flushes that had passed at the last tick, from an arbitrary origin. */
@@ -39,6 +44,7 @@ export class StoreHealth {
     this.parts = parts;
     this.group = extra === undefined ? groupsOf(config)[index]! : '';
     this.hasSessions = (modulesOf(config) & MODULE.INBOX) !== 0 && extra?.isRetiring !== true;
+    this.hasRetained = (modulesOf(config) & MODULE.RETAIN) !== 0 && extra === undefined;
     parts.main.on(CLOSE_FRONTENDS, () => parts.network.proxy.proxyServer.closeAll());
   }
 
@@ -62,20 +68,25 @@ export class StoreHealth {
     });
     this.sampled = { atMs, flushes, flushMs, limitedMs };
     this.stallMs = 0;
+    parts.host.manager.watchLinks(parts.network.wire.linkStates());
     this.reportReach();
   }
 
   private reportReach(): void {
-    const { group } = this;
-    const { network, ranges, host, main } = this.parts;
+    const { group, hasRetained } = this;
+    const { network, ranges, main } = this.parts;
     const { areSessionsLed } = network.proxy;
-    if (areSessionsLed !== undefined)
-      main.report(REACH, { group, isProxy: true, unreached: areSessionsLed ? [] : [ALL_SESSIONS] });
-    else if (this.hasSessions) {
-      const { directory } = ranges.inbox.proposer;
-      const isLinked = (store: number) => network.wire.reaches(store);
-      const unreached = unreachedRanges(directory, host.statuses.view(), ranges.raft.id, isLinked);
-      main.report(REACH, { group, isProxy: false, unreached });
-    }
+    const isProxy = areSessionsLed !== undefined;
+    if (!isProxy && !this.hasSessions) return;
+    const proxied = areSessionsLed ? [] : [ALL_SESSIONS];
+    const sessions = isProxy ? proxied : this.unreached(ranges.inbox.proposer.directory, ALL_SESSIONS);
+    const retained = hasRetained ? this.unreached(ranges.retain.proposer.directory, ALL_RETAINED) : [];
+    main.report(REACH, { group, isProxy, hasRetained, unreached: [...sessions, ...retained] });
+  }
+
+  private unreached(directory: RangeDirectory, all: KeySpan): KeySpan[] {
+    const { network, ranges, host } = this.parts;
+    const isLinked = (store: number) => network.wire.reaches(store);
+    return unreachedRanges(directory, host.statuses.view(), ranges.raft.id, isLinked, all);
   }
 }

@@ -1,10 +1,10 @@
 /**
- * A subscriber is served, or it is told. A standalone node loads none of this in its main thread.
+ * A client is served, or it is told. A standalone node loads none of this in its main thread.
  *
  * | file | purpose |
  * | --- | --- |
  * | unreached.ts | the ranges whose leader a store does not reach |
- * | unserved.ts | decides which stored sessions this node leaves to other nodes |
+ * | unserved.ts | decides which ranges this node leaves to other nodes |
  * | gaps.ts | decides whether this node was given up, so that its clean subscribers have missed messages |
  * | serving.ts | feeds both from the threads and the other nodes; strict readiness; findings |
  * | disconnector.ts | disconnects the clients of an mqtt thread at a limited pace |

@@ -12,7 +12,16 @@ import type { WorkerThread } from '../../control/threads.js';
 import { SLOW } from '../../kv/balance/cluster-view.js';
 import type { HostId } from '../../underlay/message.js';
 import { Gaps, Outages } from './gaps.js';
-import { ABANDONED, CLOSE_FRONTENDS, GAP, REACH, SLOW_PEERS, type StoreReach } from './thread-messages.js';
+import {
+  ABANDONED,
+  CLOSE_FRONTENDS,
+  GAP,
+  REACH,
+  REDIRECT_PUBLISHERS,
+  SLOW_PEERS,
+  type StoreReach,
+} from './thread-messages.js';
+import { ALL_RETAINED } from './unreached.js';
 import { Unserved } from './unserved.js';
 
 const SECOND_MS = 1_000;
@@ -23,7 +32,10 @@ const FRONTENDS_SECONDS = 10;
 
 const span = z.object({ start: z.string(), end: z.string() });
 const stateSchema = z.object({
-  stores: z.array(z.object({ group: z.string(), unreached: z.array(span).readonly() })),
+  /** Releases up to 0.10.0 leave out `hasRetained`, and list only ranges of sessions. */
+  stores: z.array(
+    z.object({ group: z.string(), unreached: z.array(span).readonly(), hasRetained: z.boolean().optional() }),
+  ),
   /** The reason why other nodes serve stored sessions better. */
   cause: z.string().optional(),
   /** The number of CONNECTs that the stores have recently failed. */
@@ -54,6 +66,7 @@ export class Serving implements Hooks {
   private others: State['stores'] = [];
   private isRequesting = false;
   private published = '[]';
+  private redirectsPublishers = false;
   private slowPeers = '';
   /** The count of refused clients in each of the last seconds, oldest first. */
   private readonly refusals = [0];
@@ -106,7 +119,10 @@ export class Serving implements Hooks {
     if (refusals.push(this.refusedSoFar()) > REFUSALS_SECONDS) refusals.shift();
     this.checkStores();
     this.reportOutages();
-    if (this.context.config.cluster.disconnectUnserved) this.abandonSessions();
+    if (this.context.config.cluster.disconnectUnserved) {
+      this.abandonSessions();
+      this.redirectPublishers();
+    }
     this.checkGaps();
     this.publishSlowPeers();
   }
@@ -117,7 +133,9 @@ export class Serving implements Hooks {
     const stores = [...this.stores.values()];
     const isInMinority = this.isInMinority();
     for (const { group, unserved } of stores) {
-      const others = this.others.filter(one => one.group === group).map(({ unreached }) => unreached);
+      const others = this.others
+        .filter(one => one.group === group)
+        .map(({ unreached, hasRetained }) => (hasRetained ? unreached : [...unreached, ALL_RETAINED]));
       unserved.second({ isInMinority, others });
     }
     if (stores.some(({ unserved }) => unserved.isRequesting)) void this.requestFromOthers();
@@ -167,8 +185,14 @@ export class Serving implements Hooks {
     if (abandoned.length > 0)
       env.log.warn(
         { why: this.cause() },
-        'this node disconnects the subscribers whose stored sessions it cannot serve',
+        'this node disconnects the clients that need ranges which it cannot serve',
       );
+  }
+
+  private redirectPublishers(): void {
+    const isOn = [...this.stores.values()].some(({ unserved }) => unserved.redirectsPublishers);
+    if (isOn !== this.redirectsPublishers) this.context.threads.publish(REDIRECT_PUBLISHERS, isOn);
+    this.redirectsPublishers = isOn;
   }
 
   private cause(): string | undefined {
@@ -261,7 +285,11 @@ export class Serving implements Hooks {
   private state(): State {
     const stores = [...this.stores.values()]
       .filter(({ isProxy }) => !isProxy)
-      .map(({ group, unserved: { unreached } }) => ({ group, unreached }));
+      .map(({ group, hasRetained, unserved: { unreached, isSilent } }) => ({
+        group,
+        unreached,
+        hasRetained: hasRetained && !isSilent,
+      }));
     return { stores, cause: this.cause(), refused: this.refusedSoFar() - this.refusals[0]! };
   }
 

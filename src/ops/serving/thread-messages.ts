@@ -5,6 +5,8 @@ export interface StoreReach {
   readonly group: string;
   /** True if another node's store serves the sessions, so that this one knows nothing of single ranges. */
   readonly isProxy: boolean;
+  /** True if `unreached` also lists the ranges of retained messages. */
+  readonly hasRetained: boolean;
   readonly unreached: readonly KeySpan[];
 }
 
@@ -14,6 +16,8 @@ export const REACH = threadMessage<StoreReach>('reach');
 export const CLOSE_FRONTENDS = threadMessage<undefined>('close-frontends');
 /** The keys of the sessions that are left to other nodes, by the mesh index of their store. */
 export const ABANDONED = threadMessage<ReadonlyMap<number, readonly KeySpan[]>>('abandoned');
+/** True while another node reaches a leader that this one does not, so that refused publishers should go there. */
+export const REDIRECT_PUBLISHERS = threadMessage<boolean>('redirect-publishers');
 /** Clean subscribers may have missed messages until this many milliseconds ago. */
 export const GAP = threadMessage<number>('gap');
 /** The peer numbers of the nodes whose process is much slower than the others'. */

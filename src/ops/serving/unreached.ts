@@ -3,25 +3,27 @@ import { latin1, SERVICE } from '../../kv/keys.js';
 import { type Boundary, wholeService } from '../../kv/kv.js';
 import type { RangeDirectory } from '../../kv/propose/range-directory.js';
 
-/** An interval of session keys. Its bounds are Latin-1 text, which JSON carries and which compares as the bytes do. */
+/** An interval of keys. Its bounds are Latin-1 text, which JSON carries and which compares as the bytes do. */
 export interface KeySpan {
   readonly start: string;
   readonly end: string;
 }
 
 export const ALL_SESSIONS = spanOf(wholeService(SERVICE.SESSIONS));
+export const ALL_RETAINED = spanOf(wholeService(SERVICE.RETAINED));
 
 /**
- * Returns the ranges of sessions whose leader the store `self` does not reach, in key order. `isLinked` says whether it
- * has a connection to a store of another node.
+ * Returns the ranges of a service whose leader the store `self` does not reach, in key order. `isLinked` says whether it
+ * has a connection to a store of another node, and `all` spans the service.
  */
 export function unreachedRanges(
   directory: Pick<RangeDirectory, 'ranges' | 'leaderOf' | 'serverOf'>,
   view: ClusterView,
   self: number,
   isLinked: (store: number) => boolean,
+  all = ALL_SESSIONS,
 ): KeySpan[] {
-  if (directory.ranges.length === 0) return [ALL_SESSIONS];
+  if (directory.ranges.length === 0) return [all];
   const node = statusOf(view, self)?.node;
   return directory.ranges
     .filter(location => {

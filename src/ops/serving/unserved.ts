@@ -19,10 +19,12 @@ interface Unreached {
   readonly span: KeySpan;
   readonly seconds: number;
   readonly betterSeconds: number;
+  /** True if another node has said that it reaches the range. A minority only presumes that. */
+  readonly isReachedElsewhere: boolean;
 }
 
 /**
- * Decides which sessions one store of this node leaves to other nodes: those whose leader it has not reached for about
+ * Decides which ranges one store of this node leaves to other nodes: those whose leader it has not reached for about
  * ten seconds, if another node can probably do better. A range that nobody reaches is no reason to move.
  *
  * The class is pure. Seconds are counted, not measured, so a pause of this process does not count.
@@ -46,9 +48,10 @@ export class Unserved {
       const before = earlier.get(span.start);
       const isKnown = before !== undefined && before.span.end >= span.end;
       const seconds = isKnown ? before.seconds + 1 : 1;
-      const isBetter = survey.isInMinority || survey.others.some(other => !cover(other, span));
+      const isReachedElsewhere = survey.others.some(other => !cover(other, span));
+      const isBetter = survey.isInMinority || isReachedElsewhere;
       const betterSeconds = isKnown && isBetter && seconds > REQUEST_SECONDS ? before.betterSeconds + 1 : 0;
-      return { span, seconds, betterSeconds };
+      return { span, seconds, betterSeconds, isReachedElsewhere };
     });
   }
 
@@ -74,7 +77,15 @@ export class Unserved {
     return this.isRequesting && cover(this.unreached, ALL_SESSIONS);
   }
 
-  /** The keys of the sessions whose subscribers are to be disconnected. */
+  /**
+   * True if refused publishers are to be disconnected. A minority keeps them: the majority may not exist, and they would
+   * lose the live messages and the messages that wait here.
+   */
+  get redirectsPublishers(): boolean {
+    return this.ranges.some(one => one.betterSeconds >= BETTER_SECONDS && one.isReachedElsewhere);
+  }
+
+  /** The keys that are left to other nodes. The subscribers of these sessions are to be disconnected. */
   get abandoned(): KeySpan[] {
     return this.ranges.filter(({ betterSeconds }) => betterSeconds >= BETTER_SECONDS).map(({ span }) => span);
   }

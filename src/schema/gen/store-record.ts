@@ -122,8 +122,28 @@ lagsLength():number {
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
+brokenLinks(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 36);
+  return offset ? this.bb!.readFloat64(this.bb!.__vector(this.bb_pos + offset) + index * 8) : 0;
+}
+
+brokenLinksLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 36);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+brokenLinksArray():Float64Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 36);
+  return offset ? new Float64Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
+watchesLinks():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 38);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startStoreRecord(builder:flatbuffers.Builder) {
-  builder.startObject(16);
+  builder.startObject(18);
 }
 
 static addHost(builder:flatbuffers.Builder, host:number) {
@@ -214,6 +234,31 @@ static startLagsVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(4, numElems, 4);
 }
 
+static addBrokenLinks(builder:flatbuffers.Builder, brokenLinksOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(16, brokenLinksOffset, 0);
+}
+
+static createBrokenLinksVector(builder:flatbuffers.Builder, data:number[]|Float64Array):flatbuffers.Offset;
+/**
+ * @deprecated This Uint8Array overload will be removed in the future.
+ */
+static createBrokenLinksVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset;
+static createBrokenLinksVector(builder:flatbuffers.Builder, data:number[]|Float64Array|Uint8Array):flatbuffers.Offset {
+  builder.startVector(8, data.length, 8);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addFloat64(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startBrokenLinksVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(8, numElems, 8);
+}
+
+static addWatchesLinks(builder:flatbuffers.Builder, watchesLinks:boolean) {
+  builder.addFieldInt8(17, +watchesLinks, +false);
+}
+
 static endStoreRecord(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
@@ -227,7 +272,7 @@ static finishSizePrefixedStoreRecordBuffer(builder:flatbuffers.Builder, offset:f
   builder.finish(offset, undefined, true);
 }
 
-static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number, lagsOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:flatbuffers.Offset, cores:number, draining:boolean, servicesOffset:flatbuffers.Offset, version:number, node:number, thread:number, zoneOffset:flatbuffers.Offset, full:boolean, flushMs:number, stallMs:number, slow:number, room:number, stop:number, lagsOffset:flatbuffers.Offset, brokenLinksOffset:flatbuffers.Offset, watchesLinks:boolean):flatbuffers.Offset {
   StoreRecord.startStoreRecord(builder);
   StoreRecord.addHost(builder, host);
   StoreRecord.addName(builder, nameOffset);
@@ -245,6 +290,8 @@ static createStoreRecord(builder:flatbuffers.Builder, host:number, nameOffset:fl
   StoreRecord.addRoom(builder, room);
   StoreRecord.addStop(builder, stop);
   StoreRecord.addLags(builder, lagsOffset);
+  StoreRecord.addBrokenLinks(builder, brokenLinksOffset);
+  StoreRecord.addWatchesLinks(builder, watchesLinks);
   return StoreRecord.endStoreRecord(builder);
 }
 }

@@ -77,6 +77,18 @@ function damaged<T>(values: fc.Arbitrary<T>, encode: (value: T) => Uint8Array): 
 }
 
 describe('statuses', () => {
+  it('tell a store without broken links from one that does not watch its links', () => {
+    fc.assert(
+      fc.property(
+        store,
+        fc.option(fc.array(id, { maxLength: 256 }), { nil: undefined }),
+        (one, brokenLinks) => {
+          expect(decodeStore(encodeStore({ ...one, brokenLinks }))!.brokenLinks).toEqual(brokenLinks);
+        },
+      ),
+    );
+  });
+
   it('are read as they were written, and fit an entry of the shared map', () => {
     fc.assert(
       fc.property(replica, store, (one, other) => {

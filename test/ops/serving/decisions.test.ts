@@ -66,6 +66,12 @@ describe('stored sessions', () => {
     expect(run(4, [ALL_SESSIONS], { others: [[]] }, unserved).abandoned).toEqual([]);
   });
 
+  it('send refused publishers away only if another node has said that it reaches the range', () => {
+    expect(run(10, [LOWER], { others: [[UPPER]] }).redirectsPublishers).toBe(true);
+    expect(run(8, [LOWER], { others: [[UPPER]] }).redirectsPublishers).toBe(false);
+    expect(run(60, [LOWER], { isInMinority: true, others: [[LOWER]] }).redirectsPublishers).toBe(false);
+  });
+
   it('are left if the store thread stands still', () => {
     expect(run(11, undefined, { others: [[]] }).abandoned).toEqual([ALL_SESSIONS]);
   });

@@ -46,3 +46,24 @@ it('disconnects the clean QoS 1 subscribers that were there during a gap, fifty 
   }
   expect(spared.map(({ closed }) => closed)).toEqual([false, false, false]);
 });
+
+it('disconnects the publishers whose messages wait for the store, while another node can do better', () => {
+  const { broker, subscriber, disconnector } = open();
+  subscriber('reader', 1, 60);
+  const publisher = (clientId: string, version: 4 | 5) => broker.connect({ clientId, version });
+  const clients = [publisher('v4', 4), publisher('v5', 5), publisher('later', 5), publisher('idle', 5)];
+  const closed = () => clients.map(client => client.closed);
+  broker.hold(broker.storePeer);
+  for (const client of clients.slice(0, 2)) client.sendPublish('t', 'waits', { qos: 1 });
+  broker.advance(3_000);
+  expect(closed()).toEqual([false, false, false, false]);
+  disconnector.redirectPublishers(true);
+  clients[2].sendPublish('t', 'waits', { qos: 1 });
+  broker.advance(200);
+  expect(closed()).toEqual([true, true, false, false]);
+  clients[1].take('disconnect', { reasonCode: 0x9c });
+  broker.advance(3_000);
+  expect(closed()).toEqual([true, true, true, false]);
+  broker.release(broker.storePeer);
+  broker.pump();
+});

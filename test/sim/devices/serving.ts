@@ -1,11 +1,11 @@
 import { Disconnector } from '../../../src/ops/serving/disconnector.js';
 import { Gaps, Outages } from '../../../src/ops/serving/gaps.js';
-import { unreachedRanges } from '../../../src/ops/serving/unreached.js';
+import { ALL_RETAINED, unreachedRanges } from '../../../src/ops/serving/unreached.js';
 import { Unserved } from '../../../src/ops/serving/unserved.js';
 import { PEER } from '../sessions/front.js';
 import type { WholeNode } from './node.js';
 
-/** Feeds the product's decisions to disconnect subscribers, as ops/serving/serving.ts does. Questions to linked nodes take no time. */
+/** Feeds the product's decisions to disconnect clients, as ops/serving/serving.ts does. Questions to linked nodes take no time. */
 export class SimServing {
   readonly #at: WholeNode;
   /** The state of each store, by its peer number. */
@@ -22,9 +22,10 @@ export class SimServing {
       const unserved = new Unserved();
       const reaches = (store: number) => wire!.reaches(store) || manager.statuses.hostOf(store) === at.id;
       this.#unserved.set(at.storePeers[number]!, unserved);
-      thread.every(1000, () =>
-        unserved.report(unreachedRanges(directory, manager.statuses.view(), ranges.raft.id, reaches)),
-      );
+      const unreached = (of: typeof directory, all?: typeof ALL_RETAINED) =>
+        unreachedRanges(of, manager.statuses.view(), ranges.raft.id, reaches, all);
+      const retained = () => (number === 0 ? unreached(ranges.retain.proposer.directory, ALL_RETAINED) : []);
+      thread.every(1000, () => unserved.report([...unreached(directory), ...retained()]));
     }
     at.threads[PEER.MAIN]!.every(1000, () => at.world.isFormed && this.#second());
   }
@@ -49,6 +50,8 @@ export class SimServing {
     for (const unserved of this.#unserved.values()) unserved.second({ isInMinority, others });
     const abandoned = new Map([...this.#unserved].map(([peer, unserved]) => [peer, unserved.abandoned]));
     this.#onEachThread(disconnector => disconnector.abandon(abandoned));
+    const redirects = [...this.#unserved.values()].some(({ redirectsPublishers }) => redirectsPublishers);
+    this.#onEachThread(disconnector => disconnector.redirectPublishers(redirects));
 
     for (const other of world.others([this.#at, ...linked]))
       this.#outages.down(other.id, links.get(other.id)?.isStalled ?? true, nowMs);

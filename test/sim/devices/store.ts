@@ -81,6 +81,7 @@ export class StoreThread {
     thread.every(1000, () => {
       ranges.second();
       this.manager.measured({ flushMs: this.disk.flushMs, stallMs: 0 });
+      if (this.wire !== undefined) this.manager.watchLinks(this.wire.linkStates());
     });
   }
 

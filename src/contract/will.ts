@@ -12,20 +12,6 @@ import { FLAG_RETAIN, Message, readMessage, writeMessage } from './message.js';
  */
 export const WILL_ID_MIN = 2 ** 52;
 
-/**
- * Puts a will's id, or 0 for none, into the Message that is stored. The id takes the place of the time, so it follows the
- * will into backups and to other store groups.
- */
-export function setWillId(will: Message, id: number): Message {
-  will.publishedAtMs = id;
-  return will;
-}
-
-/** Returns the id of a stored will, or 0. Ids lie above all timestamps, because older releases stored the time of the CONNECT. */
-export function willIdOf({ publishedAtMs }: Message): number {
-  return publishedAtMs >= WILL_ID_MIN ? publishedAtMs : 0;
-}
-
 /** The ids of messages that members have returned to their shared groups lie between this and {@link WILL_ID_MIN}. */
 export const RETURNED_ID_MIN = WILL_ID_MIN / 2;
 
@@ -78,6 +64,11 @@ export function readWillOrigin(reader: ByteReader): WillOrigin | undefined {
 /** A will as a session, a backup file and another node keep it: Message, [WillOrigin, [ConnectionStamp, [u53 dueMs]]]. */
 export interface StoredWill {
   readonly message: Message;
+  /**
+   * The will's deduplication id, or 0 for none. It is encoded in place of the Message's time, so it follows the will into
+   * backups and to other store groups. Ids lie above all timestamps, because older releases stored the time of the CONNECT.
+   */
+  readonly willId?: number;
   readonly origin?: WillOrigin | undefined;
   /** The will's connection. A reader calls {@link stampOfWill}, which finds the stamp in either {@link StampPlace}. */
   readonly stamp?: ConnectionStamp | null;
@@ -93,10 +84,10 @@ export type StampPlace = 'after-origin' | 'in-login';
 
 export function writeStoredWill(
   writer: ByteWriter,
-  { message, origin, stamp, dueMs }: StoredWill,
+  { message, willId, origin, stamp, dueMs }: StoredWill,
   stampPlace: StampPlace = 'after-origin',
 ): void {
-  writeMessage(writer, message);
+  writeMessage(writer, willId ? { ...message, publishedAtMs: willId } : message);
   if (origin === undefined) return;
   if (stamp && stampPlace === 'in-login')
     return writeWillOrigin(writer, { ...origin, login: withSavedStamp(origin.login, stamp) });
@@ -109,8 +100,9 @@ export function writeStoredWill(
 /** Reads a will that ends with the reader's bytes. The arrays of its message are views of them. */
 export function readStoredWill(reader: ByteReader): Required<StoredWill> {
   const message = readMessage(reader, new Message());
+  const willId = message.publishedAtMs >= WILL_ID_MIN ? message.publishedAtMs : 0;
   const [origin, stamp] = [readWillOrigin(reader), readConnectionStamp(reader)];
-  return { message, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
+  return { message, willId, origin, stamp, dueMs: reader.remaining > 0 ? reader.u53() : undefined };
 }
 
 /** Returns the connection of a will. Only a retained will can have its stamp in the login. */

@@ -38,9 +38,10 @@ export function readWillValue(value: Uint8Array): { readonly clientId: string; r
   return { clientId: will.text(), will };
 }
 
-/** A stored will has its deduplication id in the place of its time (contract/will.ts). */
+/** The will of an older release has no id, and the time of its CONNECT identifies it. */
 export function deduplicationIdOfWill(value: Uint8Array): number {
-  return readStoredWill(readWillValue(value).will).message.publishedAtMs;
+  const { willId, message } = readStoredWill(readWillValue(value).will);
+  return willId || message.publishedAtMs;
 }
 
 /** Returns the value of a will that ends with its Message, as release 0.3.0 wrote it. */

@@ -3,7 +3,7 @@ import { WILLS } from '../../base/metrics.js';
 import { STATUS, type Status } from '../../contract/contract.js';
 import { encodeOrigin } from '../../contract/origin.js';
 import { readPublishTenant } from '../../contract/shard.js';
-import { readStoredWill, stampOfWill, willIdOf } from '../../contract/will.js';
+import { readStoredWill, stampOfWill } from '../../contract/will.js';
 import { KIND } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
 import { ReportingPublisher } from '../publish/broker-publisher.js';
@@ -27,7 +27,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
   const publish = () => {
     tenants.accountOf(name); // The will is subject to the quotas of stored data.
     publication.kind = peer === router.links.main ? KIND.WILL : KIND.STORED_WILL;
-    publication.deduplicationId = willIdOf(message);
+    publication.deduplicationId = will.willId;
     // An older release has stored its wills without an id.
     if (publication.kind.isRepeatedBySource)
       publication.deduplicationId ||= dispatcher.deduplicationIds.next();

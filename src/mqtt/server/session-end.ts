@@ -272,6 +272,6 @@ export function writeCleanWill(
     ? { clientId, user, address: connection.socket.remoteAddress, listener: '', login: '' }
     : sessions.willRights.originOf(connection, identity, will);
   will.identify(session.dispatcher.deduplicationIds);
-  writeStoredWill(WILL_WRITER.reset(), { message: will.toStoredMessage(), origin, stamp, dueMs });
+  writeStoredWill(WILL_WRITER.reset(), { ...will.toStored(), origin, stamp, dueMs });
   writeLeftWill(writer, `${tenant}\0${clientId}`, WILL_WRITER.view());
 }

@@ -187,7 +187,7 @@ export class SessionOpener implements Claimant, WorkWaiter {
 
   private storedFormOf(will: Will): StoredWill {
     const origin = this.sessions.willRights.originOf(this.connection, this.identity, this.packet.will!);
-    return { message: will.toStoredMessage(), origin, stamp: this.stamp };
+    return { ...will.toStored(), origin, stamp: this.stamp };
   }
 
   /** Handles a claim or an attachment that failed because the client has a newer connection. */

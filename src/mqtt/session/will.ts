@@ -1,7 +1,7 @@
 import { NO_BYTES } from '../../base/bytes.js';
 import type { WillMessage } from '../../codec/codec.js';
 import { Message } from '../../contract/message.js';
-import { setWillId } from '../../contract/will.js';
+import type { StoredWill } from '../../contract/will.js';
 import type { DeduplicationIds } from '../message/deduplication-ids.js';
 import { KIND, type Kind } from '../message/kind.js';
 import { Publication } from '../message/publication.js';
@@ -57,9 +57,9 @@ export class Will {
     return publication;
   }
 
-  /** Builds the message that the inbox or another node keeps until the will is due. */
-  toStoredMessage(): Message {
-    return setWillId(this.toPublication(0).toMessage(new Message()), this.deduplicationId);
+  /** Builds the message, with its id, that the inbox or another node keeps until the will is due. */
+  toStored(): StoredWill {
+    return { message: this.toPublication(0).toMessage(new Message()), willId: this.deduplicationId };
   }
 }
 

@@ -78,8 +78,10 @@ export interface RetainFence {
   /** One of {@link SET_BY}. */
   readonly setBy: number;
   readonly sentMs: number;
-  /** The latest time at which the connection is known to have been alive, or `aliveMsWithoutDevice`. Releases up to 0.7.0 omit it. */
+  /** The latest time at which the connection is known to have been alive. Releases up to 0.7.0 omit it. */
   readonly aliveMs?: number | undefined;
+  /** False is encoded by raising `aliveMs` to `aliveMsWithoutDevice`. A fence without `dueMs` does not say. */
+  readonly isDeviceTopic?: boolean | undefined;
   /** The time at which the message was published, or the will was due. Releases up to 0.8.0 omit it. */
   readonly dueMs?: number | undefined;
 }
@@ -129,8 +131,20 @@ export function writeRetain(
   writer.u53(deduplicationId).u53(retainedMessagesMax).u53(retainedBytesMax);
   if (fence !== undefined) writeConnectionStamp(writer, fence.stamp).u8(fence.setBy).u53(fence.sentMs);
   if (fence?.aliveMs === undefined) return;
-  writer.u53(fence.aliveMs);
-  if (fence.dueMs !== undefined) writer.u53(fence.dueMs);
+  const { aliveMs, dueMs, isDeviceTopic } = fence;
+  if (dueMs === undefined) writer.u53(aliveMs);
+  else
+    writer.u53(isDeviceTopic === false ? Math.max(aliveMs, aliveMsWithoutDevice(dueMs)) : aliveMs).u53(dueMs);
+}
+
+function readFence(reader: ByteReader): RetainFence | undefined {
+  const stamp = readConnectionStamp(reader);
+  if (stamp === null) return undefined;
+  const [setBy, sentMs] = [reader.u8(), reader.u53()];
+  const aliveMs = reader.remaining > 0 ? reader.u53() : undefined;
+  const dueMs = reader.remaining > 0 ? reader.u53() : undefined;
+  const isDeviceTopic = dueMs === undefined ? undefined : aliveMs! < aliveMsWithoutDevice(dueMs);
+  return { stamp, setBy, sentMs, aliveMs, dueMs, isDeviceTopic };
 }
 
 /**
@@ -181,17 +195,7 @@ export class RetainReader {
       reader.remaining === 0
         ? undefined
         : { retainedMessagesMax: reader.u53(), retainedBytesMax: reader.u53() };
-    const stamp = readConnectionStamp(reader);
-    this.fence =
-      stamp === null
-        ? undefined
-        : {
-            stamp,
-            setBy: reader.u8(),
-            sentMs: reader.u53(),
-            aliveMs: reader.remaining > 0 ? reader.u53() : undefined,
-            dueMs: reader.remaining > 0 ? reader.u53() : undefined,
-          };
+    this.fence = readFence(reader);
     return this;
   }
 

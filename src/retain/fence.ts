@@ -8,7 +8,7 @@
 import { ByteReader } from '../base/bytes.js';
 import { isNewer, ORDER_SKEW_MS, SKEW_MS } from '../contract/fence.js';
 import { Message, MessageHead, readMessage } from '../contract/message.js';
-import { aliveMsWithoutDevice, type RetainFence, SET_BY } from '../contract/retain.js';
+import { type RetainFence, SET_BY } from '../contract/retain.js';
 import { readSetter, type Setter } from './setter.js';
 import { laterOfWills, yieldsOnDeviceTopic } from './successors.js';
 
@@ -103,9 +103,9 @@ function isSuperseded(fence: RetainFence, setter: Setter): boolean {
 }
 
 /** Returns true on a device topic, and for a command that a replica of release 0.8.0 or older may apply too. */
-function followsConnections({ aliveMs, dueMs }: RetainFence, setter: Setter | undefined): boolean {
+function followsConnections({ isDeviceTopic, dueMs }: RetainFence, setter: Setter | undefined): boolean {
   if (dueMs === undefined) return true;
-  return aliveMs! < aliveMsWithoutDevice(dueMs) && setter !== undefined && !setter.hasLeft;
+  return isDeviceTopic === true && setter !== undefined && !setter.hasLeft;
 }
 
 /** Returns true if a status was due before the stored message. */

@@ -4,7 +4,6 @@ import { DROP_TEXTS } from '../../contract/drops.js';
 import { type ConnectionStamp, isNewer } from '../../contract/fence.js';
 import { Message } from '../../contract/message.js';
 import {
-  aliveMsWithoutDevice,
   departureFence,
   type RetainFence,
   readExceededQuota,
@@ -123,9 +122,14 @@ export class Retains {
     if (stamp === null) return undefined;
     const sentMs = this.wallMs();
     const byWill = isNewer(sentMs, publishedAtMs) ? SET_BY.LATE_WILL : SET_BY.WILL;
-    const dueMs = stamp.dueMs + lagMs;
-    const aliveMs = this.isDeviceTopic(topic!.name) ? stamp.aliveMs : aliveMsWithoutDevice(dueMs);
-    return { stamp, setBy: kind.isWill ? byWill : SET_BY.CLIENT, sentMs, aliveMs, dueMs };
+    return {
+      stamp,
+      setBy: kind.isWill ? byWill : SET_BY.CLIENT,
+      sentMs,
+      aliveMs: stamp.aliveMs,
+      dueMs: stamp.dueMs + lagMs,
+      isDeviceTopic: this.isDeviceTopic(topic!.name),
+    };
   }
 }
 

@@ -8,8 +8,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/mqtt/dispatch/retains',
-        'stamp.aliveMs : aliveMsWithoutDevice(dueMs)',
-        'stamp.aliveMs : stamp.aliveMs',
+        'isDeviceTopic: this.isDeviceTopic(topic.name)',
+        'isDeviceTopic: true',
       ),
     ],
   },

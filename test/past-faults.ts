@@ -68,7 +68,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a node that had stood still published the wills of clients that had moved',
     file: 'test/sim/devices/scripts.test',
     test: 'the new connection after a freeze',
-    edits: [edit('src/mqtt/dispatch/fence', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
+    edits: [edit('src/mqtt/dispatch/will-check', 'proceed(status === STATUS.GONE)', 'proceed(false)')],
   },
   {
     about: 'a will that had waited on a link was the last status of a subscriber',
@@ -120,7 +120,7 @@ const OF_PRODUCT: readonly Fault[] = [
     about: 'a second stall made an old connection seem alive beside its successor',
     file: 'test/sim/devices/scripts.test',
     test: 'has waited out an earlier stall',
-    edits: [edit('src/mqtt/dispatch/fence', 'stalls.length > STALLS_MAX', 'stalls.length > 1')],
+    edits: [edit('src/mqtt/dispatch/stalls', 'stalls.length > STALLS_MAX', 'stalls.length > 1')],
   },
   {
     about: 'a status did not reach the subscribers on the other side of a cut',

@@ -53,7 +53,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     if (decision === false) willRights.countDropped(name, origin?.clientId, topicBytes);
     if (!decision) return reply(decision === null ? STATUS.UNAVAILABLE : STATUS.OK);
     if (cluster === null || stamp === null) return publish();
-    cluster.fence.checkWill(name, origin!.clientId, stamp, isSuperseded =>
+    cluster.willCheck.checkWill(name, origin!.clientId, stamp, isSuperseded =>
       isSuperseded ? reply(STATUS.OK) : publish(),
     );
   });

@@ -1,7 +1,8 @@
 import type { ReceiveMemory } from '../../transport/receive-memory.js';
 import type { ClusterOutput, Dispatcher } from '../dispatch/dispatcher.js';
 import { Egress } from '../dispatch/egress.js';
-import { Fence } from '../dispatch/fence.js';
+import { Stalls } from '../dispatch/stalls.js';
+import { WillCheck } from '../dispatch/will-check.js';
 import type { Remote } from '../peers/remote.js';
 import { Ingress } from './ingress.js';
 
@@ -21,7 +22,8 @@ export class Cluster implements ClusterOutput {
   readonly remote: Remote;
   readonly egress: Egress;
   readonly ingress: Ingress;
-  readonly fence: Fence;
+  readonly stalls: Stalls;
+  readonly willCheck: WillCheck;
   private readonly dispatcher: Dispatcher;
 
   /** Connects the dispatcher to the other nodes, and makes the router's cache depend on its lease. */
@@ -34,14 +36,15 @@ export class Cluster implements ClusterOutput {
     this.remote = remote;
     this.egress = new Egress(remote, router, drops, wallMs, monotonicMs, mayOverflow);
     this.ingress = new Ingress(remote, dispatcher, memory, isCongested);
-    this.fence = new Fence({ router, drops, wallMs, monotonicMs });
+    this.stalls = new Stalls({ wallMs, monotonicMs });
+    this.willCheck = new WillCheck(router, drops);
     dispatcher.cluster = this;
     router.cacheLease.watch(monotonicMs);
   }
 
   tick(nowMs: number): void {
     this.egress.tick();
-    this.fence.tick(nowMs);
+    this.stalls.tick(nowMs);
   }
 
   /** Sends the messages that have waited for a link, which has drained, was replaced or is gone. */

@@ -113,7 +113,7 @@ export class Connect implements AuthHandshake, GatedHandshake, OpeningHandshake 
     if (!server.takeConnect())
       return this.refuse(REASON.connectionRateExceeded, 'too many clients connect at once');
     this.connectedMs = turns.wallMs();
-    const unreadMs = this.isScreened ? (sessions.cluster?.fence.unreadMs() ?? 0) : 0;
+    const unreadMs = this.isScreened ? (sessions.cluster?.stalls.unreadMs() ?? 0) : 0;
     if (unreadMs === 0) this.logIn();
     else this.logInAfterStall(unreadMs);
   }

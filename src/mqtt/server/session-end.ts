@@ -119,7 +119,7 @@ class SessionEnd implements UnfinishedEnd {
     const { sessions, tenant, clientId, stamp } = session;
     const ticket = session.io.workLimits.endings.begin();
     if (fate !== 'publish' || sessions.cluster === null) return this.carryOut(session, fate, ticket);
-    sessions.cluster.fence.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
+    sessions.cluster.willCheck.checkWill(tenant.name, clientId, stamp!, isSuperseded =>
       this.carryOut(session, isSuperseded ? WILL.DISCARD : fate, ticket),
     );
   }

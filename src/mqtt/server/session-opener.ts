@@ -24,7 +24,6 @@ import type { Connection } from '../connection/connection.js';
 import { queuesQos0 } from '../delivery/qos0-paths.js';
 import { ReadAcl } from '../delivery/read-acl.js';
 import { REPLY_TIMEOUT_MS } from '../dispatch/egress.js';
-import { stampOf } from '../dispatch/fence.js';
 import { NONE } from '../message/receivers.js';
 import { quotaReached } from '../message/tenant.js';
 import { callback } from '../peers/caller.js';
@@ -42,6 +41,7 @@ import { attach } from '../subscriptions/attach.js';
 import { restrict, suspend } from '../subscriptions/restrict.js';
 import { addShardRoute } from '../subscriptions/subscription-change.js';
 import type { WorkWaiter } from '../thread/work-limit.js';
+import { stampOf } from './connection-stamp.js';
 import { clampExpiry } from './disconnect.js';
 import { endSession } from './session-end.js';
 

@@ -220,7 +220,7 @@ export class Session extends Publisher implements WatchedSession {
   stampAt(readMs: number, dueMs: number): StatusStamp | null {
     if (this.stamp === null) return null;
     const { connectedMs, client, nonce } = this.stamp;
-    const sentMs = this.sessions.cluster?.fence.sentAfterMs(readMs) ?? readMs;
+    const sentMs = this.sessions.cluster?.stalls.sentAfterMs(readMs) ?? readMs;
     const aliveMs = Math.max(connectedMs, Math.floor(sentMs));
     return { connectedMs, client, nonce, clientId: this.clientId, aliveMs, dueMs };
   }

@@ -188,7 +188,7 @@ export class StatusReplays {
       const { topic, willStamp } = logged;
       if (willStamp === null) continue;
       const answered = all.add();
-      this.cluster.fence.findNewer(topic.tenant, willStamp.clientId, willStamp, isFound => {
+      this.cluster.willCheck.findNewer(topic.tenant, willStamp.clientId, willStamp, isFound => {
         if (isFound) returned.add(logged);
         answered();
       });

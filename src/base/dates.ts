@@ -1,3 +1,5 @@
+import type { Clock } from './env.js';
+
 /** From the cluster time `fromMs` on, the date is `aheadMs` later than that time. */
 export type Period = readonly [fromMs: number, aheadMs: number];
 
@@ -72,5 +74,23 @@ export class Dates {
       return [name, isTime ? this.dateOf(value) : this.within(value)];
     });
     return Object.fromEntries(fields) as Data;
+  }
+}
+
+/** The moment at which a condition began. Its date follows later steps of the wall clock, so that its age stays true. */
+export class Onset {
+  private readonly clock: Clock;
+  private readonly wallMs: number;
+  private readonly monotonicMs: number;
+
+  constructor(clock: Clock) {
+    this.clock = clock;
+    this.wallMs = clock.wallMs();
+    this.monotonicMs = clock.monotonicMs();
+  }
+
+  get dateMs(): number {
+    const correctedMs = Math.round(this.clock.wallMs() - (this.clock.monotonicMs() - this.monotonicMs));
+    return Math.abs(correctedMs - this.wallMs) < DATE_ERROR_MS ? this.wallMs : correctedMs;
   }
 }

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { Dates } from '../../src/base/dates.js';
+import { Dates, Onset } from '../../src/base/dates.js';
 
 /** The clock has stepped forward by 5,000 at the time 1,000, and back by 5,500 at the time 2,000. */
 const DATES = new Dates().changedFrom(1000, 5000).changedFrom(2000, -500);
@@ -34,4 +34,13 @@ it('converts the times in a report, and no duration', () => {
 
 it.each([[null], [{}], [[[1]]], [[[1, '2']]]])('refuses the periods %j', json => {
   expect(Dates.from(json)).toBeUndefined();
+});
+
+it('keeps the age of a condition true when the wall clock steps, and its date steady otherwise', () => {
+  let [wallMs, monotonicMs] = [1000, 0];
+  const onset = new Onset({ wallMs: () => wallMs, monotonicMs: () => monotonicMs });
+  [wallMs, monotonicMs] = [6001, 5000];
+  expect(onset.dateMs).toBe(1000);
+  wallMs += 60_000;
+  expect(wallMs - onset.dateMs).toBe(5000);
 });

@@ -111,6 +111,25 @@ it('gives true dates after the clock is corrected, expires nothing early, and sa
   await (await connect(broker, sleeper)).receive({ payload: '21.5' });
 });
 
+it('retains the last of two statuses from different threads if the uptime has only whole seconds', async () => {
+  const { broker, clocks } = await boot(0, { 'threads.mqtt': 3 });
+  clocks.hideUptime();
+  await broker.restart();
+  const topics = Array.from({ length: 30 }, (_, at) => `state/${at}`);
+  for (const [at, topic] of topics.entries()) {
+    // A step of the wall clock makes each thread read the uptime again.
+    clocks.setError(at * 100);
+    const will = { topic, payload: 'offline', ...RETAINED };
+    const clients = await Promise.all([0, 1].map(() => connect(broker, { version: 5, will })));
+    await clients[0].publish(topic, 'first', RETAINED);
+    await clients[1].publish(topic, 'second', RETAINED);
+    for (const client of clients) await client.disconnect();
+  }
+  const reader = await connect(broker, { version: 5 });
+  await reader.subscribe('state/#');
+  expect(await reader.receiveTexts(topics.length)).toEqual(topics.map(() => 'second'));
+});
+
 it('judges tokens and bans by the corrected clock', async () => {
   const secret = 'a secret of at least thirty-two bytes';
   const { broker, api, correct } = await boot(-8 * HOUR_MS, {

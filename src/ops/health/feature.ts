@@ -2,7 +2,9 @@
  * The one state of health. `shoalmq status`, the doctor, the alarms and the dashboard all show the findings of all
  * features, as the asked node collects them.
  */
+
 import { z } from 'zod';
+import { Onset } from '../../base/dates.js';
 import type { ShoalError } from '../../base/errors.js';
 import { packageVersion } from '../../base/io/version.js';
 import { type FeatureContext, feature, type NamedFinding } from '../../control/control.js';
@@ -35,7 +37,7 @@ export class Health {
   private readonly requests;
   private readonly failures: FailedNodes;
   /** The time at which each present finding was first seen, by its text without the figures. */
-  private firstSeen = new Map<string, number>();
+  private firstSeen = new Map<string, Onset>();
   private probeAtMs = 0;
   private examining: Promise<Status> | undefined;
 
@@ -103,8 +105,9 @@ export class Health {
     this.firstSeen = new Map();
     return findings.map(finding => {
       const key = finding.what.replace(/\b\d[\d.]* \w+/g, '');
-      const sinceMs = finding.sinceMs ?? before.get(key) ?? env.clock.wallMs();
-      this.firstSeen.set(key, sinceMs);
+      const onset = before.get(key) ?? new Onset(env.clock);
+      this.firstSeen.set(key, onset);
+      const sinceMs = finding.sinceMs ?? onset.dateMs;
       return { ...finding, node: finding.node ?? nodes.self.name, sinceMs };
     });
   }

@@ -1,5 +1,6 @@
 import { getHeapStatistics } from 'node:v8';
 import { assert } from '../../base/assert.js';
+import { Onset } from '../../base/dates.js';
 import { residentBytes } from '../../base/io/resident-memory.js';
 import { CONNECTIONS, LOOP_UTILIZATION, TRANSPORT_INDEX, total } from '../../base/metrics.js';
 import type { ClusterState } from '../../control/cluster.js';
@@ -55,12 +56,14 @@ export class Members {
   readonly report: NodeRequest<object, NodeReport>;
   private readonly cluster: ClusterState;
   private readonly context: Context;
+  private readonly start: Onset;
   private readonly settings: CommonSettings;
 
   constructor(cluster: ClusterState, context: Context) {
     const { config, nodes } = context;
     this.cluster = cluster;
     this.context = context;
+    this.start = new Onset(context.env.clock);
     this.settings = new CommonSettings(config);
     const report = nodeRequest({ request: NOTHING, response: nodeReport, handle: () => this.ownReport() });
     this.report = nodes.serve(SERVICE, { report }, { groups: config.rpc.groups }).report;
@@ -212,7 +215,7 @@ export class Members {
       .filter(({ severity }) => severity === 'wrong')
       .map(({ what }) => what);
     return {
-      uptimeMs: Math.max(0, env.clock.wallMs() - machine.self.startedMs),
+      uptimeMs: Math.max(0, env.clock.wallMs() - this.start.dateMs),
       connections: total(threads.blocks, CONNECTIONS, TRANSPORTS),
       utilization: Math.max(...threads.blocks.map(({ values }) => values[LOOP_UTILIZATION]!)),
       loopDelayMs: node.loopDelayMs(),

@@ -1,3 +1,4 @@
+import { Onset } from '../../base/dates.js';
 import type { Env } from '../../base/env.js';
 import { PRESSURE } from '../../base/memory-pressure.js';
 import type { MemoryShare } from '../../base/memory-share.js';
@@ -128,7 +129,10 @@ const FULL_QUEUES_NAMED_MAX = 3;
 export class Alarms {
   private readonly node: string;
   private readonly env: Env;
-  private readonly raised = new Map<Alarm['name'], { readonly alarm: Alarm; readonly seenMs: number }>();
+  private readonly raised = new Map<
+    Alarm['name'],
+    { readonly alarm: Alarm; readonly onset: Onset; readonly seenMs: number }
+  >();
   private queueDrops = 0;
   private refusals = 0;
   private droppedLogLines = 0;
@@ -287,8 +291,9 @@ export class Alarms {
     const { clock, log } = this.env;
     const before = this.raised.get(name);
     if (problem !== undefined) {
-      const alarm = { name, node: this.node, sinceMs: before?.alarm.sinceMs ?? clock.wallMs(), ...problem };
-      this.raised.set(name, { alarm, seenMs: clock.monotonicMs() });
+      const onset = before?.onset ?? new Onset(clock);
+      const alarm = { name, node: this.node, sinceMs: onset.dateMs, ...problem };
+      this.raised.set(name, { alarm, onset, seenMs: clock.monotonicMs() });
       if (before === undefined) log.warn({ alarm: name, ...problem }, 'an alarm is raised');
     } else if (before !== undefined && clock.monotonicMs() - before.seenMs >= HOLD_MS[name]) {
       this.raised.delete(name);

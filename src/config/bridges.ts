@@ -67,7 +67,7 @@ const topic = z
 
 const keys = z.strictObject({
   url: withFacts({ isSecret: true, holds: 'items' }, urls).describe(
-    'URL of the target: "mqtt(s)://", "ws(s)://", "kafka(s)://", "postgres://" or "http(s)://"; NAME is a lower-case name of your choice',
+    'URL of the system that the bridge connects to. It begins with "mqtt(s)://", "ws(s)://", "kafka(s)://", "postgres://" or "http(s)://". In the key, replace NAME with a lower-case name that you choose for the bridge',
   ),
   topics: withFacts({ holds: 'items' }, z.array(topic).min(1).max(256)).describe(
     'topic filters to forward, each with its direction, QoS and prefixes (docs/bridges.md)',
@@ -79,7 +79,7 @@ const keys = z.strictObject({
     .default('5')
     .describe('version of MQTT; by default 5'),
   clientId: optional(
-    'client id at the remote broker; by default node.name (or cluster.env in a cluster), followed by a dot and the name of the bridge',
+    'client id that the bridge uses at the remote broker. On a standalone node, the default is node.name, a dot and the name of the bridge, such as "plant7.cloud". In a cluster, cluster.env takes the place of node.name',
   ),
   username: optional('user name at the target'),
   password: secret(optional('password at the target')),
@@ -129,12 +129,12 @@ const keys = z.strictObject({
   queueMessagesMax: optionalWhole(
     1,
     10_000_000,
-    'maximum number of queued outgoing messages; by default 1000000. If you set neither this key nor the limit in bytes, the queue grows beyond the default while the disk has room',
+    "maximum number of outgoing messages in the bridge's queue. By default, the queue can always hold a million messages or 1 GiB, and grows further while the disk has room. Setting this key or queueBytesMax stops that growth",
   ),
   queueBytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'maximum total size of queued outgoing messages; by default 1 GiB. If you set neither this key nor the limit on the number of messages, the queue grows beyond the default while the disk has room',
+    "maximum total size of the outgoing messages in the bridge's queue. By default, the queue can always hold 1 GiB or a million messages, and grows further while the disk has room. Setting this key or queueMessagesMax stops that growth",
   ),
   queueDropPolicy: choice(['newest', 'oldest'], 'newest', 'which message is dropped when the queue is full'),
   packetBytesMax: whole(
@@ -152,7 +152,7 @@ const keys = z.strictObject({
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what a sink does when its queue is full: with "refuse", it drops new messages; with "wait", their publishers get no acknowledgement until there is room (backpressure)',
+    'what a sink does when its queue is full. With "refuse", the sink drops new messages. With "wait", the broker does not acknowledge a new message until the queue has room, so the publisher has to wait (backpressure)',
   ),
   storeQos0: flag(false, 'also store QoS 0 messages in the queue of the bridge or sink'),
   sparkplug: z
@@ -165,7 +165,7 @@ const keys = z.strictObject({
     .boolean()
     .optional()
     .describe(
-      'ask an edge node for a rebirth when the sink has no valid birth message with which to decode its data',
+      "ask a Sparkplug edge node to publish its birth message again (a rebirth) if the sink has no valid one. The sink needs the birth message to decode the edge node's data",
     ),
   deadLetterTopic: publishable
     .optional()
@@ -185,7 +185,7 @@ const keys = z.strictObject({
     0,
     0,
     1_000,
-    'number of times that the target may reject a message before the sink gives up on that message; 0 means no limit',
+    'number of times that a sink tries to deliver a message that the receiving system keeps rejecting. After these attempts, the message becomes a dead letter. With 0, there is no limit',
   ),
   kafkaKey: choice(
     ['topic', 'clientid'],
@@ -201,7 +201,7 @@ const keys = z.strictObject({
     .regex(/^[^.]+(\.[^.]+)?$/)
     .default('mqtt_messages')
     .describe(
-      'PostgreSQL table to write to, as "TABLE" or "SCHEMA.TABLE"; with "sparkplug: rows", the default is "sparkplug_metrics"',
+      'PostgreSQL table that the sink writes to, as "TABLE" or "SCHEMA.TABLE". If you set "sparkplug: rows", the default table is "sparkplug_metrics" instead of "mqtt_messages"',
     ),
   statement: text
     .regex(/\bbatch\b/i, 'must read the messages from the relation batch')

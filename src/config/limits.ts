@@ -77,7 +77,7 @@ export const LIMITS = {
     60,
     0,
     32_767,
-    'idle time after which the broker probes the connection of a client that has no keep-alive. On a listener with probeAllClients, the broker probes clients with a keep-alive too. With 0, it never probes',
+    "idle time after which the broker sends a probe, such as a TCP keep-alive packet, to check that a client's connection still works. The broker probes only clients that have disabled the MQTT keep-alive, unless their listener sets probeAllClients. With 0, the broker sends no probes",
   ),
   clientIdBytesMax: perTenant(
     whole(
@@ -129,7 +129,7 @@ export const LIMITS = {
       1000,
       1,
       10_000_000,
-      'maximum number of messages queued for one session; a queue may grow beyond the default unless you set this key, queueBytesMax or queueDropPolicy',
+      'maximum number of messages in the queue of one session. By default, this limit is not strict, and a queue may grow beyond it. The limit becomes strict when you set this key, queueBytesMax or queueDropPolicy',
     ),
   ),
   queueBytesMax: perTenant(
@@ -137,7 +137,7 @@ export const LIMITS = {
       16 * MIB,
       KIB,
       64 * GIB,
-      'maximum total size of the messages queued for one session; the default is raised if necessary to fit one packet of the maximum size',
+      'maximum total size of the messages in the queue of one session. If you allow packets that would not fit into the default size (see limits.packetBytesMax), the node raises the default so that one such packet fits',
     ),
   ),
   queueDropPolicy: perTenant(
@@ -147,31 +147,31 @@ export const LIMITS = {
     256 * MIB,
     0,
     64 * GIB,
-    'memory that the queues of all connected sessions on the node share; with 0, each queue is limited by queueMessagesMax and queueBytesMax instead. The default is 0 if one of those keys or queueDropPolicy is set',
+    'memory that the queues of all connected sessions on the node share. With 0, the queues share no memory, and queueMessagesMax and queueBytesMax limit each queue separately. The default changes to 0 if you set queueMessagesMax, queueBytesMax or queueDropPolicy',
   ),
   backlogAwaySecondsMax: whole(
     3600,
     0,
     0xffff_ffff,
-    'how long the queue of a persistent session may keep growing on disk, beyond the queue limits, after its client has disconnected. The default is 0 if you set queueMessagesMax, queueBytesMax or queueDropPolicy',
+    'time after a client disconnects during which the queue of its persistent session may grow on disk beyond queueMessagesMax and queueBytesMax. If you set one of these two keys or queueDropPolicy, the default changes to 0, which allows no such growth',
   ),
   backlogWhileConnected: flag(
     true,
-    'let the queue of a connected persistent session grow on disk beyond the queue limits. The default is false if you set queueMessagesMax, queueBytesMax or queueDropPolicy. It is also false if you set connectedQueuesBytesMax below the default of that key',
+    'let the queue of a persistent session grow on disk beyond queueMessagesMax and queueBytesMax while its client is connected. The default changes to false if you set one of these two keys or queueDropPolicy. It also changes to false if you lower connectedQueuesBytesMax from its default',
   ),
   connectionBufferBytesMax: perTenant(
     whole(
       MIB,
       16 * KIB,
       GIB,
-      'size of the output buffer of one connection; when it is full, further QoS 0 messages wait in the memory that burstBytesMax allows, and are dropped if there is no room',
+      'size of the output buffer of one connection. When the buffer is full, the node keeps further QoS 0 messages in extra memory, whose size is burstBytesMax. When that memory is full too, the node drops QoS 0 messages',
     ),
   ),
   burstBytesMax: whole(
     128 * MIB,
     0,
     64 * GIB,
-    'memory in which the node keeps QoS 0 messages for up to ten seconds while the output buffers of their subscribers are full. The default is half of connectedQueuesBytesMax. If you set connectionBufferBytesMax, the default is 0',
+    "extra memory for bursts of QoS 0 messages. When a subscriber's output buffer is full, the node keeps further QoS 0 messages in this memory for up to ten seconds. The default is half of connectedQueuesBytesMax. However, if you set connectionBufferBytesMax, the default is 0, and the node keeps no such messages",
   ),
   pendingPublishMax: whole(
     1024,
@@ -226,7 +226,7 @@ export const LIMITS = {
       65_536,
       16,
       16_777_216,
-      'maximum number of subscriber sets in the topic cache of each mqtt thread; topics that have the same subscribers share one set',
+      'maximum number of entries in the topic cache of each mqtt thread (a thread that serves clients). The cache remembers the subscribers of each topic. An entry is one set of subscribers, so topics with the same subscribers share an entry',
     ),
   ),
   topicCacheBytesMax: fixed(
@@ -276,7 +276,7 @@ export const FEATURES = {
   ),
   queueQos0: flag(
     false,
-    'also queue QoS 0 messages for persistent sessions whose clients are offline; on a standalone node whose data is from before 0.8.0, run "shoalmq storage upgrade" first',
+    'also queue QoS 0 messages for persistent sessions whose clients are offline. If a standalone node still has data from a release before 0.8.0, run "shoalmq storage upgrade" before you enable this key',
   ),
   sparkplugAware: flag(false, 'retain the latest Sparkplug births under $sparkplug/certificates/'),
 };

@@ -19,17 +19,17 @@ export const queueKeys = {
   messagesMax: optionalWhole(
     1,
     10_000_000,
-    'maximum number of jobs in the queue; by default 1000000. If you set neither this key nor the limit in bytes, the queue grows beyond the default while the disk has room',
+    'maximum number of jobs in the queue. By default, the queue can always hold a million jobs or 1 GiB, and grows further while the disk has room. Setting this key or bytesMax stops that growth',
   ),
   bytesMax: optionalWhole(
     1024,
     2 ** 36,
-    'maximum total size of the jobs in the queue; by default 1 GiB. If you set neither this key nor the limit on the number of messages, the queue grows beyond the default while the disk has room',
+    'maximum total size of the jobs in the queue. By default, the queue can always hold 1 GiB or a million jobs, and grows further while the disk has room. Setting this key or messagesMax stops that growth',
   ),
   whenFull: choice(
     WHEN_FULL,
     'refuse',
-    'what the queue does when it is full: with "refuse", it drops new jobs; with "wait", their publishers get no acknowledgement until there is room (backpressure)',
+    'what the queue does when it is full. With "refuse", the queue drops new jobs. With "wait", the broker does not acknowledge a new job until the queue has room, so the publisher has to wait (backpressure)',
   ),
   ageSecondsMax: whole(604_800, 1, 0xffff_ffff, 'age at which an unfinished job becomes a dead letter'),
   attemptsMax: optionalWhole(

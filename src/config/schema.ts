@@ -63,7 +63,7 @@ const network = {
   probeAllClients: live(
     flag(
       false,
-      'probe every client that has been idle for limits.idleProbeSeconds, even if it has an MQTT keep-alive, so that firewalls keep its connection open',
+      'send keep-alive probes to all idle clients, so that firewalls do not drop their connections. By default, the broker probes only clients that have disabled the MQTT keep-alive. A client counts as idle after limits.idleProbeSeconds',
     ),
   ),
 };
@@ -152,14 +152,18 @@ const access = {
       ),
       login: loginSources
         .optional()
-        .describe('authentication sources of this listener; they replace all those of the section "auth"'),
+        .describe(
+          'authentication sources of this listener. If you set this key, the listener ignores the authentication sources in the top-level section "auth"',
+        ),
       certificateLogin: certificateLogin
         .optional()
         .describe('overrides auth.certificateLogin for this listener'),
       aclFile: file('ACL file of this listener; it replaces all authorization sources of the section "auth"'),
       rights: rightsSources
         .optional()
-        .describe('authorization sources of this listener; they replace all those of the section "auth"'),
+        .describe(
+          'authorization sources of this listener. If you set this key, the listener ignores the authorization sources in the top-level section "auth"',
+        ),
       widerSubscriptions: widerSubscriptions
         .optional()
         .describe('overrides auth.widerSubscriptions for this listener'),
@@ -252,10 +256,10 @@ const cluster = z.strictObject({
     1,
     1,
     256,
-    'number of data-storing nodes that must be present before they create a new cluster. Set it to a majority of the nodes that will store data. A node that already has data ignores this key',
+    'number of nodes that must find each other before they create a new cluster. Only nodes that store data count. Set it to a majority of those nodes, such as 2 of 3, so that an isolated node cannot create a second cluster. A node that already has data ignores this key',
   ),
   keyFile: file(
-    'file with the secret that all nodes share, and with which they encrypt and authenticate every gossip packet. A second line may hold another secret that is also accepted. The file is read again when it changes',
+    'file with the cluster secret, which all nodes share. The nodes use the secret to encrypt and authenticate their gossip (membership) packets. For a key rotation, put another secret on the second line, and the node accepts both. The node reads the file again when it changes',
   ),
   previousKeyFile: file('file with a second secret that is also accepted, for use during a key rotation'),
   key: secret(text)
@@ -287,11 +291,11 @@ const cluster = z.strictObject({
     TIMINGS.probeTimeoutMs,
     20,
     30_000,
-    'time to wait for the answer to a probe before other nodes are asked to probe the silent node',
+    'time that this node waits for another node to answer a probe of the failure detector. If no answer arrives, this node asks other nodes to probe the silent node',
   ),
   disconnectUnserved: flag(
     true,
-    'disconnect a QoS 1 or 2 subscriber or publisher if a network partition or a broken link keeps this node from serving it, or has made it miss messages',
+    'disconnect QoS 1 and 2 clients that are affected by a network partition or a broken link between nodes, so that they can reconnect elsewhere. This applies to subscribers and publishers that this node cannot serve, and to subscribers that have missed messages',
   ),
   seedRetryMsMax: whole(
     30_000,
@@ -309,7 +313,7 @@ const rpc = z.strictObject({
     ),
   port: port(4801),
   groups: groupNames.describe(
-    'labels of this node, which "shoalmq services" shows. With "shoalmq traffic", you can route a tenant\'s API requests to the nodes that have a label. Labels do not affect where data is stored (see storage.groups)',
+    'labels for this node, which "shoalmq services" shows. With "shoalmq traffic", you can send a tenant\'s API requests to the nodes that carry a given label. Labels do not decide where data is stored; use storage.groups for that',
   ),
   tls: z
     .strictObject({
@@ -367,7 +371,7 @@ const wills = z.strictObject({
     )
     .default([])
     .describe(
-      'topic filters for device status topics that each belong to a single device, even if that device changes its client id',
+      'topic filters, such as "status/+", for the topics on which devices report whether they are online. Each matching topic must belong to a single device. Set this key if your devices change their client ids when they reconnect',
     ),
 });
 
@@ -420,20 +424,20 @@ export const configSchema = z.strictObject({
         DEFAULT_GRACE.reconnectGraceMs,
         DEFAULT_GRACE.reconnectGraceMs,
         3_600_000,
-        'time that the clients of a failed node have to reconnect before their last wills are published; this time starts again whenever one of those clients reconnects',
+        'grace period in which the clients of a failed node can reconnect before the cluster publishes their last wills. Each time one client reconnects, the period starts again for the remaining clients',
       ),
       reconnectGraceMsMax: whole(
         DEFAULT_GRACE.reconnectGraceMsMax,
         0,
         3_600_000,
-        'longest time after the failure of a node during which reconnecting clients extend node.reconnectGraceMs; with 0 they never extend it',
+        'upper limit for the grace period of node.reconnectGraceMs, counted from the failure of the node. Until this limit, each client that reconnects restarts the grace period. With 0, the grace period never starts again',
       ),
       zone: z
         .string()
         .max(128)
         .default('')
         .describe(
-          'availability zone or other failure domain of this node; with three or more zones, the voting replicas of stored data are placed in different zones',
+          'availability zone of this node, or another failure domain such as a rack. If the cluster spans three or more zones, it places the voting replicas of its data in different zones',
         ),
       memoryBytesMax: z
         .union([
@@ -446,7 +450,7 @@ export const configSchema = z.strictObject({
         ])
         .default('auto')
         .describe(
-          'memory limit of the node. As it approaches the limit, the node slows down publishers and refuses connections; auto uses the limit of its container',
+          'memory limit of the node. When the node approaches this limit, it slows down publishers and refuses connections. With auto, the node uses the memory limit of the container in which it runs',
         ),
       internalBindings: z
         .boolean()
@@ -461,10 +465,10 @@ export const configSchema = z.strictObject({
       ),
       mqtt: threadCount('number of mqtt threads, which serve the client connections'),
       match: threadCount(
-        'has no effect, because a node always has one match thread; to match more messages, raise threads.mqtt',
+        'has no effect, because a node always runs exactly one match thread. To match more messages against subscriptions per second, raise threads.mqtt instead',
       ),
       apply: threadCount(
-        'number of stores (storage threads), among which the persistent sessions are divided; auto starts one for every four CPUs, up to eight. Each group in storage.groups needs a store of its own. With auto, the node starts these stores in addition; a number that you set includes them',
+        'number of stores, which are the storage threads that hold the persistent sessions. With auto, the node starts one store for every four CPUs, up to eight stores',
       ),
       pin: z
         .union([z.enum(['auto', 'off']), z.array(z.number().int().min(0).max(4095)).min(1).max(1024)])
@@ -485,13 +489,13 @@ export const configSchema = z.strictObject({
         ),
       requireLogins: flag(
         false,
-        'require authentication even if this file configures no authentication source. Listeners may then serve other machines. The node authenticates clients with the chain of sources that is stored in the cluster, or with the stored users if there is no such chain. When you set this key, remove auth.anonymous, which would still admit clients without a user name',
+        'require clients to authenticate, even if this file configures no authentication source. The node then checks clients against the authentication sources that you have stored in the cluster. If you have stored no sources, it checks them against the stored users. When you set this key, remove auth.anonymous, which would still admit clients without a user name',
       ),
       passwordFile: file('file with user names and password hashes, as written by "shoalmq passwd"'),
       certificateLogin: certificateLogin
         .default('fallback')
         .describe(
-          'whether a client certificate authenticates the client as the user in its common name. With "fallback", it does unless the client sends a user name to be checked against the password file. With "always", it does in every case. With "never", the client also needs a password. An authenticator in auth.plugin ignores this key',
+          'whether the broker accepts the common name (CN) of a client certificate as the client\'s user name, without a password. With "always", the certificate is enough. With "never", the client also needs a password. With "fallback", the certificate is enough, but a client that sends a user name is checked against the password file instead, if there is one. An authenticator in auth.plugin ignores this key',
         ),
       aclFile: file(
         'access control list (ACL) file, which says who may publish and subscribe to which topics',
@@ -521,7 +525,7 @@ export const configSchema = z.strictObject({
       staleRecords: choice(
         ['auto', 'refuse', 'use'],
         'auto',
-        'how a node treats new clients while it has no quorum, when its copy of the stored users, rules and bans may be outdated. With auto, the node refuses the clients that depend on stored users or rules. With "refuse", it refuses all new clients. With "use", it checks them against its copy',
+        'how a node treats new clients after it has lost its quorum. Such a node has only its own copy of the stored users, rules and bans, and that copy may be outdated. With auto, the node refuses new clients on listeners that use stored users or rules. With "refuse", it refuses all new clients. With "use", it checks new clients against its own copy',
       ),
     }),
   ).prefault({}),
@@ -541,18 +545,18 @@ export const configSchema = z.strictObject({
         2,
         0,
         50,
-        'longest time for which a write waits so that it can share one fsync with later writes (group commit). Writes wait only while single messages arrive at a steady rate; with 0, they never wait',
+        'longest time for which the node delays a disk write, so that several writes can share one fsync (group commit). With 0, the node never delays a write',
       ),
       pages: choice(
         ['auto', 'small', 'large'],
         'auto',
-        'page size of a new or compacted data file: "small" is 4 KiB, and "large" is 16 KiB, which needs fewer disk operations. With auto, a new file has large pages on a standalone node with at least 1 GiB of free disk space, and small pages otherwise. With auto, a compaction keeps the present page size',
+        'page size of a data file that the node creates or compacts: "small" is 4 KiB, and "large" is 16 KiB. Large pages need fewer disk operations. With auto, a standalone node creates files with large pages if it has at least 1 GiB of free disk space. All other new files get small pages, and a compacted file keeps its page size',
       ),
       groups: groupNames.describe(
-        'names of store groups, which give chosen tenants a storage thread of their own on every node; use the same list on all nodes, and assign tenants with "shoalmq traffic place"',
+        'names of store groups. A store group has a storage thread of its own on every node, and holds the data of the tenants that you assign to it with "shoalmq traffic place". Use the same list on all nodes',
       ),
       keeps: groupNames.describe(
-        'store groups whose data this node keeps on its disk; "default" stands for the tenants that are in no named group, and an empty list means all groups',
+        'store groups (see storage.groups) whose data this node keeps on its disk. With an empty list, the node keeps the data of all groups. The name "default" stands for the tenants that you have not assigned to any group',
       ),
     })
     .prefault({}),
@@ -593,7 +597,7 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'serve the HTTP API, the dashboard and the commands; auto normally means true. It means false if storage.kind is "memory" and no other key of this section is set',
+          'open the administration port, which serves the HTTP API, the dashboard and the commands. With auto, the port is open, with one exception: if storage.kind is "memory", the port stays closed until you set another key under "admin"',
         ),
       host: address
         .default('127.0.0.1')
@@ -608,10 +612,12 @@ export const configSchema = z.strictObject({
       port: z
         .union([z.literal('auto'), z.number().int().min(0).max(65_535)])
         .default('auto')
-        .describe('port; 0 takes any free one; auto uses 9465, or a free port if 9465 is in use'),
+        .describe(
+          'port to listen on. With auto, the node uses port 9465, or any free port if 9465 is in use. With 0, it always takes any free port',
+        ),
       definitions: flag(
         true,
-        'use the bridges and the authentication and authorization chains that are stored in the cluster; with false, the node uses only those of its own configuration',
+        'use the bridges, authentication sources and authorization sources that are stored in the cluster. With false, the node ignores these stored definitions, and uses only its own configuration',
       ),
       keysFile: file(
         'file with API keys, one "KEY:SECRET:ROLE[:TENANT]" per line; it is read again when it changes',
@@ -632,7 +638,7 @@ export const configSchema = z.strictObject({
           0,
           0,
           86_400,
-          'idle time after which the node checks the health of an external server that it uses for authentication, authorization, JWT keys or events. With 0, the node checks a server only at startup, after its settings have changed, or after a failure',
+          "time after which the node checks the health of an idle external server. This applies to the servers for authentication, authorization, JWT keys and events. With 0, the node makes no periodic checks: it checks a server only at startup, after the server's settings have changed, and after a failure",
         ),
       ),
     })
@@ -670,7 +676,7 @@ export const configSchema = z.strictObject({
         .union([z.literal('auto'), z.boolean()])
         .default('auto')
         .describe(
-          'what happens to last wills when the node is stopped or drained. With auto, the clients have a minute to reconnect before their wills are published. With true, the wills are published at once. With false, the non-retained wills of clean sessions are dropped, and all other wills are treated as with auto',
+          "what happens to the last wills of a node's clients when you stop or drain the node. With auto, the broker publishes a will only if the client has not reconnected within a minute. With true, the broker publishes all wills at once. The value false works like auto, except that the broker drops the non-retained wills of clean sessions",
         ),
       serverReference: text
         .optional()

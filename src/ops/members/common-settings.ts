@@ -1,7 +1,9 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { stat } from 'node:fs/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { accessFile } from '../../base/io/file-access.js';
 import { TIME_SCALE, TIME_SCALE_VARIABLE } from '../../base/io/time-scale.js';
+import { fileVersion } from '../../base/io/watched-file.js';
 import { withHome } from '../../base/io/written-file.js';
 import type { Config } from '../../config/config.js';
 import type { Setting } from './contacts.js';
@@ -11,12 +13,12 @@ const MACHINE_LIMITS = /^(connectionsMax$|connectRate|connectedQueues|topicCache
 
 /** A digest has this many hexadecimal digits. They are the first that `sha256sum` prints. */
 const DIGEST_DIGITS = 12;
+const READ_MS_MAX = 300;
 
 /** The settings that should be the same on all nodes, for the doctor to compare (ops/members/settings-doctor.ts). */
 export class CommonSettings {
   private readonly config: Config;
-  /** The digest of each access file, and the state of the file when it was computed. */
-  private readonly digests = new Map<string, { readonly state: string; readonly digest: Promise<string> }>();
+  private readonly files = new Map<string, DescribedFile>();
 
   constructor(config: Config) {
     this.config = config;
@@ -52,16 +54,42 @@ export class CommonSettings {
   }
 
   /** Describes a file by its contents, because its path may differ between machines. */
-  private async describe(path: string): Promise<string> {
+  private describe(path: string): Promise<string> {
+    const file = this.files.get(path) ?? new DescribedFile(path);
+    this.files.set(path, file);
+    return file.describe();
+  }
+}
+
+/** Computes the digest of a file whenever it has changed. */
+class DescribedFile {
+  private readonly path: string;
+  private version: string | undefined;
+  private text: string | undefined;
+  private reading: Promise<string> | undefined;
+
+  constructor(path: string) {
+    this.path = path;
+  }
+
+  /** Returns the previous description if the file system hangs, because the node's whole report waits for this. */
+  describe(): Promise<string> {
+    this.reading ??= this.read().finally(() => (this.reading = undefined));
+    const { reading, text } = this;
+    return text === undefined ? reading : Promise.race([reading, sleep(READ_MS_MAX, text, { ref: false })]);
+  }
+
+  private async read(): Promise<string> {
+    const { path } = this;
     try {
-      const { mtimeMs, size, ino } = await stat(path);
-      const state = `${mtimeMs} ${size} ${ino}`;
-      if (this.digests.get(path)?.state !== state) this.digests.set(path, { state, digest: digestOf(path) });
-      return `a file with SHA-256 ${await this.digests.get(path)!.digest}`;
+      const version = await fileVersion(path);
+      if (version !== this.version)
+        this.text = `a file with SHA-256 ${await accessFile(path, () => digestOf(path))}`;
+      this.version = version;
     } catch {
-      this.digests.delete(path);
-      return 'unreadable';
+      [this.text, this.version] = ['unreadable', undefined];
     }
+    return this.text!;
   }
 }
 

@@ -107,6 +107,7 @@ const BUILT_PRODUCT: Plugin = {
 
 /** The files that take longest in their projects, in the order in which they start. */
 const LONGEST = [
+  'long/degraded-hosts',
   'long/life',
   'long/upgrade',
   'long/backup',

@@ -1,6 +1,5 @@
 /** Runs the nodes of a cluster as processes on the loopback interface, and queries their administration ports. */
 
-import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect } from 'vitest';
 import { type AdminPort, findAdmin, requestAdmin } from '../../src/api/io/client.js';
 import { type Config, loadConfig } from '../../src/config/config.js';
@@ -81,7 +80,7 @@ export class ClusterHost implements AdminTarget {
   }
 
   get dataDir(): string {
-    return join(this.broker.dataDir, 'data');
+    return String(this.broker.settings()['node.dataDir']);
   }
 
   /** The administration port changes with every start, so it is read from the data directory each time. */

@@ -35,10 +35,11 @@ async function gone(broker: Broker, query = '') {
 const expectGone = (broker: Broker, query: string, expected: object) =>
   eventually(async () => expect(await gone(broker, query)).toMatchObject(expected));
 
-/** Connects a device and resets its socket. */
+/** Connects a device and resets its socket. Without a will, that would be a load balancer's check. */
 async function lose({ host, ports }: Broker, clientId: string, login = {}): Promise<void> {
   const socket = openTcp(ports.tcp, host);
-  socket.write(generate({ cmd: 'connect', clientId, ...login }));
+  const will = { topic: 'status', payload: Buffer.from('offline') };
+  socket.write(generate({ cmd: 'connect', clientId, will, ...login }));
   const [connack] = await once(socket, 'data');
   socket.resetAndDestroy();
   if (connack[3] !== 0) throw new Error(`${clientId} is refused`);

@@ -73,7 +73,8 @@ describe.skipIf(!IS_POSIX)('a machine that was paused with its clocks', () => {
 });
 
 it('a clock that runs fast lets no status of another node lose', async () => {
-  machines[0].slew(0.083);
+  // Gossip is more frequent in tests, so it takes more than the rate of NTP to let the nodes differ.
+  machines[0].slew(0.5);
   for (let round = 0; round < 20; round++) {
     const topic = `slew/${round}`;
     const will = { topic, payload: 'offline', ...RETAINED };

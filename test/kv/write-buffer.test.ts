@@ -133,3 +133,19 @@ it('a write buffer counts the entries of a queue as one scattered key, and a rep
   put(0, 0, 0);
   expect([buffer.keys, buffer.index.scattered]).toEqual([2000, 10]);
 });
+
+it('a write buffer reuses the memory of another one, unless a snapshot shows that', () => {
+  const below = new MemoryEngine();
+  const filled = (value: number, unused?: WriteBuffer) => {
+    const buffer = new WriteBuffer(below, 1024, unused);
+    buffer.put(Uint8Array.of(0x20), Uint8Array.of(value));
+    return buffer;
+  };
+  const first = filled(1);
+  const memory = first.since(0).buffer;
+  const second = filled(2, first);
+  expect([second.since(0).buffer === memory, second.bytes]).toEqual([true, 10]);
+  const snapshot = second.snapshot(below);
+  const third = filled(3, second);
+  expect([snapshot, third].map(reader => reader.get(Uint8Array.of(0x20))![0])).toEqual([2, 3]);
+});

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { assertSecureCluster, assertSecureRpc } from '../../config/cluster.js';
 import { configReader } from '../../config/config.js';
+import { memoryBytesOf } from '../../config/memory.js';
 import { assertSecure } from '../../config/security.js';
 import { createLog, standardError } from '../../node/process/log.js';
 import { SystemdNotifier } from '../../node/process/systemd.js';
@@ -53,8 +54,10 @@ async function start(options: ConfigOptions): Promise<void> {
   assertSecureRpc(config);
   const log = createLog(config.log, 'main');
   for (const text of warningsOf(options, config)) log.warn({}, text);
+  const { disableMemoryReducer, fitHeapsInto } = await import('../../node/process/garbage.js');
+  fitHeapsInto(memoryBytesOf(config.node.memoryBytesMax));
   const { startNode } = await import('../../node/node.js');
-  (await import('../../node/process/garbage.js')).disableMemoryReducer();
+  disableMemoryReducer();
   const manager = new SystemdNotifier(process.env, log);
   const starting = startNode(config, log, undefined, read);
   const stop = async () => {

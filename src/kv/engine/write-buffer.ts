@@ -35,10 +35,12 @@ export class WriteBuffer implements KvWriter {
   private readonly capacityBytes: number;
   private readonly reader = new ByteReader();
 
-  constructor(below: KvReader, capacityBytes: number) {
+  /** The new buffer takes over the memory of `unused`, which must not be used again, unless a snapshot still needs that. */
+  constructor(below: KvReader, capacityBytes: number, unused?: WriteBuffer) {
     this.below = below;
     this.capacityBytes = capacityBytes;
-    this.changes = new ByteWriter(capacityBytes);
+    this.changes = unused?.isShared === false ? unused.changes : new ByteWriter(capacityBytes);
+    this.changes.length = 0;
     this.index = new ChangeIndex(this.changes);
   }
 

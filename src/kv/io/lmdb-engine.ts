@@ -17,7 +17,7 @@ import { SHORT_LIVED } from './log-segments.js';
 import { LoggedFile } from './logged-file.js';
 import { LongKeys } from './long-keys.js';
 import { logFilesIn } from './redo-log.js';
-import { WritePolicy } from './write-policy.js';
+import { initialCapacityFor, WritePolicy } from './write-policy.js';
 
 export interface LmdbOptions extends DataFileOptions {
   /** The folder of the database, which is created if it is missing. */
@@ -64,7 +64,7 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     const { path, mustExist, isReadOnly = false, memoryBytes } = options;
     this.options = options;
     const file = new DataFile(path, mustExist || isReadOnly || logFilesIn(path).length > 0, options);
-    this.data = new LoggedFile(path, file);
+    this.data = new LoggedFile(path, file, initialCapacityFor(memoryBytes));
     try {
       this.data.open(isReadOnly);
       this.policy = new WritePolicy(this.data, memoryBytes);

@@ -70,13 +70,18 @@ export class LoggedFile {
   private closed: readonly Extent[] | undefined;
   /** The number of closed extents that the write-back makes obsolete. */
   private frozenExtents = 0;
+  /** The buffer that was written back last. Reusing its memory spares full collections, and keeps malloc from hoarding. */
+  private unusedBuffer: WriteBuffer | undefined;
+  private readonly capacityBytes: number;
   private hasFailed = false;
 
-  constructor(path: string, file: DataFile) {
+  /** Each buffer begins with the memory `capacityBytes`. */
+  constructor(path: string, file: DataFile, capacityBytes: number) {
+    this.capacityBytes = capacityBytes;
     this.path = path;
     this.file = file;
     this.reserve = new LogReserve(path);
-    this.buffer = new WriteBuffer(file, SMALL_BUFFER_BYTES);
+    this.buffer = new WriteBuffer(file, capacityBytes);
   }
 
   /** A read-only file has no `log`, and reports a plain one as absent. */
@@ -231,15 +236,23 @@ export class LoggedFile {
   private freeze(extents: number): void {
     this.writeBack = new WriteBack(this.buffer);
     this.frozenExtents = extents;
-    this.buffer = new WriteBuffer(this.buffer, SMALL_BUFFER_BYTES);
+    this.buffer = new WriteBuffer(this.buffer, this.capacityBytes, this.unusedBuffer);
+    this.unusedBuffer = undefined;
     this.loggedBytes = 0;
     this.bufferNumber++;
   }
 
   private endWriteBack(): void {
+    this.unusedBuffer = this.writeBack?.buffer;
     this.writeBack = undefined;
     this.frozenExtents = 0;
     this.buffer.below = this.file;
+  }
+
+  /** Frees the memory that a small buffer does not need. Call it once a second. */
+  trim(): void {
+    this.buffer.trim();
+    if (this.buffer.bytes < SMALL_BUFFER_BYTES) this.unusedBuffer = undefined;
   }
 
   // -- The log's files -----------------------------------------------------------------------------------------

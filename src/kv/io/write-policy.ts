@@ -61,6 +61,20 @@ const DISK_BYTES_MIN = {
   firstSegment: 512 * MIB,
 };
 
+function bufferBytesMaxFor(memoryBytes: number): number {
+  return Math.min(BUFFER_BYTES_MAX, Math.max(SMALL_BUFFER_BYTES, MEMORY_SHARE * memoryBytes));
+}
+
+function fullCapacityOf(bufferBytesMax: number): number {
+  return Math.ceil((1 + STOPPING_LAG) * bufferBytesMax);
+}
+
+/** Returns the memory with which a buffer begins. In a small store that is all of it, because growing leaves the old memory resident. */
+export function initialCapacityFor(memoryBytes = Number.POSITIVE_INFINITY): number {
+  const fullBytes = fullCapacityOf(bufferBytesMaxFor(memoryBytes));
+  return fullBytes <= 3 * SMALL_BUFFER_BYTES ? fullBytes : SMALL_BUFFER_BYTES;
+}
+
 interface WindDown {
   /** The steps must write this much to make up for the writes since the wind-down began. */
   owedBytes: number;
@@ -110,8 +124,7 @@ export class WritePolicy {
     this.data = data;
     this.pageBytes = data.file.sizes().pageBytes;
     this.diskBytes = freeBytesOf(data.path);
-    const shareBytes = Math.max(SMALL_BUFFER_BYTES, MEMORY_SHARE * memoryBytes);
-    this.bufferBytesMax = Math.min(BUFFER_BYTES_MAX, shareBytes);
+    this.bufferBytesMax = bufferBytesMaxFor(memoryBytes);
   }
 
   /** Writes a replayed buffer back while the store serves. If it is small, or the disk or the memory is full, the log ends. */
@@ -175,7 +188,7 @@ export class WritePolicy {
       isCheap: () => this.isCheap(),
     });
     if (action === 'commit' || (action === 'make-stepped' && !data.nextSegment('keep'))) return data.commit();
-    if (action === 'enlarge-buffer') buffer.reserve(Math.ceil((1 + STOPPING_LAG) * this.bufferBytesMax));
+    if (action === 'enlarge-buffer') buffer.reserve(fullCapacityOf(this.bufferBytesMax));
     data.append(flushes);
   }
 
@@ -221,7 +234,7 @@ export class WritePolicy {
     const hasSpace = this.diskBytes >= DISK_BYTES_MIN.firstSegment;
     this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
-    buffer.trim();
+    data.trim();
     if (mode === 'absent' || log === undefined) return;
     data.flush();
     const isShort = this.diskBytes < DISK_BYTES_MIN[mode === 'plain' ? 'log' : 'segments'];

@@ -7,6 +7,10 @@
  *
  * V8 lets a heap grow to four times its live size between two collections, which would multiply the memory of a large
  * fleet. Such a fleet therefore lowers the growth. Other nodes keep it, because a lower one costs up to a seventh more CPU.
+ *
+ * The young generations of four threads grow to 40 MiB, which a small container needs for its clients and its page cache.
+ * Such a node keeps them at their initial size, and lets V8 favour memory over speed. Each worker also optimises its code
+ * itself, because malloc would keep the compiler's peak, about 8 MiB, once more for each of V8's four helper threads.
  */
 
 import { performance } from 'node:perf_hooks';
@@ -27,6 +31,12 @@ const BACKOFF_MAX = 8;
 const FREED_SHARE_MIN = 1 / 4;
 const LARGE_FLEET = 30_000;
 const LARGE_GROWTH_FLAG = '--heap-growing-percent=30';
+const SMALL_NODE_BYTES_MAX = 256 * MIB;
+const SMALL_NODE_FLAGS = [
+  '--semi-space-growth-factor=1',
+  '--optimize-for-size',
+  '--no-concurrent-recompilation',
+];
 /** The key of the environment data that allows a worker to set V8's flags. */
 const OWNS_PROCESS = 'shoalmq.ownsProcess';
 
@@ -34,6 +44,11 @@ const OWNS_PROCESS = 'shoalmq.ownsProcess';
 export function disableMemoryReducer(): void {
   setFlagsFromString('--no-memory-reducer');
   setEnvironmentData(OWNS_PROCESS, true);
+}
+
+/** Keeps all heaps small if the node has little memory. It also applies to the whole process, so only the command calls it. */
+export function fitHeapsInto(memoryBytes: number): void {
+  if (memoryBytes <= SMALL_NODE_BYTES_MAX) for (const flag of SMALL_NODE_FLAGS) setFlagsFromString(flag);
 }
 
 let isGrowthLimited = false;

@@ -67,12 +67,19 @@ const WINDING_DOWN: Edit[] = [
   { file: 'src/kv/io/write-policy', from: 'LOG_RETRY_SECONDS = 60', to: 'LOG_RETRY_SECONDS = 0' },
 ];
 
+/** Each segment after the first is created in advance, in pieces. */
+const SLOW_DISK: Edit = {
+  file: 'src/kv/io/log-segments',
+  from: 'SLOW_CREATION_MS = 750',
+  to: 'SLOW_CREATION_MS = 0',
+};
+
 const recordings: Recording[] = [];
 const changes: ReturnType<typeof changesOf>[] = [];
 
 /** Records a process that is killed in each run, and stops in order after the last one. */
 async function record(durability: string, version: number, ...edits: Edit[]): Promise<DiskEvent[]> {
-  const faults = edits.filter(edit => !WINDING_DOWN.includes(edit));
+  const faults = edits.filter(edit => ![...WINDING_DOWN, SLOW_DISK].includes(edit));
   const random = randomFor(`kills of a busy store with ${durability}`);
   const recording = new Recording();
   recordings.push(recording);
@@ -197,6 +204,10 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
         ]),
       );
       expect(await lossOf(events, cases(100))).toBe(0);
+    });
+
+    it('has all that was acknowledged while segments are created in pieces', async () => {
+      expect(await lossOf(await record('flush', WRITE_BACK_VERSION, SLOW_DISK), cases(100))).toBe(0);
     });
 
     it.each([SEGMENTS_VERSION, WRITE_BACK_VERSION])(

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { ShoalError } from '../../base/errors.js';
 import type { KvReader, KvWriter } from '../engine/engine.js';
 import { decodePointer, encodePointer } from '../engine/redo-record.js';
@@ -14,6 +15,10 @@ export const SHORT_LIVED: Boundary = {
   start: recordSpan(RECORD.JOURNAL).start,
   end: recordSpan(RECORD.LOG).end,
 };
+
+/** A disk that needs this long for a new file would cause elections. It gets each further file in advance, in so many pieces. */
+const SLOW_CREATION_MS = 750;
+const PIECES = 16;
 
 interface Segment {
   readonly log: RedoLog;
@@ -38,6 +43,9 @@ export class LogSegments {
   private readonly folder: string;
   /** The segments by their numbers, the oldest first. */
   private readonly segments = new Map<number, Segment>();
+  /** The file that `create` returns next. No replay reads it, and a start deletes it. */
+  private spare: RedoLog | undefined;
+  private isDiskSlow = false;
 
   constructor(folder: string, id: Uint8Array) {
     this.folder = folder;
@@ -56,9 +64,29 @@ export class LogSegments {
 
   /** Creates a file with an unused number, or returns undefined if the system refuses. */
   create(bytes: number): RedoLog | undefined {
+    const beganMs = performance.now();
+    const log = (this.spare ?? this.begin())?.fill(bytes);
+    this.spare = undefined;
+    this.isDiskSlow ||= performance.now() - beganMs >= SLOW_CREATION_MS;
+    return log;
+  }
+
+  /** True if `fillSpare` has work. */
+  get wantsSpare(): boolean {
+    return this.isDiskSlow && this.spare?.takesRecords !== true;
+  }
+
+  /** Writes a piece of the next file, which has the size `bytes`. */
+  fillSpare(bytes: number): void {
+    this.spare = (this.spare ?? this.begin())?.fill(bytes, bytes / PIECES);
+    // After a refusal, only `create` tries again.
+    if (this.spare === undefined) this.isDiskSlow = false;
+  }
+
+  private begin(): RedoLog | undefined {
     let segment = 1;
     while (this.segments.has(segment)) segment++;
-    return RedoLog.create(this.folder, bytes, this.id, segment);
+    return RedoLog.begin(this.folder, this.id, segment);
   }
 
   /** Makes a file the newest segment. No key may point into it yet. */
@@ -129,5 +157,7 @@ export class LogSegments {
   close(): void {
     for (const log of this.logs) log.close();
     this.segments.clear();
+    this.spare?.delete();
+    this.spare = undefined;
   }
 }

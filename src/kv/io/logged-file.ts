@@ -295,6 +295,12 @@ export class LoggedFile {
     return true;
   }
 
+  /** Writes a piece of the next segment's file, if the disk is too slow to create that at once. */
+  prepareSegment(): void {
+    const { segments } = this;
+    if (segments?.wantsSpare) this.timed(() => segments.fillSpare(LOG_BYTES));
+  }
+
   /** Returns the oldest segment that no replay reads, if no key points into it or there are enough segments. */
   private segmentToFree(segments: LogSegments, closed: readonly Extent[]): RedoLog | undefined {
     const oldest = segments.logs.find(one => !closed.some(({ segment }) => segment === one.segment));

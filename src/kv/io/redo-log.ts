@@ -12,7 +12,7 @@ import {
   statSync,
   writeSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
 import { ShoalError } from '../../base/errors.js';
 import { syncDirectory, writeDurablySync } from '../../base/io/durable-file.js';
@@ -76,6 +76,8 @@ export class RedoLog implements RecordHead {
   private readonly fd: number;
   /** Records may reach up to this position. It is 0 if the log takes no more. */
   private limit = 0;
+  /** The part of a new file that has been written in advance. */
+  private filled = 0;
 
   private constructor(folder: string, id: Uint8Array, segment: number, flags: 'wx+' | 'r+' | 'r') {
     this.id = id;
@@ -95,18 +97,36 @@ export class RedoLog implements RecordHead {
     id: Uint8Array = randomBytes(LOG_ID_BYTES),
     segment = 0,
   ): RedoLog | undefined {
-    let log: RedoLog | undefined;
+    return RedoLog.begin(folder, id, segment)?.fill(bytes);
+  }
+
+  /** Creates a file that takes no records until `fill` has completed it. Returns undefined if the system refuses. */
+  static begin(folder: string, id: Uint8Array, segment: number): RedoLog | undefined {
     try {
-      log = new RedoLog(folder, id, segment, 'wx+');
-      log.limit = nextBlock(bytes) - BLOCK_BYTES;
-      // Larger writes make Linux cache the file in large pages, each of which a small append dirties as a whole.
-      const unused = Buffer.concat([log.id], BLOCK_BYTES);
-      for (let at = 0; at < log.limit; at += BLOCK_BYTES) log.write(unused, at);
-      log.writeLastBlock(log.limit);
-      syncDirectory(folder);
-      return log;
+      return new RedoLog(folder, id, segment, 'wx+');
     } catch {
-      log?.delete();
+      return undefined;
+    }
+  }
+
+  /** Writes and flushes up to `pieceBytes` more of a new file of `bytes`. If the system refuses, it deletes the file. */
+  fill(bytes: number, pieceBytes = bytes): this | undefined {
+    if (this.takesRecords) return this;
+    const limit = nextBlock(bytes) - BLOCK_BYTES;
+    const end = Math.min(limit, this.filled + pieceBytes);
+    try {
+      // Larger writes make Linux cache the file in large pages, each of which a small append dirties as a whole.
+      const unused = Buffer.concat([this.id], BLOCK_BYTES);
+      for (; this.filled < end; this.filled += BLOCK_BYTES) this.write(unused, this.filled);
+      if (this.filled < limit) this.sync();
+      else {
+        this.writeLastBlock(limit);
+        syncDirectory(dirname(this.path));
+        this.limit = limit;
+      }
+      return this;
+    } catch {
+      this.delete();
       return undefined;
     }
   }

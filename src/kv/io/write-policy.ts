@@ -348,7 +348,9 @@ export class WritePolicy {
       Math.min(1.5 * this.writeValueBytes + bufferBytes, LOG_BYTES / 3) + COMMIT_PAGES * this.pageBytes;
     const isSegmentFull = log!.freeBytes < Math.max(SEGMENT_FREE_SHARE * LOG_BYTES, writeBytes);
     if (isSegmentFull) return this.nextSegment();
-    if (!isStepped || this.isWindingDown) return;
+    if (this.isWindingDown) return;
+    this.data.prepareSegment();
+    if (!isStepped) return;
     if (writeBack === undefined && this.fill >= 1) return this.nextSegment();
     const { bytes } = reserve;
     if (this.diskBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;

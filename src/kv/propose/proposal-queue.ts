@@ -5,6 +5,7 @@ import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
 import { TIMINGS } from '../../base/timings.js';
 import { IN_ORDER_HEAD_BYTES, OUTCOME, type Outcome, withHeadroom } from '../replicated/commands.js';
+import { SendWindow } from './send-window.js';
 
 /** One batch of commands, as it is proposed. */
 export interface Entry {
@@ -72,6 +73,9 @@ class Batch<Call> {
   readonly callIds: readonly Call[];
   /** The monotonic time at which the batch's commands time out. */
   dueMs: number;
+  /** The time of the first proposal, and the size of the batches that were then in flight, including this one. */
+  sentMs = 0;
+  inFlightBytes = 0;
   isTimedOut = false;
   /** True if the batch is known to be applied while an earlier one has no response yet, and then its output. */
   isApplied = false;
@@ -119,6 +123,8 @@ const BATCH_BYTES_MAX = 128 * 1024; // @tiny 128 2048
 const DEFERRED_BYTES_MAX = 512;
 /** The most batches that may be proposed and not yet applied. */
 const IN_FLIGHT_MAX = 32; // @tiny 1 2
+/** This much may be in flight however slow the range is, and is repeated as a whole. */
+const IN_FLIGHT_BYTES_MIN = BATCH_BYTES_MAX;
 /**
  * While this many batches are on their way, further commands are gathered until a batch is full. An
  * entry costs each replica far more than a command does, so batches must grow with the load.
@@ -166,6 +172,8 @@ export class ProposalQueue<Call = number> {
   private isUrgent = false;
   private readonly waiting = new Fifo<Batch<Call>>();
   private inFlight: Batch<Call>[] = [];
+  private inFlightBytes = 0;
+  private readonly window = new SendWindow();
   private lastNumber = 0;
   private lastSequence = 0;
   /** The size of the batches that are not applied yet. */
@@ -182,6 +190,8 @@ export class ProposalQueue<Call = number> {
    * progress.
    */
   private isRejected = false;
+  /** True if only the last batch was repeated, so that a rejection is no reason for a pause. */
+  private isProbing = false;
   /** Until this time, commands that have timed out may be on their way back. */
   private resendsUntilMs = Number.NEGATIVE_INFINITY;
   private readonly waiters = new BoundedWait<Waiter>(({ run }) => run());
@@ -300,7 +310,8 @@ export class ProposalQueue<Call = number> {
     if (this.pending) this.cut();
     const { waiting, inFlight, target } = this;
     if (waiting.length === 0 || target.route === '' || !target.isCurrent) return;
-    while (waiting.length > 0 && inFlight.length < IN_FLIGHT_MAX) {
+    const bytesMax = Math.max(IN_FLIGHT_BYTES_MIN, this.window.bytes);
+    while (waiting.length > 0 && inFlight.length < IN_FLIGHT_MAX && this.inFlightBytes < bytesMax) {
       const batch = waiting.shift()!;
       const previous = inFlight.at(-1);
       assert((previous?.number ?? 0) < batch.number, 'batches are proposed in the order of submission');
@@ -309,6 +320,8 @@ export class ProposalQueue<Call = number> {
         'the batches in flight have consecutive sequence numbers',
       );
       batch.sequence = ++this.lastSequence;
+      batch.sentMs = this.clock.monotonicMs();
+      batch.inFlightBytes = this.inFlightBytes += batch.commands.length;
       inFlight.push(batch);
       this.propose(batch);
     }
@@ -324,12 +337,22 @@ export class ProposalQueue<Call = number> {
     target.send({ session, sequence, lowest: inFlight[0]!.sequence, commands, data });
   }
 
-  private repropose(): void {
+  /**
+   * After a mere silence, the range may just be slow, and megabytes of copies would slow it further. Only the last batch is
+   * repeated then. If an earlier batch or a response was lost, the answer to it shows the gap.
+   */
+  private reproposeDue(): void {
+    const isProbe = !this.isRejected && this.inFlightBytes > 2 * IN_FLIGHT_BYTES_MIN;
+    this.repropose(isProbe);
+  }
+
+  private repropose(isProbe = false): void {
     this.isRejected = false;
+    this.isProbing = isProbe;
     this.reproposeAtMs = this.clock.monotonicMs() + SILENCE_MS + this.pauseMs;
     this.pauseMs = Math.min(this.pauseMs * 2, RETRY_MS_MAX);
     if (this.target.route === '') return;
-    for (const batch of [...this.inFlight]) if (!batch.isApplied) this.propose(batch);
+    for (const batch of this.inFlight.slice(isProbe ? -1 : 0)) if (!batch.isApplied) this.propose(batch);
   }
 
   // -- Results -------------------------------------------------------------------------------------------------
@@ -344,7 +367,10 @@ export class ProposalQueue<Call = number> {
     batch.isRefused ||= outcome === OUTCOME.WRONG_RANGE;
     if (!batch.isApplied || batch !== inFlight[0]) {
       if (isDone) batch.output = new Uint8Array(bytes.subarray(start, end));
-      this.reproposeAtMs = Math.min(this.reproposeAtMs, this.clock.monotonicMs() + this.pauseMs);
+      this.reproposeAtMs = Math.min(
+        this.reproposeAtMs,
+        this.clock.monotonicMs() + (this.isProbing ? 0 : this.pauseMs),
+      );
       this.isRejected = true;
       return;
     }
@@ -355,10 +381,13 @@ export class ProposalQueue<Call = number> {
 
   private finish(output: ByteReader | undefined): void {
     const { owner, command } = this;
-    const { commands, callers, callIds } = this.inFlight.shift()!;
+    const { commands, callers, callIds, sentMs, inFlightBytes } = this.inFlight.shift()!;
+    const nowMs = this.clock.monotonicMs();
     this.heldBytes -= commands.length;
+    this.inFlightBytes -= commands.length;
     this.assertHeldBytes();
-    this.noteProgress(this.clock.monotonicMs());
+    this.window.applied(this.proposedRoute, commands.length, inFlightBytes, nowMs - sentMs);
+    this.noteProgress(nowMs);
     this.pauseMs = RETRY_MS_MIN;
     if (this.inFlight.length === 0) {
       this.reproposeAtMs = Number.POSITIVE_INFINITY;
@@ -417,6 +446,7 @@ export class ProposalQueue<Call = number> {
     this.cut();
     const dueMs = this.oldestPending?.dueMs ?? Number.POSITIVE_INFINITY;
     const batches = this.inFlight.splice(0);
+    this.inFlightBytes = 0;
     assert(!batches.some(({ isApplied }) => isApplied), 'no applied command moves to another queue');
     while (this.waiting.length > 0) batches.push(this.waiting.shift()!);
     const unapplied: PendingCommand<Call>[] = [];
@@ -440,7 +470,7 @@ export class ProposalQueue<Call = number> {
     if (this.inFlight.length > 0 && this.target.isThrottled) this.noteProgress(nowMs);
     if (this.heldBytes > 0 && (this.target.route === '' || nowMs - this.waitsSinceMs >= PROBE_MS))
       this.target.probe();
-    if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.repropose();
+    if (this.inFlight.length > 0 && nowMs >= this.reproposeAtMs) this.reproposeDue();
     const first = this.oldestPending;
     // A range that works off a backlog is not given up, because the callers would only repeat their requests.
     const isWorking = nowMs - this.progressMs < TIMINGS.refuseAfterMs / 2;

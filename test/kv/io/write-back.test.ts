@@ -11,6 +11,7 @@ import { freeBytesOf } from '../../../src/kv/io/disk.js';
 import { KEY_FORMAT } from '../../../src/kv/io/format.js';
 import { LmdbEngine, type LmdbOptions } from '../../../src/kv/io/lmdb-engine.js';
 import { PAGE_BYTES, pageBytesFor } from '../../../src/kv/io/page-size.js';
+import { logFilesIn } from '../../../src/kv/io/redo-log.js';
 import { compactDatabase, salvageDatabase } from '../../../src/kv/io/rewrite.js';
 import { latin1 } from '../../../src/kv/keys.js';
 import { entriesIn } from '../../../src/kv/kv.js';
@@ -162,6 +163,30 @@ describe('a write-back', () => {
     for (; engine.isBehind; writes++) report(engine, 1, 0);
     expect(commit).toHaveBeenCalledTimes(writes);
     expect(put.mock.calls.length).toBeLessThanOrEqual(256 * writes);
+  });
+
+  it('creates the next segment in pieces on a slow disk, which a crash may leave unfinished', async () => {
+    let nowMs = 0;
+    vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 1000));
+    const engine = open();
+    const logBytes = () =>
+      logFilesIn(join(root, 'live')).reduce((sum, file) => sum + fs.statSync(file).size, 0);
+    while (logOf().length < 2) report(engine, 1);
+    const growths: number[] = [];
+    for (let write = 0; write < 30; write++) {
+      const before = logBytes();
+      report(engine, 1);
+      if (write === 3) {
+        kill();
+        expect(await salvage()).toEqual([]);
+        expectStates(open('killed'));
+      }
+      growths.push(logBytes() - before);
+    }
+    expect(Math.max(...growths)).toBe(512 * 1024);
+    expectStates(engine);
+    await engine.close();
+    expect(logOf()).toEqual([]);
   });
 
   it('bounds the log, also for an owner that does not slow down', LONG, () => {

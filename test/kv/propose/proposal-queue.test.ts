@@ -320,3 +320,75 @@ it('a backlog times out only when its range stops working', () => {
   queue.tick();
   expect(timedOut).toEqual([29, 30]);
 });
+
+describe('a proposal queue with a slow range', () => {
+  const BATCH_BYTES = 130 * 1024;
+
+  /** The range applies one batch in each `tookMs` that the test grants it. */
+  function slowRange() {
+    let nowMs = 0;
+    const sent: number[] = [];
+    const send = ({ sequence }: { sequence: number }) => void sent.push(sequence);
+    const target = { route: 'a', gathers: false, isCurrent: true, send, probe() {} };
+    const queue = new ProposalQueue(
+      1,
+      target,
+      { applied() {}, timedOut: () => false },
+      { monotonicMs: () => nowMs },
+    );
+    let applied = 0;
+    return {
+      sent,
+      queue,
+      inFlight: () => Math.max(...sent) - applied,
+      submit(batches: number) {
+        for (let left = batches; left > 0; left--) {
+          queue.begin(1, 1).raw(Buffer.alloc(BATCH_BYTES));
+          queue.end();
+        }
+        queue.flush();
+      },
+      apply(batches: number, tookMs: number) {
+        for (let left = batches; left > 0; left--) {
+          nowMs += tookMs;
+          queue.outcome(++applied, OUTCOME.DONE_BEFORE, new Uint8Array(), 0, 0);
+          queue.flush();
+        }
+      },
+      wait(ms: number) {
+        nowMs += ms;
+        queue.tick();
+      },
+    };
+  }
+
+  it('keeps only a moment of its work in flight, and all of it again once the range is fast', () => {
+    const range = slowRange();
+    range.submit(200);
+    expect(range.inFlight()).toBe(32);
+    range.apply(80, 100);
+    expect(range.inFlight()).toBeLessThanOrEqual(4);
+    range.apply(80, 1);
+    expect(range.inFlight()).toBe(32);
+  });
+
+  it('does not take the distance of a leader for overload', () => {
+    const range = slowRange();
+    range.submit(200);
+    for (let round = 0; round < 4; round++) {
+      range.apply(1, 700);
+      range.apply(31, 0);
+    }
+    expect(range.inFlight()).toBe(32);
+  });
+
+  it('repeats only its last batch after a silence, and all of them as soon as the answer shows a gap', () => {
+    const range = slowRange();
+    range.submit(4);
+    range.wait(1000);
+    expect(range.sent.splice(0)).toEqual([1, 2, 3, 4, 4]);
+    range.queue.outcome(4, OUTCOME.EARLY, new Uint8Array(), 0, 0);
+    range.wait(0);
+    expect(range.sent).toEqual([1, 2, 3, 4]);
+  });
+});

@@ -1,0 +1,25 @@
+/** A range that takes longer than this for a batch, beyond its usual time, is overloaded. That is half an election time-out. */
+const SLOW_MS = 500;
+/** The window is then sized so that a batch waits about this long. */
+const TARGET_MS = 200;
+
+/**
+ * Bounds the bytes that a proposal queue has in flight by what its range can write in a moment. A replica flushes all entries
+ * that it has received at once, and sends no heartbeat meanwhile, so megabytes on a slow disk would cause an election. The
+ * rest waits in the queue instead, which slows down the publishers. The window has no bound until the range is slow.
+ */
+export class SendWindow {
+  bytes = Number.POSITIVE_INFINITY;
+  /** The shortest time that a batch has taken on this route, which a distant leader needs in any case. */
+  private usualMs = Number.POSITIVE_INFINITY;
+  private route = '';
+
+  /** Takes the measures of an applied batch. `inFlightBytes` were under way when it was sent, including its own `bytes`. */
+  applied(route: string, bytes: number, inFlightBytes: number, tookMs: number): void {
+    this.usualMs = route === this.route ? Math.min(this.usualMs, tookMs) : tookMs;
+    this.route = route;
+    const waitedMs = tookMs - this.usualMs;
+    if (waitedMs > SLOW_MS) this.bytes = (inFlightBytes * TARGET_MS) / waitedMs;
+    else if (waitedMs < TARGET_MS && 2 * inFlightBytes >= this.bytes) this.bytes += bytes;
+  }
+}

@@ -167,6 +167,26 @@ describe('the checker', () => {
     expect(overtaken().receive('on').receive('on', OTHER).receive('on', OTHER).broken).toContain('surplus');
   });
 
+  it('allows an MQTT 3 client one repeat for each subscription that gets its own copy', () => {
+    const brokenBy = (other: Partial<Subscription>, copies: number, repeats: number) => {
+      const script = subscribed()
+        .subscribe({ filter: '#', ...other })
+        .nextRound()
+        .publish('off', { ...WILL, qos: 2 })
+        .publish('on', STATUS);
+      const payloads = [
+        ...Array(copies).fill('on'),
+        ...Array(copies).fill('off'),
+        ...Array(repeats).fill('on'),
+      ];
+      for (const payload of payloads) script.receive(payload, { ids: undefined });
+      return script.broken;
+    };
+    expect(brokenBy({ id: 7 }, 2, 2)).toEqual([]);
+    expect(brokenBy({ id: 7 }, 2, 3)).toEqual(['surplus']);
+    expect(brokenBy({}, 1, 2)).toEqual(['surplus']);
+  });
+
   it('demands QoS 0 for an absent session only if the server queues it', () => {
     const missed = subscribed().close('b').nextRound().publish('m', QOS_0).nextRound().open('b');
     expect(missed.broken).toEqual([]);

@@ -167,7 +167,9 @@ class Checker {
   private statusRepeats(timeline: Timeline, message: Sent): Due[] {
     if (!message.isStatus || !this.profile.repeatsStatuses) return [];
     const copies = this.copiesOf(timeline, message);
-    const needed = copies.filter(copy => this.corrects(copy, message));
+    const needed = copies.filter(copy =>
+      this.corrects(copy, message, copiesPerStream(timeline, message, copy)),
+    );
     // A repeat through a stored queue also reaches the session's other subscriptions, like any message.
     const isQueued =
       timeline.states.some(({ isPersistent }) => isPersistent) && needed.some(({ qos }) => qos > 0);
@@ -184,16 +186,18 @@ class Checker {
   }
 
   /**
-   * Returns whether a copy of a status follows an older retained message that came late, and no later
-   * message.
+   * Returns whether a copy of a status follows an older retained message that came late, and no later message. Up to
+   * `copiesMax` adjacent copies count as one.
    */
-  private corrects(copy: Received, status: Sent): boolean {
+  private corrects(copy: Received, status: Sent, copiesMax: number): boolean {
     const { received, sent } = this.history;
     const stream = received.filter(other => isSameStream(other, copy));
     const at = stream.indexOf(copy);
-    const [previous, next] = [stream[at - 1], stream[at + 1]];
-    if (previous === undefined || previous.at < status.sentAt) return false;
-    if (previous.payload === copy.payload || (next?.payload === copy.payload && !next.retain)) return false;
+    const first = stream.findLastIndex((other, index) => index < at && other.payload !== copy.payload) + 1;
+    let end = at + 1;
+    while (stream[end]?.payload === copy.payload && !stream[end].retain) end++;
+    const previous = stream[first - 1];
+    if (previous === undefined || previous.at < status.sentAt || end - first > copiesMax) return false;
     // All deletions have the same payload, so a copy can have several sources.
     const olderSources = ({ topic, payload }: Received) =>
       sent.filter(one => one.topic === topic && one.payload === payload && !this.isBefore(status, one));
@@ -506,6 +510,17 @@ class Checker {
 function isSameStream(one: Received, other: Received): boolean {
   const hasSameIds = !one.ids || !other.ids || one.ids.join() === other.ids.join();
   return one.client === other.client && one.topic === other.topic && hasSameIds;
+}
+
+/** MQTT 3 shows no identifiers, so the copies for the subscriptions of a resumed MQTT 5 session look like one stream. */
+function copiesPerStream(timeline: Timeline, message: Sent, { ids }: Received): number {
+  if (ids !== undefined) return 1;
+  const counts = timeline.statesDuring(message).map(state => {
+    const subscriptions = plainOf(timeline, state, message);
+    const identified = subscriptions.filter(({ id }) => id !== undefined).length;
+    return identified + Number(identified < subscriptions.length);
+  });
+  return Math.max(1, ...counts);
 }
 
 /** Returns whether the server must handle `one` before `other`, which holds across the connections of a client. */

@@ -25,7 +25,20 @@ export function linksOf(
 
 /** Returns the anchors of a page: those that GitHub gives to its headings, and those written as `<a id="NAME"></a>`. */
 export function anchorsOf(page: string): string[] {
-  const text = prose(page);
+  return anchorsIn(prose(page));
+}
+
+/** Returns the text of a section up to the next heading, in one line and without the targets of its links. */
+export function sectionOf(page: string, anchor: string): string | undefined {
+  // An explicit anchor stands before its heading.
+  const sections = prose(page).split(/^(?=<a id=)|(?<!<\/a>\n\n)^(?=#+ )/m);
+  return sections
+    .find(section => anchorsIn(section).includes(anchor))
+    ?.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1')
+    .replace(/\s+/g, ' ');
+}
+
+function anchorsIn(text: string): string[] {
   const explicit = [...text.matchAll(/<a id="([^"]+)"><\/a>/g)].map(([, id]) => id!);
   const ofHeadings = [...text.matchAll(/^#+ (.*)$/gm)].map(([, heading]) =>
     heading!

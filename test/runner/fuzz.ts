@@ -15,7 +15,7 @@ const FOLDER = 'test/results/fuzz';
 const FAILURES_FILE = `${FOLDER}/failures.txt`;
 /** Tiny builds add each "full" branch that they take to this file. */
 const REACHED_FILE = resolve(FOLDER, 'reached.txt');
-/** Simulations add their numbers of seeds and judged rounds to this file. */
+/** The jobs add their numbers of seeds, judged rounds and used allowances to this file. */
 const TALLIES_FILE = resolve(FOLDER, 'tallies.txt');
 /** Seeds that are counted up from this one stay within 31 bits. */
 const SEED_MAX = 2 ** 30;

@@ -97,6 +97,12 @@ describe('a search', () => {
     expect(sumTallies(text)).toEqual([{ suite: 'programs', seeds: 4, rounds: 18 }, plain]);
   });
 
+  it('adds up the uses of each allowance, and prints the unused ones too', () => {
+    const tally = { suite: 'traffic', seeds: 1, rounds: 2, uses: { 'separated-nodes': 3 } };
+    const [sum] = sumTallies([tally, tally].map(formatTally).join('\n'));
+    expect(sum!.uses).toMatchObject({ 'separated-nodes': 6, 'status-repeat': 0 });
+  });
+
   it('gives each kind the same time, and each round a new seed', async () => {
     expect(await commandsOf(1, 8)).toEqual(['a 7', 'b 1007', 'b 7', 'c 1007', 'c 7']);
   });

@@ -1,3 +1,4 @@
+import type { Uses } from '../model/life/deviations.js';
 import type { Figure } from './underlay/story.js';
 import type { World } from './world.js';
 
@@ -9,6 +10,8 @@ export interface Outcome {
   readonly virtualMs: number;
   /** The number of rounds that an oracle of test/model has judged. */
   readonly rounds?: number;
+  /** How often that oracle has needed each of its allowances. */
+  readonly uses?: Uses;
 }
 
 /** Plays a scenario to its end, or until a checker or an assertion in the product fails. */

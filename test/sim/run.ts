@@ -3,17 +3,17 @@
  * that replays it. The same command line gives the same run, to the last packet.
  */
 import { randomInt } from 'node:crypto';
-import { appendFileSync } from 'node:fs';
 import { SingleBar } from 'cli-progress';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { formatTime } from '../../perf/progress.js';
+import { addUses } from '../model/life/deviations.js';
 import { duration, whole } from '../runner/arguments.js';
 import { loadSuite } from './bundle.js';
 import { MUTABLE_SUITES, printMutants, SEARCH_SEEDS } from './mutants.js';
 import { flagsOf, type Playable, type Run } from './playable.js';
 import type { Outcome } from './played.js';
 import { SUITES } from './suites.js';
-import { formatTally, type Tally } from './tally.js';
+import { formatTally, saveTally, type Tally } from './tally.js';
 import { table, tablePlays } from './underlay/table.js';
 
 const TRACE_LINES_MAX = 300;
@@ -270,6 +270,7 @@ async function playOne(scenario: Playable, seed: number, options: Options): Prom
   const outcome = await scenario.play({ ...settings, shrinks: options.shrink === true }, follow);
   tally.seeds += 1;
   tally.rounds += outcome.rounds ?? 0;
+  if (outcome.uses !== undefined) addUses((tally.uses ??= {}), outcome.uses);
   if (outcome.failure !== undefined) {
     printFailure(what, commandOf(suite, run), outcome);
     return false;
@@ -288,11 +289,10 @@ function processorMs(): number {
   return (user + system) / 1_000;
 }
 
-/** A search collects the tallies of its jobs in the file that it names. */
 function reportTally(): void {
-  const line = `${formatTally(tally)} That took ${(processorMs() / 1000).toFixed(1)} s of CPU time.\n`;
-  process.stdout.write(line);
-  if (process.env.SHOALMQ_TALLIES) appendFileSync(process.env.SHOALMQ_TALLIES, line);
+  const text = formatTally(tally);
+  process.stdout.write(`${text}\nThat took ${(processorMs() / 1000).toFixed(1)} s of CPU time.\n`);
+  saveTally(text);
 }
 
 function printTable({ seed, scenario, hosts }: Options): number {

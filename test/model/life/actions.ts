@@ -8,7 +8,7 @@ import { eventually } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { now } from './client.js';
 import type { Connectors } from './connectors.js';
-import type { Effects } from './history.js';
+import { type Effects, pairsOf } from './history.js';
 import { type Action, SMALL_TENANT, TENANTS } from './plan.js';
 import type { Records } from './records.js';
 import { GROUP, type Site } from './site.js';
@@ -26,8 +26,24 @@ export interface ActionContext {
   readonly willGoBack: boolean;
 }
 
-const STOPPED: Effects = { closesConnections: true, endsNode: true, defersWills: true };
-const CRASHED: Effects = { ...STOPPED, hasGaps: true, losesCleanWills: true };
+function stopped(endedNodes: readonly number[]): Effects {
+  return { endedNodes, defersWills: true };
+}
+
+function killed({ nodes, isCluster }: Site, node: number): Effects {
+  return {
+    hasOutage: true,
+    separated: pairsOf([node], nodes),
+    endedNodes: [node],
+    killedNode: node,
+    lostNodes: [node],
+    losesCleanWills: !isCluster,
+  };
+}
+
+function crashed({ nodes }: Site): Effects {
+  return { ...stopped(nodes), hasOutage: true, separated: pairsOf(nodes, nodes), losesCleanWills: true };
+}
 
 export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promise<Effects>>> = {
   async restore(context) {
@@ -60,7 +76,7 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
 
   async move({ site, host, random }) {
     await site.run(host, 'traffic', 'place', random.pick(TENANTS), GROUP);
-    return { hasGaps: true, defersWills: true };
+    return { closesConnections: true, hasOutage: true, defersWills: true };
   },
 
   async reload({ site, random }) {
@@ -102,29 +118,22 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
     // The other nodes either declare the node dead, or learn of its end from its next start.
     if (site.isCluster) await sleep(random.pick([0, 8000]));
     await site.launch(host);
-    return {
-      hasGaps: true,
-      endsNode: true,
-      killedNode: site.hosts.indexOf(host),
-      lostNodes: [site.hosts.indexOf(host)],
-      losesCleanWills: !site.isCluster,
-    };
+    return killed(site, site.hosts.indexOf(host));
   },
 
   /** The node is late for every answer, but is not declared dead. */
   async stall({ site, host }) {
     await freeze(site, [host], 2500);
-    return { closesConnections: site.isCluster };
+    return { hasDelays: true, closesConnections: site.isCluster, stalledNodes: [site.hosts.indexOf(host)] };
   },
 
   /** The majority is away for longer than the ten seconds for which requests wait. */
   async outage({ site, host, random }) {
-    await freeze(
-      site,
-      site.hosts.filter(one => one !== host),
-      random.between(11_000, 14_000),
-    );
-    return { hasGaps: true, defersWills: true };
+    const frozen = site.hosts.filter(one => one !== host);
+    await freeze(site, frozen, random.between(11_000, 14_000));
+    const stalledNodes = frozen.map(one => site.hosts.indexOf(one));
+    const separated = pairsOf(stalledNodes, site.nodes);
+    return { hasOutage: true, separated, stalledNodes, lostNodes: stalledNodes, defersWills: true };
   },
 
   async upgrade(context) {
@@ -138,12 +147,12 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
         const { ranges } = await host.ask<RangesReport>('GET', `${path}/kv/ranges`);
         expect(ranges.map(({ level }) => level)).toEqual(ranges.map(() => RANGE_VERSION));
       });
-    return CRASHED;
+    return crashed(site);
   },
 
   async 'go-back'(context) {
     await installOnAll(context, 'previous');
-    return CRASHED;
+    return crashed(context.site);
   },
 
   /** New logins disconnect the clients that were admitted without them. */
@@ -158,7 +167,8 @@ export const PERFORM: Readonly<Record<Action, (context: ActionContext) => Promis
 async function restart({ site, host }: ActionContext): Promise<Effects> {
   const isOrderly = await site.stop(host);
   await site.launch(host);
-  return isOrderly ? STOPPED : { ...CRASHED, killedNode: site.hosts.indexOf(host) };
+  const node = site.hosts.indexOf(host);
+  return isOrderly ? stopped([node]) : { ...stopped([node]), ...killed(site, node) };
 }
 
 async function installOnAll(context: ActionContext, release: 'previous' | 'today'): Promise<void> {
@@ -180,5 +190,5 @@ async function freeze(site: Site, hosts: readonly ClusterHost[], ms: number): Pr
 function continueFromCopy({ site, traffic }: ActionContext, from: number): Effects {
   for (const client of traffic.clients) client.forgetPacketIds();
   site.admitClients();
-  return { ...CRASHED, rewind: { from, to: now() } };
+  return { ...crashed(site), rewind: { from, to: now() } };
 }

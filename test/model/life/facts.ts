@@ -1,48 +1,36 @@
-/**
- * What the records of the clients prove about a message: whether the broker had it, when, and to whom it was
- * owed.
- */
-import type { Connection, History, Message, Receiver, Round } from './history.js';
+/** What the records of the clients prove about a message: whether the broker had it, when, and to whom it was owed. */
+import type { Connection, History, Message, Party, Receiver, Round } from './history.js';
 import type { Profile } from './plan.js';
 
-/**
- * Events on different connections that are closer than this count in the order of their effects
- * (docs/races.md).
- */
+/** Events on different connections that are closer than this count in the order of their effects (docs/races.md). */
 const SAME_MOMENT_MS = 10;
 
-/** Returns whether the broker must have read all that was sent on a connection, up to its DISCONNECT. */
-export function isReadWhole(history: History, { end, endedAt }: Connection): boolean {
-  if (end === undefined) return true;
-  return end === 'disconnect' && isCalm(roundAt(history, endedAt!));
+/** Returns whether a connection is open, or has ended with a DISCONNECT behind all of its messages. */
+export function isOrderly({ end }: Connection): boolean {
+  return end === undefined || end === 'disconnect';
 }
 
-/** Returns whether the broker is responsible for a message. */
-export function isTaken(history: History, message: Message): boolean {
-  if (isRewound(history, message)) return false;
-  return message.qos > 0 ? message.acceptedAt !== undefined : isReadWhole(history, message.connection);
+/** Returns whether the broker is responsible for a message. QoS 0 may be lost with a connection that breaks. */
+export function isTaken(message: Message): boolean {
+  return message.qos > 0 ? message.acceptedAt !== undefined : isOrderly(message.connection);
 }
 
-export function isRewound(history: History, { sentAt, acceptedAt = Infinity }: Message): boolean {
-  const { rewind } = roundAt(history, sentAt);
-  return rewind !== undefined && sentAt < rewind.to && acceptedAt > rewind.from;
-}
-
-/** Returns whether a receiver must get a message of the last round, unless a drop is counted. */
+/** Returns whether a receiver had the session or the connection to get a message of the last round. */
 export function isOwed(history: History, receiver: Receiver, message: Message): boolean {
-  const { profile, connections } = receiver;
-  const at = publishedAt(message);
-  if (isStoredFor(profile, message)) return connections[0]!.readyAt! < at;
-  const { hasGaps, leavesSessionsTo } = history.rounds.at(-1)!;
-  if (hasGaps) return false;
-  if (isConnectedSince(receiver, at)) return true;
-  // A stop that runs out of time loses the QoS 0 messages that it has not yet queued.
-  if (leavesSessionsTo !== undefined) return false;
-  const { closedAt = Infinity } = connections.at(-2) ?? {};
-  return history.queuesQos0 && profile.isPersistent && closedAt < at && isConnectedSince(receiver, Infinity);
+  const at = firstPublishedAt(message);
+  if (isStoredFor(receiver.profile, message)) return receiver.connections[0]!.readyAt! < at;
+  return isConnectedSince(receiver, at) || isQueuedAtQos0(history, receiver, message);
 }
 
-export function isConnectedSince({ connections }: Receiver, at: number): boolean {
+/** Returns whether `features.queueQos0` stores a message, because it was published just before the receiver's return. */
+export function isQueuedAtQos0({ queuesQos0 }: History, receiver: Receiver, message: Message): boolean {
+  const { profile, connections } = receiver;
+  if (!queuesQos0 || !profile.isPersistent || isStoredFor(profile, message)) return false;
+  const [at, { closedAt = Infinity }] = [firstPublishedAt(message), connections.at(-2) ?? {}];
+  return closedAt < at && !isConnectedSince(receiver, at) && isConnectedSince(receiver, Infinity);
+}
+
+function isConnectedSince({ connections }: Receiver, at: number): boolean {
   const { readyAt = Infinity, end } = connections.at(-1)!;
   return end === undefined && readyAt < at;
 }
@@ -53,6 +41,11 @@ export function isStoredFor(receiver: Profile, message: Message): boolean {
 
 export function publishedAt(message: Message): number {
   return isWill(message) ? message.connection.endedAt! : message.sentAt;
+}
+
+/** The will of a node that was given up is published before its client notices the end. */
+function firstPublishedAt(message: Message): number {
+  return Math.min(publishedAt(message), message.seenAt ?? Infinity);
 }
 
 export function roundAt({ rounds }: History, at: number): Round {
@@ -70,12 +63,42 @@ export function isStatus({ retain, topic, connection: { will } }: Message): bool
   return retain && will?.retain === true && will.topic === topic;
 }
 
-/**
- * Returns whether the broker may still hold back, or may have lost, the will of a connection that ended in
- * this round.
- */
-export function mayLackWill(round: Round, { isPersistent }: Profile): boolean {
-  return Boolean(isPersistent ? round.defersWills && !round.awaitsWills : round.losesCleanWills);
+// -- Connections and nodes ---------------------------------------------------------------------------------------
+
+/** Returns the connection on which a client has received something at a time. */
+export function connectionAt({ connections }: Party, at: number): Connection {
+  return connections.findLast((_, index) => (connections[index - 1]?.endedAt ?? -Infinity) < at)!;
+}
+
+/** Returns the accepted connections of a message's sender that have followed the one on which it was first sent. */
+export function laterConnections({ publishers, devices, panels }: History, message: Message): Connection[] {
+  const { connections } = [...publishers, ...devices, ...panels].find(one => one.profile === message.from)!;
+  return connections.filter(one => one !== message.connection && one.readyAt! > message.sentAt);
+}
+
+/** Returns the connections on which a message was sent, the first one first. */
+export function attemptsOf(history: History, message: Message): Connection[] {
+  const { connection, isResent, acceptedAt = Infinity } = message;
+  if (!isResent) return [connection];
+  return [connection, ...laterConnections(history, message).filter(({ readyAt }) => readyAt! < acceptedAt)];
+}
+
+export function areSeparated({ separated = [] }: Round, one: number, other: number): boolean {
+  return one !== other && separated.some(pair => pair.includes(one) && pair.includes(other));
+}
+
+/** Returns whether a node was separated from any other. */
+export function isSeparated({ separated = [] }: Round, node: number): boolean {
+  return separated.some(pair => pair.includes(node));
+}
+
+export function isCalm({ hasDelays, closesConnections, hasOutage, endedNodes }: Round): boolean {
+  return !hasDelays && !closesConnections && !hasOutage && endedNodes === undefined;
+}
+
+export function isWillOfLostNode(history: History, message: Message): boolean {
+  const { seenAt = Infinity, connection } = message;
+  return isWill(message) && roundAt(history, seenAt).lostNodes?.includes(connection.node) === true;
 }
 
 // -- The real order of events ------------------------------------------------------------------------------------
@@ -83,24 +106,16 @@ export function mayLackWill(round: Round, { isPersistent }: Profile): boolean {
 /** Returns whether a broker with one thread would certainly have handled `one` before `other`. */
 export function isBefore(history: History, one: Message, other: Message): boolean {
   if (one === other) return false;
-  if (one.from === other.from && !one.isResent && !other.isResent) {
-    if (one.connection === other.connection)
-      return isWill(other)
-        ? !mayFollowOwnWill(history, one, other)
-        : !isWill(one) && one.sentAt < other.sentAt;
-    if (isStatus(one) && isStatus(other) && one.connection.readyAt !== undefined)
-      return one.sentAt < other.sentAt;
-  }
-  return latestOf(history, one) < earliestOf(history, other);
+  return orderOfSender(one, other) ?? latestOf(history, one) < earliestOf(history, other);
 }
 
-/** A node that was given up reads its sockets only after another one has published their wills. */
-function mayFollowOwnWill(history: History, { seenAt = Infinity }: Message, will: Message): boolean {
-  return isWillOfLostNode(history, will) && seenAt > will.seenAt!;
-}
-
-export function isWillOfLostNode(history: History, { seenAt = Infinity, connection }: Message): boolean {
-  return roundAt(history, seenAt).lostNodes?.includes(connection.node) === true;
+/** Returns whether `one` precedes `other` because their sender has ordered them, or undefined if it has not. */
+export function orderOfSender(one: Message, other: Message): boolean | undefined {
+  if (one.from !== other.from || one.isResent || other.isResent) return undefined;
+  if (one.connection === other.connection)
+    return isWill(other) || (!isWill(one) && one.sentAt < other.sentAt);
+  const isOrdered = isStatus(one) && isStatus(other) && one.connection.readyAt !== undefined;
+  return isOrdered ? one.sentAt < other.sentAt : undefined;
 }
 
 /** Returns the earliest time at which a message can have been published, or a will can have become due. */
@@ -115,15 +130,10 @@ function earliestOf(history: History, message: Message): number {
 
 /** Returns the time by which a message was certainly published, or a will was certainly due. */
 function latestOf(history: History, message: Message): number {
-  const { sentAt, acceptedAt = Infinity, seenAt = Infinity, connection } = message;
+  const { acceptedAt = Infinity, seenAt = Infinity, connection } = message;
   if (message.isResent) return acceptedAt;
   if (!isWill(message)) return Math.min(acceptedAt, seenAt + SAME_MOMENT_MS);
-  // A restored session can have a will that was published after the copy was made.
-  if (history.rounds.some(({ rewind }) => rewind && sentAt < rewind.to && seenAt > rewind.from))
-    return Infinity;
   const { closedAt = Infinity } = connection;
-  // A node that is lost just after a will cannot report it as done, so the will becomes due once more.
-  if (isWillOfLostNode(history, message)) return Infinity;
   const isDueAtClose = delayMsOf(message) === 0 && isCalm(roundAt(history, closedAt));
   return Math.min(seenAt, isDueAtClose ? closedAt : Infinity) + SAME_MOMENT_MS;
 }
@@ -131,8 +141,4 @@ function latestOf(history: History, message: Message): number {
 /** A clean session ends with its connection, and so does the delay of its will. */
 export function delayMsOf({ from, delaySeconds = 0 }: Message): number {
   return from.isPersistent ? 1000 * delaySeconds : 0;
-}
-
-export function isCalm({ closesConnections, hasGaps }: Round): boolean {
-  return !closesConnections && !hasGaps;
 }

@@ -1,6 +1,6 @@
 /** The record of a run, which the clients write and the oracle reads. All times are milliseconds of one monotonic clock. */
 import type { QoS } from 'mqtt-packet';
-import type { Profile } from './plan.js';
+import type { Plan, Profile } from './plan.js';
 
 export interface Connection {
   readonly node: number;
@@ -69,18 +69,29 @@ export interface Receiver extends Party {
   earlierArrivals?: readonly Arrival[];
 }
 
-/** The ways in which an action limits the guarantees. */
+/** Two different nodes, in any order. */
+export type NodePair = readonly [number, number];
+
+/** What a fault or an operator's action has done to the nodes. The allowances depend on it (allowances.ts). */
 export interface Effects {
-  /** A node may have closed connections without reading their input. */
+  /** A node, a thread or a disk was slow. */
+  hasDelays?: boolean;
+  /** Nodes that keep running may have closed connections without reading their input. */
   closesConnections?: boolean;
-  /** Messages that are not stored may be lost without a count ("What clean subscribers miss"). */
-  hasGaps?: boolean;
-  /** A node has ended, and with it its counts of drops and its pending repeats of statuses. */
-  endsNode?: boolean;
+  /** A node, a link or a store was unavailable for longer than the broker waits for it. */
+  hasOutage?: boolean;
+  /** The nodes that could not reach each other during the outage. */
+  separated?: readonly NodePair[];
+  /** The nodes in which a thread or the whole process has stood still. */
+  stalledNodes?: readonly number[];
+  /** These nodes have ended, and with them their counts of drops and their pending repeats of statuses. */
+  endedNodes?: readonly number[];
   /** This node has ended without passing on the messages that it had taken. */
   killedNode?: number;
   /** The nodes that others have given up. */
   lostNodes?: readonly number[];
+  /** The node that had the backup of a clean session's will when the fault began, by the will's payload. Only the simulator knows it. */
+  willBackups?: ReadonlyMap<string, number>;
   /** A stop has run out of time, and has left the ends of some sessions to these readers of its record. */
   leavesSessionsTo?: 'other nodes' | 'next start';
   losesCleanWills?: boolean;
@@ -98,11 +109,12 @@ export interface Round extends Effects {
   /** A node has counted a wait that has timed out. */
   hasTimeouts?: boolean;
   readonly awaitsWills?: boolean;
-  readonly hasOldRelease?: boolean;
 }
 
 export interface History {
   readonly queuesQos0: boolean;
+  /** `wills.deviceTopics` names the topics of the devices. */
+  readonly namesStatusTopics: boolean;
   readonly rounds: Round[];
   readonly messages: Message[];
   readonly publishers: Party[];
@@ -115,12 +127,36 @@ export interface History {
 export interface Observation {
   /** The retained payloads by `tenant/topic`. */
   readonly retained: ReadonlyMap<string, string>;
-  /** The drops that all nodes have counted in this round, by reason. */
-  readonly drops: Readonly<Record<string, number>>;
+  /** The drops of this round, by node and by reason. */
+  readonly drops: readonly Readonly<Record<string, number>>[];
 }
 
-export function emptyHistory(queuesQos0: boolean): History {
-  return { queuesQos0, rounds: [], messages: [], publishers: [], devices: [], panels: [], receivers: [] };
+/** Returns the pairs of one of `some` and a different one of `others`. */
+export function pairsOf(some: Iterable<number>, others: readonly number[]): NodePair[] {
+  return [...some].flatMap(one => others.filter(other => other !== one).map(other => [one, other] as const));
+}
+
+/** Adds effects to those that are already known. */
+export function addEffects(known: Effects, effects: Effects): void {
+  Object.assign(known, effects, {
+    separated: [...(known.separated ?? []), ...(effects.separated ?? [])],
+  });
+}
+
+export function emptyHistory({
+  queuesQos0,
+  namesStatusTopics,
+}: Pick<Plan, 'queuesQos0' | 'namesStatusTopics'>): History {
+  return {
+    queuesQos0,
+    namesStatusTopics,
+    rounds: [],
+    messages: [],
+    publishers: [],
+    devices: [],
+    panels: [],
+    receivers: [],
+  };
 }
 
 /** Adds a message. Its index has a fixed width, so that only the word decides how much of a quota it takes. */

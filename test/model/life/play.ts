@@ -6,13 +6,14 @@
  * publish, subscribers come and go, the disk may be slow, and a fleet of devices may reconnect at once
  * (rounds.ts, traffic.ts).
  * Panels share topics for their wills and commands. Then the traffic settles, and the oracle (oracle.ts)
- * judges what the clients have recorded (history.ts).
+ * judges what the clients have recorded (history.ts). It makes no exception but those of allowances.ts.
  *
  * The simulator plays the same rounds, and replays them exactly (sim/traffic/scenarios.ts).
  * Here the seed fixes the plan but not its timing, so a race may need several runs to fail again. No verdict depends on the
  * machine's speed: a missing message is a fault only at the deadline of all tests.
  */
 import type { SeededRandom } from '../../sim/random.js';
+import { formatTally, saveTally } from '../../sim/tally.js';
 import { PERFORM } from './actions.js';
 import { RISING_CLOCK } from './client.js';
 import { Connectors } from './connectors.js';
@@ -22,17 +23,22 @@ import { Records } from './records.js';
 import { END_TOPIC, Rounds } from './rounds.js';
 import { Site } from './site.js';
 
-/** An overloaded machine can make a node miss another in any step. */
-const NODE_LOST = /a host is lost|a link to another node makes no progress/;
 const SESSIONS_LEFT = /the stop (leaves|abandons) some sessions/;
 
-/** Returns the events of the run. Throws an error with the plan, the evidence and `replay` if a guarantee is broken. */
+/** Returns the events and the tally of the run. Throws an error with the plan, the evidence and `replay` if a guarantee is broken. */
 export async function play(plan: Plan, random: SeededRandom, replay: string): Promise<string> {
   const run = new Run(plan, random);
   try {
     await run.start();
     for (const [at, step] of plan.steps.entries()) await run.playStep(step, at);
-    return run.site.events.join('\n');
+    const tally = formatTally({
+      suite: 'life',
+      seeds: 1,
+      rounds: run.rounds.history.rounds.length,
+      uses: run.rounds.uses,
+    });
+    saveTally(tally);
+    return [...run.site.events, tally].join('\n');
   } catch (error) {
     console.error(run.site.logs());
     const parts = [
@@ -48,9 +54,9 @@ export async function play(plan: Plan, random: SeededRandom, replay: string): Pr
 
 class Run {
   readonly site: Site;
+  readonly rounds: Rounds;
   private readonly plan: Plan;
   private readonly random: SeededRandom;
-  private readonly rounds: Rounds;
   private readonly records: Records;
   private readonly connectors: Connectors;
 
@@ -99,8 +105,9 @@ class Run {
     const effects: Effects = {};
     if (SESSIONS_LEFT.test(site.logs()))
       effects.leavesSessionsTo = site.isCluster ? 'other nodes' : 'next start';
-    if (NODE_LOST.test(site.logs())) effects.hasGaps = true;
-    return effects;
+    // An overloaded machine can make a node miss another in any step.
+    const separated = site.separated();
+    return separated.length > 0 ? { ...effects, hasOutage: true, separated } : effects;
   }
 
   async close(): Promise<void> {

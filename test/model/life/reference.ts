@@ -17,6 +17,8 @@ import { Traffic } from './traffic.js';
 const TENANT = 'default';
 /** mosquitto 2.0.11 reorders or holds back the messages that wait because of a lower value. */
 const RECEIVE_MAXIMUM = 0xffff;
+/** mosquitto 2.0.11 discards the will of a persistent session that is taken over, and has no count that shows it. */
+const DROPS = [{ superseded: 1 }];
 
 /**
  * mosquitto publishes a QoS 2 message only at its PUBREL, which MQTT allows. The oracle counts from the
@@ -39,7 +41,7 @@ export async function playOnReference(plan: Plan, random: SeededRandom, target: 
     devices: plan.devices.filter(isOwn).map(withoutQos2).map(withoutCleanDelay),
     panels: plan.panels.filter(isOwn).map(withoutQos2).map(withoutCleanDelay),
   };
-  const history = emptyHistory(plan.queuesQos0);
+  const history = emptyHistory(plan);
   const traffic = new Traffic(
     { ...plan, ...clients },
     {
@@ -54,7 +56,8 @@ export async function playOnReference(plan: Plan, random: SeededRandom, target: 
     history.rounds.push({ beganAt: now() });
     await act();
     await eventually(async () => {
-      const violations = judge(history, { retained: new Map(await readRetained(target, TENANT)), drops: {} });
+      const retained = new Map(await readRetained(target, TENANT));
+      const { violations } = judge(history, { retained, drops: DROPS });
       if (violations.length > 0) throw new Error(describeViolations(violations));
     });
     for (const receiver of history.receivers) receiver.earlierArrivals = receiver.arrivals.splice(0);

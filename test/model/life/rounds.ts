@@ -4,7 +4,15 @@ import type { AnyTarget } from '../../e2e/client/wire.js';
 import { DEADLINE_MS } from '../../e2e/deadline.js';
 import type { SeededRandom } from '../../sim/random.js';
 import { type ClientContext, loginOf } from './client.js';
-import { type Effects, emptyHistory, type History, type Observation, type Round } from './history.js';
+import { addUses, type Uses } from './deviations.js';
+import {
+  addEffects,
+  type Effects,
+  emptyHistory,
+  type History,
+  type Observation,
+  type Round,
+} from './history.js';
 import { isFinal, judge, type Violation } from './oracle.js';
 import { describeFields, type Plan, type Step, type Tenant } from './plan.js';
 import { Traffic } from './traffic.js';
@@ -25,7 +33,7 @@ export const END_TOPIC = 'end';
 export interface Nodes extends Pick<ClientContext, 'clock' | 'route' | 'receiveMaximum'> {
   note(words: string): void;
   setFlushDelay(ms: number): void;
-  /** Returns the counts of drops by `process/reason`. */
+  /** Returns the counts of drops by `node/process/reason`. */
   drops(): Promise<ReadonlyMap<string, number>>;
   /** Returns the number of waits that have timed out. */
   timeouts(): Promise<number>;
@@ -36,6 +44,8 @@ export interface Nodes extends Pick<ClientContext, 'clock' | 'route' | 'receiveM
 export class Rounds {
   readonly history: History;
   readonly traffic: Traffic;
+  /** How often the settled rounds have needed each allowance. */
+  readonly uses: Uses = {};
   private readonly plan: Plan;
   private readonly nodes: Nodes;
   private dropsBefore: ReadonlyMap<string, number> = new Map();
@@ -44,13 +54,13 @@ export class Rounds {
   constructor(plan: Plan, random: SeededRandom, nodes: Nodes) {
     this.plan = plan;
     this.nodes = nodes;
-    this.history = emptyHistory(plan.queuesQos0);
+    this.history = emptyHistory(plan);
     this.traffic = new Traffic(plan, { ...nodes, history: this.history, random });
   }
 
   /** Plays the first round, in which the clients connect. */
   async connect(): Promise<void> {
-    const round = { beganAt: this.nodes.clock.now(), hasOldRelease: this.plan.steps[0]!.hasOldRelease };
+    const round = { beganAt: this.nodes.clock.now() };
     this.history.rounds.push(round);
     this.nodes.note('the clients connect');
     await this.traffic.connect();
@@ -61,8 +71,8 @@ export class Rounds {
   async play(step: Step, act: (round: Round) => Promise<Effects>): Promise<void> {
     const { nodes, traffic } = this;
     const { now, sleep, after } = nodes.clock;
-    const { node, offsetMs, flushMs, awaitsWills, hasOldRelease } = step;
-    const round: Round = { beganAt: now(), awaitsWills, hasOldRelease };
+    const { node, offsetMs, flushMs, awaitsWills } = step;
+    const round: Round = { beganAt: now(), awaitsWills };
     this.history.rounds.push(round);
     await traffic.begin(step);
     nodes.setFlushDelay(flushMs);
@@ -76,7 +86,7 @@ export class Rounds {
       sleep(Math.max(0, -offsetMs)).then(() => traffic.storm(step)),
       sleep(flushMs > 0 ? SLOW_MS_MIN : 0),
     ]).finally(cancel);
-    Object.assign(round, effects);
+    addEffects(round, effects);
     nodes.setFlushDelay(0);
     await Promise.all([sleep(MARGIN_MS), traffic.operatePanels(PANEL_ACTS_MAX.after)]);
     await traffic.end();
@@ -88,7 +98,7 @@ export class Rounds {
     const { nodes, traffic, history } = this;
     const { now, sleep } = nodes.clock;
     await this.quiet();
-    Object.assign(round, await nodes.review());
+    addEffects(round, await nodes.review());
     await traffic.repeatStatuses(round);
     const deadline = now() + DEADLINE_MS;
     for (let pauseMs = QUIET_MS; ; pauseMs = Math.min(2 * pauseMs, 5000)) {
@@ -96,9 +106,11 @@ export class Rounds {
       await this.quiet();
       const observation = await this.observe(node);
       round.hasTimeouts = (await nodes.timeouts()) > this.timeoutsBefore;
-      const violations = judge(history, observation);
-      const summary = `${this.arrivalCount} arrivals; drops: ${describeFields(observation.drops) || 'none'}`;
+      const { violations, uses } = judge(history, observation);
+      const drops = observation.drops.map(counts => describeFields(counts) || 'none').join(', ');
+      const summary = `${this.arrivalCount} arrivals; drops by node: ${drops}`;
       if (violations.length === 0) {
+        addUses(this.uses, uses);
         nodes.note(`settled with ${summary}`);
         break;
       }
@@ -133,10 +145,11 @@ export class Rounds {
         await Promise.all(tenants.map(tenant => readRetained(this.nodes.route(tenant, node)!.target, tenant)))
       ).flat(),
     );
-    const drops: Record<string, number> = {};
+    const drops = this.plan.nodes.map((): Record<string, number> => ({}));
     for (const [key, count] of await this.nodes.drops()) {
-      const [reason, added] = [key.split('/')[1]!, count - (this.dropsBefore.get(key) ?? 0)];
-      if (added > 0) drops[reason] = (drops[reason] ?? 0) + added;
+      const [at, , reason] = key.split('/');
+      const [counts, added] = [drops[Number(at)]!, count - (this.dropsBefore.get(key) ?? 0)];
+      if (added > 0) counts[reason] = (counts[reason] ?? 0) + added;
     }
     return { retained, drops };
   }

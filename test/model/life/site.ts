@@ -17,9 +17,11 @@ import { SlowDisk } from '../../e2e/slow-disk.js';
 import { commandOf, TENTH_RELEASE } from '../../long/old-releases.js';
 import { now } from './client.js';
 import { timeOf } from './evidence.js';
+import { type NodePair, pairsOf } from './history.js';
 import { type Plan, TENANTS, type Tenant } from './plan.js';
 
 export const GROUP = 'gold';
+const NODE_LOST = /a host is lost|a link to another node makes no progress/;
 
 export class Site {
   readonly folder = mkdtempSync(join(tmpdir(), 'shoalmq-site-'));
@@ -40,6 +42,10 @@ export class Site {
   constructor(plan: Plan) {
     this.plan = plan;
     this.isCluster = plan.topology === 'cluster';
+  }
+
+  get nodes(): number[] {
+    return [...this.hosts.keys()];
   }
 
   get hasGroup(): boolean {
@@ -179,13 +185,13 @@ export class Site {
     await expectSessionDictionary(this.hosts);
   }
 
-  /** Returns the counts of drops by `process id/reason`. */
+  /** Returns the counts of drops by `node/process id/reason`. */
   async drops(): Promise<Map<string, number>> {
     const counts = new Map<string, number>();
-    for (const { broker } of this.hosts) {
+    for (const [node, { broker }] of this.hosts.entries()) {
       const { body } = await get(broker.metricsPort, '/metrics');
       for (const [line, value] of body.matchAll(/^shoalmq_(?:link_|limit_)?drops_total\S* (\S+)$/gm)) {
-        const key = `${broker.process!.pid}/${/reason="(\w+)"/.exec(line)?.[1] ?? 'link_congested'}`;
+        const key = `${node}/${broker.process!.pid}/${/reason="(\w+)"/.exec(line)?.[1] ?? 'link_congested'}`;
         counts.set(key, (counts.get(key) ?? 0) + Number(value));
       }
     }
@@ -205,6 +211,15 @@ export class Site {
       broker.process!.pid!,
       lines.reduce((sum, [, count]) => sum + Number(count), 0),
     );
+  }
+
+  /** Returns the pairs of nodes in which one has logged the loss of the other, or of their link. */
+  separated(): NodePair[] {
+    const hasLost = ([one, other]: NodePair) =>
+      this.hosts[one]!.broker.log()
+        .split('\n')
+        .some(line => NODE_LOST.test(line) && line.split(/\W/).includes(this.hosts[other]!.name));
+    return pairsOf(this.nodes, this.nodes).filter(hasLost);
   }
 
   logs(): string {

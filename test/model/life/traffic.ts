@@ -127,10 +127,10 @@ export class Traffic {
   }
 
   /** Repeats each "online" that the broker has refused or was allowed to lose. */
-  async repeatStatuses({ beganAt, hasGaps }: Round): Promise<void> {
+  async repeatStatuses({ beganAt, hasOutage }: Round): Promise<void> {
     for (const device of this.devices) {
       const { sentAt, qos, isRefused } = device.connections.at(-1)!.online!;
-      if (isRefused || (hasGaps && qos === 0 && sentAt > beganAt)) device.announce();
+      if (isRefused || (hasOutage && qos === 0 && sentAt > beganAt)) device.announce();
     }
     await this.answered();
   }

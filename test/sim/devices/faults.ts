@@ -33,6 +33,7 @@ export const stalls: Fault = world => {
       node.label,
       `stalls threads ${some.map(one => threads.indexOf(one))} for ${forMs.toFixed(0)} ms`,
     );
+    world.stalled.add(node.index);
     for (const thread of some) thread.block(forMs);
     time.after(forMs + random.between(0, 1500), stall);
   };

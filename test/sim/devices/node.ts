@@ -207,7 +207,7 @@ export class WholeNode {
     const other = this.world.processes.get(event.host.id)!;
     if (other.node === this.node) return;
     if (event.kind === 'gone') {
-      this.world.givenUp.add(other.node.index);
+      this.world.givenUp.push([this.node.index, other.node.index]);
       this.#numbers.delete(other);
       this.#tellThreads();
       return this.dict.gone(other.id, true);

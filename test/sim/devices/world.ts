@@ -50,8 +50,12 @@ export class DeviceWorld {
   /** All processes that have run, by their ids. */
   readonly processes = new Map<number, WholeNode>();
   readonly settings: NodeSettings;
-  /** The indexes of the nodes that another one has given up. */
-  readonly givenUp = new Set<number>();
+  /** The indexes of a node and of another one that it has given up. */
+  readonly givenUp: [number, number][] = [];
+  /** The indexes of a node and of another one to which a fault has kept it from sending. */
+  readonly blocked: [number, number][] = [];
+  /** The indexes of the nodes that have stood still, wholly or in part. */
+  readonly stalled = new Set<number>();
   isFormed = false;
 
   constructor(seed: number, size: number, delayMs = LAN.delayMs, settings: NodeSettings = {}) {
@@ -160,6 +164,7 @@ export class DeviceWorld {
     const indexes = (some: readonly WholeNode[]) => new Set(some.map(({ node }) => node.index));
     const names = (some: readonly WholeNode[]) => some.map(({ node }) => node.label).join(' ');
     const words = `${names(from)} cannot send to ${names(to)}: ${JSON.stringify(how)}`;
+    for (const one of indexes(from)) for (const other of indexes(to)) this.blocked.push([one, other]);
     return this.network.addRule({ ...how, from: indexes(from), to: indexes(to) }, words);
   }
 
@@ -172,6 +177,7 @@ export class DeviceWorld {
 
   freeze(one: WholeNode): Repair {
     this.note(one.node.label, 'stands still');
+    this.stalled.add(one.node.index);
     one.node.pause();
     return () => {
       this.note(one.node.label, 'continues');

@@ -5,7 +5,7 @@
 import { STATUS_REPEATS } from '../../../src/base/metrics.js';
 import { connect } from '../../e2e/client/client.js';
 import { describeHistory } from '../../model/life/evidence.js';
-import type { Effects } from '../../model/life/history.js';
+import { type Effects, pairsOf } from '../../model/life/history.js';
 import { describeFields, drawPlan, type Plan, type Profile, type Step } from '../../model/life/plan.js';
 import { END_TOPIC, Rounds } from '../../model/life/rounds.js';
 import { drawWorld, formAndSplit } from '../devices/drawn-world.js';
@@ -20,6 +20,7 @@ import {
   stalls,
   tcpOnly,
 } from '../devices/faults.js';
+import type { DeviceWorld } from '../devices/world.js';
 import type { RunSettings } from '../playable.js';
 import { failureOf, type Outcome, outcomeOf } from '../played.js';
 import { SeededRandom } from '../random.js';
@@ -29,15 +30,27 @@ import { SimSite } from './site.js';
 /** Causes a fault, ends it, and returns its effects on the guarantees. */
 type Disturbance = (site: SimSite, step: Step) => Promise<Effects>;
 
-const STALLED: Effects = { closesConnections: true };
-const CUT_OFF: Effects = { hasGaps: true, defersWills: true };
+/** The fault ends before any node gives another up. */
+const delayed = ({ stalled }: DeviceWorld): Effects => ({ hasDelays: true, stalledNodes: [...stalled] });
 
-function lasting(fault: Fault, msMin: number, msMax: number, effects: Effects): Disturbance {
+const cutOff = ({ nodes, blocked, stalled }: DeviceWorld): Effects => ({
+  hasOutage: true,
+  separated: [...blocked, ...pairsOf(stalled, [...nodes.keys()])],
+  stalledNodes: [...stalled],
+  defersWills: true,
+});
+
+function lasting(
+  fault: Fault,
+  msMin: number,
+  msMax: number,
+  effectsOn: (world: DeviceWorld) => Effects,
+): Disturbance {
   return async ({ world, clock }) => {
     const repair = fault(world);
     await clock.sleep(world.random.between(msMin, msMax));
     repair();
-    return effects;
+    return effectsOn(world);
   };
 }
 
@@ -56,14 +69,20 @@ const kill: Disturbance = async ({ world, clock, serving }, { node }) => {
   const restart = world.kill(victim);
   await clock.sleep(world.random.pick([1000, 9000]));
   restart();
-  return { hasGaps: true, endsNode: true, killedNode: node, losesCleanWills: world.size === 1 };
+  return {
+    hasOutage: true,
+    separated: pairsOf([node], [...world.nodes.keys()]),
+    endedNodes: [node],
+    killedNode: node,
+    losesCleanWills: world.size === 1,
+  };
 };
 
 const STALLS = [
-  lasting(freeze, 500, 2500, STALLED),
-  lasting(stalls, 1000, 5000, STALLED),
-  lasting(slowDisk, 2000, 5000, STALLED),
-  lasting(slowDisks, 2000, 5000, STALLED),
+  lasting(freeze, 500, 2500, delayed),
+  lasting(stalls, 1000, 5000, delayed),
+  lasting(slowDisk, 2000, 5000, delayed),
+  lasting(slowDisks, 2000, 5000, delayed),
 ];
 
 interface Scenario {
@@ -88,13 +107,13 @@ export const TRAFFIC_SCENARIOS = [
     name: 'traffic-outages',
     about: 'one node or the majority is frozen until it is given up',
     size: 3,
-    disturbances: [outage, outage, freeze].map(fault => lasting(fault, 8000, 14_000, CUT_OFF)),
+    disturbances: [outage, outage, freeze].map(fault => lasting(fault, 8000, 14_000, cutOff)),
   },
   {
     name: 'traffic-cuts',
     about: 'cuts, one-way cuts, single links and lost TCP',
     size: 3,
-    disturbances: [cut, cut, oneWay, singleLink, tcpOnly].map(fault => lasting(fault, 3000, 14_000, CUT_OFF)),
+    disturbances: [cut, cut, oneWay, singleLink, tcpOnly].map(fault => lasting(fault, 3000, 14_000, cutOff)),
   },
   {
     name: 'traffic-kills',
@@ -149,11 +168,12 @@ export async function playTraffic(
     await rounds.connect();
     for (const step of plan.steps) {
       site.note(describeFields({ ...step, action: undefined }));
-      await rounds.play(step, () =>
-        random
-          .pick(disturbances)(site, step)
-          .finally(() => site.whole()),
-      );
+      await rounds.play(step, async () => {
+        const willBackups = site.willBackups();
+        const effects = await random.pick(disturbances)(site, step);
+        await site.whole();
+        return { ...effects, willBackups };
+      });
     }
   };
   const { history } = rounds;
@@ -163,7 +183,7 @@ export async function playTraffic(
     await world.clock.drive(play());
     const counts = { messages: history.messages.length, repeats: site.count(STATUS_REPEATS) };
     const figures = Object.entries(counts).map(([what, count]) => ({ what, text: String(count) }));
-    return { ...outcomeOf(world.time, figures), rounds: history.rounds.length };
+    return { ...outcomeOf(world.time, figures), rounds: history.rounds.length, uses: rounds.uses };
   } catch (error) {
     return failureOf(world.time, error);
   } finally {

@@ -9,6 +9,7 @@ import type { DeviceWorld } from '../devices/world.js';
 
 /** After a fault, replays and repeats get this long to make a true state false again. */
 const WATCHED_MS = 12_000;
+const WILL_PAYLOAD = /offline \d{7}/;
 
 /** The simulated nodes as the rounds of test/model/life see them. */
 export class SimSite implements Nodes {
@@ -43,11 +44,11 @@ export class SimSite implements Nodes {
 
   async drops(): Promise<Map<string, number>> {
     return new Map(
-      this.world.nodes.flatMap(({ id, counters: { values } }) => [
-        [`${id}/slow_consumer`, values[DROPS + DROP.SLOW_CONSUMER]!],
-        [`${id}/store_unavailable`, values[DROPS + DROP.STORE_UNAVAILABLE]!],
-        [`${id}/superseded`, values[DROPS + DROP.SUPERSEDED]!],
-        [`${id}/link_congested`, values[LINK_DROPS]!],
+      this.world.nodes.flatMap(({ id, node: { index }, counters: { values } }) => [
+        [`${index}/${id}/slow_consumer`, values[DROPS + DROP.SLOW_CONSUMER]!],
+        [`${index}/${id}/store_unavailable`, values[DROPS + DROP.STORE_UNAVAILABLE]!],
+        [`${index}/${id}/superseded`, values[DROPS + DROP.SUPERSEDED]!],
+        [`${index}/${id}/link_congested`, values[LINK_DROPS]!],
       ]),
     );
   }
@@ -73,8 +74,20 @@ export class SimSite implements Nodes {
 
   async review(): Promise<Effects> {
     await this.clock.sleep(this.#watchedUntilMs - this.clock.now());
-    const lostNodes = [...this.world.givenUp];
-    this.world.givenUp.clear();
-    return lostNodes.length > 0 ? { hasGaps: true, lostNodes } : {};
+    const separated = this.world.givenUp.splice(0);
+    const lostNodes = [...new Set(separated.map(([, lost]) => lost))];
+    return separated.length > 0 ? { hasOutage: true, separated, lostNodes } : {};
+  }
+
+  /** Returns the node that has the backup of each clean session's will, by the will's payload. */
+  willBackups(): Map<string, number> {
+    const { nodes, processes } = this.world;
+    // biome-ignore lint/complexity/useLiteralKeys: the field is private, and no client can learn the backup
+    const wills = nodes.flatMap(({ dict }) => [...(dict['wills']?.all.values() ?? [])]);
+    return new Map(
+      wills.flatMap(({ message, backup }) =>
+        backup ? [[WILL_PAYLOAD.exec(message)![0], processes.get(backup.host)!.node.index]] : [],
+      ),
+    );
   }
 }

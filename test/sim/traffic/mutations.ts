@@ -2,8 +2,47 @@ import { edit, type Mutation } from '../mutation.js';
 
 const STATUSES = 'src/mqtt/status/statuses';
 
-/** Mutants of the repair of statuses. */
+/** Mutants that lose, repeat and reorder ordinary messages, and mutants of the repair of statuses. */
 export const MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'death-loses-local-message',
+    about:
+      'while one of three nodes is dead, the others deliver no unretained message to their own subscribers',
+    scenario: 'traffic-kills',
+    edits: [
+      edit(
+        'src/mqtt/dispatch/dispatcher',
+        'this.toThisNode(publication, topic, source); if (hosts.length > 0',
+        `if (hosts.length !== 1 || publication.retain || publication.kind.isWill) this.toThisNode(publication, topic, source);
+         if (hosts.length > 0`,
+      ),
+    ],
+  },
+  {
+    name: 'late-reply-repeats-message',
+    about: 'an unretained message is sent again to a node that is only late with its reply',
+    scenario: 'traffic-stalls',
+    edits: [
+      edit(
+        'src/mqtt/dispatch/egress',
+        'this.expired += publication.count; this.source.settle(publication);',
+        `if (publication.retain) this.source.settle(publication);
+         else this.egress.onLost(publication, this.source, this.target);`,
+      ),
+    ],
+  },
+  {
+    name: 'queue-reorders-messages',
+    about: 'the first unretained message in the queue of a clean session moves behind each new one',
+    scenario: 'traffic-node',
+    edits: [
+      edit(
+        'src/mqtt/delivery/memory-queue',
+        'waiting.push(queued);',
+        'waiting.push(queued); if (!waiting.at(0)!.publication.retain) waiting.push(waiting.shift());',
+      ),
+    ],
+  },
   {
     name: 'stored-will-follows-online',
     about: 'the last status of a persistent subscriber is not compared with the store',

@@ -8,7 +8,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       edit(
         'src/mqtt/dispatch/retains',
-        'isDeviceTopic: this.isDeviceTopic(topic.name)',
+        'isDeviceTopic: this.isDeviceTopic(topic!.name)',
         'isDeviceTopic: true',
       ),
     ],

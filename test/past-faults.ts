@@ -23,6 +23,12 @@ export interface Fault {
 
 const OF_PRODUCT: readonly Fault[] = [
   {
+    about: "a shared group's copy from another node looked newer than the same retained message",
+    file: 'test/sim/devices/retained-races.test',
+    test: 'has just got for a shared group',
+    edits: [edit('src/mqtt/dispatch/egress', '0 || retain)', '0 || (retain && offer === null))')],
+  },
+  {
     about: 'a takeover discarded the messages of a waiting client',
     file: 'test/mqtt/server/read-ahead.test',
     test: 'returns while its DISCONNECT is kept',

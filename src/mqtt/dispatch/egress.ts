@@ -372,9 +372,9 @@ function stampOf(
   { qos, retain, topic, publishedAtMs, expirySeconds }: Publication,
   offer: Offer | null,
 ): number {
-  if (expirySeconds > 0) return publishedAtMs;
+  if (expirySeconds > 0 || retain) return publishedAtMs;
   const isQueued = topic!.receivers.spans !== null && (qos > 0 || topic!.tenant.queuesQos0);
-  return offer === null && (retain || isQueued) ? publishedAtMs : 0;
+  return offer === null && isQueued ? publishedAtMs : 0;
 }
 
 /** Awaits another node's reply that its connected sessions have the messages of one frame. */

@@ -342,8 +342,8 @@ export class ProposalQueue<Call = number> {
    * repeated then. If an earlier batch or a response was lost, the answer to it shows the gap.
    */
   private reproposeDue(): void {
-    const isProbe = !this.isRejected && this.inFlightBytes > 2 * IN_FLIGHT_BYTES_MIN;
-    this.repropose(isProbe);
+    const hasGap = this.isRejected || this.inFlight.at(-1)!.isApplied;
+    this.repropose(!hasGap && this.inFlightBytes > 2 * IN_FLIGHT_BYTES_MIN);
   }
 
   private repropose(isProbe = false): void {

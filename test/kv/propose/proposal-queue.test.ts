@@ -382,6 +382,15 @@ describe('a proposal queue with a slow range', () => {
     expect(range.inFlight()).toBe(32);
   });
 
+  it('keeps repeating the batches before one that is known to be applied', () => {
+    const range = slowRange();
+    range.submit(4);
+    range.queue.outcome(4, OUTCOME.DONE_BEFORE, new Uint8Array(), 0, 0);
+    range.wait(100);
+    range.wait(2000);
+    expect(range.sent).toEqual([1, 2, 3, 4, 1, 2, 3, 1, 2, 3]);
+  });
+
   it('repeats only its last batch after a silence, and all of them as soon as the answer shows a gap', () => {
     const range = slowRange();
     range.submit(4);

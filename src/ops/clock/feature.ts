@@ -2,9 +2,11 @@
  * Reports how far the date is from cluster time (base/dates.ts), and compares the time with all other nodes when an mqtt
  * thread cannot wait for gossip (mqtt/dispatch/overtaken-writes.ts).
  */
+
 import { z } from 'zod';
 import { TIME_MAX_MS } from '../../base/common-time.js';
 import { duration } from '../../base/duration.js';
+import { ORDER_SKEW_MS } from '../../contract/fence.js';
 import { LARGE_OFFSET_MS, type NodeClock } from '../../control/clock.js';
 import { type FeatureContext, feature } from '../../control/control.js';
 import { type Finding, note } from '../../control/finding.js';
@@ -14,6 +16,7 @@ import { COMPARE_TIME, TIME_COMPARED } from './thread.js';
 
 /** A publisher waits for the comparison, so a silent node may delay it only this long. */
 const COMPARISON_MS_MAX = 1_000;
+const QUESTIONS_MAX = 10;
 /** The offset stays for good and does no harm, so the status mentions it only this long after it has changed. */
 const NOTE_MS = 3_600_000;
 
@@ -21,21 +24,29 @@ const timeMs = z.int().min(0).max(TIME_MAX_MS);
 
 export const clockFeature = feature({
   name: 'clock',
-  start({ nodes, threads, time }) {
+  start({ env, nodes, threads, time }) {
     const { tell } = nodes.serve('clock', {
       tell: nodeRequest({
         request: NOTHING,
         response: z.object({ sinceMs: timeMs, nowMs: timeMs }),
         handle: () => time.tell(),
-        deadlineMs: COMPARISON_MS_MAX,
       }),
     });
+    /** An answer is too early by its delay, which only hides a lag. So the question is repeated until one comes promptly. */
+    const compareWith = async (host: number): Promise<void> => {
+      const endMs = env.clock.monotonicMs() + COMPARISON_MS_MAX;
+      for (let questions = 0; questions < QUESTIONS_MAX; questions++) {
+        const askedMs = env.clock.monotonicMs();
+        if (askedMs >= endMs) return;
+        const deadlineMs = Math.ceil(endMs - askedMs);
+        const { responses } = await tell.requestAll({}, { among: ({ id }) => id === host, deadlineMs });
+        const [response] = responses;
+        if (response === undefined || response.isSelf) return;
+        time.hear(response.value);
+        if (env.clock.monotonicMs() - askedMs <= ORDER_SKEW_MS) return;
+      }
+    };
     threads.onReport(COMPARE_TIME, async (_, thread) => {
-      // Each answer counts as soon as it arrives, because it ages while it waits for the others.
-      const compareWith = async (host: number) => {
-        const { responses } = await tell.requestAll({}, { among: ({ id }) => id === host });
-        for (const { value, isSelf } of responses) if (!isSelf) time.hear(value);
-      };
       await Promise.all(nodes.members().map(({ id }) => compareWith(id)));
       threads.send(thread, TIME_COMPARED, time.steps);
     });

@@ -48,6 +48,11 @@ export class Disconnector {
   /** Clean subscribers that connected before this wall-clock time may have missed messages. */
   private gapEndMs = 0;
   private redirectsPublishers = false;
+  /**
+   * False while the walk repeats only for publishers. `abandoned` can be a second old, and a subscriber that is disconnected in
+   * each tick can miss the repeat of a status.
+   */
+  private checksSubscribers = false;
   /** The session at which the walk continues, or undefined if there is no walk. */
   private cursor: ClientKey | undefined;
   private clientsPerTick = 0;
@@ -59,7 +64,9 @@ export class Disconnector {
   /** Sets the stored sessions whose clients must be disconnected. Clients that are no longer in this set stay connected. */
   abandon(spansByStore: ReadonlyMap<number, readonly KeySpan[]>): void {
     this.abandoned = spansByStore;
-    if (spansByStore.size > 0) this.begin();
+    if (spansByStore.size === 0) return;
+    this.checksSubscribers = true;
+    this.begin();
   }
 
   /** While this is on, the walk repeats, and disconnects the publishers whose messages are not stored. */
@@ -72,6 +79,7 @@ export class Disconnector {
   reportGap(endedAgoMs: number): void {
     const { shard } = this.context;
     shard.turns.readWallClock();
+    this.checksSubscribers = true;
     this.gapEndMs = shard.turns.wallMs() - endedAgoMs;
     this.begin();
   }
@@ -101,13 +109,15 @@ export class Disconnector {
     for (const [session, cause] of chosen) this.disconnect(session, cause);
     if (this.cursor !== undefined) return shard.turns.atNextTick(this.step);
     this.gapEndMs = 0;
+    this.checksSubscribers = false;
     if (this.redirectsPublishers) this.begin();
   };
 
   private causeFor(session: Session): Cause | undefined {
     // A client inside this process has no other node to go to.
     if (session.connection.isInternal) return undefined;
-    if (this.isUnservedSubscriber(session)) return session.storedQueue === null ? GAP : UNREACHED_SESSION;
+    if (this.checksSubscribers && this.isUnservedSubscriber(session))
+      return session.storedQueue === null ? GAP : UNREACHED_SESSION;
     return this.redirectsPublishers && this.isUnservedPublisher(session) ? UNREACHED_MESSAGE : undefined;
   }
 

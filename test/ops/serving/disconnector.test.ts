@@ -67,3 +67,18 @@ it('disconnects the publishers whose messages wait for the store, while another 
   broker.release(broker.storePeer);
   broker.pump();
 });
+
+it('does not disconnect a returning subscriber in each tick of the walk for publishers', () => {
+  const { broker, subscriber, disconnector } = open();
+  const abandoned = new Map([[broker.storePeer, [ALL_SESSIONS]]]);
+  const first = subscriber('a', 1, 60);
+  disconnector.abandon(abandoned);
+  disconnector.redirectPublishers(true);
+  broker.advance(100);
+  const second = subscriber('a', 1, 60);
+  broker.advance(900);
+  expect([first.closed, second.closed]).toEqual([true, false]);
+  disconnector.abandon(abandoned);
+  broker.advance(100);
+  expect(second.closed).toBe(true);
+});

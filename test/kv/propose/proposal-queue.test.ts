@@ -364,7 +364,9 @@ describe('a proposal queue with a slow range', () => {
 
   it('keeps only a moment of its work in flight, and all of it again once the range is fast', () => {
     const range = slowRange();
-    range.submit(200);
+    range.submit(300);
+    expect(range.inFlight()).toBe(3);
+    range.apply(40, 1);
     expect(range.inFlight()).toBe(32);
     range.apply(80, 100);
     expect(range.inFlight()).toBeLessThanOrEqual(4);
@@ -375,29 +377,30 @@ describe('a proposal queue with a slow range', () => {
   it('does not take the distance of a leader for overload', () => {
     const range = slowRange();
     range.submit(200);
-    for (let round = 0; round < 4; round++) {
-      range.apply(1, 700);
-      range.apply(31, 0);
+    for (let round = 0; round < 5; round++) {
+      const batches = range.inFlight();
+      range.apply(1, 400);
+      range.apply(batches - 1, 0);
     }
     expect(range.inFlight()).toBe(32);
   });
 
   it('keeps repeating the batches before one that is known to be applied', () => {
     const range = slowRange();
-    range.submit(4);
-    range.queue.outcome(4, OUTCOME.DONE_BEFORE, new Uint8Array(), 0, 0);
+    range.submit(3);
+    range.queue.outcome(3, OUTCOME.DONE_BEFORE, new Uint8Array(), 0, 0);
     range.wait(100);
     range.wait(2000);
-    expect(range.sent).toEqual([1, 2, 3, 4, 1, 2, 3, 1, 2, 3]);
+    expect(range.sent).toEqual([1, 2, 3, 1, 2, 1, 2]);
   });
 
   it('repeats only its last batch after a silence, and all of them as soon as the answer shows a gap', () => {
     const range = slowRange();
-    range.submit(4);
+    range.submit(3);
     range.wait(1000);
-    expect(range.sent.splice(0)).toEqual([1, 2, 3, 4, 4]);
-    range.queue.outcome(4, OUTCOME.EARLY, new Uint8Array(), 0, 0);
+    expect(range.sent.splice(0)).toEqual([1, 2, 3, 3]);
+    range.queue.outcome(3, OUTCOME.EARLY, new Uint8Array(), 0, 0);
     range.wait(0);
-    expect(range.sent).toEqual([1, 2, 3, 4]);
+    expect(range.sent).toEqual([1, 2, 3]);
   });
 });

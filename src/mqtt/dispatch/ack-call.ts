@@ -113,3 +113,9 @@ export abstract class AckCall implements Call {
     this.send();
   }
 }
+
+/** Returns the tenant of the message that waits for this call, if one does. */
+export function waitingTenantOf(call: Call): Tenant | undefined {
+  const waiting = call.inner ?? call;
+  return waiting instanceof AckCall ? waiting.tenant : undefined;
+}

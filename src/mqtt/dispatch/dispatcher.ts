@@ -13,7 +13,7 @@ import type { TopicGroup } from '../message/topic-group.js';
 import { STORE_LOSS } from '../peers/store-loss.js';
 import type { StorePeers } from '../peers/thread-peers.js';
 import type { Router } from '../routing/router.js';
-import { AckCall } from './ack-call.js';
+import { waitingTenantOf } from './ack-call.js';
 import { deliver, deliverBurst } from './deliver.js';
 import type { DropLog } from './drop-log.js';
 import type { Egress } from './egress.js';
@@ -221,8 +221,9 @@ export class Dispatcher {
   onTenantsMoved(places: StorePeers): void {
     const { caller, stores } = this.router;
     for (const store of this.router.moveTenants(places)) {
-      const hasMoved = (tenant: Tenant) => !stores.isOfTenant(store, tenant) && tenant.retainStore !== store;
-      caller.giveUp(store, (_, call) => call instanceof AckCall && hasMoved(call.tenant), STORE_LOSS.MOVED);
+      const hasMoved = (tenant: Tenant | undefined) =>
+        tenant !== undefined && !stores.isOfTenant(store, tenant) && tenant.retainStore !== store;
+      caller.giveUp(store, (_, call) => hasMoved(waitingTenantOf(call)), STORE_LOSS.MOVED);
     }
   }
 }

@@ -76,7 +76,7 @@ export class OvertakenWrites {
 
   onTimeCompared(steps: readonly TimeStep[]): void {
     for (const write of this.compared.splice(0)) {
-      const { publication, key, call } = write;
+      const { publication, key, inner: call } = write;
       const isNewest = this.newest.get(key) === write;
       const lagMs = isNewest ? lagAt(publication!.publishedAtMs, steps) : 0;
       if (isNewest) this.newest.delete(key);
@@ -93,7 +93,7 @@ export class OvertakenWrites {
 
 class Write implements Call {
   private readonly writes: OvertakenWrites;
-  readonly call: Call;
+  readonly inner: Call;
   /** Null if the message is not to be sent again. */
   readonly publication: Publication | null;
   readonly key: string;
@@ -102,18 +102,18 @@ class Write implements Call {
 
   constructor(writes: OvertakenWrites, call: Call, publication: Publication | null, key: string) {
     this.writes = writes;
-    this.call = call;
+    this.inner = call;
     this.publication = publication;
     this.key = key;
   }
 
   onReply(status: Status, body: ByteReader): void {
     if (status === STATUS.OK) this.overtaken = peekOvertaken(body);
-    if (!this.writes.onEnd(this)) this.call.onReply(status, body);
+    if (!this.writes.onEnd(this)) this.inner.onReply(status, body);
   }
 
   onLost(reason: StoreLoss): void {
     this.writes.onEnd(this);
-    this.call.onLost(reason);
+    this.inner.onLost(reason);
   }
 }

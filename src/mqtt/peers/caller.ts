@@ -22,6 +22,8 @@ export interface Wire {
 export interface Call {
   /** True if the request has a bound of its own, so that no client must wait for a slot behind it. */
   readonly isUnlimited?: boolean;
+  /** The call to which this one passes the outcome, if it only observes the request. */
+  readonly inner?: Call;
   /** `status` is a STATUS. `body` is positioned after it, and is valid during the call only. */
   onReply(status: Status, body: ByteReader): void;
   /**

@@ -1,5 +1,5 @@
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
-import { AckCall } from '../dispatch/ack-call.js';
+import { waitingTenantOf } from '../dispatch/ack-call.js';
 import type { Tenant } from '../message/tenant.js';
 import type { Router } from '../routing/router.js';
 
@@ -20,6 +20,9 @@ export function findIdleTenants(router: Router, isNeeded: (tenant: Tenant) => bo
   }
   // A message that waits for a store must learn of a move of its tenant.
   if (idle.size > 0)
-    for (const call of router.caller.pending) if (call instanceof AckCall) idle.delete(call.tenant);
+    for (const call of router.caller.pending) {
+      const tenant = waitingTenantOf(call);
+      if (tenant !== undefined) idle.delete(tenant);
+    }
   return idle;
 }

@@ -417,6 +417,20 @@ describe('the state of a tenant', () => {
     broker.release(broker.storePeer);
   });
 
+  it('gives up a retained message that waits for its previous store when it moves', () => {
+    start();
+    const client = broker.connect({ shard: 0 });
+    const { caller } = broker.shards[0];
+    broker.hold(broker.storePeer);
+    client.sendPublish('t', 'kept', { qos: 1, retain: true });
+    broker.pump();
+    expect(caller.waitingCount).toBeGreaterThan(0);
+    broker.shards[0].onTenantsMoved(new Map([['acme', broker.storePeer + 1]]));
+    expect(caller.waitingCount).toBe(0);
+    broker.shards[0].onTenantsMoved(new Map());
+    broker.release(broker.storePeer);
+  });
+
   it('gets no retained will while it is deleted', () => {
     start();
     const will = {

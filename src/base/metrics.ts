@@ -366,7 +366,7 @@ export const DISK_READ_SECONDS = counter(
 export const STORE_FAILURES = counter('store_failures_total', 'Write transactions that failed.');
 export const STORE_FULL = gauge(
   'store_full',
-  '1 while the disk is full and nothing more is stored, otherwise 0.',
+  'Is 1 while the disk is full and nothing more is stored, and otherwise 0.',
 );
 export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file.');
 export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Bytes of the data file that hold no data.');
@@ -494,7 +494,7 @@ export const WEBHOOK_PENDING_BYTES = gauge(
   'Bytes of events that wait for the webhook.',
 );
 /** The order is that of `ALARM_NAMES` in ops/monitor/alarms.ts. */
-export const ALARMS = gauge('alarms', '1 while the named alarm is raised on this node, otherwise 0.', {
+export const ALARMS = gauge('alarms', 'Is 1 while the named alarm is raised on this node, and otherwise 0.', {
   name: 'name',
   values: [
     'disk',

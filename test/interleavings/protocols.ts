@@ -296,10 +296,15 @@ export const SUBJECTS: readonly Subject[] = [
 
 /** These files share memory, but no outcome that matters depends on the order of their accesses. */
 export const WITHOUT_PROTOCOL: Readonly<Record<string, string>> = {
+  'src/base/io/file-access.ts':
+    'each word is a plain mutex that guards no shared data, so a fault only lets two reads overlap',
+  'src/base/io/process-memory.ts': 'it only allocates the memory',
   'src/base/io/steady-clock.ts': 'the origin of time is one number, of which any recent value is valid',
   'src/base/metrics.ts': 'each counter has one writer, and readers only report it',
   'src/inbox/backlog/backlog-usage.ts':
     'each word has one writer, and the sums are estimates that are renewed periodically',
+  'src/node/process/log-output.ts':
+    'a mutex guards all writes to the buffer, and log-output.test.ts runs it with real threads',
   'src/node/process/memory-watch.ts':
     'each size has one writer, and the sums are estimates; a race for the highest pressure affects only one report of a metric',
   'src/store/shared-slack.ts':

@@ -43,6 +43,7 @@ const READ_ONLY_BYTES_MAX = 256 * 1024 * 1024;
  *   logged-file.ts    the data file, its buffers and its log, and why they survive a crash
  *   write-policy.ts   when changes reach the data file
  *   log-segments.ts   short-lived values, which stay in the log
+ *   read-ahead.ts     reads of pages that the page cache lacks
  *   long-keys.ts      keys that are too long for LMDB
  *
  * Keys below KEY_FIRST_BYTE_MIN belong to format.ts, data-file.ts and long-keys.ts.

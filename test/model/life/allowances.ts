@@ -20,7 +20,6 @@ import {
   isStoredFor,
   isWill,
   isWillOfLostNode,
-  keyOf,
   laterConnections,
   orderOfSender,
   publishedAt,
@@ -286,30 +285,6 @@ export const ALLOWANCES: readonly Allowance[] = [
       return scene.with({ hasTimeouts: !but('no wait has timed out') });
     },
   },
-  {
-    name: 'stored-last',
-    manual: [['guarantees.md#retained-messages', 'A topic retains the message that was stored last.']],
-    excuses: {
-      retained: ({ history, round, message, kept }) =>
-        rootOf(message) === 'shared' &&
-        kept &&
-        !isStatus(kept) &&
-        !isCalm(round) &&
-        history.messages
-          .filter(one => one.retain && !isStatus(one) && keyOf(one) === keyOf(kept))
-          .some(one => one.sentAt < (kept.acceptedAt ?? Infinity) && !isBefore(history, one, message)),
-    },
-    counterTest: but => {
-      const scene = new Scene();
-      const older = scene.send(SHARED);
-      const newer = scene.receive(older).wait().sendOther(SHARED, but('the newer message is a status'));
-      if (!but('the older message was acknowledged first')) older.acceptedAt = 1000;
-      return scene
-        .receive(newer)
-        .retain(older)
-        .with({ hasDelays: !but('nothing was slow') });
-    },
-  },
 
   // -- Missing and false wills ---------------------------------------------------------------------------------
   {
@@ -516,24 +491,6 @@ export const ALLOWANCES: readonly Allowance[] = [
 
   // -- Statuses ------------------------------------------------------------------------------------------------
   {
-    name: 'status-dies-with-node',
-    manual: [
-      ['races.md#statuses', 'A node that has restarted has forgotten these statuses, and sends none.'],
-    ],
-    excuses: {
-      missedStatus: it =>
-        isLive(it) &&
-        it.message.connection.node === it.round.killedNode &&
-        it.message.connection.end === 'cut',
-    },
-    counterTest: but => {
-      const scene = new Scene({ node: 2 }, { isPersistent: but('the subscriber has a stored queue') });
-      const { will, online } = scene.announce();
-      scene.receive(online).end('cut').see(will).retain(will);
-      return scene.with(but('the node has kept running') ? lossOf(2) : killOf(2));
-    },
-  },
-  {
     name: 'no-repeat-for-ended-connection',
     manual: [
       [
@@ -603,23 +560,6 @@ export const ALLOWANCES: readonly Allowance[] = [
         .receive(command)
         .retain(will)
         .with(lossOf(but('another node was given up') ? 1 : 0));
-    },
-  },
-  {
-    name: 'message-behind-own-will',
-    manual: [
-      [
-        'races.md#statuses',
-        'A stalled node notices this late, and also assigns late times to the messages that are waiting in its sockets',
-      ],
-    ],
-    excuses: { retained: ({ history, message, kept }) => kept && followsOwnWill(history, kept, message) },
-    counterTest: but => {
-      const scene = new Scene();
-      const [will, command] = [scene.share(), scene.send(SHARED)];
-      if (but('the message was delivered before the will')) scene.see(command);
-      scene.end('broker').receive(will, command).retain(command);
-      return scene.with(lossOf(but('another node was given up') ? 1 : 0));
     },
   },
 
@@ -1007,39 +947,6 @@ export const ALLOWANCES: readonly Allowance[] = [
       return scene.receive(second, second, first).with({ hasTimeouts: !but('no wait has timed out') });
     },
   },
-  {
-    name: 'resent-status-behind-its-repeat',
-    manual: [
-      [
-        'races.md#statuses',
-        "A subscriber with a persistent session can then receive the status twice: once as the broker's repeat, and once because the publisher resends the unacknowledged original.",
-      ],
-    ],
-    excuses: {
-      twice: ({ history, round, message, previous, before }) => {
-        if (!message.isResent || !isStatus(message) || !round.hasOutage) return false;
-        // The only earlier copy has followed another retained message, so it can have been a repeat.
-        const since = before.filter(({ at }) => message.sentAt < at && at <= previous.at);
-        const earlier = messagesOf(history, since);
-        return earlier.indexOf(message) === earlier.length - 1 && earlier.at(-2)?.retain;
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({ qos: 2 });
-      const older = scene.sendOther(SHARED);
-      const isEarly = but('no late message has come');
-      if (isEarly) scene.receive(older);
-      scene.leaveWill(SHARED);
-      const status = scene.send(SHARED);
-      if (!isEarly) scene.receive(older);
-      if (but('a third copy comes')) scene.receive(status);
-      return scene
-        .resend(status)
-        .receive(status, status)
-        .retain(status)
-        .with({ hasOutage: !but('there was no outage') });
-    },
-  },
 
   // -- Order ---------------------------------------------------------------------------------------------------
   {
@@ -1061,57 +968,6 @@ export const ALLOWANCES: readonly Allowance[] = [
       const first = scene.send();
       if (!but('both have one connection')) scene.reconnect();
       return scene.receive(scene.send(), first).with({ hasTimeouts: !but('no wait has timed out') });
-    },
-  },
-  {
-    name: 'resent-after-missed-attempt',
-    manual: [
-      [
-        'races.md#acknowledgements-and-counts',
-        'Subscribers that missed it the first time can receive it out of order, after later messages.',
-      ],
-    ],
-    excuses: {
-      order: it => {
-        const { receiver, message, at } = it;
-        const connection = isLive(it) ? connectionAt(receiver, at) : receiver.connections[0]!;
-        const wasAbsent = message.sentAt < connection.readyAt!;
-        return (
-          message.isResent && (wasAbsent || hasSmallQueue(it) || (isLive(it) && crossesCut(it, connection)))
-        );
-      },
-    },
-    counterTest: but => {
-      const scene = new Scene({}, { node: 1, isPersistent: but('the messages are stored') });
-      const [first, second] = [scene.send(), scene.send()];
-      if (!but('the older message was sent once')) scene.resend(first);
-      return scene.receive(second, first).with(cutBetween(0, but('another link was cut') ? 2 : 1));
-    },
-  },
-  {
-    name: 'resent-after-lost-refusal',
-    manual: [
-      [
-        'races.md#acknowledgements-and-counts',
-        'Subscribers that missed it the first time can receive it out of order, after later messages.',
-      ],
-    ],
-    excuses: {
-      order: ({ round, message, newer }) =>
-        round.hasOutage &&
-        message.isResent &&
-        newer.isResent &&
-        message.from.version === 5 &&
-        message.qos === 1,
-    },
-    counterTest: but => {
-      const scene = new Scene({
-        version: but('the publisher has MQTT 3') ? 4 : 5,
-        qos: but('it has QoS 2') ? 2 : 1,
-      });
-      const [first, second] = [scene.send(), scene.send()];
-      scene.resend(...(but('the newer message was acknowledged') ? [first] : [first, second]));
-      return scene.receive(second, first).with({ hasOutage: !but('there was no outage') });
     },
   },
   {
@@ -1276,15 +1132,6 @@ function hasLostBackup({ round, message: { connection, payload } }: Case<'noEffe
 /** A node that is lost just after a will cannot report it as done, so the will becomes due once more, behind `other`. */
 function isDueAgain(history: History, will: Message, other: Message): boolean {
   return isWillOfLostNode(history, will) && orderOfSender(will, other) === undefined;
-}
-
-/** A node that was given up reads its sockets only after another one has published their wills. */
-function followsOwnWill(
-  history: History,
-  { connection, seenAt = Infinity }: Message,
-  will: Message,
-): boolean {
-  return connection === will.connection && isWillOfLostNode(history, will) && seenAt > will.seenAt!;
 }
 
 function messagesOf(history: History, arrivals: readonly Arrival[]): Message[] {

@@ -213,6 +213,18 @@ export const RELEASES: readonly Release[] = [
       'e2e/requests',
       'e2e/stale-retained',
     ],
-    exceptions: [NEW_ROUTES],
+    exceptions: [
+      NEW_ROUTES,
+      {
+        file: 'e2e/past-messages.ts',
+        was: '  await broker.stop();',
+        is: `  await broker.stop();
+          if (behindMs === 100 * DAY_MS)
+            for (const name of ['ranges', 'ranges-made'])
+              (await import('node:fs')).rmSync(join(broker.dataDir, 'data', name), { recursive: true });`,
+        reason:
+          'The test sets the time back by editing a file of the node. The time of a store no longer goes back, so it begins without one.',
+      },
+    ],
   },
 ];

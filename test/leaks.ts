@@ -62,4 +62,4 @@ afterAll(async () => {
     await new Promise(resolve => setTimeout(resolve, LOOK_MS));
   process.off('worker', watch);
   expect(beyond(before), 'left behind by this suite').toEqual({});
-}, 2 * TIMEOUT_MS);
+});

@@ -182,6 +182,8 @@ describe('a node on a degraded host', { tags: 'smoke' }, () => {
       probes.add(empty);
       await probes.untilFailing(empty);
       await probes.untilReported([empty], 'red');
+      // By default, a node founds a cluster of its own after a minute.
+      await sleep(55_000);
       expect((await get(empty.broker.metricsPort, '/readyz')).status).toBe(503);
       outage.set(false);
       await probes.finish();

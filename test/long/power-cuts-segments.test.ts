@@ -206,7 +206,7 @@ describe.skipIf(lacksProc() || lacksProgram('cc'))(
       expect(await lossOf(events, cases(100))).toBe(0);
     });
 
-    it('has all that was acknowledged while segments are created in pieces', async () => {
+    it('has all that was acknowledged while segments are created in pieces', SMOKE, async () => {
       expect(await lossOf(await record('flush', WRITE_BACK_VERSION, SLOW_DISK), cases(100))).toBe(0);
     });
 

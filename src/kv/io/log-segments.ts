@@ -71,6 +71,17 @@ export class LogSegments {
     return log;
   }
 
+  /** Writes pieces of the next file for a moment. Returns false if the disk is too slow to complete it now. */
+  completeSpare(bytes: number): boolean {
+    const untilMs = performance.now() + SLOW_CREATION_MS / 2;
+    for (;;) {
+      this.fillSpare(bytes);
+      if (this.spare?.takesRecords !== false) return true;
+      this.isDiskSlow ||= performance.now() >= untilMs;
+      if (this.isDiskSlow) return false;
+    }
+  }
+
   /** True if `fillSpare` has work. */
   get wantsSpare(): boolean {
     return this.isDiskSlow && this.spare?.takesRecords !== true;

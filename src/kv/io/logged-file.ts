@@ -66,6 +66,8 @@ export class LoggedFile {
   /** Rises whenever the buffer is committed or frozen. */
   bufferNumber = 0;
   waitedMs = 0;
+  /** Holds the file of a plain log's first segment while that is being written. */
+  private comingSegments: LogSegments | undefined;
   /** The closed extents, the oldest first, or undefined unless the log is stepped. */
   private closed: readonly Extent[] | undefined;
   /** The number of closed extents that the write-back makes obsolete. */
@@ -269,7 +271,7 @@ export class LoggedFile {
    */
   nextSegment(buffer: BufferAction): boolean {
     const log = this.log!;
-    const segments = this.segments ?? new LogSegments(this.path, log.id).add(log);
+    const segments = this.segments ?? this.takeComingSegments().add(log);
     const closed = [...(this.closed ?? []), log.extent];
     const freed = this.segmentToFree(segments, closed);
     const next = freed?.isReusable ? freed : segments.create(LOG_BYTES);
@@ -297,8 +299,21 @@ export class LoggedFile {
 
   /** Writes a piece of the next segment's file, if the disk is too slow to create that at once. */
   prepareSegment(): void {
-    const { segments } = this;
+    const segments = this.segments ?? this.comingSegments;
     if (segments?.wantsSpare) this.timed(() => segments.fillSpare(LOG_BYTES));
+  }
+
+  /** Writes the file of a plain log's first segment. Returns false if the disk is so slow that the log should stay plain for now. */
+  prepareFirstSegment(): boolean {
+    if (this.segments !== undefined) return true;
+    this.comingSegments ??= new LogSegments(this.path, this.log!.id);
+    return this.comingSegments.completeSpare(LOG_BYTES);
+  }
+
+  private takeComingSegments(): LogSegments {
+    const segments = this.comingSegments ?? new LogSegments(this.path, this.log!.id);
+    this.comingSegments = undefined;
+    return segments;
   }
 
   /** Returns the oldest segment that no replay reads, if no key points into it or there are enough segments. */
@@ -370,7 +385,8 @@ export class LoggedFile {
 
   private closeLog(): void {
     (this.segments ?? this.log)?.close();
-    this.log = this.segments = undefined;
+    this.comingSegments?.close();
+    this.log = this.segments = this.comingSegments = undefined;
   }
 
   private deleteLog(): void {

@@ -145,7 +145,8 @@ export class WritePolicy {
     }
     if (this.isWindingDown) this.takeLastSteps();
     else this.takeDueSteps();
-    if (data.segments !== undefined && data.log!.takesRecords) this.makeRoom();
+    if (data.segments === undefined) data.prepareSegment();
+    else if (data.log!.takesRecords) this.makeRoom();
     this.writeValueBytes = 0;
     if (data.mode === 'absent' || data.mode === 'stepped') return;
     const { fileBytes, unusedBytes } = data.file.sizes();
@@ -187,9 +188,13 @@ export class WritePolicy {
       staysSmall: () => this.staysSmall(0),
       isCheap: () => this.isCheap(),
     });
-    if (action === 'commit' || (action === 'make-stepped' && !data.nextSegment('keep'))) return data.commit();
+    if (action === 'commit' || (action === 'make-stepped' && !this.makeStepped())) return data.commit();
     if (action === 'enlarge-buffer') buffer.reserve(fullCapacityOf(this.bufferBytesMax));
     data.append(flushes);
+  }
+
+  private makeStepped(): boolean {
+    return this.data.prepareFirstSegment() && this.data.nextSegment('keep');
   }
 
   private get isStepped(): boolean {
@@ -262,7 +267,7 @@ export class WritePolicy {
     else if (action === 'wind-down') this.takeLastSteps();
     else if (action === 'step') this.takeDueSteps(this.age.seconds / BUFFER_SECONDS);
     else if (action === 'freeze') this.nextSegment('freeze');
-    else if (action === 'begin-segments') this.nextSegment();
+    else if (action === 'begin-segments' && data.prepareFirstSegment()) this.nextSegment();
     else if (action === 'commit' && !data.attempt(() => data.commit())) this.ranOutOfSpace();
   }
 

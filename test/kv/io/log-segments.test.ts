@@ -3,6 +3,7 @@ import fs from 'node:fs';
 import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { ByteWriter } from '../../../src/base/bytes.js';
 import type { KvReader, KvWriter } from '../../../src/kv/engine/engine.js';
@@ -28,6 +29,8 @@ const engines: LmdbEngine[] = [];
 
 beforeEach(() => {
   root = fs.mkdtempSync(join(tmpdir(), 'shoal-segments-'));
+  // A disk that seems slow would get its segments later.
+  vi.spyOn(performance, 'now').mockReturnValue(1);
 });
 afterEach(async () => {
   vi.restoreAllMocks();

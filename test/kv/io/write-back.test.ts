@@ -165,15 +165,15 @@ describe('a write-back', () => {
     expect(put.mock.calls.length).toBeLessThanOrEqual(256 * writes);
   });
 
-  it('creates the next segment in pieces on a slow disk, which a crash may leave unfinished', async () => {
+  it('creates each segment in pieces on a slow disk, which a crash may leave unfinished', async () => {
     let nowMs = 0;
     vi.spyOn(performance, 'now').mockImplementation(() => (nowMs += 1000));
     const engine = open();
     const logBytes = () =>
       logFilesIn(join(root, 'live')).reduce((sum, file) => sum + fs.statSync(file).size, 0);
-    while (logOf().length < 2) report(engine, 1);
+    report(engine, 1);
     const growths: number[] = [];
-    for (let write = 0; write < 30; write++) {
+    for (let write = 0; write < 40; write++) {
       const before = logBytes();
       report(engine, 1);
       if (write === 3) {
@@ -183,7 +183,9 @@ describe('a write-back', () => {
       }
       growths.push(logBytes() - before);
     }
-    expect(Math.max(...growths)).toBe(512 * 1024);
+    expect(logOf()).toContain('redo.2');
+    // The write that wants the first segment adds a second piece.
+    expect(Math.max(...growths)).toBeLessThanOrEqual(2 * 512 * 1024);
     expectStates(engine);
     await engine.close();
     expect(logOf()).toEqual([]);
@@ -192,7 +194,8 @@ describe('a write-back', () => {
   it('bounds the log, also for an owner that does not slow down', LONG, () => {
     slowDownDisk();
     expectStates(report(open(), 60, 1000));
-    expect(logOf().length).toBeLessThanOrEqual(4);
+    // One of them is the next segment, which a slow disk gets in advance.
+    expect(logOf().length).toBeLessThanOrEqual(5);
   });
 
   it('is left to the next start if a stop has no time, and goes on while the store serves', async () => {

@@ -82,7 +82,7 @@ function parse(): Options {
     .addOption(
       new Option(
         '--targets <names>',
-        `of ${TARGETS.join()}; flashmq includes flashmq-1, which has one thread`,
+        `of ${TARGETS.join()}; flashmq includes flashmq-1, which has one thread, and nats includes nats-fsync, which flushes each message`,
       )
         .argParser(someOf(TARGETS))
         .default(TARGETS, 'all'),

@@ -4,7 +4,10 @@ export type Yardstick =
   | { readonly kind: 'row'; readonly row: string }
   | { readonly kind: 'number' };
 
-/** `other` is ShoalMQ in another checkout, `flashmq-1` is FlashMQ with one thread, and `running` is the broker at `--url`. */
+/**
+ * `other` is ShoalMQ in another checkout, `flashmq-1` is FlashMQ with one thread, `nats-fsync` is NATS with
+ * `sync_interval: always`, and `running` is the broker at `--url`.
+ */
 export const TARGETS = [
   'shoalmq',
   'other',
@@ -12,6 +15,7 @@ export const TARGETS = [
   'flashmq',
   'flashmq-1',
   'nats',
+  'nats-fsync',
   'running',
   'floor',
 ] as const;
@@ -20,6 +24,7 @@ export type TargetName = (typeof TARGETS)[number];
 /** Returns the server that a target runs. Rows and goals name only servers. */
 export function serverOf(target: TargetName): TargetName {
   if (target === 'other') return 'shoalmq';
+  if (target === 'nats-fsync') return 'nats';
   return target === 'flashmq-1' ? 'flashmq' : target;
 }
 
@@ -66,6 +71,8 @@ export interface Row {
 
 const ALL: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq', 'floor'];
 const BROKERS: readonly TargetName[] = ['shoalmq', 'mosquitto', 'flashmq'];
+/** NATS plays only the rows whose messages are stored. */
+const WITH_NATS: readonly TargetName[] = [...BROKERS, 'nats'];
 
 const DELIVERIES = { metric: 'deliveriesPerSecond', label: 'deliveries/s' } as const;
 const CPU = { metric: 'broker.cpuUsPerMessage', label: 'CPU µs/message', bound: 'at-most' } as const;
@@ -303,7 +310,7 @@ const BROADCAST_ROWS: readonly Row[] = BROADCASTS.flatMap(shape =>
   SESSIONS.flatMap(session => TRANSPORTS.map(transport => broadcast(shape, session, transport))),
 );
 
-/** Only ShoalMQ has a retained message on disk when it acknowledges it. The subscribers come when none is fresh. */
+/** The subscribers come when no retained message is fresh. */
 function retained(name: string, count: number, readers: number): Row {
   const rate = (metric: string, label: string, value: number): Goal => ({
     ...overMosquitto(value),
@@ -315,7 +322,7 @@ function retained(name: string, count: number, readers: number): Row {
     title: `10 clients set ${count.toLocaleString('en-US')} retained messages, and ${readers} read all at QoS 0`,
     load: `retained --retained ${count} -S ${readers} --sub-qos 0 --settle 1 --keep`.split(' '),
     transport: 'tcp',
-    targets: BROKERS,
+    targets: WITH_NATS,
     goals: [rate('setsPerSecond', 'set/s', 1), rate('readsPerSecond', 'delivered/s', 2)],
   };
 }
@@ -346,7 +353,7 @@ function backend(size: string, publishers: number, bytes: number): Row {
     load: `persistent -P ${publishers} -S 1 --window 4 --window-by both --payload ${bytes}`.split(' '),
     transport: 'tcp',
     isDiskBound: true,
-    targets: BROKERS,
+    targets: WITH_NATS,
     goals: [overMosquitto(1)],
     figures: [
       CPU,
@@ -467,7 +474,7 @@ export const ROWS: readonly Row[] = [
     // 512 in flight: a session's queue holds 1,000 as shipped, and what is beyond is dropped by that policy.
     load: ['persistent', '-P', '16', '-S', '1', '--window', '32', '--window-by', 'both'],
     transport: 'tcp',
-    targets: BROKERS,
+    targets: WITH_NATS,
     goals: [{ ...DELIVERIES, against: { kind: 'number' }, bound: 'at-least', value: 40_000 }],
   },
   {
@@ -483,7 +490,7 @@ export const ROWS: readonly Row[] = [
     title: '500 pairs with persistent subscribers, QoS 1, one message in flight',
     load: 'pairs -P 500 --qos 1 --window 1 --window-by both --persistent-subscribers'.split(' '),
     transport: 'tcp',
-    targets: [...BROKERS, 'nats'],
+    targets: WITH_NATS,
     goals: [{ ...DELIVERIES, against: { kind: 'target', target: 'nats' }, bound: 'at-least', value: 1 }],
   },
   storedPairs('stored-subscribers', 'subscribers', 1),

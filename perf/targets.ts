@@ -150,16 +150,19 @@ function flashMqLauncher(hasOneThread: boolean): Launcher {
 }
 
 /** NATS keeps MQTT sessions in JetStream's files. By default it acknowledges a message before it flushes them. */
-function launchNats(directory: string, ports: Ports, { nats }: Variant): Launch {
-  const file = path.join(directory, 'nats.conf');
-  const lines = [
-    'server_name: perf',
-    `listen: 127.0.0.1:${ports.ws}`,
-    `jetstream { store_dir: ${JSON.stringify(directory)} }`,
-    `mqtt { listen: 127.0.0.1:${ports.tcp} }`,
-  ];
-  writeFileSync(file, `${lines.join('\n')}\n`);
-  return { command: nats!, args: ['--config', file], awaits: [ports.tcp] };
+function natsLauncher(flushes: boolean): Launcher {
+  return (directory, ports, { nats }) => {
+    const file = path.join(directory, 'nats.conf');
+    const lines = [
+      'server_name: perf',
+      `listen: 127.0.0.1:${ports.ws}`,
+      `jetstream { store_dir: ${JSON.stringify(directory)}${flushes ? ', sync_interval: always' : ''} }`,
+      // By default a subscription has 1,024 messages in flight. A filter that ends with # takes this number twice, of 65,535.
+      `mqtt { listen: 127.0.0.1:${ports.tcp}, max_ack_pending: 32767 }`,
+    ];
+    writeFileSync(file, `${lines.join('\n')}\n`);
+    return { command: nats!, args: ['--config', file], awaits: [ports.tcp] };
+  };
 }
 
 function launchFloor(_directory: string, ports: Ports): Launch {
@@ -176,7 +179,8 @@ const LAUNCHERS: Readonly<Record<StartedTarget, Launcher>> = {
   mosquitto: launchMosquitto,
   flashmq: flashMqLauncher(false),
   'flashmq-1': flashMqLauncher(true),
-  nats: launchNats,
+  nats: natsLauncher(false),
+  'nats-fsync': natsLauncher(true),
   floor: launchFloor,
 };
 
@@ -197,7 +201,7 @@ export function targetVersion(
   if (name === 'running') return running?.version;
   if (serverOf(name) === 'flashmq')
     return flashmq && /Version (\S+)/.exec(execFileSync(flashmq, ['--version'], { encoding: 'utf8' }))?.[1];
-  if (name === 'nats')
+  if (serverOf(name) === 'nats')
     return nats && /v(\S+)$/m.exec(execFileSync(nats, ['--version'], { encoding: 'utf8' }))?.[1];
   if (name === 'floor') return existsSync(FLOOR) ? 'native-bench' : undefined;
   if (name === 'mosquitto') {

@@ -33,6 +33,7 @@ describe('judgement', () => {
       flashmq: Number.NaN,
       'flashmq-1': Number.NaN,
       nats: Number.NaN,
+      'nats-fsync': Number.NaN,
       running: Number.NaN,
       floor: Number.NaN,
     });

@@ -13,6 +13,7 @@ import { readPublishTenant } from '../src/contract/shard.js';
 import { type CollectedMetric, collectFamilies } from '../src/control/metrics.js';
 import { listenerMetrics } from '../src/node/metrics/listeners.js';
 import { releaseMetric } from '../src/node/metrics/server.js';
+import { archiveMetrics } from '../src/ops/archive/metrics.js';
 import { backupMetrics } from '../src/ops/backups/last-backup.js';
 import { bridgeMetrics } from '../src/ops/bridges/metrics.js';
 import { clockMetrics } from '../src/ops/clock/feature.js';
@@ -94,6 +95,7 @@ function metrics(): string {
     Listeners: listenerMetrics(NOBODY, NOBODY),
     Tenants: tenantMetrics(NOBODY, NOBODY, 0),
     Queues: queueMetrics(NOBODY),
+    Archive: archiveMetrics(NOBODY),
     'Bridges and sinks': bridgeMetrics(NOBODY),
     'Dead letters': deadLetterMetrics(NOBODY),
     Backups: backupMetrics(NOBODY, NOBODY),

@@ -57,6 +57,7 @@ const RANKS: Readonly<Record<string, number>> = {
   retain: 7,
   'session-dict': 7,
   mqtt: 7,
+  archive: 8,
   connector: 8,
   store: 8,
   bridge: 9,

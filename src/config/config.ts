@@ -38,7 +38,7 @@ import type { KeyFacts } from './values.js';
  * | values.ts | the types of values, and the facts of a key: whether it is a path, is secret, or changes at a reload |
  * | auth-sources.ts | the keys inside the lists `auth.login` and `auth.rights` |
  * | bridges.ts, bridge-filter.ts, bridge-urls.ts | the keys of a bridge |
- * | queues.ts | the keys of a queue |
+ * | queues.ts, archive.ts | the keys of a queue, and those of the archive |
  * | oidc.ts, oidc-checks.ts | the keys of single sign-on |
  * | keys.ts | the keys by their dotted names, and how a key and its allowed values are shown |
  * | sources.ts | reads the YAML file, the environment and assignments as (key, value, source) |

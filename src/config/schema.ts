@@ -2,6 +2,7 @@ import { z } from 'zod';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
+import { archive } from './archive.js';
 import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
@@ -663,6 +664,7 @@ export const configSchema = z.strictObject({
   wills: wills.prefault({}),
   bridges: live(bridges).prefault({}),
   queues: live(queues).prefault({}),
+  archive: archive.prefault({}),
   events: events.prefault({}),
   shutdown: z
     .strictObject({

@@ -14,7 +14,7 @@ export interface Origin {
 
 const USER_PROPERTY = 0x26;
 /** A login server may name a longer user than an MQTT string can hold. A character has at most three bytes per unit. */
-const USER_LENGTH_MAX = 0xffff / 3;
+export const USER_LENGTH_MAX = 0xffff / 3;
 
 export function encodeOrigin({ clientId, user }: Origin): Buffer {
   return encodeUserProperty(clientId, user.slice(0, USER_LENGTH_MAX));

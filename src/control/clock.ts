@@ -11,6 +11,8 @@ export interface NodeClock {
   readonly correctedAtMs: number | undefined;
   /** The latest steps by which this node has caught up with its cluster, the oldest first. */
   readonly steps: readonly TimeStep[];
+  /** The cluster time at which the node was last known to run before this process, or 0. */
+  readonly previousRunAtMs: number;
   nowMs(): number;
   tell(): TimeSample;
   hear(told: TimeSample): void;

@@ -23,6 +23,7 @@
  * - Text from another machine passes through `clean` before it reaches a terminal.
  */
 
+import type { ArchivePool } from '../archive/io/tasks.js';
 import { assert } from '../base/assert.js';
 import type { Env } from '../base/env.js';
 import type { TimeOrigin } from '../base/io/steady-clock.js';
@@ -109,6 +110,8 @@ export interface LocalNode {
   /** Returns the main thread's largest event-loop delay of the last ten seconds. */
   loopDelayMs(): number;
   listeners(): readonly BoundListener[];
+  /** Starts the archive thread. The caller destroys the pool. */
+  openArchivePool(): Promise<ArchivePool>;
   /** The files that the main thread watches. Whoever opens one adds it, so that the monitor reports its faults. */
   readonly watchedFiles: WatchedFile[];
 }

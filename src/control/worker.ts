@@ -1,5 +1,6 @@
 /** A worker thread's side of threads.ts, and the declarations that both sides share. Nothing here may import zod. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import type { MessagePort } from 'node:worker_threads';
 import type { Auth } from '../auth/io/open-auth.js';
 import { AssertionError } from '../base/assert.js';
 import type { Env, Log } from '../base/env.js';
@@ -70,7 +71,9 @@ export interface ThreadContext {
 
 /** The main thread, as a worker sees it. */
 export class MainThread {
-  private readonly port: { postMessage(message: Envelope | ResponseEnvelope): void };
+  private readonly port: {
+    postMessage(message: Envelope | ResponseEnvelope, transfer?: MessagePort[]): void;
+  };
   private readonly log: Log;
   private readonly fail: (error: unknown) => void;
   private readonly handlers = new Map<string, (value: never) => unknown>();
@@ -95,8 +98,9 @@ export class MainThread {
     this.handlers.set(name, handle);
   }
 
-  report<Value>(name: ThreadMessage<Value>, value: NoInfer<Value>): void {
-    this.port.postMessage({ kind: 'message', name, value });
+  /** `ports` lists the message ports in the value, which move to the main thread. */
+  report<Value>(name: ThreadMessage<Value>, value: NoInfer<Value>, ports?: MessagePort[]): void {
+    this.port.postMessage({ kind: 'message', name, value }, ports);
   }
 
   /** Resolves in a turn of its own, so that clients are served between any two costly answers. */

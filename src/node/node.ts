@@ -291,6 +291,7 @@ class Node {
       sharedMemory: () => this.ownMemoryWatch?.crowded,
       loopDelayMs: () => this.vitals.loopDelayMs(),
       listeners: () => this.listeners.all,
+      openArchivePool: async () => (await import('./pool.js')).openArchivePool(),
       watchedFiles: [],
     };
   }

@@ -61,3 +61,16 @@ export function openSinkPool(isPinned: boolean): Piscina {
     resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB.sink },
   });
 }
+
+/** Creates the thread of archive/io/tasks.ts. Its heap is small, so that V8 frees the buffers of each row group early. */
+export function openArchivePool(): Piscina {
+  return new Piscina({
+    filename: new URL('../../workers/archive.js', import.meta.url).href,
+    minThreads: 1,
+    maxThreads: 1,
+    concurrentTasksPerWorker: 1024,
+    atomics: 'disabled',
+    recordTiming: false,
+    resourceLimits: { maxYoungGenerationSizeMb: 6, maxOldGenerationSizeMb: 96 },
+  });
+}

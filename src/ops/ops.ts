@@ -39,6 +39,7 @@
 
 import type { Feature, FeatureContext } from '../control/control.js';
 import { accessFeature } from './access/feature.js';
+import { archiveFeature } from './archive/feature.js';
 import { backupsFeature } from './backups/feature.js';
 import { bridgesFeature } from './bridges/feature.js';
 import { clientsFeature } from './clients/feature.js';
@@ -93,6 +94,7 @@ export const FEATURES = [
   eventsFeature,
   serversFeature,
   monitorFeature,
+  archiveFeature,
   tracesFeature,
   refusalsFeature,
   ticketsFeature,

@@ -66,7 +66,7 @@ function publishJudged(
     publication.kind = KIND.DUE;
     publication.deduplicationId = deduplicationId;
     publication.publishedAtMs = dispatcher.wallMs();
-    if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
+    if (dispatcher.needsOrigins && origin !== undefined) publication.origin = encodeOrigin(origin);
     monitor?.published(tenant, origin?.clientId, publication, 'delayed');
     router.setTopic(publication, router.tenant(tenant));
     allowed.push(publication);

@@ -32,7 +32,7 @@ export function publishStoredWill(parts: DueParts, peer: number, callId: number,
     if (publication.kind.isRepeatedBySource)
       publication.deduplicationId ||= dispatcher.deduplicationIds.next();
     publication.publishedAtMs = dispatcher.wallMs();
-    if (!dispatcher.taps.isEmpty && origin !== undefined) publication.origin = encodeOrigin(origin);
+    if (dispatcher.needsOrigins && origin !== undefined) publication.origin = encodeOrigin(origin);
     router.counters.values[WILLS]! += 1;
     parts.hooks.monitor?.published(name, origin?.clientId, publication, 'will');
     wrapIfDelayed(tenants, name, publication, () => origin);

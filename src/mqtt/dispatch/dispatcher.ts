@@ -39,6 +39,11 @@ export interface StatusListener {
   onStoredLate(status: Publication): void;
 }
 
+/** Sees each message that was published on this thread, before its receivers do (archive/recorder.ts). */
+export interface MessageRecorder {
+  record(publication: Publication, source: Source): void;
+}
+
 export interface DispatcherOptions extends StatusWritesOptions {
   readonly router: Router;
   readonly drops: Drops;
@@ -64,6 +69,8 @@ export class Dispatcher {
   readonly shared: SharedRouter;
   /** Null on a standalone node. */
   cluster: ClusterOutput | null = null;
+  /** Null unless the archive records some tenant. */
+  recorder: MessageRecorder | null = null;
   /** It is set after construction, because it needs this dispatcher. */
   statuses!: StatusListener;
   private readonly forwarder: Forwarder;
@@ -105,6 +112,11 @@ export class Dispatcher {
     this.forwarder = new Forwarder(router);
   }
 
+  /** True if a message without a connection, such as a stored will, must name its publisher. */
+  get needsOrigins(): boolean {
+    return !this.taps.isEmpty || this.recorder !== null;
+  }
+
   /**
    * Hands a message to its target, and counts the awaited replies in `waits`. The topic must be routed. `isBehind` says that
    * the insert of an earlier message of the source is deferred, so that this one must be deferred too.
@@ -128,6 +140,7 @@ export class Dispatcher {
     if (publication.isRemote) return this.toThisNode(publication, topic, source);
     const { hosts, spans, groups } = topic.receivers;
     const { threadFilters } = this.router;
+    if (this.recorder !== null) this.recorder.record(publication, source);
     if (!this.taps.isEmpty) this.toTaps(publication, source);
     const retainsNow = publication.retain && !publication.kind.isRetainedFirst;
     if (retainsNow && threadFilters !== null) {

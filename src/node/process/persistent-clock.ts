@@ -66,6 +66,7 @@ interface SavedSteps {
 export class PersistentClock implements Closable, NodeClock {
   readonly origin: TimeOrigin;
   readonly steps: TimeStep[] = [];
+  readonly previousRunAtMs: number;
   dates: Dates;
   correctedAtMs: number | undefined;
   private readonly dataDir: string | undefined;
@@ -96,6 +97,7 @@ export class PersistentClock implements Closable, NodeClock {
     this.log = log;
     this.readings = readings;
     const previous = dataDir === undefined ? undefined : savedClockOf(dataDir);
+    this.previousRunAtMs = previous?.nowMs ?? 0;
     this.savedSteps = previous && savedStepsOf(dataDir!);
     this.origin = originOf(
       previous ? startAfter(previous, this.savedSteps, readings.wallMs()) : readings.wallMs(),

@@ -23,6 +23,7 @@ import { wholeService } from '../../kv/kv.js';
 import { RANGE_VERSION } from '../../kv/replicated/records.js';
 import { TimeMark } from '../../kv/replicated/time-mark.js';
 import type { LinkPort } from '../../links/io/link-port.js';
+import { RECLAIMABLE_BYTES } from '../../ops/archive/thread-messages.js';
 import { CLIENTS_REQUEST } from '../../ops/clients/thread-messages.js';
 import { sessionEndReporter } from '../../ops/events/session-events.js';
 import { RAISE_FORMAT, READ_FORMAT } from '../../ops/format/thread-messages.js';
@@ -124,6 +125,8 @@ class StoreWorker {
   private readonly host: StoreDriver;
   private readonly ranges: StoreRanges;
   private readonly diskGuard: DiskGuard | undefined;
+  /** The archive deletes this much as the queues grow, so it does not reduce their capacity. */
+  private reclaimableBytes = 0;
   private readonly network: StoreNetwork | undefined;
   private readonly siblings: Siblings | undefined;
   private readonly availability: StoreAvailability;
@@ -183,6 +186,7 @@ class StoreWorker {
     this.ranges.expiryLimits.nodeSeconds = config.limits.sessionExpirySecondsMax;
     this.main.on(MESSAGES_MAY_WAIT, mayWait => this.setMayWait(mayWait));
     this.main.on(EXPIRY_LIMITS, changes => this.ranges.expiryLimits.apply(changes));
+    this.main.on(RECLAIMABLE_BYTES, bytes => void (this.reclaimableBytes = bytes));
     for (const envelope of input.state ?? []) void this.main.receive(envelope);
     for (let turns = 0; turns < OPENING_TURNS_MAX && this.ranges.raft.pending; turns++) this.ranges.turn();
     const { storage, node } = config;
@@ -323,7 +327,7 @@ class StoreWorker {
       previousStop: input.previousStop,
       clusterView: () => (this.network?.awaitsHosts ? undefined : this.statuses?.view()),
       isDiskFull: () => this.diskGuard?.isFull === true,
-      freeDiskBytes: () => this.diskGuard?.spareBytes() ?? 0,
+      freeDiskBytes: () => (this.diskGuard?.spareBytes() ?? 0) + this.reclaimableBytes,
       sharedUsage: input.sharedUsage,
       sharedSlack: input.sharedSlack,
       onFillingQueues: queues => this.main.report(FILLING_QUEUES, queues),

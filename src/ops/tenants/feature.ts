@@ -6,6 +6,7 @@ import { prefixOf } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import { type NodeReport, UsageExchange } from '../../tenants/exchange.js';
 import { accessFeature } from '../access/feature.js';
+import { archiveFeature } from '../archive/feature.js';
 import { clientsFeature } from '../clients/feature.js';
 import { recordsFeature } from '../records/feature.js';
 import { TIMERS } from '../storage/timers.js';
@@ -35,6 +36,8 @@ export const tenantsFeature = feature({
       records: use(recordsFeature).records,
       keys: use(accessFeature).keys,
       clients: use(clientsFeature).clients,
+      eraseArchive: async tenant =>
+        (await import('../archive/commands.js')).eraseTenant(use(archiveFeature), tenant),
     }),
   metrics: async ({ exchange }, { config, use }) =>
     (await import('./metrics.js')).tenantMetrics(

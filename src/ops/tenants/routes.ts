@@ -18,6 +18,8 @@ import { type DeletionSources, deleteTenant } from './deletion.js';
 
 export interface TenantSources extends DeletionSources {
   readonly env: Pick<Env, 'clock' | 'log'>;
+  /** Deletes a tenant's archive, which the nodes keep outside the store. */
+  eraseArchive(tenant: string): Promise<void>;
   readonly usage: Pick<UsageExchange, 'tenants' | 'ofCluster'>;
 }
 
@@ -135,6 +137,7 @@ function deletionRoute(sources: TenantSources) {
         changedAtMs: Math.round(env.clock.wallMs()),
       };
       await records.update(TENANT, name, () => fresh);
+      await sources.eraseArchive(name);
       await deleteTenant(sources, name);
       return '';
     } catch (error) {

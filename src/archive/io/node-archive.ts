@@ -1,0 +1,335 @@
+import { readdirSync, statfsSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { performance } from 'node:perf_hooks';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { type MessagePort, receiveMessageOnPort } from 'node:worker_threads';
+import { makeDirectoryDurably } from '../../base/io/durable-file.js';
+import { spaceOf } from '../../kv/io/disk.js';
+import { type FolderStatus, type Gap, LOG_BYTES_MAX, type TenantPlan } from '../archive.js';
+import { type Coverage, type Peer, updatePeers } from '../gaps.js';
+import { RecordView } from '../record.js';
+import { BATCH_BYTES, type Batch, type Receipt } from '../recorder.js';
+import { judgeSpace, type Space } from '../space.js';
+import { folderNameOf } from './file-names.js';
+import { type FolderState, readState } from './folder-state.js';
+import { readPeers, readWatermark, removeNodeFiles, writePeers, writeWatermark } from './node-files.js';
+import { blockOfRecords } from './tenant-files.js';
+import { type FolderContext, TenantFolder } from './tenant-folder.js';
+
+/** The logs are flushed this often. With the delay of a batch, a power cut loses well under ten seconds. */
+const FLUSH_MS = 4000;
+/** An idle archive advances its watermark only this often. */
+const IDLE_WATERMARK_MS = 60_000;
+/** A thread whose messages are this late counts as a gap until they arrive. */
+const LATE_MS = 10_000;
+const CLOCK_STEP_MS = 2000;
+/** The node's own record of a shutdown is at most this much later than the archive's. */
+const SHUTDOWN_MS = 60_000;
+/** A shutdown begins no conversion after this time. The next start converts the remaining logs. */
+const CLOSING_MS = 1000;
+const DAY_MS = 86_400_000;
+
+export interface NodeArchiveOptions extends FolderContext {
+  readonly dir: string;
+  /** The directory of the stores, if they use a disk. */
+  readonly storeDir: string | undefined;
+  /** The cluster time at which the node was last known to run, before its present process. */
+  readonly previousRunAtMs: number;
+}
+
+export interface ArchiveStatus {
+  readonly folders: readonly FolderStatus[];
+  /** The size of the files that the archive would delete for the stores. */
+  readonly reclaimableBytes: number;
+}
+
+/** The archive of one node. It runs in a thread of its own, and therefore uses the synchronous file operations. */
+export class NodeArchive {
+  readonly folders = new Map<string, TenantFolder>();
+  peers: readonly Peer[];
+  private readonly options: NodeArchiveOptions;
+  /** The buffer for the file that is being converted. */
+  private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
+  /** The port of each mqtt thread, with the date up to which it has handed over its messages. */
+  private readonly sources = new Map<MessagePort, number>();
+  private readonly openedAtMs = performance.now();
+  private plans = new Map<string, TenantPlan>();
+  private savedPeers: string;
+  private isShared = false;
+  private dateAheadMs: number;
+  private flushedAtMs = performance.now();
+  private watermarkAtMs = Number.NEGATIVE_INFINITY;
+  private hasNewMessages = false;
+  private flushing: Promise<unknown> | undefined;
+  private converting: Promise<void> | undefined;
+  private convertsUntilMs = Number.POSITIVE_INFINITY;
+
+  /** @throws if the directory cannot be created or read. */
+  constructor(options: NodeArchiveOptions) {
+    const { dir, storeDir } = options;
+    this.options = options;
+    this.dateAheadMs = options.dateMs() - performance.now();
+    makeDirectoryDurably(dir);
+    this.isShared = storeDir !== undefined && statSync(storeDir).dev === statSync(dir).dev;
+    this.peers = readPeers(dir);
+    this.savedPeers = JSON.stringify(this.peers);
+    const gap = this.gapSincePreviousRun();
+    for (const name of readdirSync(dir)) {
+      const state = readState(join(dir, name));
+      if (state === undefined || folderNameOf(state.tenant) !== name) continue;
+      const folder = this.openFolder(state, true);
+      if (gap !== undefined && folder.isRecording) folder.addGap(gap);
+      folder.recover(this.view, gap?.reason === 'crash');
+    }
+    // From here on, a crash must not look like the previous shutdown.
+    const previous = readWatermark(dir);
+    if (previous?.stoppedAtMs) this.saveWatermark(previous.untilMs, 0);
+    if ([...this.folders.values()].every(folder => folder.flush())) this.saveWatermark(options.dateMs(), 0);
+  }
+
+  private gapSincePreviousRun(): Gap | undefined {
+    const { dir, previousRunAtMs, dateMs } = this.options;
+    const { untilMs = 0, stoppedAtMs = 0 } = readWatermark(dir) ?? {};
+    const nowMs = dateMs();
+    const range = {
+      fromMs: Math.min(untilMs, nowMs),
+      toMs: Math.max(untilMs + LATE_MS * +(untilMs > nowMs), nowMs) + 1,
+    };
+    if (stoppedAtMs === 0) return { ...range, reason: 'crash' };
+    // The node has run without this directory, for example as an older release.
+    return previousRunAtMs > stoppedAtMs + SHUTDOWN_MS ? { ...range, reason: 'not-recording' } : undefined;
+  }
+
+  private openFolder(state: FolderState, isSaved: boolean): TenantFolder {
+    const path = join(this.options.dir, folderNameOf(state.tenant));
+    const folder = new TenantFolder(path, state, isSaved, this.options);
+    this.folders.set(state.tenant, folder);
+    return folder;
+  }
+
+  get status(): ArchiveStatus {
+    const folders = Array.from(this.folders.values(), folder => folder.status);
+    return { folders, reclaimableBytes: this.isShared ? this.bytes : 0 };
+  }
+
+  private get bytes(): number {
+    let bytes = 0;
+    for (const { files } of this.folders.values()) bytes += files.bytes;
+    return bytes;
+  }
+
+  /** Returns undefined for a tenant without a folder, and for a deleted one. */
+  folderOf(tenant: string): TenantFolder | undefined {
+    const folder = this.folders.get(tenant);
+    const erasedAtMs = this.plans.get(tenant)?.erasedAtMs ?? -1;
+    return folder !== undefined && folder.state.createdAtMs > erasedAtMs ? folder : undefined;
+  }
+
+  coverageOf({ state }: TenantFolder): Coverage {
+    const { periods, gaps, deletedUntilMs } = state;
+    const [fromMs, toMs] = [this.receivedUntilMs, this.options.dateMs()];
+    const late: Gap[] = toMs - fromMs > LATE_MS ? [{ fromMs, toMs, reason: 'overload' }] : [];
+    return { periods, gaps: [...gaps, ...late], deletedUntilMs };
+  }
+
+  private get receivedUntilMs(): number {
+    return Math.min(this.options.dateMs(), ...this.sources.values());
+  }
+
+  configure(plans: readonly TenantPlan[]): void {
+    this.plans = new Map(plans.map(plan => [plan.tenant, plan]));
+    this.applyPlans();
+    for (const [tenant, folder] of this.folders) {
+      const plan = this.plans.get(tenant);
+      if (folder === this.folderOf(tenant)) folder.configure(plan?.settings, plan?.deletion);
+    }
+    this.maintain();
+  }
+
+  /** Deletes the folders of deleted tenants, and creates the missing ones. */
+  private applyPlans(): void {
+    for (const { tenant, settings, deletion, erasedAtMs = 0 } of this.plans.values()) {
+      const present = this.folders.get(tenant);
+      if (present !== undefined && present !== this.folderOf(tenant) && present.erase())
+        this.folders.delete(tenant);
+      if (this.folders.has(tenant) || !settings?.filters.length) continue;
+      const createdAtMs = Math.max(this.options.nowMs(), erasedAtMs + 1);
+      const state = { tenant, createdAtMs, settings, periods: [], gaps: [], deletedUntilMs: 0 };
+      const folder = this.openFolder({ format: 1, ...state }, false);
+      // A folder whose state is damaged still has files.
+      folder.recover(this.view, false);
+      if (folder.files.all.some(({ serial }) => serial <= erasedAtMs))
+        for (const file of folder.files.all.toReversed()) folder.files.remove(file);
+      folder.configure(settings, deletion);
+    }
+  }
+
+  /** Receives the batches of one mqtt thread. */
+  attach(port: MessagePort): void {
+    const { sources, options } = this;
+    sources.set(port, options.dateMs() - LATE_MS / 10);
+    port.on('message', (batch: Batch) => this.receive(port, batch));
+    port.on('close', () => this.detach(port));
+  }
+
+  /** A thread that ends without its last batch may have had further messages. */
+  private detach(port: MessagePort): void {
+    const fromMs = this.sources.get(port);
+    if (this.sources.delete(port))
+      this.addGap({ fromMs: fromMs!, toMs: this.options.dateMs() + 1, reason: 'crash' });
+  }
+
+  private addGap(gap: Gap): void {
+    for (const folder of this.folders.values()) if (folder.isRecording) folder.addGap(gap);
+  }
+
+  private receive(port: MessagePort, { buffer, tenants, ends, losses, untilMs, isLast }: Batch): void {
+    const parts = new Map<string, Buffer[]>();
+    for (const [at, tenant] of tenants.entries()) {
+      const start = ends[at - 1] ?? 0;
+      if (!parts.has(tenant)) parts.set(tenant, []);
+      parts.get(tenant)!.push(Buffer.from(buffer!, start, ends[at]! - start));
+    }
+    const space = parts.size === 0 ? 'plenty' : this.makeRoom();
+    for (const [tenant, runs] of parts)
+      this.folderOf(tenant)?.append(
+        blockOfRecords(runs.length === 1 ? runs[0]! : Buffer.concat(runs)),
+        space,
+      );
+    for (const { tenant, messages, ...gap } of losses) this.folderOf(tenant)?.lose(gap, messages);
+    this.hasNewMessages ||= parts.size > 0;
+    if (isLast) this.sources.delete(port);
+    else this.sources.set(port, untilMs);
+    const bytes = buffer?.byteLength ?? 0;
+    const receipt: Receipt = { bytes, buffer: bytes === BATCH_BYTES ? buffer : undefined };
+    port.postMessage(receipt, receipt.buffer === undefined ? [] : [receipt.buffer]);
+    if (parts.size > 0) this.convertDue();
+  }
+
+  /** Does the periodic work. Call it once per second, with the names of the other nodes that serve clients. */
+  tick(present: readonly string[]): void {
+    this.noteClockStep();
+    this.notePeers(present);
+    this.applyPlans();
+    this.maintain();
+    if (performance.now() - this.flushedAtMs < FLUSH_MS) return;
+    this.flushedAtMs = performance.now();
+    this.flushing ??= this.flush().finally(() => (this.flushing = undefined));
+  }
+
+  private maintain(): void {
+    const space = this.makeRoom();
+    for (const [tenant, folder] of this.folders) {
+      folder.maintain(space);
+      if (!folder.isRecording && folder.files.all.length === 0 && folder.erase()) this.folders.delete(tenant);
+    }
+    this.convertDue();
+  }
+
+  /** Deletes files while the stores need their space, and returns how much space there is then. */
+  private makeRoom(): Space {
+    const { isShared, options } = this;
+    let disk: ReturnType<typeof spaceOf>;
+    try {
+      disk = spaceOf(options.dir, statfsSync(options.dir));
+    } catch {
+      // The next write reports what is wrong with the directory.
+      return 'tight';
+    }
+    // Some file systems report freed space only later.
+    const availableBytes = disk.freeBytes + this.bytes;
+    for (;;) {
+      const archiveBytes = this.bytes;
+      const space = judgeSpace({ ...disk, freeBytes: availableBytes - archiveBytes, archiveBytes, isShared });
+      if (space !== 'full' || !isShared) return space;
+      const [largest] = [...this.folders.values()].sort((one, other) => other.files.bytes - one.files.bytes);
+      if (!largest?.giveWay()) return space;
+    }
+  }
+
+  private convertDue(): void {
+    this.converting ??= this.convertAll().finally(() => (this.converting = undefined));
+  }
+
+  /** Converts one file of each tenant in turn, so that a busy tenant does not delay the others. */
+  private async convertAll(): Promise<void> {
+    for (let hasWork = true; hasWork; ) {
+      hasWork = false;
+      for (const folder of [...this.folders.values()]) {
+        const file = folder.due;
+        if (file === undefined || performance.now() > this.convertsUntilMs) continue;
+        await folder.convert(file, this.view);
+        hasWork = true;
+      }
+    }
+  }
+
+  private async flush(): Promise<boolean> {
+    const { receivedUntilMs, hasNewMessages } = this;
+    this.hasNewMessages = false;
+    let isDurable = true;
+    for (const folder of this.folders.values()) {
+      const wasBusy = folder.files.unflushed.size > 0;
+      isDurable = folder.flush() && isDurable;
+      if (wasBusy) await nextTurn();
+    }
+    const isDue = hasNewMessages || performance.now() - this.watermarkAtMs >= IDLE_WATERMARK_MS;
+    if (isDurable && isDue) this.saveWatermark(receivedUntilMs, 0);
+    return isDurable;
+  }
+
+  private saveWatermark(untilMs: number, stoppedAtMs: number): void {
+    this.watermarkAtMs = performance.now();
+    try {
+      writeWatermark(this.options.dir, { untilMs, stoppedAtMs });
+    } catch {
+      // An old watermark only widens the gap of a crash, and the folders report what is wrong with the disk.
+    }
+  }
+
+  /** The messages just before a step have timestamps by the old clock, so a query by the new one misses them. */
+  private noteClockStep(): void {
+    const nowMs = this.options.dateMs();
+    const stepMs = nowMs - performance.now() - this.dateAheadMs;
+    this.dateAheadMs += stepMs;
+    if (Math.abs(stepMs) < CLOCK_STEP_MS) return;
+    const spanMs = Math.ceil(Math.min(Math.abs(stepMs), performance.now() - this.openedAtMs));
+    // After a step back, the watermark lies in the future until the next flush.
+    const toMs = nowMs + (stepMs < 0 ? LATE_MS : 1);
+    this.addGap({ fromMs: nowMs - spanMs - CLOCK_STEP_MS, toMs, reason: 'clock-step' });
+    for (const port of this.sources.keys()) this.sources.set(port, nowMs - CLOCK_STEP_MS);
+    this.flushedAtMs = this.watermarkAtMs = Number.NEGATIVE_INFINITY;
+  }
+
+  private notePeers(present: readonly string[]): void {
+    const nowMs = this.options.dateMs();
+    let keepDays = 0;
+    for (const { state } of this.folders.values()) keepDays = Math.max(keepDays, state.settings.keepDays);
+    this.peers = updatePeers(this.peers, present, nowMs, nowMs - (keepDays + 1) * DAY_MS);
+    const json = JSON.stringify(this.peers);
+    try {
+      if (json !== this.savedPeers) writePeers(this.options.dir, this.peers);
+      this.savedPeers = json;
+    } catch {
+      // The next tick tries again.
+    }
+  }
+
+  /** Saves everything that the threads have sent, and converts the logs as far as time allows. */
+  async close(): Promise<void> {
+    const { options, folders } = this;
+    for (const port of [...this.sources.keys()]) {
+      for (let next = receiveMessageOnPort(port); next !== undefined; next = receiveMessageOnPort(port))
+        this.receive(port, next.message);
+      this.detach(port);
+      port.close();
+    }
+    await this.flushing;
+    if (await this.flush()) this.saveWatermark(options.dateMs(), options.nowMs());
+    if (folders.size === 0) removeNodeFiles(options.dir);
+    this.convertsUntilMs = performance.now() + CLOSING_MS;
+    for (const { files } of folders.values()) files.open = undefined;
+    await this.converting;
+    await this.convertAll();
+  }
+}

@@ -1,0 +1,290 @@
+/**
+ * Writes and reads the archive's Parquet files. The rows are sorted by topic and then by id. A search for a topic skips row
+ * groups by their statistics, and a search for a client id by their Bloom filters. Both directions handle one row group at
+ * a time, which bounds their memory.
+ *
+ * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
+ */
+import { closeSync, fstatSync, fsyncSync, openSync, readSync, writeFileSync } from 'node:fs';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { gunzipSync, gzipSync } from 'node:zlib';
+import {
+  type FileMetaData,
+  parquetMetadata,
+  parquetSchema,
+  type RowGroup,
+  type SchemaElement,
+} from 'hyparquet';
+import { hashParquetValue, readBloomFilter, sbbfContains } from 'hyparquet/src/bloom.js';
+import { readColumn } from 'hyparquet/src/column.js';
+import { DEFAULT_PARSERS } from 'hyparquet/src/convert.js';
+import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
+import { NO_BYTES } from '../../base/bytes.js';
+import { PRIVATE_FILE } from '../../base/io/private-file.js';
+import { matchesBytes } from '../../topic/topic.js';
+import { LOG_BYTES_MAX } from '../archive.js';
+import { blockOf, ID_BYTES, propertiesOf, type RecordView } from '../record.js';
+
+const GROUP_ROWS_MAX = 2048;
+const GROUP_BYTES = 1024 * 1024;
+/** Longer topics are cut in the statistics. */
+const STATISTICS_BYTES_MAX = 256;
+/** The JSON of a message's properties can have six times their size. */
+const PAGE_BYTES_MAX = 2 * LOG_BYTES_MAX;
+const FOOTER_BYTES = 8;
+const NO_PROPERTIES = '{}';
+
+const text = (name: string, repetition_type: 'REQUIRED' | 'OPTIONAL'): SchemaElement => ({
+  name,
+  type: 'BYTE_ARRAY',
+  converted_type: 'UTF8',
+  repetition_type,
+});
+
+const COLUMNS: readonly SchemaElement[] = [
+  {
+    name: 'id',
+    type: 'FIXED_LEN_BYTE_ARRAY',
+    type_length: ID_BYTES,
+    logical_type: { type: 'UUID' },
+    repetition_type: 'REQUIRED',
+  },
+  text('tenant', 'REQUIRED'),
+  text('topic', 'REQUIRED'),
+  text('clientid', 'OPTIONAL'),
+  text('username', 'OPTIONAL'),
+  {
+    name: 'timestamp',
+    type: 'INT64',
+    converted_type: 'TIMESTAMP_MILLIS',
+    logical_type: { type: 'TIMESTAMP', isAdjustedToUTC: true, unit: 'MILLIS' },
+    repetition_type: 'REQUIRED',
+  },
+  { name: 'qos', type: 'INT32', repetition_type: 'REQUIRED' },
+  { name: 'retain', type: 'BOOLEAN', repetition_type: 'REQUIRED' },
+  text('properties', 'REQUIRED'),
+  { name: 'payload', type: 'BYTE_ARRAY', repetition_type: 'REQUIRED' },
+];
+
+/** Writes the records at the offsets `starts` as a new file, and flushes it. Other work can run between its row groups. */
+export async function writeParquet(
+  path: string,
+  tenant: string,
+  view: RecordView,
+  starts: readonly number[],
+): Promise<number> {
+  const output = new ByteWriter(GROUP_BYTES / 4);
+  const writer = new ParquetWriter({
+    writer: output,
+    schema: [{ name: 'root', num_children: COLUMNS.length }, ...COLUMNS],
+    codec: 'GZIP',
+    compressors: { GZIP: bytes => gzipSync(bytes, { level: 1 }) },
+    statistics: false,
+    statisticsTruncateLength: STATISTICS_BYTES_MAX,
+  });
+  const fd = openSync(path, 'wx', PRIVATE_FILE);
+  const drain = () => {
+    writeFileSync(fd, output.getBytes());
+    output.index = 0;
+  };
+  try {
+    for (const group of rowGroupsOf(view, starts)) {
+      await nextTurn();
+      await writer.write({ columnData: columnsOf(tenant, view, group), rowGroupSize: group.length });
+      drain();
+    }
+    await writer.finish();
+    drain();
+    fsyncSync(fd);
+    return output.offset;
+  } finally {
+    closeSync(fd);
+  }
+}
+
+function* rowGroupsOf(view: RecordView, starts: readonly number[]): Generator<number[]> {
+  // Texts in Latin-1 sort like their bytes, which is the order of Parquet's statistics.
+  const byTopic = new Map<string, number[]>();
+  for (const start of starts) {
+    const topic = view.bytes.toString('latin1', view.read(start).topicStart, view.clientStart);
+    const earlier = byTopic.get(topic);
+    if (earlier === undefined) byTopic.set(topic, [start]);
+    else earlier.push(start);
+  }
+  const sorted = [...byTopic.keys()].sort().flatMap(topic => byTopic.get(topic)!.sort(view.compare));
+  byTopic.clear();
+  for (let from = 0, to = 0; from < sorted.length; from = to) {
+    const last = Math.min(sorted.length, from + GROUP_ROWS_MAX);
+    for (let bytes = 0; to < last && bytes < GROUP_BYTES; to++)
+      bytes += view.read(sorted[to]!).end - view.start;
+    yield sorted.slice(from, to);
+  }
+}
+
+function columnsOf(tenant: string, view: RecordView, starts: readonly number[]): ColumnSource[] {
+  const { buffer, byteOffset } = view.bytes;
+  const part = (start: number, end: number) => new Uint8Array(buffer, byteOffset + start, end - start);
+  const partOrNull = (start: number, end: number) => (start === end ? null : part(start, end));
+  const column = <Value>(read: () => Value): Value[] => starts.map(start => view.read(start) && read());
+  const propertiesJson = () =>
+    view.propertiesStart === view.payloadStart
+      ? NO_PROPERTIES
+      : JSON.stringify(propertiesOf(view.bytes.subarray(view.propertiesStart, view.payloadStart)));
+  const columns: ColumnSource[] = [
+    { name: 'id', data: column(() => part(view.start, view.start + ID_BYTES)), encoding: 'PLAIN' },
+    { name: 'tenant', data: starts.map(() => tenant), encoding: 'RLE_DICTIONARY' },
+    { name: 'topic', data: column(() => part(view.topicStart, view.clientStart)), statistics: true },
+    { name: 'clientid', data: column(() => partOrNull(view.clientStart, view.userStart)), bloomFilter: true },
+    { name: 'username', data: column(() => partOrNull(view.userStart, view.propertiesStart)) },
+    { name: 'timestamp', data: column(() => BigInt(view.timestamp)), encoding: 'PLAIN', statistics: true },
+    { name: 'qos', data: column(() => view.qos), encoding: 'RLE_DICTIONARY' },
+    { name: 'retain', data: column(() => view.retain) },
+    { name: 'properties', data: column(propertiesJson), encoding: 'RLE_DICTIONARY' },
+    { name: 'payload', data: column(() => part(view.payloadStart, view.end)), encoding: 'PLAIN' },
+  ];
+  return columns.map(source => ({ ...source, offsetIndex: false }));
+}
+
+/** The conditions by which a reader selects rows. */
+export interface RowFilter {
+  readonly filter: string | undefined;
+  readonly clientId: Buffer | undefined;
+}
+
+/** Writes the selected rows as records into the view's buffer, and calls `visit` with the view on each. */
+export function readParquet(path: string, wanted: RowFilter, view: RecordView, visit: () => void): void {
+  const fd = openSync(path, 'r');
+  try {
+    const reader = new ParquetReader(fd);
+    view.end = 0;
+    for (const group of reader.metadata.row_groups)
+      if (reader.mayMatch(group, wanted)) copyRows(name => reader.column(group, name), wanted, view, visit);
+  } finally {
+    closeSync(fd);
+  }
+}
+
+function copyRows(
+  column: <Value = Uint8Array>(name: string) => Value[],
+  { filter, clientId }: RowFilter,
+  view: RecordView,
+  visit: () => void,
+): void {
+  let topics = filter === undefined ? undefined : column('topic');
+  let rows = topics?.flatMap((topic, row) => (matchesBytes(filter!, topic) ? row : []));
+  if (rows?.length === 0) return;
+  const clients = column<Uint8Array | null>('clientid');
+  const isOfClient = (one: Uint8Array | null) => one?.length === clientId!.length && clientId!.equals(one);
+  rows ??= [...clients.keys()];
+  if (clientId !== undefined) rows = rows.filter(row => isOfClient(clients[row]!));
+  if (rows.length === 0) return;
+  topics ??= column('topic');
+  const [ids, properties, payloads] = [column('id'), column('properties'), column('payload')];
+  const users = column<Uint8Array | null>('username');
+  const [qos, retain] = [column<number>('qos'), column<boolean>('retain')];
+  const append = (part: Uint8Array, at: number) => {
+    view.bytes.set(part, at);
+    return at + part.length;
+  };
+  for (const row of rows) {
+    const json = properties[row]!;
+    const block =
+      json.length === NO_PROPERTIES.length ? NO_BYTES : blockOf(JSON.parse(Buffer.from(json).toString()));
+    append(ids[row]!, (view.start = view.end));
+    view.qos = qos[row]!;
+    view.retain = retain[row]!;
+    view.clientStart = append(topics[row]!, view.topicStart);
+    view.userStart = append(clients[row] ?? NO_BYTES, view.clientStart);
+    view.propertiesStart = append(users[row] ?? NO_BYTES, view.userStart);
+    view.payloadStart = append(block, view.propertiesStart);
+    view.end = append(payloads[row]!, view.payloadStart);
+    view.writeHead();
+    visit();
+  }
+}
+
+/** Lets texts and ids stay bytes. */
+const PARSERS = {
+  ...DEFAULT_PARSERS,
+  stringFromBytes: (bytes: Uint8Array) => bytes,
+  uuidFromBytes: (bytes: Uint8Array) => bytes,
+} as unknown as typeof DEFAULT_PARSERS;
+const DECOMPRESSORS = { GZIP: (input: Uint8Array) => gunzipSync(input, { maxOutputLength: PAGE_BYTES_MAX }) };
+
+class ParquetReader {
+  readonly metadata: FileMetaData;
+  private readonly fd: number;
+  private clientHash: bigint | undefined;
+
+  constructor(fd: number) {
+    this.fd = fd;
+    const { size } = fstatSync(fd);
+    const length = FOOTER_BYTES + this.read(size - FOOTER_BYTES, FOOTER_BYTES).readUInt32LE();
+    this.metadata = parquetMetadata(this.read(size - length, length), {
+      parsers: PARSERS,
+      geoparquet: false,
+    });
+  }
+
+  mayMatch(group: RowGroup, { filter, clientId }: RowFilter): boolean {
+    return (
+      this.mayHaveTopics(group, filter ?? '#') &&
+      (clientId === undefined || this.mayHaveClient(group, clientId))
+    );
+  }
+
+  private mayHaveTopics(group: RowGroup, filter: string): boolean {
+    // `a/#` also matches `a`, so the prefix ends before the separator.
+    const prefix = Buffer.from(filter.replace(/\/?[+#].*$/s, ''));
+    const { min_value: lowest, max_value: highest } = chunkOf(group, 'topic').statistics ?? {};
+    if (lowest instanceof Uint8Array && prefix.compare(lowest.subarray(0, prefix.length)) < 0) return false;
+    return !(highest instanceof Uint8Array && prefix.compare(highest) > 0);
+  }
+
+  private mayHaveClient(group: RowGroup, clientId: Buffer): boolean {
+    const { bloom_filter_offset: offset, bloom_filter_length: length } = chunkOf(group, 'clientid');
+    if (offset === undefined || length === undefined) return true;
+    const bloom = readBloomFilter(readerOf(this.read(Number(offset), length)));
+    this.clientHash ??= hashParquetValue(clientId, text('clientid', 'OPTIONAL'));
+    return bloom === undefined || sbbfContains(bloom.blocks, this.clientHash!);
+  }
+
+  column<Value>(group: RowGroup, name: string): Value[] {
+    const chunk = chunkOf(group, name);
+    const root = parquetSchema(this.metadata);
+    const leaf = root.children.find(({ element }) => element.name === name)!;
+    const rows = Number(group.num_rows);
+    const start = Number(chunk.dictionary_page_offset ?? chunk.data_page_offset);
+    const { data } = readColumn(
+      readerOf(this.read(start, Number(chunk.total_compressed_size))),
+      { groupStart: 0, groupRows: rows, selectStart: 0, selectEnd: rows },
+      {
+        ...chunk,
+        pathInSchema: [name],
+        element: leaf.element,
+        schemaPath: [root, leaf],
+        parsers: PARSERS,
+        compressors: DECOMPRESSORS,
+        utf8: false,
+      },
+    );
+    const values = data.length === 1 ? (data[0] as Value[]) : data.flatMap(page => page as Value[]);
+    if (values.length !== rows) throw new Error(`the column ${name} has ${values.length} of ${rows} values`);
+    return values;
+  }
+
+  private read(start: number, length: number): Buffer {
+    if (start < 0 || length > PAGE_BYTES_MAX) throw new Error('the file has an invalid offset or length');
+    const bytes = Buffer.allocUnsafeSlow(length);
+    if (readSync(this.fd, bytes, 0, length, start) < length) throw new Error('the file ends early');
+    return bytes;
+  }
+}
+
+function chunkOf({ columns }: RowGroup, name: string) {
+  return columns.find(({ meta_data }) => meta_data?.path_in_schema[0] === name)!.meta_data!;
+}
+
+function readerOf(bytes: Buffer): { view: DataView; offset: number } {
+  return { view: new DataView(bytes.buffer, bytes.byteOffset, bytes.length), offset: 0 };
+}

@@ -1,0 +1,136 @@
+/**
+ * Answers queries from the files of one tenant. Each call reads files for a limited time, and says how far it has come, so
+ * a query ends when its caller stops asking. A call reads one file at a time into a buffer that all queries share.
+ */
+import { performance } from 'node:perf_hooks';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { partitionPoint } from '../../base/search.js';
+import { type ArchivedMessage, type Gap, LOG_BYTES_MAX, type Selection } from '../archive.js';
+import { RecordView } from '../record.js';
+import { Downsampler, type Series, type SeriesQuery } from '../series.js';
+import { boundsOf, mergeSlices, type PageQuery, precedes, type Slice, sliceOf } from '../slices.js';
+import type { ArchiveFile } from './file-names.js';
+import type { TenantFiles } from './tenant-files.js';
+import { rangeOf } from './tenant-folder.js';
+
+const CALL_MS = 500;
+
+export interface SeriesPart {
+  readonly series: readonly Series[];
+  readonly messages: number;
+  /** The serial of the next file, and the date up to which files are still unread. It is absent at the end. */
+  readonly rest?: { readonly serial: number; readonly toMs: number } | undefined;
+}
+
+export class Search {
+  private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
+  /** The messages in the buffer, sorted by id. A file is sorted by topic, so each page of an export would decode it whole. */
+  private loaded: { readonly key: string; readonly starts: number[]; readonly isWhole: boolean } | undefined;
+
+  /** Adds the time range of each unreadable file to `damaged`. */
+  async page(files: TenantFiles, query: PageQuery, damaged: Gap[]): Promise<Slice> {
+    const { order, limit } = query;
+    const [begin, end] = boundsOf(query.fromMs, query.toMs, order);
+    const after = query.cursor !== undefined && precedes(begin, query.cursor, order) ? query.cursor : begin;
+    const candidates = files.all
+      .filter(file => overlapsRange(file, query))
+      .map(file => ({ file, bounds: boundsOf(file.firstMs, file.lastMs + 1, order) }))
+      .filter(({ bounds }) => precedes(after, bounds[1], order))
+      .sort((one, other) => (precedes(one.bounds[0], other.bounds[0], order) ? -1 : 1));
+    const deadlineMs = performance.now() + CALL_MS;
+    let slice: Slice = { messages: [] };
+    for (const { file, bounds } of candidates) {
+      const [next] = bounds;
+      if (slice.reached !== undefined && precedes(slice.reached, next, order)) break;
+      if (performance.now() > deadlineMs && precedes(after, next, order))
+        return mergeSlices([slice, { messages: [], reached: next }], query);
+      await nextTurn();
+      const starts = this.load(files, file, query, damaged);
+      if (starts.length > 0)
+        slice = mergeSlices([slice, sliceOf(this.messages(starts, after, end, query), limit)], query);
+    }
+    return slice;
+  }
+
+  private *messages(
+    starts: readonly number[],
+    after: string,
+    end: string,
+    { order, payloadBytesMax }: PageQuery,
+  ): Generator<ArchivedMessage> {
+    const { view } = this;
+    const ordered = order === 'oldest' ? starts : starts.toReversed();
+    const first = partitionPoint(ordered, start => !precedes(after, view.idAt(start), order));
+    for (let index = first; index < ordered.length; index++) {
+      const message = view.read(ordered[index]!).toMessage(payloadBytesMax);
+      if (!precedes(message.id, end, order)) return;
+      yield message;
+    }
+  }
+
+  /** Reads the files up to the serial `serialMax`, the newest first. */
+  async series(
+    files: TenantFiles,
+    query: SeriesQuery,
+    serialMax: number,
+    damaged: Gap[],
+  ): Promise<SeriesPart> {
+    const { view } = this;
+    const sampler = new Downsampler(query);
+    const candidates = files.all.filter(file => file.serial <= serialMax && overlapsRange(file, query));
+    const deadlineMs = performance.now() + CALL_MS;
+    let messages = 0;
+    while (candidates.length > 0 && performance.now() <= deadlineMs) {
+      await nextTurn();
+      for (const start of this.load(
+        files,
+        candidates.pop()!,
+        { filter: query.topic },
+        damaged,
+      ).toReversed()) {
+        const { timestamp } = view.read(start);
+        if (timestamp < query.fromMs || timestamp >= query.toMs) continue;
+        sampler.addPayload(timestamp, view.payload);
+        messages++;
+      }
+    }
+    const toMs = candidates.reduce((latest, { lastMs }) => Math.max(latest, lastMs + 1), 0);
+    const rest = candidates.length === 0 ? undefined : { serial: candidates.at(-1)!.serial, toMs };
+    return { series: sampler.series, messages, rest };
+  }
+
+  /** Returns the offsets of a file's selected messages. They are valid until the next `await`. */
+  private load(
+    files: TenantFiles,
+    listed: ArchiveFile,
+    { filter, clientId }: Pick<Selection, 'filter' | 'clientId'>,
+    damaged: Gap[],
+  ): readonly number[] {
+    // The file may have been converted or deleted since the query has listed it.
+    const file = files.all.findLast(({ serial, tag }) => serial === listed.serial && tag === listed.tag);
+    if (file === undefined) return [];
+    const key = JSON.stringify([
+      files.pathOf(file),
+      file.bytes,
+      files.deletedBeforeMs(file),
+      filter,
+      clientId,
+    ]);
+    try {
+      if (this.loaded?.key !== key) {
+        this.loaded = undefined;
+        const wanted = { filter, clientId: clientId === undefined ? undefined : Buffer.from(clientId) };
+        const { starts, isWhole } = files.load(file, wanted, this.view);
+        this.loaded = { key, starts: starts.sort(this.view.compare), isWhole };
+      }
+    } catch {
+      // The libraries throw all kinds of errors for a damaged file.
+    }
+    if (!this.loaded?.isWhole) damaged.push({ ...rangeOf(file), reason: 'damaged' });
+    return this.loaded?.starts ?? [];
+  }
+}
+
+function overlapsRange({ firstMs, lastMs }: ArchiveFile, { fromMs, toMs }: PageQuery | SeriesQuery): boolean {
+  return firstMs < toMs && lastMs >= fromMs;
+}

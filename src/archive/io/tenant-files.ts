@@ -1,0 +1,238 @@
+import { randomBytes } from 'node:crypto';
+import { readdirSync, renameSync, rmSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { syncDirectory, syncFile } from '../../base/io/durable-file.js';
+import { isSystemError } from '../../kv/io/disk.js';
+import { matchesBytes } from '../../topic/topic.js';
+import type { Deletion, TimeRange } from '../archive.js';
+import { RecordView } from '../record.js';
+import { type ArchiveFile, fileNameOf, parseFileName } from './file-names.js';
+import { appendBlock, BLOCK_HEAD_BYTES, readLog } from './log-file.js';
+import { type RowFilter, readParquet, writeParquet } from './parquet-file.js';
+
+/** A conversion sorts the rows of a log in memory, so their number is limited too. */
+const LOG_ROWS_MAX = 65_536;
+/** The name of a Parquet file until it is complete. */
+const UNFINISHED = 'unfinished.tmp';
+const ALL_ROWS: RowFilter = { filter: undefined, clientId: undefined };
+
+/** The records of one tenant from one batch. */
+export interface Block extends TimeRange {
+  readonly records: Buffer;
+  readonly messages: number;
+}
+
+export function blockOfRecords(records: Buffer): Block {
+  const view = new RecordView(records);
+  let [fromMs, toMs, messages] = [Number.POSITIVE_INFINITY, 0, 0];
+  for (; view.end < records.length; messages++) {
+    const { timestamp } = view.read(view.end);
+    fromMs = Math.min(fromMs, timestamp);
+    toMs = Math.max(toMs, timestamp + 1);
+  }
+  return { records, fromMs, toMs, messages };
+}
+
+/** The logs and Parquet files in the folder of one tenant. Its methods throw the errors of the file system. */
+export class TenantFiles {
+  readonly folder: string;
+  /** The files in the order of their serials. */
+  all: ArchiveFile[] = [];
+  bytes = 0;
+  /** The logs with messages that a power cut could lose. */
+  readonly unflushed = new Set<ArchiveFile>();
+  /** The log to which new messages are appended. */
+  open: ArchiveFile | undefined;
+  deletion: Deletion | undefined;
+  private readonly logs = new Set<ArchiveFile>();
+  private openRows = 0;
+  private hasNewName = false;
+
+  constructor(folder: string) {
+    this.folder = folder;
+  }
+
+  get logBytes(): number {
+    let bytes = 0;
+    for (const log of this.logs) bytes += log.bytes;
+    return bytes;
+  }
+
+  /** Lists the folder, and tidies up after a crash. Calls `onTorn` with the intact part of each log that is not whole. */
+  recover(view: RecordView, onTorn: (log: ArchiveFile) => void): void {
+    // The result of a conversion comes before its source, which has the same serial.
+    const found = this.names()
+      .flatMap(name => parseFileName(name) ?? [])
+      .sort(
+        (one, other) => one.serial - other.serial || +one.isLog - +other.isLog || other.firstMs - one.firstMs,
+      );
+    const seen = new Set<string>();
+    for (const file of found) {
+      const path = this.pathOf(file);
+      const key = `${file.serial}-${file.tag}`;
+      file.bytes = statSync(path).size;
+      if (!seen.has(key) && file.isLog && !this.scanLog(file, view)) onTorn(file);
+      if (seen.has(key) || (file.isLog && file.bytes === 0)) rmSync(path);
+      else this.add(file);
+      seen.add(key);
+    }
+    rmSync(join(this.folder, UNFINISHED), { force: true });
+  }
+
+  private names(): string[] {
+    try {
+      return readdirSync(this.folder);
+    } catch (error) {
+      if (isSystemError(error, 'ENOENT')) return [];
+      throw error;
+    }
+  }
+
+  /** Finds the dates and the intact size of a log, and returns whether it is whole. */
+  private scanLog(log: ArchiveFile, view: RecordView): boolean {
+    const { bytes } = log;
+    log.firstMs = Number.POSITIVE_INFINITY;
+    log.bytes = readLog(this.pathOf(log), bytes, view, () => {
+      log.firstMs = Math.min(log.firstMs, view.timestamp);
+      log.lastMs = Math.max(log.lastMs, view.timestamp);
+    });
+    return log.bytes === bytes && bytes > 0;
+  }
+
+  /** Appends to the open log, or to a new one if that log would grow beyond `logBytesMax`. */
+  append({ records, messages, fromMs, toMs }: Block, logBytesMax: number, nowMs: number): void {
+    const bytes = BLOCK_HEAD_BYTES + records.length;
+    const { open } = this;
+    const fits =
+      open !== undefined && open.bytes + bytes <= logBytesMax && this.openRows + messages <= LOG_ROWS_MAX;
+    const log = fits ? open : this.newLog(nowMs, fromMs);
+    // After an error, the next block goes to a new log.
+    this.open = undefined;
+    try {
+      appendBlock(this.pathOf(log), log.bytes, records);
+    } catch (error) {
+      if (!fits) rmSync(this.pathOf(log), { force: true });
+      throw error;
+    }
+    if (!fits) this.add(log);
+    this.open = log;
+    this.openRows = (fits ? this.openRows : 0) + messages;
+    this.hasNewName ||= !fits;
+    this.unflushed.add(log);
+    this.bytes += bytes;
+    log.bytes += bytes;
+    log.firstMs = Math.min(log.firstMs, fromMs);
+    log.lastMs = Math.max(log.lastMs, toMs - 1);
+  }
+
+  private newLog(nowMs: number, firstMs: number): ArchiveFile {
+    const serial = Math.max(nowMs, (this.all.at(-1)?.serial ?? 0) + 1);
+    return { serial, tag: randomBytes(4).toString('hex'), isLog: true, firstMs, lastMs: firstMs, bytes: 0 };
+  }
+
+  flush(): void {
+    for (const log of this.unflushed) syncFile(this.pathOf(log));
+    if (this.hasNewName) syncDirectory(this.folder);
+    this.unflushed.clear();
+    this.hasNewName = false;
+  }
+
+  /** Returns the date before which the messages of a file count as deleted. */
+  deletedBeforeMs({ serial }: ArchiveFile): number {
+    return this.deletion !== undefined && serial <= this.deletion.atMs ? this.deletion.beforeMs : 0;
+  }
+
+  get withDeletedMessages(): ArchiveFile[] {
+    return this.deletion === undefined
+      ? []
+      : this.all.filter(file => file.firstMs < this.deletedBeforeMs(file));
+  }
+
+  /** Returns the oldest log that takes no more messages. */
+  get closedLog(): ArchiveFile | undefined {
+    for (const log of this.logs) if (log !== this.open) return log;
+    return undefined;
+  }
+
+  /** Reads the selected messages of a file into the view's buffer, and returns their offsets. */
+  load(file: ArchiveFile, wanted: RowFilter, view: RecordView): { starts: number[]; isWhole: boolean } {
+    const starts: number[] = [];
+    const fromMs = this.deletedBeforeMs(file);
+    const take = () => view.timestamp >= fromMs && starts.push(view.start);
+    if (!file.isLog) readParquet(this.pathOf(file), wanted, view, take);
+    const isWhole =
+      !file.isLog ||
+      readLog(this.pathOf(file), file.bytes, view, () => isWanted(view, wanted) && take()) === file.bytes;
+    return { starts, isWhole };
+  }
+
+  /**
+   * Replaces a closed log, or a Parquet file that has deleted messages, by a new Parquet file. `onDamage` must make the gap
+   * durable, because the damaged file is deleted afterwards.
+   */
+  async convert(file: ArchiveFile, tenant: string, view: RecordView, onDamage: () => void): Promise<void> {
+    const { starts, isWhole } = this.loadForConversion(file, view);
+    if (!isWhole) onDamage();
+    if (starts.length === 0) return this.remove(file);
+    const result: ArchiveFile = { ...file, isLog: false, firstMs: Number.POSITIVE_INFINITY, lastMs: 0 };
+    for (const start of starts) {
+      result.firstMs = Math.min(result.firstMs, view.read(start).timestamp);
+      result.lastMs = Math.max(result.lastMs, view.timestamp);
+    }
+    const unfinished = join(this.folder, UNFINISHED);
+    try {
+      result.bytes = await writeParquet(unfinished, tenant, view, starts);
+      // The file may have been deleted in the meantime.
+      if (!this.all.includes(file)) return;
+      renameSync(unfinished, this.pathOf(result));
+    } finally {
+      rmSync(unfinished, { force: true });
+    }
+    this.all[this.all.indexOf(file)] = result;
+    this.bytes += result.bytes;
+    this.forget(file);
+    syncDirectory(this.folder);
+    rmSync(this.pathOf(file), { force: true });
+  }
+
+  private loadForConversion(file: ArchiveFile, view: RecordView): ReturnType<TenantFiles['load']> {
+    try {
+      return this.load(file, ALL_ROWS, view);
+    } catch (error) {
+      // A later attempt may be able to read the file.
+      if (Object.hasOwn(error as object, 'syscall') && !isSystemError(error, 'ENOENT')) throw error;
+      return { starts: [], isWhole: false };
+    }
+  }
+
+  remove(file: ArchiveFile): void {
+    rmSync(this.pathOf(file), { force: true });
+    this.all.splice(this.all.indexOf(file), 1);
+    this.forget(file);
+  }
+
+  private add(file: ArchiveFile): void {
+    this.all.push(file);
+    this.bytes += file.bytes;
+    if (file.isLog) this.logs.add(file);
+  }
+
+  private forget(file: ArchiveFile): void {
+    this.bytes -= file.bytes;
+    this.logs.delete(file);
+    this.unflushed.delete(file);
+    if (this.open === file) this.open = undefined;
+  }
+
+  pathOf(file: ArchiveFile): string {
+    return join(this.folder, fileNameOf(file));
+  }
+}
+
+function isWanted(
+  { bytes, topicStart, clientStart, userStart }: RecordView,
+  { filter, clientId }: RowFilter,
+): boolean {
+  if (clientId !== undefined && clientId.compare(bytes, clientStart, userStart) !== 0) return false;
+  return filter === undefined || matchesBytes(filter, bytes.subarray(topicStart, clientStart));
+}

@@ -1,0 +1,276 @@
+import { rmdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { makeDirectoryDurably } from '../../base/io/durable-file.js';
+import { isOutOfSpace, isSystemError } from '../../kv/io/disk.js';
+import {
+  type ArchiveSettings,
+  type Deletion,
+  type FolderStatus,
+  type Gap,
+  type GapReason,
+  LOG_BYTES_MAX,
+  type TimeRange,
+} from '../archive.js';
+import { withGap } from '../gaps.js';
+import type { RecordView } from '../record.js';
+import type { Space } from '../space.js';
+import { gapText } from '../words.js';
+import type { ArchiveFile } from './file-names.js';
+import { type FolderState, STATE_FILE, writeState } from './folder-state.js';
+import { type Block, TenantFiles } from './tenant-files.js';
+
+const DAY_MS = 86_400_000;
+/** While the logs of a tenant have this size, its new messages are dropped. */
+const BACKLOG_BYTES_MAX = 8 * LOG_BYTES_MAX;
+const PERIODS_MAX = 64;
+/** The status names a problem for this long after its last occurrence. */
+const PROBLEM_MS = 60_000;
+/** A conversion that has failed is tried again after this time. */
+const RETRY_MS = 10_000;
+/** The messages of different threads can be this far out of order in a log. */
+const DISORDER_MS = 10_000;
+
+export interface FolderContext {
+  /** The age at which a log is converted. */
+  readonly logAgeMs: number;
+  /** Returns cluster time. */
+  nowMs(): number;
+  dateMs(): number;
+  warn(fields: object, message: string): void;
+}
+
+/** The archive of one tenant on this node: it decides what is written and deleted, and turns each failure into a gap. */
+export class TenantFolder {
+  readonly files: TenantFiles;
+  state: FolderState;
+  private readonly context: FolderContext;
+  private savedState: FolderState | undefined;
+  /** The size of the Parquet files when the disk became tight. */
+  private frozenBytes: number | undefined;
+  private problem: { readonly text: string; readonly untilMs: number } | undefined;
+  private convertsFromMs = 0;
+  private recordedMessages = 0;
+  private droppedMessages = 0;
+
+  constructor(path: string, state: FolderState, isSaved: boolean, context: FolderContext) {
+    this.files = new TenantFiles(path);
+    this.state = state;
+    this.savedState = isSaved ? state : undefined;
+    this.context = context;
+  }
+
+  get isRecording(): boolean {
+    return this.state.settings.filters.length > 0;
+  }
+
+  get status(): FolderStatus {
+    const { files, problem, isRecording, recordedMessages, droppedMessages } = this;
+    return {
+      tenant: this.state.tenant,
+      isRecording,
+      bytes: files.bytes,
+      files: files.all.length,
+      oldestMs: files.all[0]?.firstMs,
+      recordedMessages,
+      droppedMessages,
+      isDeleting: files.withDeletedMessages.length > 0,
+      problem: problem !== undefined && this.context.nowMs() < problem.untilMs ? problem.text : undefined,
+    };
+  }
+
+  recover(view: RecordView, hasCrashed: boolean): void {
+    const toMs = this.context.dateMs();
+    const aheadMs = toMs - this.context.nowMs();
+    const onTorn = ({ serial, lastMs, bytes }: ArchiveFile) => {
+      const fromMs = (bytes > 0 ? lastMs : serial + aheadMs) - DISORDER_MS;
+      this.addGap({ fromMs, toMs, reason: hasCrashed ? 'crash' : 'damaged' });
+    };
+    if (!this.attempt('read its folder', () => this.files.recover(view, onTorn)))
+      this.addGap({ fromMs: 0, toMs, reason: 'damaged' });
+    this.save();
+  }
+
+  /** Without settings, the recording ends and the last limits stay. */
+  configure(given: ArchiveSettings | undefined, deletion: Deletion | undefined): void {
+    const { state, files } = this;
+    const settings = given ?? { ...state.settings, filters: [] };
+    const { filters } = settings;
+    if (JSON.stringify(settings) !== JSON.stringify(state.settings)) this.state = { ...state, settings };
+    if (JSON.stringify(filters) !== JSON.stringify(state.periods.at(-1)?.filters)) {
+      const periods = [...state.periods, { fromMs: this.context.nowMs(), filters }].slice(-PERIODS_MAX);
+      this.state = { ...this.state, periods };
+    }
+    files.deletion = deletion;
+    if (deletion !== undefined && state.createdAtMs <= deletion.atMs) this.noteDeleted(deletion.beforeMs);
+    if (files.open !== undefined && files.deletedBeforeMs(files.open) > 0) files.open = undefined;
+    this.save();
+  }
+
+  append(block: Block, space: Space): void {
+    const { files, state, context } = this;
+    const drop = (reason: GapReason) =>
+      this.lose({ fromMs: block.fromMs, toMs: block.toMs, reason }, block.messages);
+    if (space === 'full') return drop('disk');
+    if (files.logBytes >= BACKLOG_BYTES_MAX) return drop('overload');
+    // A folder without a state would be taken for a foreign one, and never expire.
+    if (this.savedState === undefined && !this.save()) return drop('disk');
+    const append = () => files.append(block, logBytesMaxOf(state.settings), context.nowMs());
+    if (this.attempt('write a log file', append)) this.recordedMessages += block.messages;
+    else drop('disk');
+  }
+
+  lose(gap: Gap, messages: number): void {
+    this.droppedMessages += messages;
+    this.addGap(gap);
+    if (this.status.problem === undefined) this.report(gapText(gap));
+  }
+
+  addGap(gap: Gap): void {
+    this.state = { ...this.state, gaps: withGap(this.state.gaps, gap) };
+  }
+
+  /** Makes all messages and gaps durable, and returns whether that has succeeded. */
+  flush(): boolean {
+    const { files } = this;
+    if (!this.attempt('flush a log file', () => files.flush())) {
+      // The system may have discarded the data, so a second attempt would prove nothing.
+      for (const log of files.unflushed) this.addGap({ ...rangeOf(log), reason: 'disk' });
+      files.unflushed.clear();
+      files.open = undefined;
+    }
+    return this.save();
+  }
+
+  /** Closes an old log, and deletes the files that have expired or exceed the size limit. */
+  maintain(space: Space): void {
+    const { files, context } = this;
+    const { settings } = this.state;
+    const nowMs = context.nowMs();
+    if (files.open !== undefined && (!this.isRecording || nowMs - files.open.serial >= context.logAgeMs))
+      files.open = undefined;
+    let bytes = files.bytes - files.logBytes;
+    const logBytesMax = logBytesMaxOf(settings);
+    this.frozenBytes = space === 'plenty' ? undefined : (this.frozenBytes ?? Math.max(bytes, logBytesMax));
+    const bytesMax = Math.min(settings.bytesMax - logBytesMax, this.frozenBytes ?? settings.bytesMax);
+    const removed: ArchiveFile[] = [];
+    for (const file of files.all) {
+      // The log may have been open for longer under an earlier setting.
+      const closedAtMs =
+        file.serial + Math.max(context.logAgeMs, Math.min(file.lastMs - file.firstMs, DAY_MS));
+      const isExpired = nowMs - closedAtMs > settings.keepDays * DAY_MS;
+      if (!isExpired && (file.isLog || bytes <= bytesMax)) break;
+      removed.push(file);
+      if (!file.isLog) bytes -= file.bytes;
+    }
+    this.delete(removed);
+    this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
+  }
+
+  /** Deletes the oldest file to make room for other data, and returns whether it could. */
+  giveWay(): boolean {
+    this.frozenBytes = undefined;
+    return this.files.all.length > 0 && this.delete(this.files.all.slice(0, 1));
+  }
+
+  /** Deletes the folder with the archive's files, and returns whether it could. */
+  erase(): boolean {
+    const { files } = this;
+    return this.attempt('delete its folder', () => {
+      for (const file of files.all.toReversed()) files.remove(file);
+      for (const name of [`${STATE_FILE}.new`, STATE_FILE]) rmSync(join(files.folder, name), { force: true });
+      try {
+        rmdirSync(files.folder);
+      } catch (error) {
+        if (!isSystemError(error, 'ENOENT', 'ENOTEMPTY')) throw error;
+      }
+    });
+  }
+
+  /** The next file that `convert` should be given. */
+  get due(): ArchiveFile | undefined {
+    const { files } = this;
+    return this.context.nowMs() < this.convertsFromMs
+      ? undefined
+      : (files.withDeletedMessages[0] ?? files.closedLog);
+  }
+
+  async convert(file: ArchiveFile, view: RecordView): Promise<void> {
+    const onDamage = () => {
+      this.addGap({ ...rangeOf(file), reason: 'damaged' });
+      this.report(gapText({ reason: 'damaged' }));
+      writeState(this.files.folder, this.state);
+    };
+    if (this.files.open === file) this.files.open = undefined;
+    try {
+      await this.files.convert(file, this.state.tenant, view, onDamage);
+    } catch (error) {
+      this.convertsFromMs = this.context.nowMs() + RETRY_MS;
+      this.fail('write a Parquet file', error);
+    }
+  }
+
+  private delete(removed: readonly ArchiveFile[]): boolean {
+    if (removed.length === 0) return true;
+    this.noteDeleted(removed.reduce((untilMs, { lastMs }) => Math.max(untilMs, lastMs + 1), 0));
+    // On a full disk, the state can only be saved afterwards.
+    const isSaved = this.save();
+    const isDeleted = this.attempt('delete a file', () => {
+      for (const file of removed) this.files.remove(file);
+    });
+    if (!isSaved) this.save();
+    return isDeleted;
+  }
+
+  private noteDeleted(untilMs: number): void {
+    const { state } = this;
+    // A file can have dates in the future if the clock has been set back.
+    const deletedUntilMs = Math.min(untilMs, this.context.dateMs() + 1);
+    if (deletedUntilMs <= state.deletedUntilMs) return;
+    this.state = { ...state, deletedUntilMs, gaps: state.gaps.filter(({ toMs }) => toMs > deletedUntilMs) };
+  }
+
+  private save(): boolean {
+    const { state, files } = this;
+    if (state === this.savedState) return true;
+    return this.attempt(`write ${STATE_FILE}`, () => {
+      makeDirectoryDurably(files.folder);
+      writeState(files.folder, state);
+      this.savedState = state;
+    });
+  }
+
+  private attempt(action: string, work: () => void): boolean {
+    try {
+      work();
+      return true;
+    } catch (error) {
+      this.fail(action, error);
+      return false;
+    }
+  }
+
+  private fail(action: string, error: unknown): void {
+    const cause = isOutOfSpace(error)
+      ? 'its disk is full'
+      : ((error as NodeJS.ErrnoException).code ?? 'see the log');
+    this.report(`the archive cannot ${action} (${cause})`, error);
+  }
+
+  /** Notes a problem for the status. A lasting problem is logged once a minute. */
+  private report(text: string, err?: unknown): void {
+    if (this.status.problem === text) return;
+    const isQuiet = this.status.problem !== undefined;
+    this.problem = { text, untilMs: isQuiet ? this.problem!.untilMs : this.context.nowMs() + PROBLEM_MS };
+    const fields = { tenant: this.state.tenant, folder: this.files.folder, err: err && String(err) };
+    if (!isQuiet) this.context.warn(fields, `the archive may lack messages: ${text}`);
+  }
+}
+
+export function rangeOf({ firstMs, lastMs }: ArchiveFile): TimeRange {
+  return { fromMs: firstMs, toMs: lastMs + 1 };
+}
+
+/** A small archive has small files, so that its size limit deletes only a small part at a time. */
+function logBytesMaxOf({ bytesMax }: ArchiveSettings): number {
+  return Math.min(LOG_BYTES_MAX, bytesMax / 8);
+}

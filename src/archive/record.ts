@@ -1,0 +1,137 @@
+/**
+ * A record is a message in a batch, in a log file or in the memory of a query. The layout is:
+ *
+ *     id (16 bytes), u8 flags, u16 topic length, u16 client id length, u16 user length, u32 property length,
+ *     u32 payload length, topic, client id, user, properties, payload
+ *
+ * The lengths are little-endian. The id is a UUID of version 8 (RFC 9562) like that of a sink's record. It has the timestamp,
+ * a counter and the random number of the recording thread, in big-endian order. The properties are an MQTT 5 property block,
+ * in which the Message Expiry Interval comes first.
+ */
+import type { MessageProperties } from '../clients/clients.js';
+import { decodeProperties, encodeProperties } from '../clients/message-view.js';
+import type { ArchivedMessage } from './archive.js';
+
+export const ID_BYTES = 16;
+export const HEAD_BYTES = ID_BYTES + 15;
+export const EXPIRY_BYTES = 5;
+const EXPIRY_PROPERTY = 0x02;
+const RETAIN_FLAG = 4;
+
+export function writeId(words: DataView, at: number, timestamp: number, count: number, thread: number): void {
+  words.setUint16(at, timestamp / 2 ** 32);
+  words.setUint32(at + 2, timestamp);
+  words.setUint16(at + 6, 0x8000 | ((count / 2 ** 28) & 0xfff));
+  words.setUint32(at + 8, 0x8000_0000 + (count % 2 ** 28));
+  words.setUint32(at + 12, thread);
+}
+
+export function writeExpiry(bytes: Buffer, at: number, seconds: number): number {
+  bytes[at] = EXPIRY_PROPERTY;
+  return bytes.writeUInt32BE(seconds, at + 1);
+}
+
+export function propertiesOf(block: Buffer): MessageProperties {
+  if (block[0] !== EXPIRY_PROPERTY) return decodeProperties(block);
+  return { ...decodeProperties(block.subarray(EXPIRY_BYTES)), messageExpiryInterval: block.readUInt32BE(1) };
+}
+
+export function blockOf(properties: MessageProperties): Buffer {
+  const block = encodeProperties(properties);
+  if (properties.messageExpiryInterval === undefined) return block;
+  const expiry = Buffer.alloc(EXPIRY_BYTES);
+  writeExpiry(expiry, 0, properties.messageExpiryInterval);
+  return Buffer.concat([expiry, block]);
+}
+
+/** The fields of one record, and the offsets of its parts. Each part ends where the next one begins. */
+export class RecordView {
+  readonly bytes: Buffer;
+  readonly words: DataView;
+  start = 0;
+  qos = 0;
+  retain = false;
+  clientStart = 0;
+  userStart = 0;
+  propertiesStart = 0;
+  payloadStart = 0;
+  end = 0;
+
+  constructor(bytes: Buffer) {
+    this.bytes = bytes;
+    this.words = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  }
+
+  get topicStart(): number {
+    return this.start + HEAD_BYTES;
+  }
+
+  get timestamp(): number {
+    return this.words.getUint16(this.start) * 2 ** 32 + this.words.getUint32(this.start + 2);
+  }
+
+  get payload(): Buffer {
+    return this.bytes.subarray(this.payloadStart, this.end);
+  }
+
+  read(start: number): this {
+    const { words } = this;
+    const at = start + ID_BYTES;
+    const flags = words.getUint8(at);
+    this.start = start;
+    this.qos = flags & 3;
+    this.retain = (flags & RETAIN_FLAG) !== 0;
+    this.clientStart = start + HEAD_BYTES + words.getUint16(at + 1, true);
+    this.userStart = this.clientStart + words.getUint16(at + 3, true);
+    this.propertiesStart = this.userStart + words.getUint16(at + 5, true);
+    this.payloadStart = this.propertiesStart + words.getUint32(at + 7, true);
+    this.end = this.payloadStart + words.getUint32(at + 11, true);
+    return this;
+  }
+
+  /** Writes the flags and the lengths that follow from the fields of this view. */
+  writeHead(): void {
+    const { words } = this;
+    const at = this.start + ID_BYTES;
+    words.setUint8(at, this.qos | (this.retain ? RETAIN_FLAG : 0));
+    words.setUint16(at + 1, this.clientStart - this.topicStart, true);
+    words.setUint16(at + 3, this.userStart - this.clientStart, true);
+    words.setUint16(at + 5, this.propertiesStart - this.userStart, true);
+    words.setUint32(at + 7, this.payloadStart - this.propertiesStart, true);
+    words.setUint32(at + 11, this.end - this.payloadStart, true);
+  }
+
+  /** Returns the id of the record at `start` as a UUID. Such texts sort like the ids. */
+  idAt(start: number): string {
+    return uuidOf(this.bytes.toString('hex', start, start + ID_BYTES));
+  }
+
+  /** Compares the ids of the records at two offsets. */
+  readonly compare = (one: number, other: number): number => {
+    for (let at = 0; at < ID_BYTES; at += 4) {
+      const difference = this.words.getUint32(one + at) - this.words.getUint32(other + at);
+      if (difference !== 0) return difference;
+    }
+    return 0;
+  };
+
+  toMessage(payloadBytesMax: number): ArchivedMessage {
+    const { bytes, clientStart, userStart, propertiesStart, payloadStart, end } = this;
+    return {
+      id: this.idAt(this.start),
+      topic: bytes.toString('utf8', this.topicStart, clientStart),
+      clientid: bytes.toString('utf8', clientStart, userStart) || null,
+      username: bytes.toString('utf8', userStart, propertiesStart) || null,
+      timestamp: this.timestamp,
+      qos: this.qos,
+      retain: this.retain,
+      properties: propertiesOf(bytes.subarray(propertiesStart, payloadStart)),
+      payloadBytes: end - payloadStart,
+      payloadBase64: bytes.toString('base64', payloadStart, Math.min(end, payloadStart + payloadBytesMax)),
+    };
+  }
+}
+
+export function uuidOf(hex: string): string {
+  return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-${hex.slice(12, 16)}-${hex.slice(16, 20)}-${hex.slice(20)}`;
+}

@@ -1,0 +1,192 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ArchiveSettings, FolderStatus } from '../../archive/archive.js';
+import { bytesText } from '../../base/units.js';
+import { quote } from '../../clients/words.js';
+import type { FeatureContext } from '../../control/control.js';
+import { clean, type Finding, wrong } from '../../control/finding.js';
+import { ok, type Response, refusal } from '../../control/response.js';
+import type { Records } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
+import { ARCHIVE, type ArchiveRecord, settingsInFile } from './record.js';
+import type { ArchiveService, NodeStatus } from './service.js';
+
+/** A change waits this long for the nodes to apply it, and then names those that have not. */
+const APPLY_MS = 10_000;
+const POLL_MS = 50;
+
+export interface ArchiveSources {
+  readonly context: FeatureContext;
+  readonly records: Records;
+  readonly service: ArchiveService;
+  readonly stored: ReadonlyMap<string, ArchiveRecord>;
+}
+
+export interface TenantReport extends ArchiveSettings {
+  readonly tenant: string;
+  /** It is absent if the asked node has no settings of the tenant. */
+  readonly source?: 'file' | 'api' | undefined;
+  readonly nodes: readonly (Omit<FolderStatus, 'tenant'> & { readonly node: string })[];
+}
+
+export interface ArchiveReport {
+  readonly items: readonly TenantReport[];
+  readonly missing: readonly string[];
+}
+
+/** The nodes that have not applied a change yet. They do so when they can. */
+export interface Pending {
+  readonly pending: readonly string[];
+}
+
+const NO_FOLDER = {
+  isRecording: false,
+  bytes: 0,
+  files: 0,
+  recordedMessages: 0,
+  droppedMessages: 0,
+  isDeleting: false,
+};
+
+/** Reports one tenant, or all that have settings or files. */
+export async function reportArchive(
+  sources: ArchiveSources,
+  tenant: string | undefined,
+): Promise<ArchiveReport> {
+  const { context, service, stored } = sources;
+  const { responses, missing } = await service.status.requestAll({ tenant });
+  const inFile = settingsInFile(context.config);
+  const withFiles = responses.flatMap(({ value }) => value.folders.map(folder => folder.tenant));
+  const withSettings = [...stored.values()].flatMap(record => (record.settings ? record.tenant : []));
+  const tenants =
+    tenant === undefined ? [...new Set([...inFile.keys(), ...withSettings, ...withFiles])] : [tenant];
+  const items = tenants.sort().map((name): TenantReport => {
+    const settings = inFile.get(name) ?? stored.get(name)?.settings;
+    const nodes = responses.flatMap(({ name: node, value: { servesClients, folders, problem } }) => {
+      const found = folders.find(one => one.tenant === name);
+      if (found === undefined && !servesClients) return [];
+      const { tenant: _, ...folder } = found ?? { ...NO_FOLDER, tenant: name };
+      return { node, ...folder, problem: problem ?? found?.problem };
+    });
+    const source = inFile.has(name) ? 'file' : settings && 'api';
+    return { tenant: name, source, ...(settings ?? defaultsOf(context)), nodes };
+  });
+  return { items, missing };
+}
+
+function defaultsOf({ config: { archive } }: FeatureContext): ArchiveSettings {
+  return { filters: [], keepDays: archive.keepDays, bytesMax: archive.bytesMax };
+}
+
+export interface SettingsChange {
+  readonly filters?: readonly string[] | undefined;
+  readonly keepDays?: number | undefined;
+  readonly bytesMax?: number | undefined;
+}
+
+/** Changes the given settings. A caller that is bound to its tenant cannot take more of the shared disks. */
+export async function changeSettings(
+  sources: ArchiveSources,
+  tenant: string,
+  change: SettingsChange,
+  isBound: boolean,
+): Promise<Response<TenantReport & Pending>> {
+  const { context, records, stored } = sources;
+  if (settingsInFile(context.config).has(tenant))
+    return refusal(
+      409,
+      `the configuration file sets the archive of tenant ${quote(tenant)}; change it there, and reload`,
+    );
+  if (records.get(TENANT, tenant)?.state === 'deleting')
+    return refusal(409, `tenant ${quote(tenant)} is being deleted`);
+  const allowedBytes = Math.max(context.config.archive.bytesMax, stored.get(tenant)?.settings?.bytesMax ?? 0);
+  if (isBound && (change.bytesMax ?? 0) > allowedBytes)
+    return refusal(403, `only a key for all tenants can raise bytesMax above ${bytesText(allowedBytes)}`);
+  const changedAtMs = await update(sources, tenant, ({ settings = defaultsOf(context) }) => ({
+    settings: {
+      filters: [...new Set(change.filters ?? settings.filters)],
+      keepDays: change.keepDays ?? settings.keepDays,
+      bytesMax: change.bytesMax ?? settings.bytesMax,
+    },
+  }));
+  const pending = await awaitNodes(sources, tenant, status => status.appliedAtMs >= changedAtMs);
+  return ok({ ...(await reportArchive(sources, tenant)).items[0]!, pending });
+}
+
+/** Deletes the messages before a date on all nodes. A node that is down deletes them when it returns. */
+export async function deleteBefore(
+  sources: ArchiveSources,
+  tenant: string,
+  dateMs: number,
+): Promise<Pending> {
+  const { time } = sources.context;
+  const atMs = time.nowMs();
+  const beforeMs = Math.min(dateMs, time.dates.dateOf(atMs) + 1);
+  const changedAtMs = await update(sources, tenant, ({ deletion }) => ({
+    deletion: { beforeMs: Math.max(beforeMs, deletion?.beforeMs ?? 0), atMs },
+  }));
+  const isDone = ({ appliedAtMs, folders, problem }: NodeStatus) =>
+    appliedAtMs >= changedAtMs && problem === undefined && !folders.some(({ isDeleting }) => isDeleting);
+  return { pending: await awaitNodes(sources, tenant, isDone) };
+}
+
+/**
+ * Deletes the settings and files of a tenant that is being deleted. A record stays behind for the nodes that are down,
+ * unless there is no sign that the tenant has ever been recorded.
+ */
+export async function eraseTenant(sources: ArchiveSources, tenant: string): Promise<void> {
+  const { context, records } = sources;
+  const isKnown =
+    settingsInFile(context.config).has(tenant) || (await records.getLatest(ARCHIVE, tenant)) !== undefined;
+  if (!isKnown) return;
+  const erasedAtMs = context.time.nowMs();
+  const changedAtMs = await update(sources, tenant, () => ({
+    settings: undefined,
+    deletion: undefined,
+    erasedAtMs,
+  }));
+  await awaitNodes(
+    sources,
+    tenant,
+    status => status.appliedAtMs >= changedAtMs && status.folders.length === 0,
+  );
+}
+
+/** Changes a tenant's record, and returns its new `changedAtMs`. */
+async function update(
+  { records, context }: ArchiveSources,
+  tenant: string,
+  changeOf: (present: ArchiveRecord) => Partial<ArchiveRecord>,
+): Promise<number> {
+  let changedAtMs = 0;
+  await records.update(ARCHIVE, tenant, (present = { tenant, changedAtMs: 0 }) => {
+    changedAtMs = Math.max(context.time.nowMs(), present.changedAtMs + 1);
+    return { ...present, ...changeOf(present), changedAtMs };
+  });
+  return changedAtMs;
+}
+
+/** Waits until all answering nodes are done, and returns the names of the others. */
+async function awaitNodes(
+  { service, context: { env } }: ArchiveSources,
+  tenant: string,
+  isDone: (status: NodeStatus) => boolean,
+): Promise<string[]> {
+  const deadlineMs = env.clock.monotonicMs() + APPLY_MS;
+  for (; ; await sleep(POLL_MS)) {
+    const { responses, missing } = await service.status.requestAll({ tenant });
+    const busy = responses.flatMap(({ name, value }) => (isDone(value) ? [] : name));
+    if (busy.length === 0 || env.clock.monotonicMs() > deadlineMs) return [...busy, ...missing].sort();
+  }
+}
+
+export async function archiveFindings({ service }: ArchiveSources): Promise<Finding[]> {
+  const { responses } = await service.status.requestAll({});
+  const remedy =
+    'MQTT clients are not affected. Free some space, set archive.dir to a writable directory on a faster or larger disk, or record fewer topics.';
+  return responses.flatMap(({ name, value: { problem, folders } }) => {
+    const first = folders.find(folder => folder.problem !== undefined);
+    const cause = problem ?? (first && `${first.problem}, for tenant ${quote(first.tenant)}`);
+    if (cause === undefined) return [];
+    return { ...wrong(clean(`the archive of node ${name} lacks messages: ${cause}`), remedy), node: name };
+  });
+}

@@ -1,0 +1,76 @@
+/**
+ * Records messages in Parquet files, and answers queries about them. archive/archive.ts describes the part on one node.
+ *
+ * | file | contents |
+ * | --- | --- |
+ * | record.ts | the settings and deletions of each tenant, from the configuration file and from the records |
+ * | runner.ts, thread.ts | the archive thread, and its connections to the mqtt threads |
+ * | service.ts, queries.ts | the answers of one node, and their merging |
+ * | commands.ts | the changes of settings, the deletions, the report and its findings |
+ */
+import { type FeatureContext, feature, type Hooks } from '../../control/control.js';
+import { prefixOf, type Records } from '../../records/records.js';
+import { TENANT } from '../../records/tenants.js';
+import { recordsFeature } from '../records/feature.js';
+import { ARCHIVE, type ArchiveRecord, plansOf, settingsInFile } from './record.js';
+import { ArchiveRunner } from './runner.js';
+import { type ArchiveService, serveArchive } from './service.js';
+
+export const archiveFeature = feature({
+  name: 'archive',
+  start: context => new Archive(context),
+  routes: async archive => (await import('./routes.js')).archiveRoutes(archive),
+  metrics: async ({ runner }) => (await import('./metrics.js')).archiveMetrics(runner),
+  findings: async archive =>
+    archive.isInUse ? (await import('./commands.js')).archiveFindings(archive) : [],
+});
+
+export class Archive implements Hooks {
+  readonly context: FeatureContext;
+  readonly records: Records;
+  readonly runner: ArchiveRunner;
+  readonly service: ArchiveService;
+  /** The records by tenant. */
+  readonly stored = new Map<string, ArchiveRecord>();
+  private readonly deleting = new Set<string>();
+  private isStarted = false;
+
+  constructor(context: FeatureContext) {
+    const { stored, deleting } = this;
+    this.context = context;
+    this.records = context.use(recordsFeature).records;
+    this.runner = new ArchiveRunner(context);
+    this.service = serveArchive(context, this.runner, stored);
+    this.records.watch(ARCHIVE, (key, record) => {
+      if (record === undefined) stored.delete(key.slice(prefixOf(ARCHIVE).length));
+      else stored.set(record.tenant, record);
+      if (this.isStarted) this.reload();
+    });
+    this.records.watch(TENANT, (key, record) => {
+      const tenant = key.slice(prefixOf(TENANT).length);
+      const hasChanged = record?.state === 'deleting' ? deleting.add(tenant) : deleting.delete(tenant);
+      if (hasChanged && this.isStarted) this.reload();
+    });
+    this.isStarted = true;
+    this.reload();
+  }
+
+  /** True if this node knows of a recorded tenant, or has files. */
+  get isInUse(): boolean {
+    const all = [
+      ...settingsInFile(this.context.config).values(),
+      ...[...this.stored.values()].map(one => one.settings),
+    ];
+    return (
+      this.runner.isRunning || all.some(settings => settings !== undefined && settings.filters.length > 0)
+    );
+  }
+
+  reload(): void {
+    this.runner.configure(plansOf(this.stored.values(), settingsInFile(this.context.config), this.deleting));
+  }
+
+  close(): Promise<void> {
+    return this.runner.close();
+  }
+}

@@ -1,0 +1,48 @@
+import { z } from 'zod';
+import type { ArchiveSettings, TenantPlan } from '../../archive/archive.js';
+import type { Data } from '../../base/data.js';
+import { archiveKeys } from '../../config/archive.js';
+import type { Config } from '../../config/config.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import type { RecordKind } from '../../records/records.js';
+
+const stored = z.object({
+  tenant: z.string(),
+  /** The cluster time of the last change, by which a node shows that it has applied that change. */
+  changedAtMs: z.number(),
+  settings: z.object(archiveKeys).optional(),
+  deletion: z.object({ beforeMs: z.number(), atMs: z.number() }).optional(),
+  erasedAtMs: z.number().optional(),
+});
+
+export type ArchiveRecord = Data<typeof stored>;
+
+/** The settings and deletions that were made through the API. The id is the tenant. The record outlasts its tenant. */
+export const ARCHIVE: RecordKind<ArchiveRecord> = {
+  name: 'archive',
+  read: json => stored.safeParse(json).data,
+};
+
+/** Returns the settings of the tenants that the configuration file names. */
+export function settingsInFile({ archive }: Config): Map<string, ArchiveSettings> {
+  const own = archive.filters.length === 0 ? [] : [{ ...archive, tenant: DEFAULT_TENANT }];
+  return new Map(
+    [...own, ...archive.tenants].map(({ tenant, filters, keepDays, bytesMax }) => [
+      tenant,
+      { filters, keepDays: keepDays ?? archive.keepDays, bytesMax: bytesMax ?? archive.bytesMax },
+    ]),
+  );
+}
+
+/** Combines the records with the file, whose settings hide the stored ones. A tenant that is being deleted keeps no file. */
+export function plansOf(
+  records: Iterable<ArchiveRecord>,
+  inFile: ReadonlyMap<string, ArchiveSettings>,
+  deleting: Iterable<string>,
+): TenantPlan[] {
+  const plans = new Map<string, TenantPlan>();
+  for (const record of records) plans.set(record.tenant, record);
+  for (const [tenant, settings] of inFile) plans.set(tenant, { ...plans.get(tenant), tenant, settings });
+  for (const tenant of deleting) plans.set(tenant, { tenant, erasedAtMs: Number.MAX_SAFE_INTEGER });
+  return [...plans.values()];
+}

@@ -1,0 +1,230 @@
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { MessagePort } from 'node:worker_threads';
+import type { TenantPlan } from '../../archive/archive.js';
+import type { ArchiveStatus } from '../../archive/io/node-archive.js';
+import type { ArchivePool, TaskInput, TaskName, TaskOutput } from '../../archive/io/tasks.js';
+import { everyTick } from '../../base/io/every-tick.js';
+import type { Closable } from '../../base/scope.js';
+import { hasDataFiles } from '../../config/cluster.js';
+import { MODULE } from '../../contract/hosts.js';
+import type { FeatureContext } from '../../control/control.js';
+import { RECLAIMABLE_BYTES, RECORDER_PORT, RECORDING } from './thread-messages.js';
+
+const TICK_MS = 1000;
+/** A thread that has failed is started again after this time. */
+const RESTART_MS = 5000;
+/** A thread counts as hung when it has not finished a tick for this long. */
+const HUNG_MS = 30_000;
+/** The node stops without the archive after this time. The next start then reports a gap. */
+const CLOSE_MS = 4000;
+/** The bytes that all mqtt threads together, and at least each of them, may have on their way to the archive thread. */
+const UNCONFIRMED_BYTES = 32 * 2 ** 20;
+const THREAD_UNCONFIRMED_BYTES_MIN = 4 * 2 ** 20;
+const NO_FILES: ArchiveStatus = { folders: [], reclaimableBytes: 0 };
+
+/** One incarnation of the archive thread. */
+interface Run {
+  readonly number: number;
+  readonly pool: Promise<ArchivePool>;
+  /** The monotonic time at which the unfinished tick began. */
+  tickingSinceMs?: number | undefined;
+}
+
+/** Runs the archive thread while any tenant is recorded or has files, and tells the mqtt threads what to record. */
+export class ArchiveRunner {
+  /** The status after the last tick. */
+  status = NO_FILES;
+  private readonly context: FeatureContext;
+  private readonly dir: string | undefined;
+  private plans: readonly TenantPlan[] = [];
+  private filters = new Map<string, readonly string[]>();
+  private mayHaveFiles = false;
+  private run: Run | undefined;
+  private runs = 0;
+  /** Resolves when the previous thread has ended, so that two threads never use the directory at once. */
+  private ended = Promise.resolve();
+  private failure: { readonly text: string; readonly atMs: number } | undefined;
+  private timer: Closable | undefined;
+  private isClosed = false;
+
+  constructor(context: FeatureContext) {
+    const { config, threads } = context;
+    this.context = context;
+    this.dir =
+      config.archive.dir ?? (hasDataFiles(config) ? join(config.node.dataDir, 'archive') : undefined);
+    threads.onReport(RECORDER_PORT, ({ run, port }) => {
+      if (run !== this.run?.number) return port.close();
+      this.tell('attach', port, [port]);
+    });
+    void this.lookForFiles();
+  }
+
+  /** The reason why the archive cannot work on this node. */
+  get problem(): string | undefined {
+    if (this.dir === undefined)
+      return this.filters.size === 0
+        ? undefined
+        : 'the node has no data directory, and archive.dir is not set';
+    const sinceMs = this.run?.tickingSinceMs ?? Number.POSITIVE_INFINITY;
+    if (this.context.env.clock.monotonicMs() - sinceMs > HUNG_MS)
+      return 'the disk of the archive does not respond';
+    return this.failure?.text;
+  }
+
+  get isRunning(): boolean {
+    return this.run !== undefined;
+  }
+
+  /** Files of an earlier run must still be searched and must expire, even if nothing is recorded any more. */
+  private async lookForFiles(): Promise<void> {
+    if (this.dir === undefined || (await readdir(this.dir).catch(() => [])).length === 0) return;
+    this.mayHaveFiles = true;
+    this.startIfNeeded();
+  }
+
+  configure(plans: readonly TenantPlan[]): void {
+    const recorded = this.context.config.services.mqtt.enabled ? plans : plans.map(withoutFilters);
+    const hadFilters = this.filters.size > 0;
+    this.plans = recorded;
+    this.filters = new Map(
+      recorded.flatMap(({ tenant, settings }) =>
+        settings?.filters.length ? [[tenant, settings.filters]] : [],
+      ),
+    );
+    if (this.run !== undefined) this.tell('configure', recorded);
+    this.startIfNeeded();
+    if (this.dir !== undefined && (hadFilters || this.filters.size > 0)) this.publish();
+  }
+
+  /** Resolves with the result of a task. It rejects if the thread fails, or if none runs. */
+  async call<Name extends TaskName>(
+    name: Name,
+    input: TaskInput<Name>,
+    transferList: MessagePort[] = [],
+    run = this.run,
+  ): Promise<TaskOutput<Name>> {
+    if (run === undefined) throw new Error('the archive thread does not run');
+    return (await (await run.pool).run({ name, input }, { transferList })) as TaskOutput<Name>;
+  }
+
+  /** Gives the thread a task without which it cannot go on. */
+  private tell<Name extends TaskName>(
+    name: Name,
+    input: TaskInput<Name>,
+    transferList?: MessagePort[],
+  ): void {
+    const { run } = this;
+    this.call(name, input, transferList).catch(error => this.fail(run!, error));
+  }
+
+  private startIfNeeded(): void {
+    const { dir, context, failure } = this;
+    if (this.run !== undefined || dir === undefined || this.isClosed) return;
+    if (this.filters.size === 0 && !this.mayHaveFiles) return;
+    if (failure !== undefined && context.env.clock.monotonicMs() - failure.atMs < RESTART_MS) return;
+    const { config, origin, time, node } = context;
+    const run: Run = { number: ++this.runs, pool: this.ended.then(() => node.openArchivePool()) };
+    this.run = run;
+    this.mayHaveFiles = true;
+    run.pool.then(pool => pool.on('error', error => this.fail(run, error))).catch(() => undefined);
+    this.tell('open', {
+      dir,
+      origin,
+      storeDir: config.storage.kind === 'disk' ? config.node.dataDir : undefined,
+      logAgeMs: config.archive.fileSeconds * 1000,
+      previousRunAtMs: time.previousRunAtMs,
+    });
+    this.tell('configure', this.plans);
+    this.timer ??= everyTick(TICK_MS, () => void this.tick());
+    this.publish();
+  }
+
+  private publish(): void {
+    const { threads, config } = this.context;
+    const share = UNCONFIRMED_BYTES / Math.max(1, threads.mqtt.length || Number(config.threads.mqtt) || 1);
+    const unconfirmedBytesMax = Math.max(THREAD_UNCONFIRMED_BYTES_MIN, share);
+    threads.publish(RECORDING, { run: this.run?.number, filters: this.filters, unconfirmedBytesMax });
+  }
+
+  private async tick(): Promise<void> {
+    const { run, plans, context } = this;
+    if (run === undefined) return this.startIfNeeded();
+    if (run.tickingSinceMs !== undefined) return;
+    run.tickingSinceMs = context.env.clock.monotonicMs();
+    try {
+      const { warnings, ...status } = await this.call('tick', this.otherNodes());
+      for (const [fields, message] of warnings) context.env.log.warn(fields, message);
+      if (run !== this.run) return;
+      run.tickingSinceMs = this.failure = undefined;
+      this.noteStatus(status);
+      if (status.folders.length === 0 && plans === this.plans && this.filters.size === 0) this.stop(run);
+    } catch (error) {
+      this.fail(run, error as Error);
+    }
+  }
+
+  /** Returns the other nodes that may be serving clients. A lost node may do so beyond a network partition. */
+  private otherNodes(): string[] {
+    const { nodes, hosts } = this.context;
+    const serving = hosts().hosts.filter(({ modules }) => (modules & MODULE.MQTT) !== 0);
+    return [...serving.map(({ name }) => name), ...nodes.lost()];
+  }
+
+  private noteStatus(status: ArchiveStatus): void {
+    const bytes = status.reclaimableBytes;
+    if (bytes !== this.status.reclaimableBytes)
+      this.context.threads.publishToStores(RECLAIMABLE_BYTES, bytes, () => bytes);
+    this.status = status;
+  }
+
+  private fail(run: Run, error: Error): void {
+    if (run !== this.run) return;
+    const { env } = this.context;
+    if (this.failure === undefined)
+      env.log.error({ dir: this.dir, err: error }, 'the archive has stopped, and is started again');
+    const cause = /^E[A-Z]+\b/.exec(error.message)?.[0];
+    const text = cause
+      ? `the archive cannot use its directory (${cause})`
+      : 'the archive thread has failed; see the log';
+    this.failure = { text, atMs: env.clock.monotonicMs() };
+    this.end(run, Promise.resolve());
+    this.publish();
+  }
+
+  private stop(run: Run): void {
+    this.mayHaveFiles = false;
+    this.timer?.close();
+    this.timer = undefined;
+    this.end(run, this.call('close', undefined));
+    if (!this.isClosed) this.publish();
+  }
+
+  private end(run: Run, closing: Promise<void>): void {
+    this.run = undefined;
+    this.noteStatus(NO_FILES);
+    const ignore = () => undefined;
+    this.ended = closing
+      .catch(ignore)
+      .then(async () => (await run.pool).destroy())
+      .catch(ignore);
+  }
+
+  /** Call it when the mqtt threads have ended. */
+  async close(): Promise<void> {
+    const { run } = this;
+    this.isClosed = true;
+    this.timer?.close();
+    if (run === undefined) return this.ended;
+    this.stop(run);
+    const isLate = await Promise.race([this.ended, sleep(CLOSE_MS, true, { ref: false })]);
+    if (!isLate) return;
+    this.context.env.log.warn({ dir: this.dir }, 'the archive has not saved its last messages in time');
+    void run.pool.then(pool => pool.destroy());
+  }
+}
+
+function withoutFilters(plan: TenantPlan): TenantPlan {
+  return { ...plan, settings: plan.settings && { ...plan.settings, filters: [] } };
+}

@@ -1,0 +1,107 @@
+/** The answers of one node about its archive. */
+import { z } from 'zod';
+import type { FolderStatus, Gap, Selection } from '../../archive/archive.js';
+import { gapsOf, type NodeGaps } from '../../archive/gaps.js';
+import type { SeriesPart } from '../../archive/io/search.js';
+import type { Found } from '../../archive/io/tasks.js';
+import type { SeriesQuery } from '../../archive/series.js';
+import type { PageQuery, Slice } from '../../archive/slices.js';
+import type { FeatureContext } from '../../control/control.js';
+import { type NodeRequest, nodeRequest, objectOf } from '../../control/nodes.js';
+import type { ArchiveRecord } from './record.js';
+import type { ArchiveRunner } from './runner.js';
+
+/** A node answers within this time, unless its disk hangs or it has to read many files with overlapping dates. */
+export const QUERY_DEADLINE_MS = 5000;
+export const STATUS_DEADLINE_MS = 1500;
+/** Further queries fail at once, so that they do not pile up behind a hung disk. */
+const QUERIES_MAX = 64;
+
+export interface NodeStatus {
+  readonly servesClients: boolean;
+  readonly folders: readonly FolderStatus[];
+  readonly problem?: string | undefined;
+  /** The `changedAtMs` of the requested tenant's record on this node. */
+  readonly appliedAtMs: number;
+}
+
+export interface NodeAnswer<Result> extends NodeGaps {
+  readonly servesClients: boolean;
+  readonly result?: Result | undefined;
+}
+
+export interface ArchiveService {
+  readonly status: NodeRequest<{ tenant?: string | undefined }, NodeStatus>;
+  readonly page: NodeRequest<PageQuery, NodeAnswer<Slice>>;
+  readonly series: NodeRequest<SeriesQuery & { readonly serialMax: number }, NodeAnswer<SeriesPart>>;
+}
+
+export function serveArchive(
+  { nodes, config, time }: FeatureContext,
+  runner: ArchiveRunner,
+  stored: ReadonlyMap<string, ArchiveRecord>,
+): ArchiveService {
+  const servesClients = config.services.mqtt.enabled;
+  let queries = 0;
+  async function answer<Result>(
+    { fromMs, toMs, filter }: Selection,
+    find: () => Promise<Found<Result>>,
+  ): Promise<NodeAnswer<Result> | undefined> {
+    if (!runner.isRunning) {
+      const gaps: Gap[] = runner.problem === undefined ? [] : [{ fromMs, toMs, reason: 'disk' }];
+      return { servesClients, gaps, peers: [] };
+    }
+    if (queries === QUERIES_MAX) return undefined;
+    queries++;
+    const found = await inTime(
+      find().finally(() => queries--),
+      QUERY_DEADLINE_MS,
+    );
+    if (found?.coverage === undefined) return found && { servesClients, gaps: [], peers: found.peers };
+    const { result, coverage, peers } = found;
+    const periods = coverage.periods.map(one => ({ ...one, fromMs: time.dates.dateOf(one.fromMs) }));
+    const gaps = gapsOf({ ...coverage, periods }, filter).filter(
+      gap => gap.fromMs < toMs && gap.toMs > fromMs,
+    );
+    return { servesClients: true, result, sinceMs: periods[0]?.fromMs, gaps, peers };
+  }
+  return nodes.serve('archive', {
+    status: nodeRequest({
+      request: z.object({ tenant: z.string().optional() }),
+      response: objectOf<NodeStatus>(),
+      deadlineMs: 2 * STATUS_DEADLINE_MS,
+      async handle({ tenant }) {
+        const appliedAtMs = (tenant !== undefined && stored.get(tenant)?.changedAtMs) || 0;
+        const isAsked = runner.isRunning && runner.problem === undefined;
+        const current = isAsked
+          ? await inTime(runner.call('status', undefined), STATUS_DEADLINE_MS)
+          : undefined;
+        const folders = (current ?? runner.status).folders.filter(
+          one => one.tenant === (tenant ?? one.tenant),
+        );
+        const isLate = isAsked && current === undefined;
+        return { servesClients, folders, problem: runner.problem, appliedAtMs: isLate ? 0 : appliedAtMs };
+      },
+    }),
+    page: nodeRequest({
+      request: objectOf<PageQuery>(),
+      response: objectOf<NodeAnswer<Slice>>(),
+      deadlineMs: QUERY_DEADLINE_MS,
+      handle: query => answer(query, () => runner.call('page', query)),
+    }),
+    series: nodeRequest({
+      request: objectOf<SeriesQuery & { readonly serialMax: number }>(),
+      response: objectOf<NodeAnswer<SeriesPart>>(),
+      deadlineMs: QUERY_DEADLINE_MS,
+      handle: query => answer({ ...query, filter: query.topic }, () => runner.call('series', query)),
+    }),
+  });
+}
+
+/** Resolves to undefined if the archive thread fails or takes longer. The runner logs a failure of the thread. */
+function inTime<Value>(task: Promise<Value>, ms: number): Promise<Value | undefined> {
+  return new Promise(resolve => {
+    const timer = setTimeout(resolve, ms, undefined);
+    void task.then(resolve, () => resolve(undefined)).then(() => clearTimeout(timer));
+  });
+}

@@ -1,6 +1,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import { compareKeys } from '../keys.js';
+import { adviseCache } from './cache-advice.js';
 import { META_BYTES, mainTreeOf } from './lmdb-check.js';
 import type { TreeRoot } from './lmdb-pages.js';
 import { READ_BYTES_MAX, TreeReader, type Window } from './tree-reader.js';
@@ -21,7 +22,7 @@ const DISK_READ_MS_MIN = 0.03;
 const WINDOW_MS = 10;
 /** A file of up to this share of the store's memory can stay in the page cache. */
 const CACHED_SHARE_MAX = 1 / 2;
-/** The neighbours of missing pages are read up to the size of the file in this time, in case it does not stay. */
+/** Whole pieces are read from the disk up to the size of the file in this time, in case it does not stay. */
 const REFILL_MS = 60_000;
 /** No key is as large as this one. */
 const END = Buffer.alloc(4096, 0xff);
@@ -41,7 +42,8 @@ export interface CommitView {
  * LMDB maps the file. For each missing page, Linux would read the device's whole `read_ahead_kb` around it, which displaces
  * the useful pages of a small cache. That is therefore turned off, but each 4 KiB then take a disk operation of their own.
  * So when page faults show that the cache lacks pages, this class finds them in the tree, and reads each whole: one page for a
- * lookup, and a growing window for a scan. If the file fits into the memory, it also reads the neighbours of a missing page.
+ * lookup, and a growing window for a scan. If the file fits into the memory, it first reads the *piece* of 256 KiB that
+ * has the page, which takes the same single operation.
  *
  * Its only effect is on the page cache. It ignores all errors, which LMDB's own read then meets.
  */
@@ -55,12 +57,16 @@ export class ReadAhead {
   private readonly pageBytes: number;
   private readonly memoryBytes: number;
   private reader: TreeReader | undefined;
-  private neighbours: Buffer | undefined;
+  private piece: Buffer | undefined;
+  /** The numbers of the pieces that have been read since a page was last found missing. */
+  private readonly cachedPieces = new Set<number>();
+  /** The size of the file when the last view was made. */
+  private fileBytes = 0;
   private entriesLeft = SAMPLE_ENTRIES;
   /** The counters of the process, as they were last read. */
   private usage = process.resourceUsage();
   private overheadMs = 0;
-  /** The time at which the reads of neighbours so far will have been earned. */
+  /** The time at which the reads of pieces so far will have been earned. */
   private earnedAtMs = 0;
 
   constructor(file: string, pageBytes: number, memoryBytes = Number.POSITIVE_INFINITY) {
@@ -73,6 +79,7 @@ export class ReadAhead {
   viewOf(commit: number, isSnapshot: boolean): CommitView {
     const header = Buffer.allocUnsafe(META_BYTES);
     try {
+      this.fileBytes = fstatSync(this.fd).size;
       readSync(this.fd, header, 0, META_BYTES, (commit % 2) * this.pageBytes);
       return { tree: mainTreeOf(header), isSnapshot };
     } catch {
@@ -137,7 +144,7 @@ export class ReadAhead {
     if (tree === undefined) return;
     const [beganMs, waitedBeforeMs] = [performance.now(), this.waitedMs];
     try {
-      read((this.reader ??= new TreeReader(this.readInto, this.pageBytes)), tree);
+      read((this.reader ??= this.openReader()), tree);
     } catch {
       // LMDB's read of the same page reports the fault.
     }
@@ -152,25 +159,38 @@ export class ReadAhead {
     this.usage = process.resourceUsage();
   }
 
+  private openReader(): TreeReader {
+    // The kernel would enlarge each read that follows cached pages, up to the device's read-ahead.
+    adviseCache(this.fd, 'random');
+    return new TreeReader(this.readInto, this.pageBytes);
+  }
+
   private readonly readInto = (target: Buffer, at: number): void => {
+    if (this.fileBytes <= CACHED_SHARE_MAX * this.memoryBytes)
+      for (let piece = Math.floor(at / READ_BYTES_MAX); piece * READ_BYTES_MAX < at + target.length; piece++)
+        if (!this.cachedPieces.has(piece)) this.readPiece(piece);
+    if (this.readFile(target, at)) this.cachedPieces.clear();
+  };
+
+  private readPiece(piece: number): void {
+    const nowMs = performance.now();
+    if (this.earnedAtMs > nowMs + REFILL_MS) return;
+    this.cachedPieces.add(piece);
+    if (this.readFile((this.piece ??= Buffer.allocUnsafeSlow(READ_BYTES_MAX)), piece * READ_BYTES_MAX))
+      this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + (REFILL_MS * READ_BYTES_MAX) / this.fileBytes;
+  }
+
+  /** Returns true if the read has waited for the disk. */
+  private readFile(target: Buffer, at: number): boolean {
     const beganMs = performance.now();
     if (readSync(this.fd, target, 0, target.length, at) === 0) throw new RangeError('a page is missing');
-    if (performance.now() - beganMs < DISK_READ_MS_MIN) return;
+    if (performance.now() - beganMs < DISK_READ_MS_MIN) return false;
     const { fsRead } = this.usage;
     this.usage = process.resourceUsage();
     // The thread may merely have waited for a CPU.
-    if (this.usage.fsRead === fsRead) return;
-    this.readNeighbours(at, beganMs);
+    if (this.usage.fsRead === fsRead) return false;
     this.waitedMs += performance.now() - beganMs;
-  };
-
-  private readNeighbours(at: number, nowMs: number): void {
-    const { size } = fstatSync(this.fd);
-    if (size > CACHED_SHARE_MAX * this.memoryBytes || this.earnedAtMs > nowMs + REFILL_MS) return;
-    this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + (REFILL_MS * READ_BYTES_MAX) / size;
-    this.neighbours ??= Buffer.allocUnsafeSlow(READ_BYTES_MAX);
-    readSync(this.fd, this.neighbours, 0, READ_BYTES_MAX, at - (at % READ_BYTES_MAX));
-    this.usage = process.resourceUsage();
+    return true;
   }
 
   close(): void {

@@ -1,6 +1,7 @@
 /** Empties the page cache of a real data file, and counts the page faults and the bytes that the kernel then reads. */
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
@@ -8,7 +9,7 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import type { KvReader } from '../../../src/kv/engine/engine.js';
 import { DATA_FILE, DataFile } from '../../../src/kv/io/data-file.js';
 import { PAGE_BYTES } from '../../../src/kv/io/page-size.js';
-import { TreeReader } from '../../../src/kv/io/tree-reader.js';
+import { READ_BYTES_MAX, TreeReader } from '../../../src/kv/io/tree-reader.js';
 import { lacks } from '../../requirements.js';
 
 const MIB = 2 ** 20;
@@ -30,6 +31,8 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
       root = fs.mkdtempSync(join(tmpdir(), 'shoal-read-ahead-'));
     });
     afterEach(async () => {
+      vi.restoreAllMocks();
+      syncBuiltinESMExports();
       await file.close();
       fs.rmSync(root, { recursive: true });
     });
@@ -94,8 +97,7 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
         const { faults, bytes } = costOf(() => lookUp(60));
         expect(faults).toBeLessThan(FAULTS_MAX);
         expect(bytes).toBeGreaterThan(40 * needed);
-        // The kernel still enlarges a read that follows cached pages.
-        expect(bytes).toBeLessThan(2 * 60 * needed + 3 * MIB);
+        expect(bytes).toBeLessThan(2 * 60 * needed);
       },
     );
 
@@ -128,6 +130,28 @@ describe.skipIf(lacks(hasDisk ? undefined : 'it needs Linux, and TMPDIR on a dis
     it('a file that fits into the memory is read in large pieces', async () => {
       await openCold(PAGE_BYTES.large, 500, 4 * FILE_BYTES, 0.1);
       expect(costOf(() => lookUp(60)).bytes).toBeGreaterThan(20 * 256 * 1024);
+    });
+
+    it('the kernel does not enlarge a read that follows cached pages', async () => {
+      await openCold(PAGE_BYTES.small, 3000);
+      // These values were written one after the other, so each lies behind the previous one.
+      expect(costOf(() => lookUp(60)).bytes).toBeLessThanOrEqual(2.1 * 60 * PAGE_BYTES.small);
+    });
+
+    it('each piece of a file that fits into the memory takes one read from the disk', async () => {
+      await openCold(PAGE_BYTES.large, 500, 4 * FILE_BYTES);
+      const { readSync } = fs;
+      let diskReads = 0;
+      vi.spyOn(fs, 'readSync').mockImplementation((...args) => {
+        let count = 0;
+        if (costOf(() => (count = readSync(...args))).bytes > 0) diskReads++;
+        return count;
+      });
+      syncBuiltinESMExports();
+      scanAll(file);
+      const pieces = Math.ceil(file.sizes().fileBytes / READ_BYTES_MAX);
+      expect(diskReads).toBeGreaterThan(pieces / 2);
+      expect(diskReads).toBeLessThanOrEqual(pieces);
     });
 
     it('the waits of clients count, and those of a backup do not', async () => {

@@ -370,6 +370,10 @@ export const STORE_FULL = gauge(
 );
 export const STORE_FILE_BYTES = gauge('store_file_bytes', 'Size of the data file.');
 export const STORE_UNUSED_BYTES = gauge('store_unused_bytes', 'Bytes of the data file that hold no data.');
+export const STORE_UNUSED_RESERVE_BYTES = gauge(
+  'store_unused_reserve_bytes',
+  'Disk space that the store holds in the file redo.reserve, and gives back before the disk is full.',
+);
 export const KV_REPLICAS = gauge(
   'kv_replicas',
   'Replicas in this store, counting only the ranges that also have replicas on other stores.',

@@ -58,11 +58,12 @@ export class SharedDisk implements Room {
 
   private async measure(): Promise<Demand> {
     if (performance.now() - this.measuredMs < MEASURE_EACH_MS) return this.demand;
-    const { queuedDiskBytes = 0, hasBacklogs = true } = await queuesOf(this.port);
+    const { queuedDiskBytes = 0, hasBacklogs = true, reservedDiskBytes = 0 } = await queuesOf(this.port);
     // A node of a large cluster has only a part of the queues, and stores a message for many sessions once.
     const queuedBytes = Math.min(queuedDiskBytes, bytesIn(this.dataDir));
     const reserveBytes = 2 * reserveBytesOf(this.dataDir);
-    const growthBytes = FREE_BYTES_PER_QUEUED * queuedBytes + reserveBytes;
+    // The stores count their unused reserves as room for the queues.
+    const growthBytes = Math.max(0, FREE_BYTES_PER_QUEUED * queuedBytes - reservedDiskBytes) + reserveBytes;
     this.demand = { growthBytes, neededBytes: hasBacklogs ? growthBytes : reserveBytes };
     this.measuredMs = performance.now();
     return this.demand;
@@ -85,10 +86,14 @@ function poolOf(path: string): string | undefined {
   return disk?.type === 'btrfs' ? disk.device : undefined;
 }
 
-/** Releases up to 0.9.0 report neither field, and 0.10.0 only the first. */
+/** Releases up to 0.9.0 report none of these fields, and 0.10.0 only the first. */
 async function queuesOf(
   port: AdminPort,
-): Promise<{ queuedDiskBytes?: number | undefined; hasBacklogs?: boolean | undefined }> {
+): Promise<{
+  queuedDiskBytes?: number | undefined;
+  hasBacklogs?: boolean | undefined;
+  reservedDiskBytes?: number | undefined;
+}> {
   try {
     return await call(port, 'GET /api/v1/backups');
   } catch (error) {

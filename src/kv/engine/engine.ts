@@ -68,6 +68,8 @@ export interface SnapshotEngine extends Engine {
   snapshot(options?: SnapshotOptions): EngineSnapshot;
   /** Returns how many more bytes can be stored. An engine that is limited only by memory omits this method. */
   freeBytes?(): number;
+  /** The part of `freeBytes` that the engine holds in a file, so that the disk does not report it as free. */
+  readonly unusedReserveBytes?: number;
   /** The total time of the waits for the disk that can also happen outside `write`. */
   readonly waitedMs?: number;
   /** The total time of the waits for pages that were not in the page cache, except those of snapshots. It is no part of `waitedMs`. */

@@ -170,6 +170,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
     return this.policy.freeBytes();
   }
 
+  get unusedReserveBytes(): number {
+    return this.policy.unusedReserveBytes;
+  }
+
   fileSizes(): FileSizes & { readonly pageBytes: number } {
     return this.data.file.sizes();
   }

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { appendFileSync, rmSync, statSync } from 'node:fs';
+import { appendFileSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 
@@ -9,7 +9,7 @@ const GROWTH_BYTES_MAX = 4 * 1024 * 1024;
 
 /**
  * A file that only holds disk space for the buffered changes. If another program fills the disk, the file is deleted, so that
- * the changes still fit into the data file. It is not flushed, and does not shrink, so each of its bytes is written once.
+ * the changes still fit into the data file. It is not flushed, and shrinks only on a tight disk, so its bytes are written once.
  */
 export class LogReserve {
   bytes = 0;
@@ -35,6 +35,17 @@ export class LogReserve {
       return true;
     } catch {
       return false;
+    }
+  }
+
+  shrinkTo(bytes: number): void {
+    const end = Math.ceil(bytes / CHUNK_BYTES) * CHUNK_BYTES;
+    if (end >= this.bytes) return;
+    try {
+      truncateSync(this.path, end);
+      this.bytes = end;
+    } catch {
+      // The file keeps its size until it is released.
     }
   }
 

@@ -41,7 +41,7 @@ const WRITE_BYTES_MAX = 32 * MIB;
 const COMMIT_PAGES = 32;
 /** A write-back needs so many spare pages, because LMDB reuses those of a step only two commits later. */
 const STEP_PAGES = 768;
-/** The room for page splits is rarely needed, so it takes at most this share of the free space. */
+/** The room for page splits is rarely needed, so it takes at most this share of the free space, and still counts as free. */
 const SPLIT_ROOM_SHARE_MAX = 1 / 4;
 /** A log that winds down writes this many bytes for each that it takes, and so comes to an end under any load. */
 const WIND_DOWN_RATIO = 2;
@@ -104,6 +104,8 @@ export class WritePolicy {
   private allowsSteps = false;
   /** The free space as of the last second, without the growth of the reserve since. */
   private diskBytes: number;
+  /** The most that the reserve has needed without room for page splits. */
+  private basicReserveBytes = 0;
   /** The write-back is complete when the next buffer has this fill. */
   private dueFill = 1;
   /** True if the frozen buffer was hurried, or would gain nothing by waiting. */
@@ -236,13 +238,15 @@ export class WritePolicy {
     const [isBusy, isQuiet] = [this.shortLivedBytes >= BUSY_BYTES, this.changedBytes < QUIET_BYTES];
     this.shortLivedBytes = this.changedBytes = 0;
     this.diskBytes = freeBytesOf(data.path);
-    const hasSpace = this.diskBytes >= DISK_BYTES_MIN.firstSegment;
+    const hasSpace = this.spaceBytes >= DISK_BYTES_MIN.firstSegment;
     this.allowsSteps = hasSpace && rangeVersion >= WRITE_BACK_VERSION;
     if (this.logPauseSeconds > 0) this.logPauseSeconds--;
     data.trim();
     if (mode === 'absent' || log === undefined) return;
     data.flush();
-    const isShort = this.diskBytes < DISK_BYTES_MIN[mode === 'plain' ? 'log' : 'segments'];
+    const isShort =
+      this.diskBytes < DISK_BYTES_MIN.log || (mode !== 'plain' && this.spaceBytes < DISK_BYTES_MIN.segments);
+    if (!isShort && !this.isWindingDown) this.trimReserve();
     const { action, age } = actionOfSecond(
       {
         mode,
@@ -358,7 +362,8 @@ export class WritePolicy {
     if (!isStepped) return;
     if (writeBack === undefined && this.fill >= 1) return this.nextSegment();
     const { bytes } = reserve;
-    if (this.diskBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;
+    this.basicReserveBytes = Math.max(this.basicReserveBytes, this.neededBytes);
+    if (this.spaceBytes < DISK_BYTES_MIN.reserve || bytes >= this.reserveBytes) return;
     this.diskBytes = reserve.growTowards(this.reserveBytes) ? this.diskBytes - (reserve.bytes - bytes) : 0;
   }
 
@@ -384,10 +389,19 @@ export class WritePolicy {
 
   /** Returns the disk's free space, the file's reusable pages, and the part of the reserve that no buffered change needs. */
   freeBytes(): number {
-    const { path, file, reserve } = this.data;
+    const { path, file } = this.data;
     // The space of the released reserve belongs to the buffered changes.
     if (this.isWindingDown && this.windDown!.isOutOfSpace) return 0;
-    return freeBytesOf(path) + file.sizes().unusedBytes + Math.max(0, reserve.bytes - this.pendingBytes);
+    return freeBytesOf(path) + file.sizes().unusedBytes + this.unusedReserveBytes;
+  }
+
+  get unusedReserveBytes(): number {
+    return Math.max(0, this.data.reserve.bytes - this.pendingBytes);
+  }
+
+  /** The free space with the reserve's room for page splits. */
+  private get spaceBytes(): number {
+    return this.diskBytes + Math.max(0, this.data.reserve.bytes - this.basicReserveBytes);
   }
 
   /** The space that the buffered changes take in the data file, whose pages are at least half full. */
@@ -404,17 +418,31 @@ export class WritePolicy {
     return Math.max(0, Math.min(keys * this.pageBytes, fileBytes - unusedBytes) - unusedBytes);
   }
 
-  private get reserveBytes(): number {
-    const { buffer, writeBack, reserve } = this.data;
+  /** The space that a write-back needs if no page splits. */
+  private get neededBytes(): number {
+    const { buffer, writeBack } = this.data;
     const keys = buffer.keys + (writeBack?.buffer.keys ?? 0);
-    const splitBytes = Math.min(this.splitBytes, SPLIT_ROOM_SHARE_MAX * (this.diskBytes + reserve.bytes));
-    return this.pendingBytes + splitBytes + (Math.min(keys, STEP_PAGES) + COMMIT_PAGES) * this.pageBytes;
+    return this.pendingBytes + (Math.min(keys, STEP_PAGES) + COMMIT_PAGES) * this.pageBytes;
+  }
+
+  private get reserveBytes(): number {
+    return this.neededBytes + Math.min(this.splitBytes, SPLIT_ROOM_SHARE_MAX * this.spaceBytes);
+  }
+
+  /** Gives back the room for page splits that exceeds its share of a fuller disk, unless the buffered keys may need it. */
+  private trimReserve(): void {
+    const { reserve } = this.data;
+    const { bytes } = reserve;
+    if (bytes === 0) this.basicReserveBytes = 0;
+    const keptBytes = this.basicReserveBytes + SPLIT_ROOM_SHARE_MAX * this.spaceBytes;
+    if (bytes > keptBytes) reserve.shrinkTo(Math.max(keptBytes, this.neededBytes + this.splitBytes));
+    this.diskBytes += bytes - reserve.bytes;
   }
 
   private get lacksSpace(): boolean {
     const { bytes } = this.data.reserve;
     if (this.splitBytes > this.diskBytes + bytes) return true;
-    return this.diskBytes < DISK_BYTES_MIN[bytes >= this.reserveBytes ? 'largeBuffers' : 'reserve'];
+    return this.spaceBytes < DISK_BYTES_MIN[bytes >= this.reserveBytes ? 'largeBuffers' : 'reserve'];
   }
 
   /** Makes room after a commit has failed, or a segment could not be created. Call it between writes. */

@@ -10,6 +10,7 @@ import {
   STORE_FAILURES,
   STORE_FILE_BYTES,
   STORE_UNUSED_BYTES,
+  STORE_UNUSED_RESERVE_BYTES,
 } from '../../base/metrics.js';
 import { SLOW_FLUSH_MS } from '../../kv/balance/slowness.js';
 import type {
@@ -73,6 +74,8 @@ export class MeteredEngine implements SnapshotEngine {
       this.engine.write(
         writer => {
           this.observeWaitSince(waitedMs);
+          // The reserve grows before a write, and a second of growth could raise the alarm `disk`.
+          counters.values[STORE_UNUSED_RESERVE_BYTES] = this.engine.unusedReserveBytes ?? 0;
           startedMs = performance.now();
           work(writer);
           workedMs = performance.now();
@@ -111,6 +114,7 @@ export class MeteredEngine implements SnapshotEngine {
     const sizes = engine.fileSizes?.();
     counters.values[STORE_FILE_BYTES] = sizes?.fileBytes ?? 0;
     counters.values[STORE_UNUSED_BYTES] = sizes?.unusedBytes ?? 0;
+    counters.values[STORE_UNUSED_RESERVE_BYTES] = engine.unusedReserveBytes ?? 0;
   }
 
   private observeWaitSince(beforeMs: number): void {

@@ -28,6 +28,10 @@ export const backupsSchema = model('Backups', {
     .boolean()
     .optional()
     .describe('True if a queue has grown beyond its limits into free disk space.'),
+  reservedDiskBytes: z
+    .number()
+    .optional()
+    .describe("The disk space that this node's stores hold but do not need, which a backup counts as free."),
 });
 type BackupsReport = Data<typeof backupsSchema>;
 

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { STORE_UNUSED_RESERVE_BYTES, total as sumOf } from '../../base/metrics.js';
 import type { FeatureContext } from '../../control/control.js';
 import { RAW_TYPE } from '../../control/raw-body.js';
 import { ok } from '../../control/response.js';
@@ -35,7 +36,12 @@ export function backupRoutes(sources: BackupSources, context: FeatureContext) {
       role: 'viewer',
       scope: 'cluster',
       response: backupsSchema,
-      handle: () => ok({ ...reportBackups(sources.records, context), ...reportQueues(context) }),
+      handle: () =>
+        ok({
+          ...reportBackups(sources.records, context),
+          ...reportQueues(context),
+          reservedDiskBytes: sumOf(context.threads.blocks, STORE_UNUSED_RESERVE_BYTES),
+        }),
     }),
     route({
       method: 'PUT',

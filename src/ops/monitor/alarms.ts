@@ -59,6 +59,8 @@ export interface Readings {
 export interface DiskReading {
   readonly dataDir: string;
   readonly freeBytes: number;
+  /** The space that the stores hold but do not need. It counts as free. */
+  readonly reservedBytes?: number;
   readonly totalBytes: number;
   /** True if the stores refuse new data. */
   readonly isFull: boolean;
@@ -308,12 +310,16 @@ const inMib = (bytes: number) => `${Math.round(bytes / MIB)} MiB`;
 function diskProblem({
   dataDir,
   freeBytes,
+  reservedBytes = 0,
   totalBytes,
   isFull,
   isReadOnly,
 }: DiskReading): Problem | undefined {
   if (isReadOnly) return readOnlyProblem(dataDir);
-  if (!isFull && freeBytes >= Math.min(totalBytes * DISK_FREE_SHARE_MIN, DISK_FREE_BYTES_AMPLE))
+  if (
+    !isFull &&
+    freeBytes + reservedBytes >= Math.min(totalBytes * DISK_FREE_SHARE_MIN, DISK_FREE_BYTES_AMPLE)
+  )
     return undefined;
   const effect = isFull ? ', so new messages are not stored' : '';
   return {

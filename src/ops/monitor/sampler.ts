@@ -31,6 +31,7 @@ import {
   STORE_FILE_BYTES,
   STORE_FULL,
   STORE_UNUSED_BYTES,
+  STORE_UNUSED_RESERVE_BYTES,
   SUBSCRIPTIONS,
   total,
 } from '../../base/metrics.js';
@@ -203,7 +204,11 @@ export class Sampler {
     this.isProbingDisk = true;
     const isFull = total(threads.blocks, STORE_FULL) > 0;
     const space = await probeDisk(config.node.dataDir);
-    this.disk = space && { ...space, isFull };
+    this.disk = space && {
+      ...space,
+      isFull,
+      reservedBytes: total(threads.blocks, STORE_UNUSED_RESERVE_BYTES),
+    };
     this.isProbingDisk = false;
   }
 

@@ -369,26 +369,51 @@ describe('on a disk that gets tight', () => {
     expectStates(engine);
   });
 
+  /** Returns an engine on a compacted file of 200,000 devices, which has buffered the states of 10,000 from `first` on. */
+  async function openCompacted(stateBytes: number, first: number): Promise<LmdbEngine> {
+    const add = (engine: LmdbEngine, from: number, count: number) =>
+      engine.writeUnflushed(writer => {
+        for (let device = from; device < from + count; device++)
+          writer.put(Buffer.from(`device/${(device * 7919) % 1_000_003}/state`), Buffer.alloc(stateBytes));
+      });
+    const creator = open('live', {}, 0);
+    add(creator, 0, 200_000);
+    await creator.close();
+    await compactDatabase(join(root, 'live'));
+    const engine = open('live', LARGE);
+    for (let write = 0; write < 100; write++) add(engine, first + 100 * write, 100);
+    return engine;
+  }
+
   it(
     'the reserve has room for new keys that split the full pages of a compacted file',
     LONG,
     async context => {
       mountDisk(context);
-      const add = (engine: LmdbEngine, first: number, count: number) =>
-        engine.writeUnflushed(writer => {
-          for (let device = first; device < first + count; device++)
-            writer.put(Buffer.from(`device/${(device * 7919) % 1_000_003}/state`), Buffer.alloc(200));
-        });
-      const first = open('live', {}, 0);
-      add(first, 0, 200_000);
-      await first.close();
-      await compactDatabase(join(root, 'live'));
-      const engine = open('live', LARGE);
-      for (let write = 0; write < 100; write++) add(engine, 200_000 + 100 * write, 100);
+      const engine = await openCompacted(200, 200_000);
       fill('filler');
       engine.second(WRITE_BACK_VERSION);
       expect(logOf()).toEqual([]);
       expect(entriesIn(engine, ALL)).toHaveLength(210_000);
+    },
+  );
+
+  it(
+    'the room for page splits counts as free, and shrinks once the buffered keys do not need it',
+    LONG,
+    async context => {
+      mountDisk(context);
+      const engine = await openCompacted(500, 0);
+      const reserveMib = () => fs.statSync(join(root, 'live/redo.reserve')).size / 2 ** 20;
+      const heldMib = reserveMib();
+      expect(engine.unusedReserveBytes).toBeGreaterThan(100 * 2 ** 20);
+      // With the room, the disk has more than the 256 MiB that segments need.
+      fill('filler', 200);
+      engine.second(WRITE_BACK_VERSION);
+      expect(reserveMib()).toBe(heldMib);
+      for (let second = 0; second < 5; second++) engine.second(WRITE_BACK_VERSION);
+      expect(reserveMib()).toBeLessThan(heldMib - 20);
+      expect([engine.hasUpkeep, logOf().some(file => /\d$/.test(file))]).toEqual([false, true]);
     },
   );
 });

@@ -63,6 +63,8 @@ it.each([
   [disk(0.5, 10), 'The disk of /data has 512 MiB of 10240 MiB left.'],
   [disk(2, 10, true), 'so new messages are not stored'],
   [disk(2, 10), undefined],
+  [{ disk: { ...disk(0.9, 10).disk, reservedBytes: 0.2 * GIB } }, undefined],
+  [{ disk: { ...disk(0.7, 10).disk, reservedBytes: 0.2 * GIB } }, 'has 717 MiB of 10240 MiB left'],
   [disk(6, 1_000), undefined],
   [memory(9.5), 'The process uses 9728 MiB of at most 10240 MiB'],
   [memory(9.5, 'mqtt-0'), 'heap of thread mqtt-0'],

@@ -14,6 +14,9 @@ export const PRESSURE = {
   NO_CONNECTIONS: 4,
 } as const;
 
+/** A node with at most this limit favours memory over speed. */
+export const SMALL_NODE_BYTES_MAX = 256 * 1024 * 1024;
+
 /** The share of the limit at which each level begins. */
 const SHARES = [0, 0.6, 0.7, 0.8, 0.9];
 /** Below this share of buffers, messages are not what fills the memory, and slowing them would free none. */

@@ -34,7 +34,7 @@ const compiledMaps = {
 };
 
 /**
- * Saves memory in each worker thread. An `import` of a built-in module evaluates all its lazy exports, and so loads modules
+ * Saves memory in each thread of the command. An `import` of a built-in module evaluates all its lazy exports, and so loads modules
  * that nothing uses. The entry of mqtt-packet loads its parser with a package of streams. Each import is replaced within
  * its line, so the source maps stay valid.
  */
@@ -60,7 +60,7 @@ for (const [folder, names] of Object.entries(ENTRIES)) {
     input,
     platform: 'node',
     external,
-    plugins: folder === 'workers' ? [compiledMaps, leanImports] : [compiledMaps],
+    plugins: folder === 'src/embed' ? [compiledMaps] : [compiledMaps, leanImports],
     checks: { ineffectiveDynamicImport: false },
   });
   const { output } = await bundle.write({

@@ -11,6 +11,7 @@
  * The young generations of four threads grow to 40 MiB, which a small container needs for its clients and its page cache.
  * Such a node keeps them at their initial size, and lets V8 favour memory over speed. Each worker also optimises its code
  * itself, because malloc would keep the compiler's peak, about 8 MiB, once more for each of V8's four helper threads.
+ * Code that is not worth optimising stays bytecode, which saves another 5 MiB.
  */
 
 import { performance } from 'node:perf_hooks';
@@ -18,6 +19,7 @@ import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'n
 import { runInNewContext } from 'node:vm';
 import { getEnvironmentData, setEnvironmentData } from 'node:worker_threads';
 import { BUFFERS } from '../../base/buffer-pool.js';
+import { SMALL_NODE_BYTES_MAX } from '../../base/memory-pressure.js';
 
 export const CHECK_MS = 4000;
 const IDLE_UTILIZATION_MAX = 0.02;
@@ -31,11 +33,11 @@ const BACKOFF_MAX = 8;
 const FREED_SHARE_MIN = 1 / 4;
 const LARGE_FLEET = 30_000;
 const LARGE_GROWTH_FLAG = '--heap-growing-percent=30';
-const SMALL_NODE_BYTES_MAX = 256 * MIB;
 const SMALL_NODE_FLAGS = [
   '--semi-space-growth-factor=1',
   '--optimize-for-size',
   '--no-concurrent-recompilation',
+  '--no-sparkplug',
 ];
 /** The key of the environment data that allows a worker to set V8's flags. */
 const OWNS_PROCESS = 'shoalmq.ownsProcess';
@@ -104,7 +106,9 @@ async function compactHeap(): Promise<void> {
   setImmediate(() => session.disconnect());
 }
 
-type Collector = (options?: { readonly type: 'minor' }) => void;
+type Collector = (options?: { readonly type: 'minor' | 'major'; readonly flavor?: 'last-resort' }) => void;
+/** The `gc` of Node.js 20 does not know that flavor. */
+const HAS_LAST_RESORT = Number.parseInt(process.versions.node, 10) >= 22;
 let collector: Collector | undefined;
 
 function loadCollector(): Collector {
@@ -113,10 +117,15 @@ function loadCollector(): Collector {
   return (collector ??= runInNewContext('gc') as Collector);
 }
 
-/** Runs a full collection of the calling thread at once. */
-export function collectGarbage(): void {
+/**
+ * Runs a full collection of the calling thread at once. With `releasesPages`, V8 also compacts the heap and returns its unused
+ * pages to the system, which takes a few times as long. An embedded broker never does that to its program.
+ */
+export function collectGarbage(releasesPages = false): void {
   BUFFERS.clear();
-  loadCollector()();
+  if (releasesPages && HAS_LAST_RESORT && getEnvironmentData(OWNS_PROCESS) === true)
+    loadCollector()({ type: 'major', flavor: 'last-resort' });
+  else loadCollector()();
 }
 
 /** The new buffers are measured after so many bytes of frames. */

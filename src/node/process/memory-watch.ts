@@ -19,6 +19,7 @@ import {
   type MemoryLimit,
   type MemoryUsage,
   PRESSURE,
+  SMALL_NODE_BYTES_MAX,
   socketCapacityOf,
   tightestOf,
   verdictOf,
@@ -51,6 +52,8 @@ const POOLED_BYTES = 8 * KIB * KIB;
 /** Once the first share of the limit is resident, the threads collect whenever they have grown by the second, in equal parts. */
 const COLLECTING_SHARE = 1 / 2;
 const GARBAGE_SHARE = 1 / 8;
+/** From this share of its limit on, a small node collects twice as often, and returns the free pages of its heaps. */
+const TIGHT_SHARE = 3 / 4;
 /** A node with all modules has at least this many threads. */
 const THREADS_MIN = 4;
 /** Under pressure a thread also collects this often, because buffers die without any growth, but for at most this share of its time. */
@@ -122,6 +125,8 @@ export class MemoryWatch implements MemoryGauge, Closable {
   private collectAtMs = 0;
   /** The time at which the thread will have earned the duration of all its forced collections. */
   private earnedAtMs = 0;
+  /** True if the last collection has returned the heap's free pages. */
+  private hasReleasedPages = false;
   private refuseAtMs = Number.POSITIVE_INFINITY;
 
   /** `peer` is the mesh index of the calling thread, `counters` are its own, and `helpers` are the threads that it starts. */
@@ -162,8 +167,12 @@ export class MemoryWatch implements MemoryGauge, Closable {
     this.freeBytes = freeBytes;
     this.isExhausted = isExhausted;
     if (this.pressure > Atomics.load(words, PEAK)) Atomics.store(words, PEAK, this.pressure);
-    const isHalfFull = usage.residentBytes >= this.limit.bytes * COLLECTING_SHARE || isFilling(share);
-    if (this.ownsHeap && isHalfFull) this.collectIfDue(nowMs);
+    const fill = Math.max(
+      usage.residentBytes / this.limit.bytes,
+      share ? share.usedBytes / share.limitBytes : 0,
+    );
+    if (this.ownsHeap && fill >= COLLECTING_SHARE)
+      this.collectIfDue(nowMs, fill >= TIGHT_SHARE && this.limit.bytes <= SMALL_NODE_BYTES_MAX);
     this.onMeasured?.();
   }
 
@@ -238,12 +247,14 @@ export class MemoryWatch implements MemoryGauge, Closable {
     return sum;
   }
 
-  private collectIfDue(nowMs: number): void {
+  private collectIfDue(nowMs: number, isTight: boolean): void {
     const garbageBytesMax = (this.availableBytes * GARBAGE_SHARE) / Math.max(THREADS_MIN, this.input.threads);
-    const hasGrown = this.ownBytes - this.survivingBytes >= garbageBytesMax;
-    if (!hasGrown && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
+    const hasGrown = this.ownBytes - this.survivingBytes >= garbageBytesMax / (isTight ? 2 : 1);
+    const holdsPages = isTight && !this.hasReleasedPages;
+    if (!hasGrown && !holdsPages && (this.pressure === PRESSURE.NONE || nowMs < this.collectAtMs)) return;
     if (this.earnedAtMs - nowMs > FORCED_BURST_MS / FORCED_TIME_SHARE) return;
-    collectGarbage();
+    collectGarbage(isTight);
+    this.hasReleasedPages = isTight;
     const tookMs = monotonicMs() - nowMs;
     this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + tookMs / FORCED_TIME_SHARE;
     this.collectAtMs = nowMs + Math.max(COLLECT_MS, tookMs / COLLECT_TIME_SHARE);

@@ -9,9 +9,9 @@ import { READ_BYTES_MAX, TreeReader, type Window } from './tree-reader.js';
 /** Only Linux reports the page faults and the reads on which this class depends. Other systems keep their own read-ahead. */
 export const REPLACES_SYSTEM_READ_AHEAD = process.platform === 'linux';
 
-/** The page faults are sampled after so many entries. A large value counts once for each page of the system. */
+/** The page faults are sampled after so many entries. A value also counts once for each KiB. */
 const SAMPLE_ENTRIES = 128; // @tiny 1 8
-const SYSTEM_PAGE_BYTES = 4096;
+const BYTES_PER_ENTRY = 1024;
 /** So many major page faults in a sample cost more than reading ahead does. */
 const FAULTS_MIN = 2; // @tiny 0 2
 /** Reading ahead ends when it has taken this much more time than it has waited for the disk. */
@@ -24,6 +24,8 @@ const WINDOW_MS = 10;
 const CACHED_SHARE_MAX = 1 / 2;
 /** Whole pieces are read from the disk up to the size of the file in this time, in case it does not stay. */
 const REFILL_MS = 60_000;
+/** The file may be read this often without a pause, because a backup or another program can displace it once more. */
+const REFILLS_AT_ONCE = 2;
 /** No key is as large as this one. */
 const END = Buffer.alloc(4096, 0xff);
 
@@ -89,7 +91,7 @@ export class ReadAhead {
 
   /** Counts an entry that LMDB has read or changed, and becomes active if page faults are frequent. */
   count(valueBytes: number): void {
-    this.entriesLeft -= 1 + Math.floor(valueBytes / SYSTEM_PAGE_BYTES);
+    this.entriesLeft -= 1 + valueBytes / BYTES_PER_ENTRY;
     if (this.entriesLeft > 0 || this.isActive) return;
     this.entriesLeft = SAMPLE_ENTRIES;
     const { majorPageFault } = this.usage;
@@ -174,7 +176,7 @@ export class ReadAhead {
 
   private readPiece(piece: number): void {
     const nowMs = performance.now();
-    if (this.earnedAtMs > nowMs + REFILL_MS) return;
+    if (this.earnedAtMs > nowMs + REFILLS_AT_ONCE * REFILL_MS) return;
     this.cachedPieces.add(piece);
     if (this.readFile((this.piece ??= Buffer.allocUnsafeSlow(READ_BYTES_MAX)), piece * READ_BYTES_MAX))
       this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + (REFILL_MS * READ_BYTES_MAX) / this.fileBytes;

@@ -153,7 +153,7 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
     },
     {
       name: 'logins',
-      title: 'Logins and rights',
+      title: 'Authentication and permissions',
       View: ChainsPage,
       isFor: administersCluster,
       icon: 'M5 11h14v10H5zm3 0V7a4 4 0 0 1 8 0v4m-4 4v2',

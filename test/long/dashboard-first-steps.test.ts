@@ -80,9 +80,9 @@ it.skipIf(lacksProgram('chromium', 'openssl', 'mosquitto_sub'))(
     await dialog.getByLabel('Name').fill('ann');
     await dialog.getByLabel('Password').fill('secret');
     await press('Add user', dialog);
-    await press('Require logins');
+    await press('Require authentication');
     await dialog.getByText(/would be refused|No client is connected/).waitFor();
-    await press('Require logins', dialog);
+    await press('Require authentication', dialog);
     await dialog.waitFor({ state: 'detached' });
     await page.goBack();
     await press('Hide first steps');

@@ -95,7 +95,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       removeCertificates(certificates);
     });
 
-    it('adds a user, and takes the offer to require logins', async () => {
+    it('adds a user, and takes the offer to require authentication', async () => {
       const [stranger] = await Promise.all([connect(broker, { version: 5 }), connect(broker, ANN)]);
       await open('Users');
       await press('Add user', page);
@@ -103,10 +103,10 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await submit('Add user');
       await sees('1 of 2 connected clients would be refused');
       await picture('offer');
-      await press('Require logins', page);
+      await press('Require authentication', page);
       // The forecast moves the buttons, so a click at that moment could miss.
       await sees('1 of 2 connected clients would be refused', dialog());
-      await submit('Require logins');
+      await submit('Require authentication');
       await stranger.expect('disconnect', { reasonCode: 0x87 });
       expect([await loginCode(broker, ANN), await loginCode(broker, { ...ANN, password: 'wrong' })]).toEqual([
         0, 0x86,
@@ -119,7 +119,7 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
       await choose('Tenant', 'acme');
       await fill({ Name: 'bob', Password: 'builder' });
       await submit('Add user');
-      await sees('The login is acme/bob.');
+      await sees('The user logs in as acme/bob.');
       await sees('acme/bob', card('Users'));
       expect(await loginCode(broker, { username: 'acme/bob', password: 'builder' })).toBe(0);
     });
@@ -188,24 +188,24 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
     it('tries a login against PostgreSQL before that joins the chain', async () => {
       const login = { username: ODD, password: 'odd' };
       await postgres.query('insert into t values ($1, $2)', Object.values(login));
-      await open('Logins and rights');
-      await press('Change', card('Logins'));
+      await open('Authentication and permissions');
+      await press('Change', card('Authentication'));
       await press('PostgreSQL');
       await fillDatabase(group('PostgreSQL'));
       await fill({ Query: `SELECT pw AS password_hash FROM t WHERE name = ${$('username')}` });
       await choose('Hash', 'plain');
       await fill({ 'User name': ODD, Password: 'wrong' }, group('Client to test'));
       await press('Test');
-      await sees('The login is refused');
+      await sees('Connecting is refused');
       await fill({ Password: 'odd' }, group('Client to test'));
       await page.keyboard.press('Enter');
-      await sees('The login is allowed');
+      await sees('Connecting is allowed');
       await picture('chain');
       expect(await loginCode(broker, login)).toBe(0x86);
       await submit('Save');
-      await sees('PostgreSQL', card('Logins'));
+      await sees('PostgreSQL', card('Authentication'));
       await picture('chains');
-      await press('Change', card('Logins'));
+      await press('Change', card('Authentication'));
       await press('Move up');
       await submit('Save');
       expect([await loginCode(broker, login), await loginCode(broker, ANN)]).toEqual([0, 0]);
@@ -226,8 +226,8 @@ describe.skipIf(lacksProgram('chromium') || lacksProgram('mosquitto') || lacksPo
         1, 0x87,
       ]);
       await press('Menu', page);
-      await open('Logins and rights');
-      await press('Change', card('Logins'));
+      await open('Authentication and permissions');
+      await press('Change', card('Authentication'));
       await sees('Add a source');
       await picture('phone');
       expect(await dialog().evaluate(element => element.scrollWidth - element.clientWidth)).toBe(0);

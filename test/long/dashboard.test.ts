@@ -329,7 +329,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('allow all old/#', dialog());
     await press('Save anyway');
     await sees('allow publish qos=0,1 retain=false home/#', card('Access rules').getByRole('table'));
-    await sees('Logins are not required', card('Users'));
+    await sees('Authentication is not required', card('Users'));
     await sees('The rules are not enforced', card('Access rules'));
     await picture('users');
     await confirm('Change');

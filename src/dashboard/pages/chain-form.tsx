@@ -78,7 +78,7 @@ const PRESETS: Readonly<Record<ChainName, Readonly<Record<string, Settings>>>> =
   },
 };
 
-const ACTIONS = { connect: 'The login', publish: 'Publishing', subscribe: 'Subscribing' };
+const ACTIONS = { connect: 'Connecting', publish: 'Publishing', subscribe: 'Subscribing' };
 
 /** The broker counts the links from 0, and the form from 1. */
 function withPositions(reason: string): string {
@@ -131,7 +131,7 @@ export function ChainDialog({
       opener={chain.isStored ? 'Change' : 'Set up'}
       action="Save"
       warnedAction="Save anyway"
-      title={`Sources of ${name === 'login' ? 'logins' : 'rights'}`}
+      title={`Sources of ${name === 'login' ? 'authentication' : 'permissions'}`}
       onSubmit={save}
       onTest={values => testChain(name, chainOf(values), values)}
       warningFor={warningFor}

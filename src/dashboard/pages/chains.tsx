@@ -14,16 +14,16 @@ import { CHAIN_PATH, ChainDialog, linkKindOf, problemsOf, STORED_KINDS } from '.
 
 const TEXTS = {
   login: {
-    title: 'Logins',
+    title: 'Authentication',
     about: 'The first source that knows a client decides whether it may connect.',
     otherwise: 'All other clients are refused.',
-    unused: 'Logins are not required, so a client with a wrong password is admitted too.',
-    action: 'Require logins',
+    unused: 'Authentication is not required, so a client with a wrong password is admitted too.',
+    action: 'Require authentication',
     effect: 'All nodes will admit only the stored users.',
-    done: 'Logins are required now.',
+    done: 'Authentication is required now.',
   },
   rights: {
-    title: 'Rights',
+    title: 'Permissions',
     about: 'The first source with a matching rule decides whether a client may use a topic.',
     otherwise: 'Everything else is denied.',
     unused: 'The rules are not enforced, so they restrict nobody.',
@@ -44,7 +44,7 @@ export function ChainsPage(): VNode {
   return (
     <>
       <Heading
-        title="Logins and rights"
+        title="Authentication and permissions"
         about="The sources that decide on clients, for all nodes and tenants."
       />
       {loaded.data?.isEnabled === false && <FilesOnly />}

@@ -150,7 +150,7 @@ function NodeCard(props: NodeProps): VNode {
             notice, its clients and leaderships move to other nodes, and it can be stopped.
           </p>
           <Amount label="Notice" name="noticeSeconds" value={10} required />
-          <Amount label="Clients a second" name="clientsPerSecond" value={500} min={1} required />
+          <Amount label="Clients per second" name="clientsPerSecond" value={500} min={1} required />
         </Dialog>
       )}
       {mayChange && tone === 'warn' && (

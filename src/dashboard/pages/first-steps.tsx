@@ -115,7 +115,7 @@ function Lines({ text }: { readonly text: string }): VNode {
 function UserStep(): VNode {
   return (
     <p>
-      Open <Link to="users">Users</Link>, press <b>Add user</b>, and then <b>Require logins</b>. If the
+      Open <Link to="users">Users</Link>, press <b>Add user</b>, and then <b>Require authentication</b>. If the
       broker's configuration sets <code>auth.anonymous</code>, remove that key.
     </p>
   );

@@ -31,9 +31,9 @@ const listed = (words: readonly string[], none: string) => (
 const COLUMNS: readonly Column<Listener>[] = [
   { title: 'Listener', cell: ({ name }) => <strong>{name}</strong> },
   { title: 'Address', cell: listener => <Name text={addressOf(listener)} /> },
-  detail('Tenant', ({ tenant }) => (tenant === undefined ? 'by login' : <Name text={tenant} />)),
-  detail('Logins', ({ logins, anonymous }) => listed(anonymous ? [...logins, 'anonymous'] : logins, 'none')),
-  detail('Rights', ({ rights }) => listed(rights, 'no rules')),
+  detail('Tenant', ({ tenant }) => (tenant === undefined ? 'by user' : <Name text={tenant} />)),
+  detail('Authentication', ({ logins, anonymous }) => listed(anonymous ? [...logins, 'anonymous'] : logins, 'none')),
+  detail('Permissions', ({ rights }) => listed(rights, 'no rules')),
   detail(
     'Connections',
     ({ connections, connectionsMax: max }) => `${count(connections)}${max ? ` of ${count(max)}` : ''}`,
@@ -46,7 +46,7 @@ export function ListenersPage(): VNode {
   const loaded = useLoad('GET /api/v1/stats', {});
   return (
     <>
-      <Heading title="Listeners" about="The ports of each node, with their sources of logins and rights." />
+      <Heading title="Listeners" about="The ports of each node, with their sources of authentication and permissions." />
       <Await loaded={loaded}>
         {({ nodes }) =>
           nodes.map(({ name, listeners }) => (

@@ -89,7 +89,7 @@ export function MqttClientPage(): VNode {
     <>
       <Heading
         title="MQTT client"
-        about="A real MQTT 5 client over WebSocket, whose login decides its tenant and its rights. It disconnects when you leave this page."
+        about="A real MQTT 5 client over WebSocket, whose credentials decide its tenant and its permissions. It disconnects when you leave this page."
       >
         {client && <Badge tone="good">connected as {client.options.clientId}</Badge>}
         {client && (

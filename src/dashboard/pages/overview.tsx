@@ -28,8 +28,8 @@ const DROP_LABELS: Readonly<Record<string, string>> = {
   slow_consumer: 'Client reads too slowly (slow_consumer)',
   expired: 'Expired (expired)',
   too_large: 'Too large for the client (too_large)',
-  not_authorized: 'Publisher has no right (not_authorized)',
-  read_denied: 'Subscriber has no right (read_denied)',
+  not_authorized: 'Publisher has no permission (not_authorized)',
+  read_denied: 'Subscriber has no permission (read_denied)',
   limit: 'Quota or limit (rate_quota, queue_quota, retain_limit, topic_limit, delayed_limit)',
   session_gone: 'Session had ended (session_gone)',
   store_unavailable: 'Store unavailable (store_unavailable)',
@@ -143,7 +143,7 @@ function Tiles({
 function Charts({ history: { atMs, series } }: { readonly history: ResultOf<'GET /api/v1/history'> }): VNode {
   const charts = [
     {
-      label: 'Messages a second',
+      label: 'Messages per second',
       format: compact,
       lines: [
         { label: 'Received', values: series.messagesReceivedRate, colour: TEAL },
@@ -160,7 +160,7 @@ function Charts({ history: { atMs, series } }: { readonly history: ResultOf<'GET
       ],
     },
     {
-      label: 'Bytes a second',
+      label: 'Bytes per second',
       format: size,
       lines: [
         { label: 'Received', values: series.bytesReceivedRate, colour: TEAL },

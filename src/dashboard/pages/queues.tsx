@@ -193,7 +193,7 @@ function Settings({ queue }: { readonly queue?: Queue }): VNode {
   return (
     <>
       <Amount
-        label="Attempts for each job"
+        label="Attempts per job"
         name="attemptsMax"
         value={attemptsMax}
         placeholder="5, not counting outages"
@@ -206,7 +206,7 @@ function Settings({ queue }: { readonly queue?: Queue }): VNode {
         required
       />
       <Amount
-        label="Jobs in flight for each worker"
+        label="Jobs in flight per worker"
         name="inflightMax"
         value={inflightMax}
         min={1}

@@ -21,7 +21,7 @@ export function RefusalsPage({ params: { kind: chosen = '', text = '' } }: PageP
   const { tenant, caller } = useSession();
   const kind = Object.hasOwn(KINDS, chosen) ? (chosen as RefusalKind) : undefined;
   const loaded = useLoad('GET /api/v1/refusals', { tenant, kind, contains: text });
-  const about = `The causes of the last day, on all running nodes.${caller.tenant === undefined ? '' : " Failed logins have no tenant, so only the broker's operators see them."}`;
+  const about = `The causes of the last day, on all running nodes.${caller.tenant === undefined ? '' : " A client that fails to authenticate has no tenant, so only the broker's operators see it."}`;
   const empty = (
     <Card>
       <Empty title={text === '' && kind === undefined ? 'Nothing was refused' : 'No refusal matches'}>

@@ -55,7 +55,7 @@ export function RequestPage({ params }: PageProps): VNode {
           <TextArea label="Payload" name="payload" rows={3} />
           <div class="inline">
             <Select label="Format" name="format" options={{ text: 'Text', json: 'JSON', hex: 'Hex' }} />
-            <Select label="Time-out" name="timeout" value="10" options={TIMEOUTS} />
+            <Select label="Timeout" name="timeout" value="10" options={TIMEOUTS} />
             <Select label="How the device responds" name="device" options={DEVICES} onChange={setDevice} />
           </div>
           {device === 'topic' && <ResponseFields />}
@@ -66,7 +66,7 @@ export function RequestPage({ params }: PageProps): VNode {
           <Message message={response} />
         ) : (
           <Empty title={isWaiting ? 'Waiting for the device…' : 'There is no response to show'}>
-            A device needs the right to publish to the response topic. Unless you name one, that is below{' '}
+            A device needs permission to publish to the response topic. Unless you name one, that is below{' '}
             <code>shoalmq/responses/</code>.
           </Empty>
         )}

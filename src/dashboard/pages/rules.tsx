@@ -26,7 +26,7 @@ const EXAMPLE =
   'deny all home/secret/#\nallow subscribe home/#\nallow publish qos=0,1 retain=false home/+/state';
 
 function subjectOf({ tenant = '', kind, name = '' }: Values): Subject {
-  // A name together with "all clients" is a mistake that would give one user's rights to every client.
+  // A name together with "all clients" is a mistake that would give one user's permissions to every client.
   if ((kind === 'all') !== (name === ''))
     throw new FieldError('name', 'give a name for a user or a client id, and none for all clients');
   return { tenant, kind: kind as RuleList['kind'], name };

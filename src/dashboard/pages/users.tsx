@@ -21,7 +21,7 @@ export function UsersPage({ params: { text } }: PageProps): VNode {
   const rules = useRef<HTMLDivElement>(null);
   return (
     <>
-      <Heading title="Users and access rules" about="The logins and rights that are stored in the broker.">
+      <Heading title="Users and access rules" about="The users and permissions that are stored in the broker.">
         <button type="button" onClick={() => rules.current!.scrollIntoView()}>
           Go to the rules
         </button>
@@ -81,7 +81,7 @@ function Users({ nameContains }: { readonly nameContains: string | undefined }):
     const body = { password, scram: scram !== undefined };
     const user = await call('PUT /api/v1/users/:name', { tenant, name, body });
     paged.reload();
-    return `The password of ${user.name} in the tenant ${user.tenant} is set. The login is ${joinLogin(user.tenant, user.name)}.`;
+    return `The password of ${user.name} in the tenant ${user.tenant} is set. The user logs in as ${joinLogin(user.tenant, user.name)}.`;
   };
   const remove = async ({ tenant, name }: User) => {
     await call('DELETE /api/v1/users/:name', { tenant, name });

@@ -28,7 +28,7 @@ export const GROUPS: Readonly<Record<string, Readonly<Record<string, Caption>>>>
     serverName: { label: "Name in the server's certificate", empty: "the URL's host" },
     alpn: { label: 'ALPN protocol' },
   },
-  Login: {
+  Authentication: {
     username: { label: 'User name' },
     password: { label: 'Password' },
     saslMechanism: { label: 'SASL mechanism' },
@@ -54,7 +54,7 @@ export const GROUPS: Readonly<Record<string, Readonly<Record<string, Caption>>>>
     leewaySeconds: { label: 'Allowed clock difference' },
     userClaim: { label: 'Claim with the user' },
     tenantClaim: { label: 'Claim with the tenant' },
-    aclClaim: { label: 'Claim with the rights' },
+    aclClaim: { label: 'Claim with the permissions' },
     claims: { label: 'Required claims' },
   },
   'Session at the other broker': {

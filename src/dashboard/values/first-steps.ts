@@ -39,10 +39,10 @@ export function loginCheck(nodes: Nodes, hasUsers: boolean): Check {
   const listeners = listenersOf(nodes);
   const open = new Set(listeners.filter(({ details }) => details?.anonymous ?? true).map(({ name }) => name));
   if (open.size > 0)
-    return pending(`These listeners admit clients without a login: ${[...open].join(', ')}.`);
+    return pending(`These listeners admit clients without authentication: ${[...open].join(', ')}.`);
   if (!hasUsers && listeners.every(({ details }) => details!.logins.every(kind => kind === 'users')))
-    return pending('Logins are required, but there is no user yet.');
-  return { isDone: true, state: 'Every listener requires a login.' };
+    return pending('Authentication is required, but there is no user yet.');
+  return { isDone: true, state: 'Every listener requires authentication.' };
 }
 
 export function tlsCheck(nodes: Nodes): Check {

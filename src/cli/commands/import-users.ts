@@ -17,14 +17,15 @@ const HELP = `
   $ shoalmq users import users.csv --hash sha256 --salt suffix
   $ shoalmq users import passwords.csv --hash plain --tenant acme
 
-A table in CSV or JSON has the columns user_id and password_hash, and may have salt and tenant. If a row is bad, nothing
-is imported. A user that exists gets the password of the file.`;
+A table in CSV or JSON has the columns username and password, or user_id and password_hash. It may also have salt and
+tenant. Plain-text passwords need --hash plain. If a row is invalid, nothing is imported. A user that already exists gets
+the password from the file.`;
 
 type Outcome = ResultOf<'POST /api/v1/users/import'>;
 
 export function addUserImportCommand(users: Command): void {
   withNodeOptions(users.command('import <file>'))
-    .description("add users with their password hashes, from a password file, CSV, JSON or EMQX's export")
+    .description("add users with their passwords or hashes, from a password file, CSV, JSON or EMQX's export")
     .option('--tenant <tenant>', 'the tenant of all users; default: that of each row, or "default"')
     .addOption(
       new Option('--hash <algorithm>', 'the algorithm, unless the file names it').choices(HASH_ALGORITHMS),

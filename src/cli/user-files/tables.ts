@@ -73,7 +73,7 @@ export function readCsv(text: string): UserFile {
     }
   }
   throw fileError(
-    'the file has no header with the columns user_id and password_hash, and no lines of the form NAME:HASH',
+    'the file has no header with the columns username and password, or user_id and password_hash, and no lines of the form NAME:HASH',
   );
 }
 

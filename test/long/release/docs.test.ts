@@ -104,7 +104,7 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
       writeFileSync(join(directory, 'shoalmq.yaml'), ours);
       writeFileSync(join(directory, 'haproxy.cfg'), blocks(page, 'haproxy')[0]!);
       writeFileSync(join(directory, 'prometheus.yml'), prometheus!);
-      writeFileSync(join(directory, 'users.sh'), `${blocks('docs/logins.md')[1]}npx ${rights}`);
+      writeFileSync(join(directory, 'users.sh'), `${blocks('docs/logins.md')[2]}npx ${rights}`);
       const output = await paste(`${MACHINES}
         cp ${resolve('docs/deploy/prometheus-alerts.yaml')} . && promtool check config prometheus.yml || exit
         ${blocks('docs/cluster.md').find(block => block.includes('openssl rand'))}
@@ -195,6 +195,15 @@ describe.skipIf(noShell || lacksProgram('openssl', 'mosquitto'))('commands of th
     expect(await paste(blocks('docs/logins.md')[0]!)).toMatch(
       /^acme +user bob +allow +all +home\/# .*^on$/ms,
     );
+  });
+
+  it('logins: users are imported with plain-text passwords', async () => {
+    const [storedUser, plainPasswords] = blocks('docs/logins.md');
+    const output = await paste(`${storedUser!.split('\n')[0]}
+      up
+      ${plainPasswords}
+      mosquitto_pub -u sensor-16 -P battery-staple -t home/lamp -m on && echo admitted`);
+    expect(output).toMatch(/users: 2 added.*^admitted$/ms);
   });
 
   it('tenants: a tenant is made, logged in to and limited', async () => {

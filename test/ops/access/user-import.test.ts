@@ -88,6 +88,10 @@ describe('a file of users', () => {
     },
   );
 
+  it('is told the usual names of the columns if it has no header', async () => {
+    await expect(read('ann,secret', { hash: 'plain' })).rejects.toThrow('the columns username and password');
+  });
+
   it('may have names that no password file can hold', async () => {
     const { users } = await read(`${HEADER}02:00:00:12:34:56,${SHA256},c\n#7,${SHA256},c`);
     expect(users.map(({ name }) => name)).toEqual(['02:00:00:12:34:56', '#7']);

@@ -122,6 +122,7 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       name: 'request',
       title: 'Ask a device',
       View: RequestPage,
+      item: { name: 'ask', View: RequestPage },
       isFor: ({ role }) => role === 'administrator',
       tenants: 'one',
       icon: 'M4 4h16v12H10l-4 4v-4H4zm4 4h8m-8 4h5',

@@ -185,6 +185,7 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('a fleet on %i nodes', no
       await brokers[1].kill9();
       await follow(/possibly gone/);
       await sees('It is unknown which devices are gone, because node b');
+      expect(await page.locator('main .notice', { hasText: 'did not answer' }).count()).toBe(1);
       expect(new Set(await page.locator('td[data-title="State"]').allTextContents())).toEqual(
         new Set(['unknown']),
       );

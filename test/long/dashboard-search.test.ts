@@ -16,7 +16,7 @@ import { QUIET } from './browser.js';
 const PICTURES = process.env.SHOALMQ_SCREENSHOTS;
 
 describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => {
-  const broker = new Broker({ set: { 'admin.port': 0 } });
+  const broker = new Broker({ transports: ['tcp', 'ws'], set: { 'admin.port': 0 } });
   const api = new ApiClient(broker);
   const faults: string[] = [];
   let browser: Browser;
@@ -48,6 +48,8 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
     await broker.start();
     await restartBehind(broker, 40 * DAY_MS);
     await retain(broker, ['meters/1', 'meters/2', 'meters/3']);
+    await restartBehind(broker, DAY_MS);
+    await (await connect(broker, { version: 5, clientId: 'gauge-stuck' })).publish('gauges', '1', { qos: 1 });
     await restartBehind(broker, 0);
     browser = await chromium.launch({ executablePath: findProgram('chromium')!, args: QUIET });
     page = await browser.newPage();
@@ -167,9 +169,64 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard of a lone node', () => 
     await shows('th:text-is("Node")', []);
   });
 
-  it('asks a device on a phone', async () => {
-    await visit('request');
-    await sees('How the device responds');
+  it('marks the devices that the Overview counts as silent', async () => {
+    await connect(broker, { version: 5, clientId: 'gauge-stuck' });
+    await (await connect(broker, { version: 5, clientId: 'gauge-well' })).publish('gauges', '1', { qos: 1 });
+    await eventually(async () =>
+      expect((await api.send('GET /api/v1/devices?view=silent&prefix=gauge')).body.total).toBe(2),
+    );
+    await visit('clients?view=silent&prefix=gauge');
+    await shows('td:first-child', ['gauge-stuck', 'gauge-well']);
+    await shows('tr:has(.badge) td:first-child', ['gauge-stuck']);
+  });
+
+  it('finds a lost device without a stored session under All', async () => {
+    await connect(broker, { version: 5, clientId: 'boiler-7' });
+    cutAllClients();
+    await eventually(async () =>
+      expect((await api.send('GET /api/v1/devices/boiler-7')).body.state).toBe('lost'),
+    );
+    await visit('clients?text=boiler');
+    await sees('1 device whose id begins with boiler has left');
+    await shows('td:first-child', ['boiler-7']);
+    await expectToFit('search-gone');
+    await visit('clients?text=boiler&connected=true');
+    await sees('Upper and lower case differ');
+  });
+
+  it.each([
+    ['', []],
+    ['by-hand', ['disconnected']],
+  ])('leaves no lost device when its MQTT client with the id %j is reloaded', async (clientId, states) => {
+    await visit('try');
+    await eventually(async () => expect(await page.getByLabel('Address').inputValue()).toMatch(/^ws:/));
+    if (clientId !== '') await page.getByLabel('Client id').fill(clientId);
+    await button('Connect').click();
+    const id = (await page.getByText(/^connected as ./).textContent())!.replace('connected as ', '');
+    await page.reload();
+    await eventually(async () =>
+      expect((await api.send(`GET /api/v1/devices/${id}`)).body.connections[0].by).toBeDefined(),
+    );
+    const { items } = (await api.send(`GET /api/v1/devices?view=gone&prefix=${id}`)).body;
+    expect(items.map(({ state }) => state)).toEqual(states);
+  });
+
+  it("asks a device of another tenant from the device's page, on a phone", async () => {
+    await api.send('PUT /api/v1/users/pump?tenant=acme', { password: 'secret' });
+    await api.send('PUT /api/v1/definitions/chains/login', { links: [{ kind: 'users' }], anonymous: true });
+    const pump = await connect(broker, {
+      version: 5,
+      clientId: 'pump',
+      username: 'acme/pump',
+      password: 'secret',
+    });
+    await pump.subscribe('pump/get');
+    await visit('client?id=pump&of=acme');
+    await page.getByRole('link', { name: 'Ask this device' }).click();
+    await sees('pump subscribes to pump/get.');
+    await page.getByLabel('Topic', { exact: true }).fill('pump/get');
     await expectToFit('request');
+    await button('Send').click();
+    await pump.receive({ topic: 'pump/get' });
   });
 });

@@ -122,7 +122,7 @@ describe.skipIf(lacksProgram('chromium'))('the dashboard', () => {
     await sees('sensor-0000');
     await picture('clients');
     await press('Next');
-    await sees('5,000 clients');
+    await sees('5,000 connected in all tenants, and 0 stored sessions without a connection');
     await page.getByRole('link', { name: 'sensor-0050' }).click();
     await sees('Keep-alive');
     await page.goBack();

@@ -114,6 +114,11 @@ function Actions(
   return (
     <>
       {client?.connected && (
+        <Link to="ask" params={{ id, of: tenant }} class="button">
+          Ask this device
+        </Link>
+      )}
+      {client?.connected && (
         <Dialog action="Kick" title="Disconnect this client?" tenant={tenant} onSubmit={kick} isDangerous>
           <p>Its will is published, and a persistent session stays. It may connect again.</p>
           <Input

@@ -13,7 +13,7 @@ import { Await, Card, ClientLink, Empty, Heading, Link, Name, When } from '../wi
 import { queryOf, SearchForm } from '../widgets/search.js';
 import { ClientState } from '../widgets/subscriptions.js';
 import { type Column, PagedTable, Table, useTenantColumn } from '../widgets/table.js';
-import { DeviceList, tabOf } from './devices.js';
+import { DeviceList, DeviceTable, tabOf } from './devices.js';
 
 type Client = ItemOf<'GET /api/v1/clients'>;
 
@@ -65,8 +65,8 @@ function Total(): VNode {
     const { connections, offlineSessions } = stats.data.total;
     return (
       <>
-        <strong>{plural(connections + offlineSessions, 'client')}</strong> in all tenants:{' '}
-        {count(connections)} connected, {count(offlineSessions)} offline
+        <strong>{count(connections)} connected</strong> in all tenants, and{' '}
+        {plural(offlineSessions, 'stored session')} without a connection
       </>
     );
   }
@@ -127,7 +127,7 @@ function Search({ params }: PageProps): VNode {
         <Link to="trace">trace</Link> of its client id or address shows why it is refused.
       </Empty>
     ) : (
-      <NoMatch by={by} text={text} />
+      <NoMatch by={by} text={text} mayBeGone={connected !== true} />
     );
   const found = paged.data?.items ?? [];
   // An id comes before all longer ones that begin with it, so the first page would have it.
@@ -175,10 +175,31 @@ function AbsenceLink({ id }: { readonly id: string }): VNode {
   );
 }
 
-function NoMatch({ by, text }: { readonly by: string; readonly text: string }): VNode {
+function NoMatch(props: { readonly by: string; readonly text: string; readonly mayBeGone: boolean }): VNode {
+  const { by, text, mayBeGone } = props;
+  const { tenant } = useSession();
   // A name may contain these characters, so the search is not refused.
   const [longestPart = ''] = text.split(/[*?%]/).sort((one, other) => other.length - one.length);
   const isAboutId = by === 'prefix' || by === 'contains';
+  const query = { view: 'gone', prefix: text, limit: PER_PAGE, tenant } as const;
+  const gone = useLoad(
+    'GET /api/v1/devices',
+    text !== '' && isAboutId && mayBeGone ? query : undefined,
+    NEVER,
+  );
+  if (gone.data?.items.length)
+    return (
+      <div class="stack">
+        <p>
+          No connection or stored session matches, but{' '}
+          <Link to="clients" params={{ view: 'gone', prefix: text }}>
+            {plural(gone.data.total, 'device')} whose id begins with <Name text={text} />
+          </Link>{' '}
+          {gone.data.total === 1 ? 'has' : 'have'} left.
+        </p>
+        <DeviceTable view="gone" ranking={gone.data} />
+      </div>
+    );
   if (longestPart !== text && (isAboutId || by === 'userContains'))
     return (
       <Empty title="The search has no wildcards">
@@ -189,7 +210,7 @@ function NoMatch({ by, text }: { readonly by: string; readonly text: string }): 
       </Empty>
     );
   return (
-    <Empty title="No client matches">
+    <Empty title="No connection or stored session matches">
       {text !== '' && isAboutId && (
         <>
           Upper and lower case differ. <AbsenceLink id={text} />, or see the{' '}

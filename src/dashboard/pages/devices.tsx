@@ -1,4 +1,4 @@
-import type { VNode } from 'preact';
+import type { ComponentChildren, VNode } from 'preact';
 import {
   type DeviceView,
   isTrafficView,
@@ -7,7 +7,7 @@ import {
   TRAFFIC_VIEWS,
   type TrafficView,
 } from '../../clients/device-views.js';
-import type { Device } from '../../clients/devices.js';
+import type { Device, DeviceRanking } from '../../clients/devices.js';
 import { useLoad } from '../loading.js';
 import { goTo, linkTo } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
@@ -16,6 +16,8 @@ import { DeviceState, RANKING_REFRESH_MS, shareText } from '../widgets/devices.j
 import { Form, Input, Tabs, type Values } from '../widgets/forms.js';
 import { Await, Badge, Card, ClientLink, Empty, Link, When } from '../widgets/layout.js';
 import { type Column, Table, useTenantColumn } from '../widgets/table.js';
+
+type Ranked = Pick<DeviceRanking, 'items' | 'counts' | 'traffic'>;
 
 const ROWS = { FIRST: 50, MORE: 1_000 } as const;
 
@@ -50,7 +52,6 @@ export function DeviceList({
   const limit = more ? ROWS.MORE : ROWS.FIRST;
   const loaded = useLoad('GET /api/v1/devices', { view, prefix, limit, tenant }, RANKING_REFRESH_MS);
   const { title, views } = TABS[tabOf(view)];
-  const names = useNameColumns();
   const search = (values: Values) => {
     goTo('clients', { view, ...values });
     loaded.reload();
@@ -75,12 +76,11 @@ export function DeviceList({
         />
       </Form>
       <Await loaded={loaded}>
-        {({ items, total, traffic, recordedSinceMs }) => (
+        {({ items, total, counts, traffic, recordedSinceMs }) => (
           <>
-            <Table
-              rows={items}
-              keyOf={one => `${one.tenant}\0${one.clientId}`}
-              columns={[...names, ...columnsOf(view, traffic)]}
+            <DeviceTable
+              view={view}
+              ranking={{ items, counts, traffic }}
               empty={
                 <Empty title={noDeviceText(view)}>
                   {prefix !== '' && 'Only the ids with this beginning were searched.'}
@@ -103,6 +103,21 @@ export function DeviceList({
   );
 }
 
+export function DeviceTable(props: {
+  readonly view: DeviceView;
+  readonly ranking: Ranked;
+  readonly empty?: ComponentChildren;
+}): VNode {
+  return (
+    <Table
+      rows={props.ranking.items}
+      keyOf={one => `${one.tenant}\0${one.clientId}`}
+      columns={[...useNameColumns(), ...columnsOf(props.view, props.ranking)]}
+      empty={props.empty}
+    />
+  );
+}
+
 function useNameColumns(): (Column<Device> | false)[] {
   return [
     {
@@ -119,8 +134,8 @@ function useNameColumns(): (Column<Device> | false)[] {
   ];
 }
 
-function columnsOf(view: DeviceView, total: Device['traffic']): Column<Device>[] {
-  if (isTrafficView(view)) return trafficColumns(view, total);
+function columnsOf(view: DeviceView, { items, counts, traffic }: Ranked): Column<Device>[] {
+  if (isTrafficView(view)) return trafficColumns(view, traffic);
   const state = { title: 'State', cell: (device: Device) => <DeviceState device={device} /> };
   const reason = { title: 'Reason', cell: (device: Device) => <Reason device={device} /> };
   if (view === 'gone')
@@ -135,12 +150,17 @@ function columnsOf(view: DeviceView, total: Device['traffic']): Column<Device>[]
       { title: 'Reconnects', cell: ({ reconnects }) => count(reconnects), isNumber: true },
       reason,
     ];
+  // The longest silence comes first, so these are the devices that the Overview counts.
+  const silent = new Set(view === 'silent' ? items.slice(0, counts.silent) : []);
+  const lastPublish = (device: Device) => (
+    <>
+      {device.lastPublishAtMs ? <When atMs={device.lastPublishAtMs} /> : 'none on record'}{' '}
+      {silent.has(device) && <Badge tone="warn">silent</Badge>}
+    </>
+  );
   return [
     { title: 'Connected', cell: ({ connections }) => <When atMs={connections[0]!.connectedAtMs} /> },
-    {
-      title: 'Last PUBLISH',
-      cell: ({ lastPublishAtMs: atMs }) => (atMs ? <When atMs={atMs} /> : 'none on record'),
-    },
+    { title: 'Last PUBLISH', cell: lastPublish },
   ];
 }
 

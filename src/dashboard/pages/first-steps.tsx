@@ -115,8 +115,8 @@ function Lines({ text }: { readonly text: string }): VNode {
 function UserStep(): VNode {
   return (
     <p>
-      Open <Link to="users">Users</Link>, press <b>Add user</b>, and then <b>Require authentication</b>. If the
-      broker's configuration sets <code>auth.anonymous</code>, remove that key.
+      Open <Link to="users">Users</Link>, press <b>Add user</b>, and then <b>Require authentication</b>. If
+      the broker's configuration sets <code>auth.anonymous</code>, remove that key.
     </p>
   );
 }

@@ -32,7 +32,9 @@ const COLUMNS: readonly Column<Listener>[] = [
   { title: 'Listener', cell: ({ name }) => <strong>{name}</strong> },
   { title: 'Address', cell: listener => <Name text={addressOf(listener)} /> },
   detail('Tenant', ({ tenant }) => (tenant === undefined ? 'by user' : <Name text={tenant} />)),
-  detail('Authentication', ({ logins, anonymous }) => listed(anonymous ? [...logins, 'anonymous'] : logins, 'none')),
+  detail('Authentication', ({ logins, anonymous }) =>
+    listed(anonymous ? [...logins, 'anonymous'] : logins, 'none'),
+  ),
   detail('Permissions', ({ rights }) => listed(rights, 'no rules')),
   detail(
     'Connections',
@@ -46,7 +48,10 @@ export function ListenersPage(): VNode {
   const loaded = useLoad('GET /api/v1/stats', {});
   return (
     <>
-      <Heading title="Listeners" about="The ports of each node, with their sources of authentication and permissions." />
+      <Heading
+        title="Listeners"
+        about="The ports of each node, with their sources of authentication and permissions."
+      />
       <Await loaded={loaded}>
         {({ nodes }) =>
           nodes.map(({ name, listeners }) => (

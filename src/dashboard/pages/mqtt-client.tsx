@@ -14,6 +14,7 @@ import { Table } from '../widgets/table.js';
 const MESSAGES_MAX = 200;
 const PREVIEW_BYTES = 256;
 const CONNECT_MS_MAX = 10_000;
+const DISCONNECT = Uint8Array.of(0xe0, 0);
 
 interface Received {
   readonly number: number;
@@ -49,7 +50,10 @@ async function connect(
     onMessage({ number: ++number, atMs: Date.now(), topic, qos, retain, payload });
   });
   return new Promise((resolve, reject) => {
-    client.once('connect', () => resolve(client));
+    client.once('connect', ({ properties }) => {
+      client.options.clientId = properties?.assignedClientIdentifier ?? clientId!;
+      resolve(client);
+    });
     client.on('error', reject);
     client.once('close', () =>
       reject(new FieldError('url', 'no WebSocket listener answers at this address')),
@@ -61,10 +65,17 @@ export function MqttClientPage(): VNode {
   const [client, setClient] = useState<MqttClient | undefined>(undefined);
   const [ending, setEnding] = useState<string | undefined>(undefined);
   const [messages, setMessages] = useState<readonly Received[]>([]);
-  const [clientId] = useState(() => `dashboard-${crypto.getRandomValues(new Uint16Array(1))[0]}`);
   const isShown = useRef(true);
   useEffect(() => () => void (isShown.current = false), []);
-  useEffect(() => () => void client?.end(), [client]);
+  useEffect(() => {
+    // A reload would leave a lost device on record. `end` sends its DISCONNECT in a later task, which is too late.
+    const leave = () => client?.stream.write(DISCONNECT);
+    addEventListener('pagehide', leave);
+    return () => {
+      removeEventListener('pagehide', leave);
+      client?.end();
+    };
+  }, [client]);
   const listeners = useLoad('GET /api/v1/websocket-listeners', {}, NEVER);
   const listener = listeners.data?.items[0];
   const url = listener && `${listener.kind}://${location.hostname}:${listener.port}${listener.path}`;
@@ -108,7 +119,8 @@ export function MqttClientPage(): VNode {
         <Card title="Connection">
           <Form action="Connect" onSubmit={open}>
             <Input label="Address" name="url" value={url} required />
-            <Input label="Client id" name="clientId" value={clientId} required />
+            {/* The broker never lists an id that it has assigned as a device that is gone. */}
+            <Input label="Client id (optional)" name="clientId" placeholder="assigned by the broker" />
             <Input label="User (optional)" name="username" />
             <Input label="Password" name="password" type="password" />
           </Form>

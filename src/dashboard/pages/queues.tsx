@@ -205,13 +205,7 @@ function Settings({ queue }: { readonly queue?: Queue }): VNode {
         min={1}
         required
       />
-      <Amount
-        label="Jobs in flight per worker"
-        name="inflightMax"
-        value={inflightMax}
-        min={1}
-        required
-      />
+      <Amount label="Jobs in flight per worker" name="inflightMax" value={inflightMax} min={1} required />
     </>
   );
 }

@@ -1,9 +1,10 @@
 import type { VNode } from 'preact';
 import { useState } from 'preact/hooks';
+import { NEVER, usePages } from '../loading.js';
 import { call } from '../requests.js';
 import { type PageProps, useOneTenant } from '../session.js';
 import { Checkbox, Form, Input, Select, TextArea, type Values } from '../widgets/forms.js';
-import { Card, Empty, Heading, Name } from '../widgets/layout.js';
+import { Card, ClientLink, Empty, Heading, Name } from '../widgets/layout.js';
 import { Message, type StoredMessage } from '../widgets/message.js';
 import { payloadIn } from './topic.js';
 
@@ -12,9 +13,12 @@ const DEVICES = {
   topic: 'Any version, on a topic that I name',
 };
 const TIMEOUTS = { 2: '2 s', 10: '10 s', 30: '30 s', 60: '60 s' };
+const FILTERS_SHOWN = 10;
 
+/** A device's page links here with its client id as `id`, and its tenant as `of`. */
 export function RequestPage({ params }: PageProps): VNode {
-  const tenant = useOneTenant();
+  const chosen = useOneTenant();
+  const tenant = params.of ?? chosen;
   const [device, setDevice] = useState('properties');
   const [{ isWaiting, response }, setState] = useState<{ isWaiting?: true; response?: StoredMessage }>({});
   const send = async (values: Values) => {
@@ -43,6 +47,7 @@ export function RequestPage({ params }: PageProps): VNode {
     <>
       <Heading title="Ask a device" about="Send one request to a connected device, and see its response." />
       <Card title="Request" aside={where}>
+        {params.id !== undefined && <Filters clientId={params.id} tenant={tenant} />}
         <Form action="Send" onSubmit={send} isStacked>
           <Input
             label="Topic"
@@ -72,6 +77,23 @@ export function RequestPage({ params }: PageProps): VNode {
         )}
       </Card>
     </>
+  );
+}
+
+/** Shows the topics on which a device can be reached. */
+function Filters(client: { readonly clientId: string; readonly tenant: string }): VNode {
+  const { data } = usePages('GET /api/v1/subscriptions', client, FILTERS_SHOWN, NEVER);
+  const filters = data?.items.map(({ filter }, at) => [at > 0 && ', ', <Name key={filter} text={filter} />]);
+  return (
+    <p>
+      <ClientLink {...client} />{' '}
+      {filters?.length === 0 ? (
+        'has no subscription, so no request reaches it'
+      ) : (
+        <>subscribes to {filters ?? '…'}</>
+      )}
+      {data?.cursor !== undefined && ' and more'}.
+    </p>
   );
 }
 

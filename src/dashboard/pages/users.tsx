@@ -21,7 +21,10 @@ export function UsersPage({ params: { text } }: PageProps): VNode {
   const rules = useRef<HTMLDivElement>(null);
   return (
     <>
-      <Heading title="Users and access rules" about="The users and permissions that are stored in the broker.">
+      <Heading
+        title="Users and access rules"
+        about="The users and permissions that are stored in the broker."
+      >
         <button type="button" onClick={() => rules.current!.scrollIntoView()}>
           Go to the rules
         </button>

@@ -1,6 +1,7 @@
 import type { ComponentChildren, VNode } from 'preact';
 import type { Pages } from '../../api/calls.js';
 import { duration } from '../../base/duration.js';
+import { silenceOf } from '../../clients/words.js';
 import type { Loaded } from '../loading.js';
 import { linkTo, type Params } from '../location.js';
 import { messageOf } from '../requests.js';
@@ -126,6 +127,7 @@ export function Await<T extends object>(props: {
 }): VNode {
   const { data, error, atMs } = props.loaded;
   const { missing = [], warnings = [] } = (data ?? {}) as Partial<Pages<unknown>>;
+  const isExplained = props.notice === undefined && warnings.some(one => one.includes(silenceOf(missing)));
   return (
     <>
       {error && (
@@ -134,7 +136,7 @@ export function Await<T extends object>(props: {
           {atMs !== undefined && ` This is the state of ${new Date(atMs).toLocaleTimeString('en-GB')}.`}
         </Notice>
       )}
-      {missing.length > 0 && (
+      {missing.length > 0 && !isExplained && (
         <Notice tone="warn">This is incomplete, because {missing.join(', ')} did not answer.</Notice>
       )}
       {props.notice}

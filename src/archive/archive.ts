@@ -9,8 +9,9 @@
  * | --- | --- |
  * | record.ts | the form of a message in batches, in logs and in the memory of a query |
  * | recorder.ts | the part in each mqtt thread |
- * | gaps.ts, words.ts | the times for which messages may be missing, and their descriptions |
+ * | gaps.ts, joined-gaps.ts, words.ts | the times for which messages may be missing, and their descriptions |
  * | slices.ts, series.ts | the merging of pages, and the downsampling of charts |
+ * | pages.ts, export.ts, io/dates.ts | the parts that the command and the dashboard share: paging, CSV and NDJSON, dates |
  * | space.ts | how much of its disk the archive may use |
  * | io/tasks.ts, io/node-archive.ts | the archive thread: its tasks, its input and its periodic work |
  * | io/tenant-folder.ts, io/folder-state.ts | the retention and the gaps of one tenant |

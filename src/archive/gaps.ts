@@ -1,6 +1,7 @@
 /** Decides for which times an answer may lack messages. In doubt, a gap is too wide rather than too narrow. */
 import { overlaps } from '../topic/topic.js';
 import type { ClusterGap, Gap, TimeRange } from './archive.js';
+import { joinGaps, spanning } from './joined-gaps.js';
 
 /** A node keeps this many gaps per tenant. Beyond that, it joins old ones. */
 const GAPS_MAX = 256;
@@ -48,10 +49,6 @@ export function withGap(gaps: readonly Gap[], added: Gap): Gap[] {
   const first = result.findIndex((_, at) => laterOf(at) >= 0);
   result[first] = spanning(result[first]!, result.splice(laterOf(first), 1)[0]!);
   return result;
-}
-
-function spanning<Range extends TimeRange>(one: Range, other: TimeRange): Range {
-  return { ...one, fromMs: Math.min(one.fromMs, other.fromMs), toMs: Math.max(one.toMs, other.toMs) };
 }
 
 /** Returns whether `outer` matches every topic that `inner` matches. Both are valid plain filters. */
@@ -106,31 +103,6 @@ export function clusterGaps(
       gaps.push({ fromMs, toMs, reason: 'node-left', nodes: [name] });
   if (missing.length > 0) gaps.push({ fromMs: 0, toMs: range.toMs, reason: 'no-answer', nodes: missing });
   return joinGaps(gaps, range);
-}
-
-/** Cuts gaps to a range, joins those with the same reason that overlap, and sorts them by their beginnings. */
-export function joinGaps(
-  gaps: readonly ClusterGap[],
-  range: TimeRange = { fromMs: 0, toMs: Number.MAX_SAFE_INTEGER },
-): ClusterGap[] {
-  const sorted = gaps
-    .map(gap => ({
-      ...gap,
-      fromMs: Math.max(gap.fromMs, range.fromMs),
-      toMs: Math.min(gap.toMs, range.toMs),
-    }))
-    .filter(({ fromMs, toMs }) => fromMs < toMs)
-    .sort((one, other) => one.fromMs - other.fromMs);
-  const joined: ClusterGap[] = [];
-  const lastOfKind = new Map<string, number>();
-  for (const gap of sorted) {
-    const kind = JSON.stringify([gap.reason, gap.filters]);
-    const at = lastOfKind.get(kind) ?? -1;
-    const last = joined[at];
-    if (last === undefined || last.toMs < gap.fromMs) lastOfKind.set(kind, joined.push(gap) - 1);
-    else joined[at] = { ...spanning(last, gap), nodes: [...new Set([...last.nodes, ...gap.nodes])].sort() };
-  }
-  return joined;
 }
 
 /** Returns the peers after a look at the cluster. Those that had left before `keptFromMs` are forgotten. */

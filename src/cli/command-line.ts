@@ -1,6 +1,7 @@
 import { Command } from 'commander';
 import { packageVersion } from '../base/io/version.js';
 import { addAccessCommands } from './commands/access.js';
+import { addArchiveCommands } from './commands/archive.js';
 import { addBackupCommand } from './commands/backup.js';
 import { addBanCommands } from './commands/ban.js';
 import { addBridgesCommand } from './commands/bridges.js';
@@ -48,6 +49,7 @@ export function commandLine(): Command {
   addRebirthCommand(program);
   addRefusalsCommand(program);
   addTraceCommand(program);
+  addArchiveCommands(program);
   addClusterCommands(program);
   addServiceCommands(program);
   addKvCommands(program);

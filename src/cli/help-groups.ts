@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 /** The headings of `shoalmq --help`. They appear in the order in which their first commands were added. */
 const TASKS: Readonly<Record<string, readonly string[]>> = {
   'Run a broker:': ['start', 'check-config', 'config-keys', 'reload'],
-  'Find out what happens:': ['status', 'clients', 'explain', 'refusals', 'trace', 'dashboard'],
+  'Find out what happens:': ['status', 'clients', 'explain', 'refusals', 'trace', 'archive', 'dashboard'],
   'Send and pass on messages:': [
     'publish',
     'request',

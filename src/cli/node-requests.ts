@@ -93,7 +93,7 @@ export function printReport<Report>(
   for (const text of (report as { warnings?: readonly string[] }).warnings ?? []) warn(text);
 }
 
-function warn(text: string): void {
+export function warn(text: string): void {
   process.stderr.write(`warning: ${clean(text)}\n`);
 }
 

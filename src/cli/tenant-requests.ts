@@ -12,7 +12,7 @@ import { complain } from './report.js';
 export type TenantOptions = NodeRequestOptions & { readonly tenant?: string; readonly json?: true };
 export type PageOptions = TenantOptions & { readonly limit?: number; readonly cursor?: string };
 
-const LIMIT_DEFAULT = 100;
+export const LIMIT_DEFAULT = 100;
 
 /** Sends the requests of a family of commands to /api/v1. */
 export class TenantRequests {

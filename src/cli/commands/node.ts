@@ -7,6 +7,7 @@ import type { NodeRow } from '../../ops/maintenance/commands.js';
 import { secondCount, wholeNumber } from '../arguments.js';
 import { type NodeRequestOptions, portOf, print, withNodeOptions } from '../node-requests.js';
 import { drainedText, drainingText, givingText, heldText, spreadText } from '../tables/node.js';
+import { warnOfLeavingArchive } from './archive.js';
 
 /** Defines the commands `shoalmq node …`, which drain nodes and rebalance clients. */
 
@@ -71,6 +72,7 @@ async function drain(port: AdminPort, name: string | undefined, options: Options
   const { rate: clientsPerSecond, notice: noticeSeconds, forGood = false, force: forced = false } = options;
   const body = { node: name, clientsPerSecond, noticeSeconds, forGood, forced };
   let row = await call(port, 'POST /node/drain', { body });
+  if (forGood) await warnOfLeavingArchive(port, row.name);
   for (let printed = ''; row.phase !== 'drained'; row = await refreshRow(port, row)) {
     const text = drainingText(row);
     if (text !== printed) process.stderr.write(`${text}\n`);

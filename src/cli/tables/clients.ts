@@ -187,7 +187,7 @@ export function payloadText(message: MessageView): string {
   return lines.map(line => clean(line.replaceAll('\t', '  '))).join('\n');
 }
 
-export function previewOf(message: MessageView): string {
+export function previewOf(message: Pick<MessageView, 'payloadBase64' | 'payloadBytes'>): string {
   const text = [...(textOf(message)?.replace(/\s+/g, ' ') ?? '(binary)')];
   return text.length > PREVIEW_MAX ? `${text.slice(0, PREVIEW_MAX - 1).join('')}…` : text.join('');
 }

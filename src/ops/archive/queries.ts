@@ -1,6 +1,8 @@
 /** Merges the answers of all nodes to a query. */
-import type { ArchivedMessage, ClusterGap, TimeRange } from '../../archive/archive.js';
-import { clusterGaps, joinGaps } from '../../archive/gaps.js';
+import type { ClusterGap, TimeRange } from '../../archive/archive.js';
+import { clusterGaps } from '../../archive/gaps.js';
+import { joinGaps } from '../../archive/joined-gaps.js';
+import type { Completeness, MessagePage } from '../../archive/pages.js';
 import { Downsampler, type Series, type SeriesQuery } from '../../archive/series.js';
 import { mergeSlices, type PageQuery, timestampOf } from '../../archive/slices.js';
 import { MODULE } from '../../contract/hosts.js';
@@ -12,17 +14,6 @@ import type { ArchiveService, NodeAnswer } from './service.js';
 const SERIES_MS_MAX = 10_000;
 
 type QueryContext = Pick<FeatureContext, 'nodes' | 'hosts' | 'time' | 'env'>;
-
-export interface Completeness {
-  readonly gaps: readonly ClusterGap[];
-  readonly missing: readonly string[];
-}
-
-export interface MessagePage extends Completeness {
-  readonly items: readonly ArchivedMessage[];
-  readonly cursor?: string | undefined;
-  readonly reachedMs?: number | undefined;
-}
 
 export interface Chart extends Completeness {
   readonly series: readonly Series[];

@@ -1,0 +1,87 @@
+/** Follows the cursors of a search through the API, for the command and the dashboard. This file also runs in a browser. */
+import type { ArchivedMessage, ClusterGap, TimeRange } from './archive.js';
+import { joinGaps } from './joined-gaps.js';
+import type { Order } from './slices.js';
+
+/** A larger page would keep the main thread of the node busy. */
+const PAGE_MESSAGES = 1000;
+/** The count before a deletion stops here, because it reads every message. */
+export const COUNTED_MESSAGES_MAX = 10_000;
+
+export interface Completeness {
+  readonly gaps: readonly ClusterGap[];
+  readonly missing: readonly string[];
+}
+
+export interface MessagePage extends Completeness {
+  readonly items: readonly ArchivedMessage[];
+  readonly cursor?: string | undefined;
+  readonly reachedMs?: number | undefined;
+}
+
+export type PageReader = (page: { limit: number; cursor: string | undefined }) => Promise<MessagePage>;
+
+export interface SearchOutcome extends Omit<MessagePage, 'items'> {
+  /** The number of messages that the search has found. */
+  readonly messages: number;
+}
+
+export interface SearchLimits {
+  readonly limit?: number | undefined;
+  readonly cursor?: string | undefined;
+}
+
+/**
+ * Reads pages until the search ends or has found `limit` messages, and joins their gaps. It requests a page only after `take`
+ * has finished with the previous one, which may be empty.
+ */
+export async function followPages(
+  read: PageReader,
+  { limit = Number.POSITIVE_INFINITY, cursor }: SearchLimits,
+  take?: (items: readonly ArchivedMessage[], soFar: SearchOutcome) => unknown,
+): Promise<SearchOutcome> {
+  let outcome: SearchOutcome = { messages: 0, cursor, gaps: [], missing: [] };
+  do {
+    const page = await read({
+      limit: Math.min(limit - outcome.messages, PAGE_MESSAGES),
+      cursor: outcome.cursor,
+    });
+    outcome = {
+      messages: outcome.messages + page.items.length,
+      cursor: page.cursor,
+      reachedMs: page.reachedMs,
+      gaps: joinGaps([...outcome.gaps, ...page.gaps]),
+      missing: [...new Set([...outcome.missing, ...page.missing])].sort(),
+    };
+    await take?.(page.items, outcome);
+  } while (outcome.cursor !== undefined && outcome.messages < limit);
+  return outcome;
+}
+
+/** Returns the next `limit` messages of a search as one page. */
+export async function collectPages(read: PageReader, limits: SearchLimits): Promise<MessagePage> {
+  const items: ArchivedMessage[] = [];
+  const { messages: _, ...rest } = await followPages(read, limits, found => items.push(...found));
+  return { items, ...rest };
+}
+
+/** Returns the nodes whose files a search could not read. A node that was stopped is not `missing`, but has a gap. */
+export function absentNodes({ gaps, missing }: Completeness): string[] {
+  const stopped = gaps.flatMap(({ reason, nodes }) => (reason === 'node-left' ? nodes : []));
+  return [...new Set([...missing, ...stopped])].sort();
+}
+
+/** Returns the share of its range that a search has read, from 0 to 1. The time before the recording does not count. */
+export function shareRead(
+  { reachedMs, gaps }: SearchOutcome,
+  { fromMs, toMs }: TimeRange,
+  order: Order,
+): number {
+  if (reachedMs === undefined) return 1;
+  let beginMs = fromMs;
+  for (const gap of gaps)
+    if (gap.fromMs <= beginMs && (gap.reason === 'not-recording' || gap.reason === 'deleted'))
+      beginMs = Math.max(beginMs, gap.toMs);
+  const share = Math.min(1, Math.max(0, (reachedMs - beginMs) / Math.max(1, toMs - beginMs)));
+  return order === 'oldest' ? share : 1 - share;
+}

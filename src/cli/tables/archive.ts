@@ -1,0 +1,65 @@
+/** Formats the reports of `shoalmq archive`. */
+import type { ResultOf } from '../../api/calls.js';
+import { localText } from '../../archive/io/dates.js';
+import type { Completeness, MessagePage } from '../../archive/pages.js';
+import { gapLine } from '../../archive/words.js';
+import { bytesText } from '../../base/units.js';
+import { counted, quote, silenceOf } from '../../clients/words.js';
+import { clean } from '../../control/finding.js';
+import { previewOf } from './clients.js';
+import { alignedTable } from './cluster.js';
+
+type ArchiveReport = ResultOf<'GET /api/v1/archive'>;
+export type TenantReport = ArchiveReport['items'][number];
+
+const NAME_MAX = 300;
+
+export function archiveText({ items }: ArchiveReport): string {
+  if (items.length === 0) return 'The archive is off. "shoalmq archive on FILTER" starts a recording.';
+  return items.map(report => `${settingsText(report)}\n${nodesTable(report)}`).join('\n\n');
+}
+
+export function settingsText({ tenant, source, filters, keepDays, bytesMax }: TenantReport): string {
+  const topics = filters.length === 0 ? 'nothing' : filters.map(quote).join(', ');
+  const limits = `Files are kept for ${counted(keepDays, 'day')}, up to ${bytesText(bytesMax)} on each node.`;
+  const origin = source === 'file' ? ' The configuration file sets this.' : '';
+  return clean(`Tenant ${tenant} is set to record ${topics}. ${limits}${origin}`);
+}
+
+function nodesTable({ nodes }: TenantReport): string {
+  const rows = nodes.map(one => [
+    one.node,
+    `${one.isRecording ? 'recording' : 'off'}${one.isDeleting ? ', deleting' : ''}`,
+    bytesText(one.bytes),
+    String(one.files),
+    one.oldestMs === undefined ? '-' : localText(one.oldestMs),
+    String(one.recordedMessages),
+    String(one.droppedMessages),
+  ]);
+  const header = ['NODE', 'STATE', 'SIZE', 'FILES', 'OLDEST MESSAGE', 'RECORDED', 'DROPPED'];
+  const problems = nodes.flatMap(({ node, problem }) =>
+    problem === undefined ? [] : clean(`The archive of node ${node} lacks messages: ${problem}.`),
+  );
+  return [alignedTable([header, ...rows], new Set([2, 3, 5, 6]), NAME_MAX), ...problems].join('\n');
+}
+
+export function archivedText({ items, gaps }: MessagePage): string {
+  if (items.length === 0)
+    return gaps.length === 0
+      ? 'No message matches, and the archive has no gap in this time.'
+      : 'The archive has no matching message, but such messages may have been published during its gaps.';
+  const rows = items.map(message => [
+    localText(message.timestamp),
+    message.topic,
+    String(message.qos),
+    message.clientid ?? '(API)',
+    previewOf(message),
+  ]);
+  return alignedTable([['TIME', 'TOPIC', 'QOS', 'FROM', 'PAYLOAD'], ...rows], new Set(), NAME_MAX);
+}
+
+/** Returns one line for each gap, and one for the nodes that did not answer. */
+export function gapLines({ gaps, missing }: Completeness): string[] {
+  const silence = missing.length === 0 ? [] : [`the result is incomplete, because ${silenceOf(missing)}`];
+  return [...gaps.map(gap => `gap ${gapLine(gap, localText)}`), ...silence].map(clean);
+}

@@ -21,6 +21,7 @@ import { deadLetterMetrics } from '../src/ops/dead-letters/metrics.js';
 import { clusterMetrics } from '../src/ops/members/metrics.js';
 import { overlayMetrics, rpcMetrics } from '../src/ops/members/rpc-metrics.js';
 import { SysTopics } from '../src/ops/monitor/sys-topics.js';
+import { overdueMetrics } from '../src/ops/overdue/metrics.js';
 import { queueMetrics } from '../src/ops/queues/metrics.js';
 import { requestMetrics } from '../src/ops/requests/metrics.js';
 import { kvMetrics } from '../src/ops/storage/metrics.js';
@@ -101,6 +102,7 @@ function metrics(): string {
     Backups: backupMetrics(NOBODY, NOBODY),
     Clock: clockMetrics(NOBODY),
     'Requests to devices': requestMetrics(NOBODY),
+    'Overdue devices': overdueMetrics(NOBODY),
     Cluster: [clusterMetrics, overlayMetrics, rpcMetrics, kvMetrics].flatMap(families => families(NOBODY)),
   };
   return Object.entries(sections)

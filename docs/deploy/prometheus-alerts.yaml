@@ -266,6 +266,12 @@ groups:
         annotations:
           summary: "The queue {{ $labels.queue }} of the tenant {{ $labels.tenant }} is full, and refuses jobs."
           description: Start more workers, or give the queue more room.
+      - alert: ShoalmqDevicesOverdue
+        expr: max by (job, tenant, prefix) (shoalmq_devices_overdue) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} devices of the tenant {{ $labels.tenant }} with the prefix '{{ $labels.prefix }}' are overdue."
+          description: Run "shoalmq clients list --overdue" to see them, and "shoalmq clients forget" for those that you have retired.
       - alert: ShoalmqBackupOverdue
         # Without backup.ageSecondsMax, a cluster that has ever had a backup is expected to get one each night.
         expr: max by (job) (shoalmq_backup_overdue) == 1 or (min by (job) (shoalmq_backup_age_seconds) > 26 * 3600 unless on (job) shoalmq_backup_overdue)

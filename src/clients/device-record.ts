@@ -1,12 +1,16 @@
 /**
  * The record of a device: its key, a summary of fixed length, and its last connections, newest first. A *row* is a record
- * without connections. Threads, nodes and the file all use these bytes (ops/devices/feature.ts).
+ * with only its newest connection. Threads, nodes and the file all use these bytes (ops/devices/feature.ts).
+ *
+ * The device's timeline (device-timeline.ts) is at the end of the newest connection. Release 0.10.0 skips it there, so both
+ * releases read each other's records. Its *short rows* have no connection.
  *
  * In memory a record is a string with one character for each byte. That is far smaller than objects, and such
  * strings sort like the lists of clients.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.js';
 import type { DisconnectReason } from '../plugin/plugin.js';
+import { joinTimelines, readTimeline, secondOf, type Timeline, writeTimeline } from './device-timeline.js';
 import type { ClientKey } from './scan.js';
 
 /** The state of a device's latest connection. */
@@ -52,6 +56,10 @@ export interface Summary extends RecentTraffic {
   publishedAtMs: number;
   /** The recent connections that were lost or taken over. */
   breaks: number;
+  /** Release 0.10.0 has none; see `timelineOf`. */
+  timeline?: Timeline | undefined;
+  /** The address and the user of an id that has had one connection. Only `readRow` sets it. */
+  origin?: string | undefined;
 }
 
 export interface PastConnection extends DisconnectReason {
@@ -74,6 +82,8 @@ const COMMON_REASONS = [
   'the server shuts down',
   'another node is to serve this client',
 ];
+/** Fills the fields for the end of a connection in the row of an open one. */
+export const OPEN: DisconnectReason = { by: 'client', reasonCode: undefined, reason: COMMON_REASONS[0]! };
 const CAUSES = ['client', 'server', 'network', 'takeover'] as const;
 const NONE = 0xff;
 /** A loop copies this many bytes faster than a native call. */
@@ -87,6 +97,11 @@ export function isBreak(outcome: number): boolean {
   return outcome === OUTCOME.LOST || outcome === OUTCOME.TAKEN_OVER;
 }
 
+/** Returns whether the client has an assigned id or runs inside the broker, so that nobody expects it to return. */
+export function isUnlisted({ outcome, standing }: Summary): boolean {
+  return outcome === OUTCOME.UNLISTED || (outcome === OUTCOME.CONNECTED && standing === STANDING.RANDOM);
+}
+
 /** Returns the weight of a break of this age. */
 export function breakWeight(ageMs: number): number {
   return Math.exp(-Math.max(0, ageMs) / BREAKS_PERIOD_MS);
@@ -96,6 +111,14 @@ export function trafficWeight(ageMs: number): number {
   return Math.exp(-Math.max(0, ageMs) / TRAFFIC_PERIOD_MS);
 }
 
+/** Returns the timeline of a summary, or as much of it as a summary of 0.10.0 reveals. */
+export function timelineOf({ timeline, standing, atMs, publishedAtMs }: Summary): Timeline {
+  if (timeline !== undefined) return timeline;
+  const spans = publishedAtMs > 0 ? [secondOf(publishedAtMs), secondOf(publishedAtMs)] : [];
+  const isSingle = standing !== STANDING.ESTABLISHED;
+  return { isSingle, firstSecond: secondOf(atMs), connectedAtMs: atMs, publishes: spans.length / 2, spans };
+}
+
 /** Adds the older of two summaries of a device to the newer one, and returns that. An open connection is the newer. */
 export function joinSummaries(one: Summary, other: Summary): Summary {
   const isOneNewer =
@@ -103,6 +126,8 @@ export function joinSummaries(one: Summary, other: Summary): Summary {
   const newer = isOneNewer ? one : other;
   const older = isOneNewer ? other : one;
   const weight = trafficWeight(newer.atMs - older.atMs);
+  newer.timeline = joinTimelines(timelineOf(older), timelineOf(newer));
+  newer.origin = undefined;
   newer.standing = STANDING.ESTABLISHED;
   newer.publishedAtMs = Math.max(newer.publishedAtMs, older.publishedAtMs);
   newer.breaks += older.breaks * breakWeight(newer.atMs - older.atMs);
@@ -176,11 +201,31 @@ export function readSummary(record: string, start = keyEnd(record)): Summary {
     bytesIn: fields.getFloat32(26, true),
     messagesOut: fields.getFloat32(30, true),
     bytesOut: fields.getFloat32(34, true),
+    timeline: undefined,
+    origin: undefined,
   };
 }
 
-/** Writes a connection behind its length. Its texts must have less than 64 KB together. */
-export function writeConnection(writer: ByteWriter, connection: PastConnection): void {
+/** Reads the summary of a row or a record, with its timeline and origin. */
+export function readRow(record: string, start = keyEnd(record)): Summary {
+  const summary = readSummary(record, start);
+  const connection = start + SUMMARY_BYTES;
+  const [timesAt, end] = [timesIn(record, connection), connectionEnd(record, connection)];
+  const timelineAt = timelineIn(record, timesAt);
+  for (let at = 0; at < 8; at++) summaryBytes[at] = record.charCodeAt(timesAt + at);
+  const connectedAtMs = fields.getFloat64(0, true);
+  summary.timeline =
+    timelineAt < end
+      ? readTimeline(record, timelineAt, end, summary, connectedAtMs)
+      : { ...timelineOf(summary), connectedAtMs };
+  if (!summary.timeline.isSingle) return summary;
+  const address = addressAt(record, connection);
+  summary.origin = address + record.slice(connection + 8 + address.length, timesAt);
+  return summary;
+}
+
+/** Writes a connection behind its length, with the timeline of `summary`. Its texts must have less than 64 KB together. */
+export function writeConnection(writer: ByteWriter, connection: PastConnection, summary?: Summary): void {
   const { connectedAtMs, atMs, by, reasonCode = NONE, reason, user, address, port } = connection;
   const common = COMMON_REASONS.indexOf(reason);
   const start = writer.u16(0).length;
@@ -194,6 +239,18 @@ export function writeConnection(writer: ByteWriter, connection: PastConnection):
     .u8(reasonCode);
   if (common < 0) writer.u8(NONE).text(reason);
   else writer.u8(common);
+  endConnection(writer, start, summary);
+}
+
+/** Copies the connection that begins at `start`, and replaces its timeline with that of `summary` or with none. */
+export function copyConnection(writer: ByteWriter, record: string, start: number, summary?: Summary): void {
+  const copy = writer.length + 2;
+  writeByteString(writer, record, start, timelineIn(record, timesIn(record, start)));
+  endConnection(writer, copy, summary);
+}
+
+function endConnection(writer: ByteWriter, start: number, summary: Summary | undefined): void {
+  if (summary?.timeline !== undefined) writeTimeline(writer, summary.timeline, summary);
   writer.bytes.writeUInt16LE(writer.length - start, start - 2);
 }
 
@@ -219,6 +276,18 @@ export function connectionEnd(record: string, start: number): number {
 /** Returns the address of the connection that begins at `start`, without decoding the rest. */
 export function addressAt(record: string, start: number): string {
   return record.slice(start + 6, start + 6 + u16In(record, start + 2));
+}
+
+/** Returns the position of the times of the connection that begins at `start`. They follow its address, port and user. */
+function timesIn(record: string, start: number): number {
+  const user = start + 8 + u16In(record, start + 2);
+  return user + 4 + u16In(record, user);
+}
+
+/** Returns the position behind a connection's times, cause, reason code and reason. */
+function timelineIn(record: string, timesAt: number): number {
+  const reason = timesAt + 19;
+  return record.charCodeAt(reason - 1) === NONE ? reason + 4 + u16In(record, reason) : reason;
 }
 
 function u16In(record: string, at: number): number {

@@ -1,4 +1,5 @@
 /** The names of the rankings of devices, and the phrases that the command and the dashboard share. */
+import { duration } from '../base/duration.js';
 import type { Device } from './devices.js';
 
 /** The rankings by traffic, each with its figure. */
@@ -12,6 +13,7 @@ export const TRAFFIC_VIEWS = {
 export type TrafficView = keyof typeof TRAFFIC_VIEWS;
 
 export const DEVICE_VIEWS = [
+  'overdue',
   'gone',
   'silent',
   'never-published',
@@ -31,11 +33,19 @@ export function isTrafficView(view: string): view is TrafficView {
 export function noDeviceText(view: DeviceView): string {
   if (isTrafficView(view)) return 'No client has recent traffic of this kind';
   return {
+    overdue: 'No device is known to be overdue',
     gone: 'No device is known to be gone',
     silent: 'No connected client has published',
     'never-published': 'No connected client is without a PUBLISH',
     reconnecting: 'No device keeps reconnecting',
   }[view];
+}
+
+/** Returns the longest silence that is expected of a device, and says where that figure comes from. */
+export function expectationText({ expected }: Device): string | undefined {
+  if (expected === undefined) return undefined;
+  const period = duration(expected.periodSeconds * 1000);
+  return expected.source === 'rule' ? `${period} (rule)` : `about ${period} (estimate)`;
 }
 
 export function sharingText({ sharedBy }: Device): string | undefined {

@@ -24,6 +24,18 @@ const recentTraffic = model('RecentTraffic', {
   bytesOut: z.number(),
 });
 
+const expectation = model('DeviceExpectation', {
+  source: z.enum(['rule', 'estimate']),
+  prefix: z.string().optional().describe('The prefix of the rule.'),
+  periodSeconds: z.int().describe('The longest time that the device may go without publishing.'),
+  dueAtMs: time.describe('The device is overdue after this time, which includes any grace period.'),
+  status: z
+    .enum(['on-time', 'overdue', 'grace', 'unknown'])
+    .describe(
+      "A late device is in `grace` until it has had one period to return after the broker's downtime. It is `unknown` if it may have published to a missing node.",
+    ),
+});
+
 const device = model('Device', {
   tenant: z.string(),
   clientId: z.string(),
@@ -33,6 +45,12 @@ const device = model('Device', {
       'A `lost` device has left without a DISCONNECT. A stop, a drain or a kick leaves it `sent-away`. It is `unknown` if it may be connected to a missing node.',
     ),
   lastPublishAtMs: time.optional().describe('It is absent if no PUBLISH is on record.'),
+  expected: expectation
+    .optional()
+    .describe('It is absent if the device is exempt, or has neither a rule nor an estimate.'),
+  folded: model('FoldedIds', { ids: z.int(), prefix: z.string() })
+    .optional()
+    .describe('With `fold`, the number and the first word of the changing ids that this item stands for.'),
   reconnects: z.int().describe('The connects after a loss or a takeover, in about the last hour.'),
   sharedBy: texts.optional().describe('The addresses of the devices that appear to share this client id.'),
   traffic: recentTraffic,
@@ -51,6 +69,11 @@ export const deviceRanking = model('DeviceRanking', {
   items: z.array(device),
   total: z.int().describe('The length of the whole ranking.'),
   counts: model('DeviceCounts', {
+    overdue: z.int().describe('The devices that have not published for longer than expected.'),
+    overdueByEstimate: z.int().describe('The overdue devices that have no rule.'),
+    possiblyOverdue: z.int().describe('The late devices that may have published to a missing node.'),
+    inGrace: z.int().describe("The late devices that may still return after the broker's downtime."),
+    recorded: z.int().describe('The client ids that have a past connection on record.'),
     gone: z.int().describe('The devices that have left, and are connected to no answering node.'),
     lost: z.int().describe('The gone devices without a DISCONNECT, apart from ids that look random.'),
     silent: z.int().describe('The connected devices whose last PUBLISH is older than `silentSeconds`.'),
@@ -62,6 +85,7 @@ export const deviceRanking = model('DeviceRanking', {
 });
 
 export type DeviceConnection = Data<typeof deviceConnection>;
+export type Expectation = Data<typeof expectation>;
 export type Device = Data<typeof device>;
 export type DeviceHistory = Data<typeof deviceHistory>;
 export type DeviceRanking = Data<typeof deviceRanking>;

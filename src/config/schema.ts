@@ -1,10 +1,12 @@
 import { z } from 'zod';
+import { DEFAULT_EVENT_NAMES, EVENT_NAMES } from '../base/event-names.js';
 import { DEFAULT_GRACE } from '../base/reconnect-grace.js';
 import { TIMINGS } from '../base/timings.js';
 import { PROTOCOL_TOPIC_LIMITS, parseFilter } from '../topic/topic.js';
 import { archive } from './archive.js';
 import { loginSources, rightsSources } from './auth-sources.js';
 import { bridges } from './bridges.js';
+import { devices } from './devices.js';
 import { FEATURES, GIB, KIB, LIMITS, MIB, type Setting } from './limits.js';
 import { oidc } from './oidc.js';
 import { queues } from './queues.js';
@@ -376,21 +378,14 @@ const wills = z.strictObject({
     ),
 });
 
-const EVENT_NAMES = [
-  'connected',
-  'disconnected',
-  'subscribed',
-  'unsubscribed',
-  'session_ended',
-  'dropped',
-] as const;
-
 const events = z.strictObject({
   sys: flag(false, 'publish client events as JSON on $SYS/brokers/NODE/clients/ID/EVENT'),
   names: z
     .array(z.enum(EVENT_NAMES))
-    .default([...EVENT_NAMES])
-    .describe('client events to report, both on $SYS and to the webhook'),
+    .default([...DEFAULT_EVENT_NAMES])
+    .describe(
+      'client events to report, both on $SYS and to the webhook. The webhook gets overdue and returned only if you add them; $SYS also has them with the default list',
+    ),
   webhook: z
     .strictObject({
       url: secret(text)
@@ -561,21 +556,7 @@ export const configSchema = z.strictObject({
       ),
     })
     .prefault({}),
-  devices: z
-    .strictObject({
-      keepDays: whole(
-        14,
-        0,
-        3_650,
-        'number of days for which the connection history of each device is kept, including its addresses; 0 keeps no history, and deletes its file',
-      ),
-      bytesMax: optionalWhole(
-        2 ** 18,
-        2 ** 30,
-        "memory for the connection history of devices; by default 1/128 of the node's memory, and at most 64 MiB",
-      ),
-    })
-    .prefault({}),
+  devices: devices.prefault({}),
   metrics: z
     .strictObject({
       enabled: flag(true, 'serve /metrics, /healthz and /readyz'),

@@ -1,12 +1,5 @@
+import type { EventName } from '../base/event-names.js';
 import { EVENT_TOPICS } from '../topic/topic.js';
-
-export type EventName =
-  | 'connected'
-  | 'disconnected'
-  | 'subscribed'
-  | 'unsubscribed'
-  | 'session_ended'
-  | 'dropped';
 
 /** An event of a client, as subscribers and the webhook get it. Fields that EMQX has too have its names. */
 export interface ClientEvent {

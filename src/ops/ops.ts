@@ -54,6 +54,7 @@ import { maintenanceFeature } from './maintenance/feature.js';
 import { mapFeature } from './map/feature.js';
 import { membersFeature } from './members/feature.js';
 import { monitorFeature } from './monitor/feature.js';
+import { overdueFeature } from './overdue/feature.js';
 import { placesFeature } from './places/feature.js';
 import { queuesFeature } from './queues/feature.js';
 import { recordsFeature } from './records/feature.js';
@@ -92,6 +93,7 @@ export const FEATURES = [
   definitionsFeature,
   deadLettersFeature,
   eventsFeature,
+  overdueFeature,
   serversFeature,
   monitorFeature,
   archiveFeature,

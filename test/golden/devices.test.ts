@@ -6,6 +6,7 @@ import {
   OUTCOME,
   type PastConnection,
   readConnections,
+  readRow,
   readSummary,
   STANDING,
   type Summary,
@@ -72,5 +73,40 @@ golden.format<{ client: ClientKey; summary: Summary; connections: PastConnection
       address: '10.0.0.1',
       port: 12,
     })),
+  },
+);
+
+golden.format<Summary>(
+  'row of a device with its timeline',
+  {
+    write(summary) {
+      const writer = writeRow(new ByteWriter(), deviceKey({ tenant: 'tenant', clientId: 'lamp' }), summary);
+      const end = { by: 'server', reasonCode: 0x98, reason: 'a rare reason', atMs: NOW_MS } as const;
+      writeConnection(
+        writer,
+        { ...end, connectedAtMs: 10, user: 'user', address: '10.0.0.1', port: 12 },
+        summary,
+      );
+      return writer.view();
+    },
+    read: bytes => readRow(bytes.toString('latin1')),
+  },
+  {
+    outcome: 3,
+    standing: 2,
+    atMs: NOW_MS,
+    publishedAtMs: 900_000_000,
+    breaks: 5,
+    messagesIn: 6,
+    bytesIn: 7,
+    messagesOut: 8,
+    bytesOut: 9,
+    timeline: {
+      isSingle: false,
+      firstSecond: 1,
+      connectedAtMs: 10,
+      publishes: 13,
+      spans: [20, 20, 300, 900_000],
+    },
   },
 );

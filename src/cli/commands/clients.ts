@@ -1,13 +1,17 @@
 import { type Command, Option } from 'commander';
+import { ShoalError } from '../../base/errors.js';
 import { type DeviceView, TRAFFIC_VIEWS, type TrafficView } from '../../clients/device-views.js';
+import { counted, quote } from '../../clients/words.js';
 import { clean } from '../../control/finding.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { byteCount } from '../arguments.js';
 import { DRY_RUN, printDryRun } from '../dry-run.js';
-import { printReport, warnOfNewTenant } from '../node-requests.js';
+import { printReport, tenantOf, warnOfNewTenant } from '../node-requests.js';
 import { complain } from '../report.js';
 import { clientsText, detailsText, explanationText, receiversText } from '../tables/clients.js';
 import { historyText, rankingText } from '../tables/devices.js';
 import { type PageOptions, printResult, type TenantOptions, TenantRequests } from '../tenant-requests.js';
+import { addOverdueRuleCommands } from './overdue-rules.js';
 
 /** Defines the commands `shoalmq clients list`, `show`, `history`, `forget`, `kick` and `receivers`, and `shoalmq explain`. */
 
@@ -17,6 +21,8 @@ Any node answers for the whole cluster. Without --tenant, a list covers all tena
   $ shoalmq clients list                        # connected clients and stored sessions
   $ shoalmq clients list sensor- --connected    # the connected clients whose ids begin with sensor-
   $ shoalmq clients list --largest-queues
+  $ shoalmq clients list --overdue              # the devices that have not published for longer than expected
+  $ shoalmq clients rules set meter- --period 40min
   $ shoalmq clients list --gone                 # also --silent, --reconnecting and --loudest
   $ shoalmq clients show sensor-17
   $ shoalmq clients history sensor-17           # its last connections, and why they ended
@@ -43,12 +49,19 @@ interface ListOptions extends PageOptions {
   readonly node?: string;
   readonly largestQueues?: true;
   readonly slowest?: true;
+  readonly overdue?: true;
+  readonly fold?: true;
   readonly gone?: true;
   readonly silent?: true;
   readonly neverPublished?: true;
   readonly reconnecting?: true;
   readonly loudest?: true;
   readonly by?: TrafficView;
+}
+
+interface ForgetOptions extends TenantOptions {
+  readonly prefix?: true;
+  readonly dryRun?: true;
 }
 
 interface KickOptions extends TenantOptions {
@@ -69,6 +82,7 @@ export function addClientCommands(program: Command): void {
       printResult(options, await requests.request(options, 'GET /api/v1/clients/:id', { id }), detailsText),
     );
   addHistory(clients, requests);
+  addOverdueRuleCommands(clients);
   requests
     .command(clients, 'kick <id>', 'disconnect a client')
     .addOption(
@@ -135,6 +149,7 @@ function addList(clients: Command, requests: TenantRequests): void {
     if (options.by !== undefined && !options.loudest) list.error('error: --by needs --loudest');
     const view = viewOf(options);
     if (view !== undefined) return listDevices(requests, view, prefix, options);
+    if (options.fold) list.error('error: --fold needs a ranking of devices, such as --gone or --loudest');
     const { contains, user, address, node, limit, largestQueues, slowest } = options;
     if (!largestQueues && !slowest) {
       const connected = options.connected ?? (options.disconnected && false);
@@ -155,6 +170,7 @@ function addList(clients: Command, requests: TenantRequests): void {
 /** Adds the options of the rankings of devices. Each excludes the others, and those named in `excluded`. */
 function addViewOptions(list: Command, excluded: readonly string[]): void {
   const views = [
+    new Option('--overdue', 'the devices that have not published for longer than expected'),
     new Option('--gone', 'the devices that have left, first those without a DISCONNECT'),
     new Option('--silent', 'the connected clients whose last PUBLISH is oldest'),
     new Option('--never-published', 'the connected clients without any PUBLISH on record'),
@@ -163,6 +179,7 @@ function addViewOptions(list: Command, excluded: readonly string[]): void {
   ];
   for (const [at, view] of views.entries())
     list.addOption(view.conflicts([...excluded, ...views.slice(0, at).map(one => one.attributeName())]));
+  list.option('--fold', 'show the changing ids of one device as one row');
   list.addOption(
     new Option('--by <figure>', 'the figure for --loudest, messages-in by default').choices(
       Object.keys(TRAFFIC_VIEWS),
@@ -171,6 +188,7 @@ function addViewOptions(list: Command, excluded: readonly string[]): void {
 }
 
 function viewOf({
+  overdue,
   gone,
   silent,
   neverPublished,
@@ -178,6 +196,7 @@ function viewOf({
   loudest,
   by,
 }: ListOptions): DeviceView | undefined {
+  if (overdue) return 'overdue';
   if (gone) return 'gone';
   if (silent) return 'silent';
   if (neverPublished) return 'never-published';
@@ -195,12 +214,15 @@ async function listDevices(
     view,
     prefix,
     limit: options.limit,
+    fold: options.fold,
   });
-  const { items, total } = ranking;
+  const { items, total, counts } = ranking;
   if (total === 0) await warnOfNewTenant(options);
   printReport(options, ranking, () => rankingText(view, ranking));
   if (total > items.length && !options.json)
     complain(`these are the first ${items.length} of ${total}: raise --limit, or give a prefix`);
+  if (view === 'overdue' && counts.inGrace > 0 && !options.json)
+    complain(`${counted(counts.inGrace, 'late device')} may still return after the broker's downtime`);
 }
 
 function addHistory(clients: Command, requests: TenantRequests): void {
@@ -215,22 +237,47 @@ function addHistory(clients: Command, requests: TenantRequests): void {
     );
   requests
     .command(clients, 'forget <id>', "delete the records of a device's past connections; its session stays")
-    .action(async (id: string, options: TenantOptions) =>
-      printReport(
-        options,
-        await requests.request(options, 'DELETE /api/v1/devices/:id', { id }),
-        ({ wasKnown, missing }) => {
-          const done = wasKnown
-            ? `the past connections of ${id} are forgotten`
-            : `no past connection of ${id} was found`;
-          return clean(
-            missing.length === 0
-              ? done
-              : `${done}; ${missing.join(', ')} did not answer, and will forget it later`,
-          );
-        },
-      ),
-    );
+    .option('--prefix', 'forget all devices whose ids begin with the argument')
+    .option(...DRY_RUN)
+    .action((id: string, options: ForgetOptions, command: Command) => {
+      if (options.dryRun && !options.prefix) command.error('error: --dry-run needs --prefix');
+      if (options.prefix && id === '') command.error('error: the prefix must not be empty');
+      return options.prefix ? forgetAll(requests, id, options) : forget(requests, id, options);
+    });
+}
+
+function forgottenText(done: string, missing: readonly string[], what: string): string {
+  return clean(
+    missing.length === 0
+      ? done
+      : `${done}; ${missing.join(', ')} did not answer, and will forget ${what} later`,
+  );
+}
+
+async function forget(requests: TenantRequests, id: string, options: TenantOptions): Promise<void> {
+  const result = await requests.request(options, 'DELETE /api/v1/devices/:id', { id });
+  const done = result.wasKnown
+    ? `the past connections of ${id} are forgotten`
+    : `no past connection of ${id} was found`;
+  printReport(options, result, () => forgottenText(done, result.missing, 'it'));
+}
+
+async function forgetAll(requests: TenantRequests, prefix: string, options: ForgetOptions): Promise<void> {
+  if (options.dryRun) {
+    // Without a tenant, the ranking would count all tenants.
+    const scope = { ...options, tenant: (await tenantOf(options)) ?? DEFAULT_TENANT };
+    const { counts, missing } = await requests.request(scope, 'GET /api/v1/devices', { prefix, limit: 1 });
+    if (counts.recorded === undefined)
+      throw new ShoalError('SHOAL_ADMIN_REFUSED', 'the node cannot forget devices by prefix', {
+        remedy: 'Upgrade the node, or ask an upgraded one.',
+      });
+    if (missing.length > 0)
+      complain(`no answer from ${clean(missing.join(', '))}: its devices are not counted`);
+    return printDryRun(options, { deviceRecords: counts.recorded });
+  }
+  const result = await requests.request(options, 'DELETE /api/v1/devices', { prefix });
+  const done = `the past connections of ${counted(result.forgotten, 'device')} with the prefix ${quote(prefix)} are forgotten`;
+  printReport(options, result, () => forgottenText(done, result.missing, 'them'));
 }
 
 async function kick(requests: TenantRequests, id: string, options: KickOptions): Promise<void> {

@@ -2,6 +2,7 @@
 import { duration } from '../../base/duration.js';
 import {
   type DeviceView,
+  expectationText,
   isTrafficView,
   noDeviceText,
   sharingText,
@@ -9,6 +10,7 @@ import {
 } from '../../clients/device-views.js';
 import type { Device, DeviceRanking } from '../../clients/devices.js';
 import { counted } from '../../clients/words.js';
+import type { RuleRow } from '../../ops/overdue/routes.js';
 import { DEFAULT_TENANT } from '../../plugin/plugin.js';
 import { alignedTable } from './cluster.js';
 
@@ -38,6 +40,7 @@ export function rankingText(view: DeviceView, { items, traffic }: DeviceRanking)
   return tableOf(items, {
     ...(hasTenants && { TENANT: ({ tenant }) => tenant }),
     CLIENT: ({ clientId }) => clientId,
+    ...(items.some(({ folded }) => folded) && { IDS: ({ folded }) => folded?.ids ?? 1 }),
     STATE: ({ state }) => state,
     ...(hasNodes && { NODE: ({ connections }) => connections[0]!.node }),
     ADDRESS: ({ connections }) => connections[0]!.address,
@@ -57,6 +60,12 @@ function columnsOf(view: DeviceView, total: Device['traffic']): Columns<Device> 
       PERCENT: ({ traffic }) => Math.round(100 * Math.min(1, traffic[figure] / total[figure])),
     };
   }
+  if (view === 'overdue')
+    return {
+      'LAST PUBLISH': ({ lastPublishAtMs }) => ago(lastPublishAtMs) ?? 'never',
+      'EXPECTED WITHIN': expectationText,
+      OVERDUE: overdueText,
+    };
   if (view === 'gone')
     return { LEFT: one => ago(lastEnd(one)?.endedAtMs), REASON: one => lastEnd(one)?.reason };
   if (view === 'reconnecting')
@@ -67,6 +76,36 @@ function columnsOf(view: DeviceView, total: Device['traffic']): Columns<Device> 
   };
 }
 
+function overdueText({ expected }: Device): string | undefined {
+  if (expected === undefined) return undefined;
+  const { status, dueAtMs } = expected;
+  return {
+    'on-time': 'no',
+    overdue: `for ${duration(Date.now() - dueAtMs)}`,
+    grace: `in ${duration(dueAtMs - Date.now())}, because the broker was down`,
+    unknown: 'unknown',
+  }[status];
+}
+
+export function rulesText(rules: readonly RuleRow[]): string {
+  if (rules.length === 0)
+    return 'There is no rule, so overdue devices are estimated, and nobody is notified.';
+  return tableOf(rules, {
+    ...(rules.some(({ tenant }) => tenant !== DEFAULT_TENANT) && { TENANT: ({ tenant }) => tenant }),
+    PREFIX: ({ prefix }) => prefix || '(all)',
+    PERIOD: ({ periodSeconds }) => (periodSeconds === undefined ? 'exempt' : exactDuration(periodSeconds)),
+    SOURCE: ({ source }) => source,
+    OVERDUE: ({ overdue }) => overdue,
+  });
+}
+
+/** Returns a setting as the command takes it, without rounding. */
+function exactDuration(seconds: number): string {
+  const units = Object.entries({ d: 86_400, h: 3_600, min: 60, s: 1 });
+  const [unit, size] = units.find(([, one]) => seconds % one === 0)!;
+  return `${seconds / size}${unit}`;
+}
+
 export function historyText(device: Device): string {
   const { messagesIn, bytesIn, messagesOut, bytesOut } = device.traffic;
   const facts = [
@@ -74,6 +113,12 @@ export function historyText(device: Device): string {
     ['tenant', device.tenant],
     ['state', [device.state, sharingText(device)].filter(Boolean).join('; ')],
     ['last publish', ago(device.lastPublishAtMs) ?? 'none is on record'],
+    ...(device.expected
+      ? [
+          ['expected within', expectationText(device)!],
+          ['overdue', overdueText(device)!],
+        ]
+      : []),
     ['reconnects', `${device.reconnects} in about an hour`],
     ['from client', `${counted(messagesIn, 'message')}, ${bytesIn} bytes in about 5 min`],
     ['to client', `${counted(messagesOut, 'message')}, ${bytesOut} bytes in about 5 min`],

@@ -30,6 +30,7 @@ const TRAFFIC_TITLES: Readonly<Record<TrafficView, string>> = {
 
 /** The tabs of the page Clients. Some have several views. */
 const TABS = {
+  overdue: { title: 'Devices that have not published for longer than expected', views: undefined },
   gone: { title: 'Devices that have left, first those without a DISCONNECT', views: undefined },
   silent: {
     title: 'Connected clients by their last PUBLISH',

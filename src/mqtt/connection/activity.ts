@@ -1,4 +1,5 @@
 import { OUTCOME, STANDING, type Summary, trafficWeight } from '../../clients/device-record.js';
+import { PUBLISHES_MAX, secondOf, type Timeline, weightedGap } from '../../clients/device-timeline.js';
 
 const TICK_MS = 100;
 const NEVER = -1;
@@ -17,8 +18,8 @@ function numberOf(bits: number): number {
 }
 
 /**
- * The recent traffic of a connection, and the time of its last PUBLISH. The meter of the tenant's usage supplies them about
- * once a second, so a message costs nothing here.
+ * The recent traffic of a connection, and the times at which it has published. The meter of the tenant's usage supplies them
+ * about once a second, so a message costs nothing here.
  *
  * A field with a fraction takes three times the memory of a small integer. The counts are therefore kept as the bits of
  * 32-bit floats, and the times as ticks since the CONNACK.
@@ -26,7 +27,12 @@ function numberOf(bits: number): number {
 export class Activity {
   connectedAtMs = 0;
   private countedTick = 0;
+  private firstPublishedTick = NEVER;
   private publishedTick = NEVER;
+  private publishes = 0;
+  /** The gap between two messages that has the most weight. */
+  private gapFromTick = 0;
+  private gapUntilTick = 0;
   private recentMessagesIn = 0;
   private recentBytesIn = 0;
   private recentMessagesOut = 0;
@@ -43,11 +49,31 @@ export class Activity {
     const tick = Math.max(0, (nowMs - this.connectedAtMs) / TICK_MS) | 0;
     const weight = trafficWeight((tick - this.countedTick) * TICK_MS);
     this.countedTick = tick;
-    if (messagesIn > 0) this.publishedTick = tick;
+    if (messagesIn > 0) this.notePublish(tick);
     this.recentMessagesIn = bitsOf(numberOf(this.recentMessagesIn) * weight + messagesIn);
     this.recentBytesIn = bitsOf(numberOf(this.recentBytesIn) * weight + bytesIn);
     this.recentMessagesOut = bitsOf(numberOf(this.recentMessagesOut) * weight + messagesOut);
     this.recentBytesOut = bitsOf(numberOf(this.recentBytesOut) * weight + bytesOut);
+  }
+
+  private notePublish(tick: number): void {
+    const { publishedTick, gapFromTick, gapUntilTick } = this;
+    if (tick <= publishedTick) return;
+    this.publishedTick = tick;
+    this.publishes = Math.min(this.publishes + 1, PUBLISHES_MAX);
+    if (publishedTick === NEVER) this.firstPublishedTick = this.gapFromTick = this.gapUntilTick = tick;
+    else if (tick - publishedTick >= weightedGap(gapUntilTick - gapFromTick, tick - gapUntilTick)) {
+      this.gapFromTick = publishedTick;
+      this.gapUntilTick = tick;
+    }
+  }
+
+  private timeline(): Timeline {
+    const { connectedAtMs, publishes } = this;
+    const ticks = [this.firstPublishedTick, this.gapFromTick, this.gapUntilTick, this.publishedTick];
+    ticks.length = 2 * Math.min(publishes, 2);
+    const spans = ticks.map(tick => secondOf(connectedAtMs + tick * TICK_MS));
+    return { isSingle: true, firstSecond: secondOf(connectedAtMs), connectedAtMs, publishes, spans };
   }
 
   /** Returns the summary of this connection while it is open. */
@@ -64,6 +90,8 @@ export class Activity {
       bytesIn: numberOf(this.recentBytesIn) * weight,
       messagesOut: numberOf(this.recentMessagesOut) * weight,
       bytesOut: numberOf(this.recentBytesOut) * weight,
+      timeline: this.timeline(),
+      origin: undefined,
     };
   }
 }

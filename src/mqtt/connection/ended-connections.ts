@@ -61,16 +61,20 @@ export class EndedConnections {
     if (hasAssignedId) summary.standing = STANDING.RANDOM;
     else if (ending.by === 'client' || atMs - connectedAtMs < BRIEF_MS) summary.standing = STANDING.ONCE;
     const start = writer.u32(0).length;
-    writeConnection(writeRow(writer, key, summary), {
-      connectedAtMs,
-      atMs,
-      by: ending.by,
-      reasonCode: ending.reasonCode,
-      reason: ending.reason.slice(0, REASON_LENGTH_MAX),
-      user: shortened(shownUserName(user)),
-      address: socket.remoteAddress,
-      port: socket.remotePort,
-    });
+    writeConnection(
+      writeRow(writer, key, summary),
+      {
+        connectedAtMs,
+        atMs,
+        by: ending.by,
+        reasonCode: ending.reasonCode,
+        reason: ending.reason.slice(0, REASON_LENGTH_MAX),
+        user: shortened(shownUserName(user)),
+        address: socket.remoteAddress,
+        port: socket.remotePort,
+      },
+      summary,
+    );
     writer.bytes.writeUInt32LE(writer.length - start, start - 4);
     if (writer.length >= BATCH_BYTES) this.flush();
   }

@@ -1,14 +1,9 @@
+import { DEFAULT_EVENT_NAMES, type EventName } from '../../base/event-names.js';
 import { EVENT_LOSS, EVENTS_LOST } from '../../base/metrics.js';
 import type { Disconnect } from '../../clients/clients.js';
 import { REASON, type SubscriptionRequest } from '../../codec/codec.js';
 import type { DropReason } from '../../contract/drops.js';
-import {
-  type ClientEvent,
-  type EventName,
-  type EventSettings,
-  topicOf,
-  wantedEvents,
-} from '../../contract/events.js';
+import { type ClientEvent, type EventSettings, topicOf, wantedEvents } from '../../contract/events.js';
 import { Message } from '../../contract/message.js';
 import type { Io } from '../connection/connection-output.js';
 import { SILENCE_MS_PER_SECOND } from '../connection/keep-alive.js';
@@ -69,6 +64,11 @@ export class ClientEvents {
     this.thread = thread;
     this.options = options;
     this.wanted = wantedEvents(options.settings);
+  }
+
+  /** False if the thread only publishes the events of overdue devices, and so need not watch its clients. */
+  get watchesClients(): boolean {
+    return DEFAULT_EVENT_NAMES.some(name => this.wanted.has(name));
   }
 
   connected(session: ConnectedClient & { readonly expirySeconds: number }): void {

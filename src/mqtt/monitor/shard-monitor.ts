@@ -66,7 +66,8 @@ export class ShardMonitor implements DropMonitor {
   /** Sets or clears the field `monitor` of the shard and its parts. Call it when the observer has changed. */
   attach(): void {
     const { thread } = this;
-    const isWanted = this.hasTraces || this.events !== null || thread.hooks.observer?.dropped !== undefined;
+    const isWanted =
+      this.hasTraces || this.events?.watchesClients || thread.hooks.observer?.dropped !== undefined;
     for (const part of [thread.hooks, thread.io.drops, thread.io.sender])
       part.monitor = isWanted ? this : null;
   }

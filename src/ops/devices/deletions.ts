@@ -1,8 +1,7 @@
 import { z } from 'zod';
 import type { Data } from '../../base/data.js';
-import { keyEnd } from '../../clients/device-record.js';
 
-/** The prefix of the keys of a tenant, or the key of a device, and the time until which its connections are forgotten. */
+/** A prefix of the keys of devices, such as a tenant's or one whole key, and the time until which its connections are forgotten. */
 export const deletion = z.tuple([z.string().min(1), z.number()]);
 export type Deletion = Data<typeof deletion>;
 
@@ -17,7 +16,7 @@ export class Deletions {
     return [...this.byPrefix];
   }
 
-  /** Adds deletions, and returns those that were new. Beyond the bound, the oldest of single devices are dropped first. */
+  /** Adds deletions, and returns those that were new. Beyond the bound, those of whole tenants are dropped last. */
   add(deletions: readonly Deletion[]): Deletion[] {
     const { byPrefix } = this;
     const added: Deletion[] = [];
@@ -26,8 +25,8 @@ export class Deletions {
       byPrefix.set(prefix, untilMs);
       added.push([prefix, untilMs]);
     }
-    const isOfDevice = ([prefix]: Deletion) => Number(keyEnd(prefix) > 0);
-    const ranked = this.all.sort((one, other) => isOfDevice(one) - isOfDevice(other) || other[1] - one[1]);
+    const isPartial = ([prefix]: Deletion) => Number(prefix.indexOf('\0') < prefix.length - 1);
+    const ranked = this.all.sort((one, other) => isPartial(one) - isPartial(other) || other[1] - one[1]);
     let bytes = 0;
     for (const [prefix] of ranked) {
       bytes += prefix.length + OVERHEAD_BYTES;

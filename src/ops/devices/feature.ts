@@ -1,21 +1,25 @@
 /**
- * Tells which devices are gone, silent, reconnecting or loud, and what has happened to one of them.
+ * Tells which devices are overdue, gone, silent, reconnecting or loud, and what has happened to one of them.
  *
  * An open connection has its recent traffic in its mqtt thread (mqtt/connection/activity.ts). When it ends, the thread
  * passes it to the main thread, which keeps one record for each device (clients/device-record.ts). A device may have a
  * record on each node, so a ranking joins the sorted rows of all threads and all records, and then looks up its winners.
+ * ops/overdue/feature.ts supplies the rules, and sends the events.
  *
  * | file | contents |
  * | --- | --- |
  * | table.ts | a node's records in memory, and their eviction |
  * | node-records.ts, file.ts, deletions.ts | their expiry, their file, and the forgotten devices and tenants |
+ * | open-connections.ts, downtime.ts, reported.ts | what else the file keeps: open connections, outages, reported devices |
  * | service.ts, thread.ts | the answers of one node |
  * | survey.ts, rows.ts | the questions to all nodes, and the join |
- * | ranking.ts | the meaning of gone, silent, reconnecting and loud |
+ * | ranking.ts | the order and the counts of all views |
+ * | expectations.ts, rules.ts | the decision whether a device is overdue |
+ * | changing-ids.ts | the ids that belong to one device |
  *
  * Invariants
  * - The feature only observes: it has no findings, and nothing of it passes through Raft.
- * - A device's state is unknown, not gone, while any node does not answer.
+ * - A device's state is unknown, not gone or overdue, while it may be on a node that does not answer.
  * - No answer includes a record that one of the answering nodes knows to be deleted.
  */
 import { everyTick } from '../../base/io/every-tick.js';
@@ -34,12 +38,14 @@ import { TENANT } from '../../records/tenants.js';
 import { recordsFeature } from '../records/feature.js';
 import { DeviceFile } from './file.js';
 import { NodeRecords } from './node-records.js';
-import { type DeviceService, serveDevices } from './service.js';
-import { Survey, WARNING_MS } from './survey.js';
+import { type Rule, Rules } from './rules.js';
+import { type DeviceService, readOpenRows, serveDevices } from './service.js';
+import { Survey } from './survey.js';
 import { CONFIRM_ENDED, ENDED, THREAD_STARTED } from './thread-messages.js';
 
 const DAY_MS = 86_400_000;
 const TICK_MS = 60_000;
+const WATCHED_TICK_MS = 1_000;
 const AUTO_MEMORY_SHARE = 1 / 128;
 const AUTO_BYTES_MAX = 64 * 2 ** 20;
 
@@ -52,7 +58,7 @@ export const devicesFeature = feature({
   routes: async (devices, context) => (await import('./routes.js')).deviceRoutes(devices, context),
 });
 
-async function loadRecords({ config, env, node, origin }: FeatureContext): Promise<NodeRecords> {
+async function loadRecords({ config, env, node, origin, threads }: FeatureContext): Promise<NodeRecords> {
   const { keepDays, bytesMax } = config.devices;
   const clock = new SteadyClock(origin);
   const file = hasDataFiles(config) ? new DeviceFile(config.node.dataDir, env.log) : undefined;
@@ -64,20 +70,21 @@ async function loadRecords({ config, env, node, origin }: FeatureContext): Promi
     file: keepDays === 0 || node.isEmbedded ? undefined : file,
     nowMs: () => clock.nowMs(),
     isDiskFull: () => node.fullDisk() !== undefined,
+    openRows: () => readOpenRows(threads),
   });
   await records.load();
   return records;
 }
 
 export class Devices implements Hooks {
+  readonly records: NodeRecords;
+  rules = new Rules<Rule>([]);
   private readonly nodes: Nodes;
-  private readonly records: NodeRecords;
   private readonly service: DeviceService;
-  /** The time at which each former member has left, and Infinity for the present ones. */
-  private readonly leftAtMs = new Map<string, number>();
   /** True if the members have changed, so that some node may have missed a deletion. */
   private hasNewMembers = false;
   private timer: Closable | undefined;
+  private watch: (() => Promise<void>) | undefined;
 
   constructor(nodes: Nodes, threads: Threads, records: NodeRecords, tenants: Pick<Records, 'watch'>) {
     this.nodes = nodes;
@@ -90,8 +97,22 @@ export class Devices implements Hooks {
 
   async open(): Promise<void> {
     await this.records.open();
-    this.timer = everyTick(TICK_MS, () => void this.tick());
+    this.startTimer();
     if (this.hasNewMembers) void this.survey();
+  }
+
+  /** Calls `watch` every second from now on. Without it, there are no rules, and so no reported devices. */
+  setWatch(watch: (() => Promise<void>) | undefined): void {
+    const { records } = this;
+    this.watch = watch;
+    if (watch === undefined) records.reported.clear();
+    if (records.isWatched === (watch !== undefined)) return;
+    records.isWatched = watch !== undefined;
+    this.startTimer();
+  }
+
+  stop(): void {
+    this.records.downtime.noteDown(this.records.options.nowMs());
   }
 
   async close(): Promise<void> {
@@ -101,8 +122,7 @@ export class Devices implements Hooks {
 
   survey(): Promise<Survey> {
     this.noteMembers();
-    const departed = [...this.leftAtMs].flatMap(([name, atMs]) => (Number.isFinite(atMs) ? name : []));
-    return Survey.begin(this.service, departed.sort());
+    return Survey.begin(this.service, this.records.downtime.departed, this.rules);
   }
 
   /** Returns the last disconnect from this node of each client that has one. */
@@ -118,10 +138,19 @@ export class Devices implements Hooks {
     });
   }
 
+  private startTimer(): void {
+    const { downtime, options, isWatched } = this.records;
+    const intervalMs = isWatched ? WATCHED_TICK_MS : TICK_MS;
+    downtime.noteAlive(options.nowMs(), intervalMs);
+    this.timer?.close();
+    this.timer = everyTick(intervalMs, () => void this.tick());
+  }
+
   private async tick(): Promise<void> {
+    this.records.downtime.noteAlive(this.records.options.nowMs());
     const { hasNewMembers } = this;
     this.hasNewMembers = false;
-    await Promise.all([this.records.tick(), hasNewMembers && this.survey()]);
+    await Promise.all([this.records.tick(), hasNewMembers && this.survey(), this.watch?.()]);
   }
 
   private listenTo(threads: Threads): void {
@@ -148,17 +177,9 @@ export class Devices implements Hooks {
   }
 
   private noteMembers(): void {
-    const { leftAtMs, nodes } = this;
-    const nowMs = this.records.options.nowMs();
+    const { nodes, records } = this;
     const members = new Set(nodes.members().map(({ name }) => name));
     members.delete(nodes.self.name);
-    for (const name of members) {
-      this.hasNewMembers ||= leftAtMs.get(name) !== Number.POSITIVE_INFINITY;
-      leftAtMs.set(name, Number.POSITIVE_INFINITY);
-    }
-    for (const [name, atMs] of leftAtMs) {
-      if (nowMs - atMs > WARNING_MS) leftAtMs.delete(name);
-      else if (!members.has(name)) leftAtMs.set(name, Math.min(atMs, nowMs));
-    }
+    if (records.downtime.noteMembers(members, records.options.nowMs())) this.hasNewMembers = true;
   }
 }

@@ -1,7 +1,10 @@
 /**
- * The file of a node's records of devices. One byte says whether the node has stopped in order. Blocks follow, each
- * compressed and behind its length: the head as JSON, batches of records, and an empty one that marks the end. The checksums
- * of gzip reveal damage. Nothing else depends on the file, so each failure is only a warning.
+ * The file of a node's records of devices. One byte says whether the node has stopped in order. Three sections follow: the
+ * head as JSON and batches of records; the rows of the open connections; and the reported devices as JSON. A section consists
+ * of blocks, each compressed and behind its length, and ends with an empty one. The later sections are left out if
+ * both are empty, and release 0.10.0 ignores them.
+ *
+ * The checksums of gzip reveal damage. Nothing else depends on the file, so each failure is only a warning.
  */
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -14,10 +17,14 @@ import type { Log } from '../../base/env.js';
 import { writeDurably } from '../../base/io/durable-file.js';
 import { readRecords, writeByteString } from '../../clients/device-record.js';
 import { deletion } from './deletions.js';
+import { savedDowntime } from './downtime.js';
+import { restoreOpen } from './open-connections.js';
+import { batchesOf, type ReportedDevices, reportedChanges } from './reported.js';
 import { type DeviceTable, positionAfter } from './table.js';
 
 const FILE = 'devices.bin';
 const NODE = { RUNNING: 0, STOPPED: 1 } as const;
+const SECTION = { RECORDS: 0, OPEN: 1, REPORTED: 2 } as const;
 const BLOCK_RECORDS = 2_048;
 
 const fileHead = z.object({
@@ -26,6 +33,8 @@ const fileHead = z.object({
   gapUntilMs: z.number(),
   evictedUntilMs: z.number(),
   deletions: z.array(deletion),
+  ...savedDowntime.shape,
+  reportedVersion: z.number().optional(),
 });
 
 export type FileHead = Data<typeof fileHead>;
@@ -43,14 +52,21 @@ export class DeviceFile {
   }
 
   /** Fills an empty table with the records before any damage. `hasGap` is true if the last run had further ones. */
-  async read(table: DeviceTable): Promise<{ head: FileHead | undefined; hasGap: boolean }> {
+  async read(
+    table: DeviceTable,
+    reported: ReportedDevices,
+  ): Promise<{ head: FileHead | undefined; hasGap: boolean }> {
     let head: FileHead | undefined;
     try {
       const bytes = await readFile(this.path);
-      for (const block of blocksOf(bytes)) {
+      for (const [section, block] of blocksOf(bytes)) {
         if (head === undefined) head = fileHead.parse(JSON.parse(block.toString()));
-        else for (const record of readRecords(block)) table.restore(record);
+        else if (section === SECTION.RECORDS) for (const record of readRecords(block)) table.restore(record);
+        else if (section === SECTION.OPEN) restoreOpen(table, block);
+        else if (section === SECTION.REPORTED)
+          reported.apply(reportedChanges.parse(JSON.parse(block.toString())), 0);
       }
+      reported.version = head?.reportedVersion ?? 0;
       this.bytes = bytes.length;
       return { head, hasGap: bytes[0] !== NODE.STOPPED };
     } catch (error) {
@@ -65,18 +81,29 @@ export class DeviceFile {
   }
 
   /** Replaces the file, and returns whether it could. The table may change meanwhile. */
-  write(head: FileHead, table: DeviceTable): Promise<boolean> {
+  write(
+    head: FileHead,
+    table: DeviceTable,
+    open: readonly Buffer[],
+    reported: ReportedDevices,
+  ): Promise<boolean> {
     return this.attempt(async () => {
       const file = new ByteWriter().u8(NODE.RUNNING);
       const block = new ByteWriter();
       const append = async (bytes: Buffer) => file.blob(await promisify(gzip)(bytes, { level: 1 }));
-      await append(Buffer.from(JSON.stringify(head)));
+      const reportedBatches = batchesOf([...reported.sinceMs]);
+      await append(Buffer.from(JSON.stringify({ ...head, reportedVersion: reported.version })));
       for (let records = table.read('', '', BLOCK_RECORDS); records.length > 0; block.reset()) {
         for (const record of records) writeByteString(block.u32(record.length), record);
         await append(block.view());
         records = table.read('', positionAfter(records.at(-1)!), BLOCK_RECORDS);
       }
       await append(NO_BYTES);
+      if (open.length + reportedBatches[0]!.length > 0) {
+        for (const bytes of [...open, NO_BYTES]) await append(bytes);
+        for (const batch of reportedBatches) await append(Buffer.from(JSON.stringify(batch)));
+        await append(NO_BYTES);
+      }
       await writeDurably(this.path, file.view());
       this.bytes = file.length;
     });
@@ -109,13 +136,14 @@ export class DeviceFile {
   };
 }
 
-/** @throws if the file is damaged or cut off. */
-function* blocksOf(file: Buffer): Iterable<Buffer> {
-  for (let at = 1; ; ) {
+/** Yields each block with the number of its section. @throws if the file is damaged or cut off. */
+function* blocksOf(file: Buffer): Iterable<[number, Buffer]> {
+  for (let at = 1, section = 0; ; ) {
     const end = at + 4 + file.readUInt32LE(at);
     const block = gunzipSync(file.subarray(at + 4, end));
-    if (block.length === 0) return;
-    yield block;
+    if (block.length > 0) yield [section, block];
+    else if (end === file.length) return;
+    else section++;
     at = end;
   }
 }

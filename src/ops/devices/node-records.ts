@@ -1,22 +1,28 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { bufferOf } from '../../base/bytes.js';
 import {
+  connectionEnd,
   keyEnd,
   readConnections,
   readRecords,
-  readSummary,
+  readRow,
   SUMMARY_BYTES,
   writeByteString,
 } from '../../clients/device-record.js';
 import type { EndedBatch } from '../../mqtt/connection/ended-connections.js';
 import { type Deletion, Deletions } from './deletions.js';
+import { Downtime } from './downtime.js';
 import type { DeviceFile } from './file.js';
+import { digestOf } from './open-connections.js';
+import { ReportedDevices } from './reported.js';
 import { type RowScan, type RowSlice, SLICE_ROWS_MAX, sliceOfRows } from './rows.js';
 import { DeviceTable } from './table.js';
 import type { Sighting } from './thread-messages.js';
 
 /** Changed records are saved after this time, and after as much again for each megabyte of the file. */
 const SAVE_MS = 300_000;
+/** This replaces `SAVE_MS` while there are rules, so that a crash repeats few events and hides few devices. */
+const WATCHED_SAVE_MS = 60_000;
 const EXPIRY_MS = 3_600_000;
 
 export interface RecordsOptions {
@@ -26,19 +32,28 @@ export interface RecordsOptions {
   readonly file: DeviceFile | undefined;
   nowMs(): number;
   isDiskFull(): boolean;
+  /** Resolves with the rows of the open connections, in slices. */
+  openRows(): Promise<Buffer[]>;
 }
 
 /** The records of one node through time: it loads, expires, deletes and saves them, and knows what they lack. */
 export class NodeRecords {
   readonly table: DeviceTable;
   readonly options: RecordsOptions;
+  readonly downtime = new Downtime();
+  readonly reported: ReportedDevices;
+  /** True while there are rules. The file is then saved even without a change, because its time dates a crash. */
+  isWatched = false;
   private readonly deletions = new Deletions();
   private beganAtMs: number;
   /** Some connections that ended until this time are missing. */
   private gapUntilMs = 0;
+  /** The last time at which the file was written, or found to be current. */
   private savedAtMs: number;
   /** The version of the table in the file. It is undefined if the file lacks something else. */
   private savedVersion: number | undefined;
+  /** The digest of the open connections in the file. It is undefined until the first tick. */
+  private savedOpen: number | undefined;
   private expiredAtMs = 0;
   private hasUnsavedDeletion = false;
   private deleting = Promise.resolve();
@@ -48,6 +63,7 @@ export class NodeRecords {
   constructor(options: RecordsOptions) {
     this.options = options;
     this.table = new DeviceTable(options.bytesMax);
+    this.reported = new ReportedDevices(options.bytesMax);
     this.beganAtMs = this.savedAtMs = options.nowMs();
   }
 
@@ -58,22 +74,28 @@ export class NodeRecords {
 
   async load(): Promise<void> {
     const { table } = this;
-    const { head, hasGap } = (await this.options.file?.read(table)) ?? {};
+    const { head, hasGap } = (await this.options.file?.read(table, this.reported)) ?? {};
     this.savedVersion = table.version;
     if (head !== undefined) {
       this.beganAtMs = head.beganAtMs;
       this.gapUntilMs = head.gapUntilMs;
       table.evictedUntilMs = Math.max(table.evictedUntilMs, head.evictedUntilMs);
       this.deletions.add(head.deletions);
+      // A damaged file may lack records of any age.
+      const isWhole = this.options.file!.bytes > 0;
+      this.downtime.restore(isWhole ? head : { ...head, upUntilMs: 0 }, this.options.nowMs());
     }
-    if (hasGap) this.noteGap();
+    if (!hasGap) return;
+    this.gapUntilMs = this.options.nowMs();
+    this.savedVersion = undefined;
   }
 
   /** Notes in the file that the node runs, so that the next start recognises a crash. */
   async open(): Promise<void> {
-    const { file, isDiskFull } = this.options;
+    const { file, isDiskFull, nowMs } = this.options;
     this.isOpen = true;
-    if (file?.bytes === 0) await this.save();
+    this.downtime.noteUp(nowMs());
+    if (file?.bytes === 0) await this.save([], nowMs());
     else if (!isDiskFull()) await file?.mark('RUNNING');
   }
 
@@ -82,17 +104,22 @@ export class NodeRecords {
     if (hasGap) this.noteGap();
   }
 
+  /** Notes that the running node has lost connections, whose last messages may have any age. */
   noteGap(): void {
     this.gapUntilMs = this.options.nowMs();
+    this.downtime.add(0, this.gapUntilMs);
     this.savedVersion = undefined;
   }
 
-  scan({ prefix, from }: RowScan): RowSlice {
+  scan(scan: RowScan): RowSlice {
     return sliceOfRows(
-      this.table.read(prefix, from, SLICE_ROWS_MAX + 1),
-      '',
+      this.table.read(scan.prefix, scan.from, SLICE_ROWS_MAX + 1),
+      scan,
       record => record.slice(0, keyEnd(record)),
-      (writer, key, record) => writeByteString(writer, record, 0, key.length + SUMMARY_BYTES),
+      (writer, key, record) => {
+        const end = key.length + SUMMARY_BYTES;
+        writeByteString(writer, record, 0, scan.withConnections ? connectionEnd(record, end) : end);
+      },
     );
   }
 
@@ -101,7 +128,7 @@ export class NodeRecords {
       const record = this.table.get(key);
       return record === undefined
         ? []
-        : { at, summary: readSummary(record), connections: readConnections(record) };
+        : { at, summary: readRow(record), connections: readConnections(record) };
     });
   }
 
@@ -110,13 +137,16 @@ export class NodeRecords {
     const { keepMs, nowMs } = this.options;
     const added = this.deletions.add(deletions.filter(([, untilMs]) => untilMs > nowMs() - keepMs));
     await (this.deleting = this.deleting.then(async () => {
-      for (const [prefix, untilMs] of added) await this.removeUntil(prefix, untilMs);
+      for (const [prefix, untilMs] of added) {
+        this.reported.forget(prefix, untilMs);
+        await this.removeUntil(prefix, untilMs);
+      }
       this.hasUnsavedDeletion ||= added.length > 0;
     }));
     return added;
   }
 
-  /** Expires and saves the records if that is due. Call it about once a minute. */
+  /** Expires and saves the records if that is due. Call it at least once a minute. */
   tick(): Promise<void> {
     return (this.working ??= this.work().finally(() => (this.working = undefined)));
   }
@@ -124,9 +154,10 @@ export class NodeRecords {
   async close(): Promise<void> {
     if (!this.isOpen) return;
     await Promise.all([this.working, this.deleting]);
-    if (this.isChanged) await this.save();
-    const { file, isDiskFull } = this.options;
-    if (!this.isChanged && file?.bytes !== 0 && !isDiskFull()) await file?.mark('STOPPED');
+    const { file, nowMs } = this.options;
+    this.downtime.noteDown(nowMs());
+    await this.save([], nowMs());
+    if (!this.isChanged && file?.bytes !== 0) await file?.mark('STOPPED');
   }
 
   private get isChanged(): boolean {
@@ -142,15 +173,26 @@ export class NodeRecords {
       if (this.deletions.expire(nowMs - keepMs)) this.savedVersion = undefined;
       await this.removeUntil('', nowMs - keepMs);
     }
-    const isDue = nowMs - this.savedAtMs >= SAVE_MS * (1 + (file?.bytes ?? 0) / 1e6);
-    if (this.hasUnsavedDeletion || (isDue && this.isChanged)) await this.save();
+    if (file === undefined) return;
+    const intervalMs = (this.isWatched ? WATCHED_SAVE_MS : SAVE_MS) * (1 + file.bytes / 1e6);
+    const isDue = nowMs - this.savedAtMs >= intervalMs;
+    // A fleet connects right after the start, so its connections are saved early.
+    if (!isDue && !this.hasUnsavedDeletion && this.savedOpen !== undefined) return;
+    const open = await this.options.openRows();
+    const digest = await digestOf(open);
+    const hasOpenChanged = digest !== (this.savedOpen ?? 0);
+    this.savedOpen = digest;
+    if (this.hasUnsavedDeletion || hasOpenChanged || (isDue && (this.isChanged || this.isWatched)))
+      await this.save(open, nowMs);
+    else if (isDue) this.savedAtMs = nowMs;
   }
 
   private async removeUntil(prefix: string, untilMs: number): Promise<void> {
     for (const _ of this.table.removeUntil(prefix, untilMs)) await nextTurn();
   }
 
-  private async save(): Promise<void> {
+  /** `open` must have been read from `readAtMs` on and before the table, so that no connection is missing from both. */
+  private async save(open: readonly Buffer[], readAtMs: number): Promise<void> {
     const { file, isDiskFull, nowMs } = this.options;
     if (file === undefined) return;
     // The file must not name a deletion whose records it still has.
@@ -160,8 +202,9 @@ export class NodeRecords {
     this.savedVersion = table.version;
     this.hasUnsavedDeletion = false;
     this.savedAtMs = nowMs();
+    const head = { format: 1, ...state, ...this.downtime.savedAt(readAtMs) } as const;
     // The store needs the last free space to delete data.
-    if (!isDiskFull() && (await file.write({ format: 1, ...state }, table))) return;
+    if (!isDiskFull() && (await file.write(head, table, open, this.reported))) return;
     this.savedVersion = undefined;
     // Forgotten addresses must not return with the next start.
     if (hasUnsavedDeletion) await file.remove();

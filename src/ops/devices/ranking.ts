@@ -3,6 +3,7 @@ import {
   breakWeight,
   clientOfKey,
   isBreak,
+  joinSummaries,
   OUTCOME,
   type RecentTraffic,
   STANDING,
@@ -10,8 +11,9 @@ import {
   trafficWeight,
 } from '../../clients/device-record.js';
 import { type DeviceView, TRAFFIC_VIEWS } from '../../clients/device-views.js';
-import type { Device, DeviceConnection } from '../../clients/devices.js';
+import type { Device, DeviceConnection, Expectation } from '../../clients/devices.js';
 import { BRIDGE_ID_PREFIX } from '../../contract/bridges.js';
+import { type Expectations, silentSinceMs } from './expectations.js';
 
 const RECONNECTS_MIN = 3;
 /** The successor of a connection that was taken over has opened its session within this time. */
@@ -22,44 +24,96 @@ const CONTESTED_MS = 15_000;
 /** This exceeds every time, so that a score can order by a class first. */
 const CLASS_SCORE = 2 ** 44;
 
+export interface RankingSettings {
+  readonly view: DeviceView;
+  readonly limit: number;
+  readonly silentSeconds: number;
+  /** True if the changing ids of one device are ranked and counted as one. */
+  readonly fold?: boolean | undefined;
+}
+
+/** The changing ids of one device. It goes by the key of the latest. */
+interface Fold {
+  key: string;
+  summary: Summary;
+  ids: number;
+}
+
+export interface Ranked {
+  readonly key: string;
+  readonly score: number;
+  readonly isOneTime: boolean;
+  readonly fold: Fold | undefined;
+}
+
+function highestFirst(one: Ranked, other: Ranked): number {
+  return other.score - one.score || (one.key < other.key ? -1 : 1);
+}
+
 /** Keeps the highest devices of one view, and the counts of all views. */
 export class Ranking {
-  readonly counts = { gone: 0, lost: 0, silent: 0, neverPublished: 0, reconnecting: 0 };
+  readonly counts = {
+    overdue: 0,
+    overdueByEstimate: 0,
+    possiblyOverdue: 0,
+    inGrace: 0,
+    recorded: 0,
+    gone: 0,
+    lost: 0,
+    silent: 0,
+    neverPublished: 0,
+    reconnecting: 0,
+  };
   readonly traffic: RecentTraffic = { messagesIn: 0, bytesIn: 0, messagesOut: 0, bytesOut: 0 };
   total = 0;
-  private readonly view: DeviceView;
-  private readonly limit: number;
+  private readonly settings: RankingSettings;
+  private readonly expectations: Expectations;
   private readonly nowMs: number;
   private readonly silentUntilMs: number;
-  private readonly top: { readonly key: string; readonly score: number }[] = [];
-  /** A device needs a higher score to enter `top`. */
-  private scoreMin = Number.NEGATIVE_INFINITY;
+  private readonly top: Ranked[] = [];
+  /** A device must be higher than this one to enter `top`. */
+  private lowest: Ranked | undefined;
+  private readonly folds = new Map<string, Fold>();
 
-  constructor(view: DeviceView, limit: number, silentSeconds: number, nowMs: number) {
-    this.view = view;
-    this.limit = limit;
-    this.nowMs = nowMs;
-    this.silentUntilMs = nowMs - silentSeconds * 1000;
+  constructor(settings: RankingSettings, expectations: Expectations) {
+    this.settings = settings;
+    this.expectations = expectations;
+    this.nowMs = expectations.nowMs;
+    this.silentUntilMs = this.nowMs - settings.silentSeconds * 1000;
   }
 
-  add(key: string, summary: Summary): void {
-    this.count(key, summary);
-    const score = this.scoreOf(key, summary);
-    if (score === undefined) return;
-    this.total++;
-    if (score <= this.scoreMin) return;
-    if (this.top.push({ key, score }) === 2 * this.limit) this.scoreMin = this.cut().at(-1)!.score;
+  /** `device` is set for a one-time id, and is the same for all ids of its device. Rules judge each id, folded or not. */
+  add(key: string, summary: Summary, device: string | undefined): void {
+    const isOneTime = device !== undefined;
+    const isFolded = isOneTime && this.settings.fold === true;
+    this.countOverdue(this.expectations.of(key, summary, isOneTime));
+    if (summary.outcome !== OUTCOME.CONNECTED || summary.timeline?.isSingle === false) this.counts.recorded++;
+    if (!isFolded) this.count(key, summary);
+    if (!isFolded || this.settings.view === 'overdue') this.rank(key, summary, isOneTime, undefined);
+    if (isFolded) this.addToFold(device, key, summary);
   }
 
-  keys(): string[] {
-    return this.cut().map(({ key }) => key);
+  /** Returns the highest devices. Call it once, after the last `add`. */
+  finish(): Ranked[] {
+    for (const fold of this.folds.values()) {
+      this.count(fold.key, fold.summary);
+      if (this.settings.view !== 'overdue') this.rank(fold.key, fold.summary, true, fold);
+    }
+    return this.cut();
   }
 
   /** Returns undefined if the device does not belong to the view. */
-  scoreOf(key: string, summary: Summary): number | undefined {
-    const { view, nowMs } = this;
+  scoreOf(key: string, summary: Summary, isOneTime: boolean): number | undefined {
+    const { nowMs } = this;
+    const { view } = this.settings;
     const { outcome, standing, atMs, publishedAtMs } = summary;
     switch (view) {
+      case 'overdue': {
+        const expected = this.expectations.of(key, summary, isOneTime);
+        if (expected?.status !== 'overdue' && expected?.status !== 'unknown') return undefined;
+        const periods = (nowMs - silentSinceMs(summary)) / 1000 / expected.periodSeconds;
+        return expected.status === 'overdue' ? periods : -1 / periods;
+      }
       case 'gone': {
         const rank = Math.min(outcome, OUTCOME.LOST) * (STANDING.ESTABLISHED + 1) + standing;
         return isGone(summary, nowMs) ? rank * CLASS_SCORE + atMs : undefined;
@@ -79,9 +133,36 @@ export class Ranking {
     }
   }
 
-  private cut(): Ranking['top'] {
-    this.top.sort((one, other) => other.score - one.score).splice(this.limit);
+  private rank(key: string, summary: Summary, isOneTime: boolean, fold: Fold | undefined): void {
+    const score = this.scoreOf(key, summary, isOneTime);
+    if (score === undefined) return;
+    this.total++;
+    const ranked = { key, score, isOneTime, fold };
+    if (this.lowest !== undefined && highestFirst(ranked, this.lowest) > 0) return;
+    if (this.top.push(ranked) === 2 * this.settings.limit) this.lowest = this.cut().at(-1);
+  }
+
+  private cut(): Ranked[] {
+    this.top.sort(highestFirst).splice(this.settings.limit);
     return this.top;
+  }
+
+  private addToFold(device: string, key: string, summary: Summary): void {
+    const fold = this.folds.get(device);
+    if (fold === undefined) return void this.folds.set(device, { key, summary, ids: 1 });
+    fold.ids++;
+    fold.summary = joinSummaries(fold.summary, summary);
+    if (fold.summary === summary) fold.key = key;
+  }
+
+  private countOverdue(expected: Expectation | undefined): void {
+    const { counts } = this;
+    if (expected?.status === 'unknown') counts.possiblyOverdue++;
+    else if (expected?.status === 'grace') counts.inGrace++;
+    else if (expected?.status === 'overdue') {
+      counts.overdue++;
+      if (expected.source === 'estimate') counts.overdueByEstimate++;
+    }
   }
 
   private count(key: string, summary: Summary): void {
@@ -138,8 +219,8 @@ export interface KnownDevice {
   readonly connections: readonly DeviceConnection[];
 }
 
-/** `isWhole` is true if all nodes have answered. */
-export function describeDevice(known: KnownDevice, nowMs: number, isWhole: boolean): Device {
+export function describeDevice(known: KnownDevice, expectations: Expectations, isOneTime: boolean): Device {
+  const { nowMs, isWhole } = expectations;
   const { key, summary } = known;
   const endOf = ({ endedAtMs }: DeviceConnection) => endedAtMs ?? Number.MAX_SAFE_INTEGER;
   const connections = [...known.connections]
@@ -151,6 +232,7 @@ export function describeDevice(known: KnownDevice, nowMs: number, isWhole: boole
     ...clientOfKey(key),
     state: isConnected(summary, nowMs) ? 'connected' : absence,
     lastPublishAtMs: summary.publishedAtMs || undefined,
+    expected: expectations.of(key, summary, isOneTime),
     reconnects,
     sharedBy: reconnects >= RECONNECTS_MIN ? sharersOf(connections) : undefined,
     traffic: roundedTraffic(summary, trafficWeight(nowMs - summary.atMs)),

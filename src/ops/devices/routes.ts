@@ -1,8 +1,9 @@
 import { z } from 'zod';
 import { Semaphore } from '../../auth/semaphore.js';
 import { missing } from '../../base/data.js';
+import { ClientsError } from '../../clients/clients.js';
 import { DEVICE_VIEWS, SILENT_SECONDS_DEFAULT } from '../../clients/device-views.js';
-import { deviceHistory, deviceRanking } from '../../clients/devices.js';
+import { type Device, deviceHistory, deviceRanking } from '../../clients/devices.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { whole } from '../../clients/schemas.js';
 import { quote, silenceOf } from '../../clients/words.js';
@@ -19,12 +20,15 @@ const VIEWING = { method: 'GET', role: 'viewer', scope: 'tenant' } as const;
 const RANKINGS_RUNNING_MAX = 2;
 const RANKINGS_WAITING_MAX = 64;
 
+type InTurn = <Result>(scan: () => Promise<Result>) => Promise<Result>;
+
 const params = z.object({ id: z.string().describe('The client id, percent-encoded.') });
 
 const rankingQuery = z.object({
   view: z.enum(DEVICE_VIEWS).default('gone'),
   prefix: z.string().optional().describe('The beginning of the client id.'),
   limit: paging.limit,
+  fold: z.stringbool().default(false).describe('Rank and count the changing ids of one device as one item.'),
   silentSeconds: whole.default(SILENT_SECONDS_DEFAULT).describe('The threshold of `counts.silent`.'),
 });
 
@@ -33,27 +37,32 @@ function clientOf(clientId: string, tenant: string | undefined): ClientKey {
   return { tenant: tenantIn({ tenant }), clientId };
 }
 
+/** Only the ids around it reveal a one-time id. That search is worthwhile if the estimate would otherwise blame the id. */
+function mayBeOneTime({ expected, connections }: Device): boolean {
+  return expected?.source === 'estimate' && expected.status !== 'on-time' && connections.length === 1;
+}
+
 export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<FeatureContext, 'time'>) {
   const dated = <Report extends { readonly recordedSinceMs: number }>(report: Report): Report => {
     const { dates } = context.time;
     return { ...dates.within(report), recordedSinceMs: dates.dateOf(report.recordedSinceMs) };
   };
   const rankings = new Semaphore(RANKINGS_RUNNING_MAX, RANKINGS_WAITING_MAX);
+  const inTurn: InTurn = async scan => {
+    if (!(await rankings.enter()))
+      throw new ClientsError('unavailable', 'too many rankings are waiting; try again');
+    return scan().finally(() => rankings.leave());
+  };
   return [
     route({
       ...VIEWING,
       path: '/api/v1/devices',
-      summary: 'Rank and count the devices that are gone, silent, reconnecting or loud',
+      summary: 'Rank and count the devices that are overdue, gone, silent, reconnecting or loud',
       query: rankingQuery,
       response: deviceRanking,
       async handle({ query, tenant }) {
         checkText('the prefix', query.prefix);
-        if (!(await rankings.enter())) return refusal(503, 'too many rankings are waiting; try again');
-        try {
-          return ok(dated(await (await devices.survey()).rank({ ...query, tenant })));
-        } finally {
-          rankings.leave();
-        }
+        return ok(dated(await inTurn(async () => (await devices.survey()).rank({ ...query, tenant }))));
       },
     }),
     route({
@@ -66,17 +75,25 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
         const client = clientOf(params.id, tenant);
         const survey = await devices.survey();
         const history = await survey.history(client);
-        if (history !== undefined) return ok(dated(history));
+        if (history !== undefined) {
+          const isOneTime = mayBeOneTime(history) && (await inTurn(() => survey.isOneTime(client)));
+          return ok(dated(isOneTime ? { ...history, expected: undefined } : history));
+        }
         const { missing, warnings = [] } = survey.coverage();
         const absent = `tenant ${quote(client.tenant)} has no connection of ${quote(client.clientId)} on record`;
         if (missing.length > 0) return refusal(503, `${absent}; but ${silenceOf(missing)}`);
         return refusal(404, warnings.length === 0 ? absent : `${absent}. ${warnings.join(' ')}`);
       },
     }),
+    ...forgettingRoutes(devices, inTurn),
+  ];
+}
+
+function forgettingRoutes(devices: Pick<Devices, 'survey'>, inTurn: InTurn) {
+  const forgetting = { method: 'DELETE', role: 'administrator', scope: 'tenant' } as const;
+  return [
     route({
-      method: 'DELETE',
-      role: 'administrator',
-      scope: 'tenant',
+      ...forgetting,
       path: '/api/v1/devices/:id',
       summary: 'Forget the past connections of a device',
       params,
@@ -89,6 +106,24 @@ export function deviceRoutes(devices: Pick<Devices, 'survey'>, context: Pick<Fea
         const survey = await devices.survey();
         const wasKnown = await survey.forget(client);
         return ok({ wasKnown, missing: survey.missing });
+      },
+    }),
+    route({
+      ...forgetting,
+      path: '/api/v1/devices',
+      summary: 'Forget the past connections of all devices whose ids begin with a prefix',
+      query: z.object({ prefix: z.string().min(1).describe('The beginning of the client ids.') }),
+      response: z.object({
+        forgotten: z.int().describe('The devices of which an answering node had a past connection.'),
+        missing: missing.describe('These nodes forget the devices when they answer again.'),
+      }),
+      handle({ query: { prefix }, tenant }) {
+        checkText('the prefix', prefix);
+        return inTurn(async () => {
+          const survey = await devices.survey();
+          const forgotten = await survey.forgetAll(tenantIn({ tenant }), prefix);
+          return ok({ forgotten, missing: survey.missing });
+        });
       },
     }),
   ];

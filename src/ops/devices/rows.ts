@@ -1,8 +1,11 @@
 /** Reads the rows (clients/device-record.ts) of one source in slices, and joins the slices of several sources. */
 import { ByteWriter } from '../../base/bytes.js';
 import {
+  connectionEnd,
   joinSummaries,
+  keyEnd,
   keyOf,
+  readRow,
   readSummary,
   SUMMARY_BYTES,
   type Summary,
@@ -16,11 +19,15 @@ const SLICE_BYTES = 128 * 1024;
 export interface RowScan {
   readonly prefix: string;
   readonly from: string;
+  /** A node of 0.10.0 does not set this, and gets short rows. */
+  readonly withConnections?: boolean | undefined;
 }
 
 export interface RowSlice {
   /** The rows in the order of their keys, as Base64. */
   readonly rows: string;
+  /** A node of 0.10.0 does not set this, and sends short rows. */
+  readonly withConnections?: boolean | undefined;
   /** The key of the next row, if there is one. */
   readonly next?: string | undefined;
 }
@@ -30,10 +37,10 @@ export type RowSource = (from: string) => Promise<RowSlice | undefined>;
 
 const writer = new ByteWriter();
 
-/** Returns one slice of `items`, which must be in order. It ends before the first key without `prefix`. */
+/** Returns one slice of `items`, which must be in order. It ends before the first key without the scan's prefix. */
 export function sliceOfRows<Item>(
   items: Iterable<Item>,
-  prefix: string,
+  { prefix, withConnections }: RowScan,
   keyOfItem: (item: Item) => string,
   write: (writer: ByteWriter, key: string, item: Item) => unknown,
 ): RowSlice {
@@ -43,10 +50,10 @@ export function sliceOfRows<Item>(
     const key = keyOfItem(item);
     if (!key.startsWith(prefix)) break;
     if (count++ === SLICE_ROWS_MAX || writer.length >= SLICE_BYTES)
-      return { rows: writer.view().toString('base64'), next: key };
+      return { rows: writer.view().toString('base64'), withConnections, next: key };
     write(writer, key, item);
   }
-  return { rows: writer.view().toString('base64') };
+  return { rows: writer.view().toString('base64'), withConnections };
 }
 
 /** A position in the rows of one source. It asks for the next slice while the current one is read. */
@@ -56,6 +63,7 @@ class Cursor {
   private readonly source: RowSource;
   private coming: ReturnType<RowSource> | undefined;
   private rows = '';
+  private withConnections = false;
   private at = 0;
 
   constructor(source: RowSource, from: string) {
@@ -66,17 +74,19 @@ class Cursor {
   /** Loads slices until there is a current row or the source has ended. */
   async fill(): Promise<void> {
     while (this.key === undefined && this.coming !== undefined) {
-      const { rows = '', next } = (await this.coming) ?? {};
+      const { rows = '', withConnections = false, next } = (await this.coming) ?? {};
       this.coming = next === undefined ? undefined : this.source(next);
       this.rows = Buffer.from(rows, 'base64').toString('latin1');
+      this.withConnections = withConnections;
       this.moveTo(0);
     }
   }
 
   take(): Summary {
     const start = this.at + this.key!.length;
-    this.moveTo(start + SUMMARY_BYTES);
-    return readSummary(this.rows, start);
+    const { rows, withConnections } = this;
+    this.moveTo(withConnections ? connectionEnd(rows, start + SUMMARY_BYTES) : start + SUMMARY_BYTES);
+    return withConnections ? readRow(rows, start) : readSummary(rows, start);
   }
 
   private moveTo(at: number): void {
@@ -112,5 +122,15 @@ function joinLoaded(cursors: readonly Cursor[], visit: (key: string, summary: Su
       isLoaded &&= cursor.key !== undefined;
     }
     visit(lowest, summary!);
+  }
+}
+
+/** Yields the rows of a slice that has connections. */
+export function* rowsOf(slice: Buffer): Iterable<string> {
+  const rows = slice.toString('latin1');
+  for (let at = 0; at < rows.length; ) {
+    const end = connectionEnd(rows, keyEnd(rows, at) + SUMMARY_BYTES);
+    yield rows.slice(at, end);
+    at = end;
   }
 }

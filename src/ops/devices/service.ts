@@ -5,7 +5,9 @@ import { NOTHING, type Nodes, nodeRequest, objectOf } from '../../control/nodes.
 import type { Threads } from '../../control/threads.js';
 import type { ThreadMessage } from '../../control/worker.js';
 import { deletion } from './deletions.js';
+import { outage } from './downtime.js';
 import type { NodeRecords } from './node-records.js';
+import type { RowScan } from './rows.js';
 import {
   FLUSH_ENDED,
   FORGET_LOGINS,
@@ -27,7 +29,11 @@ const nodeState = z.object({
   gapUntilMs: z.number(),
   evictedUntilMs: z.number(),
   deletions: z.array(deletion).readonly(),
+  /** A node of 0.10.0 reports none. */
+  outages: z.array(outage).readonly().optional(),
 });
+
+const withConnections = z.boolean().optional();
 
 export type NodeState = Data<typeof nodeState>;
 export type DeviceService = ReturnType<typeof serveDevices>;
@@ -43,14 +49,22 @@ export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecord
       response: nodeState,
       async handle() {
         await ofAllThreads(FLUSH_ENDED, undefined);
-        const { nowMs, keepMs } = records.options;
-        return { ...records.state, nowMs: nowMs(), keepMs, mqttThreads: threads.mqtt.length };
+        const { downtime, options } = records;
+        const nowMs = options.nowMs();
+        downtime.noteAlive(nowMs);
+        const outages = downtime.outagesAt(nowMs);
+        return { ...records.state, nowMs, keepMs: options.keepMs, outages, mqttThreads: threads.mqtt.length };
       },
     }),
     scan: nodeRequest({
       // Without a thread, the rows are those of the records.
-      request: z.object({ thread: z.int().optional(), prefix: z.string(), from: z.string() }),
-      response: z.object({ rows: z.string(), next: z.string().optional() }),
+      request: z.object({
+        thread: z.int().optional(),
+        prefix: z.string(),
+        from: z.string(),
+        withConnections,
+      }),
+      response: z.object({ rows: z.string(), withConnections, next: z.string().optional() }),
       handle: ({ thread, ...scan }) =>
         thread === undefined
           ? records.scan(scan)
@@ -75,4 +89,19 @@ export function serveDevices(nodes: Nodes, threads: Threads, records: NodeRecord
       },
     }),
   });
+}
+
+/** Returns the slices of the rows of this node's open connections. A thread that does not answer is left out. */
+export async function readOpenRows(threads: Threads): Promise<Buffer[]> {
+  const slices: Buffer[] = [];
+  for (const thread of threads.mqtt)
+    for (let from: string | undefined = ''; from !== undefined; ) {
+      const scan: RowScan = { prefix: '', from, withConnections: true };
+      const slice = await threads
+        .request(thread, SCAN_CONNECTED, scan, THREAD_TIMEOUT_MS)
+        .catch(() => undefined);
+      if (slice?.rows) slices.push(Buffer.from(slice.rows, 'base64'));
+      from = slice?.next;
+    }
+  return slices;
 }

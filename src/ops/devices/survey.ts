@@ -1,31 +1,37 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { duration } from '../../base/duration.js';
-import { byteString, deviceKey, joinSummaries } from '../../clients/device-record.js';
-import type { DeviceView } from '../../clients/device-views.js';
-import type { DeviceHistory, DeviceRanking } from '../../clients/devices.js';
+import { byteString, deviceKey, joinSummaries, type Summary } from '../../clients/device-record.js';
+import type { Device, DeviceHistory, DeviceRanking } from '../../clients/devices.js';
 import type { ClientKey } from '../../clients/scan.js';
 import { silenceOf } from '../../clients/words.js';
 import type { NodeName, Responses } from '../../control/nodes.js';
 import type { RpcResult } from '../../rpc/failure.js';
+import { ChangingIds, firstWordOf } from './changing-ids.js';
 import { type Deletion, Deletions } from './deletions.js';
-import { describeDevice, type KnownDevice, Ranking, roundedTraffic } from './ranking.js';
+import { WARNING_MS } from './downtime.js';
+import { Expectations } from './expectations.js';
+import {
+  describeDevice,
+  type KnownDevice,
+  type Ranked,
+  Ranking,
+  type RankingSettings,
+  roundedTraffic,
+} from './ranking.js';
 import { joinRows, type RowSource } from './rows.js';
+import type { Rules } from './rules.js';
 import type { DeviceService, NodeState } from './service.js';
 
-const LOOKED_UP_MAX = 100;
-/** Answers warn of a crash, and of a node that has left, for this long. */
-export const WARNING_MS = 86_400_000;
+export const LOOKED_UP_MAX = 100;
 
-export interface RankingQuery {
-  readonly view: DeviceView;
+export interface RankingQuery extends RankingSettings {
   readonly tenant?: string | undefined;
   readonly prefix?: string | undefined;
-  readonly limit: number;
-  readonly silentSeconds: number;
 }
 
 /** The questions to all nodes for one request. A node that has failed to answer is not asked again. */
 export class Survey {
+  readonly expectations: Expectations;
   private readonly service: DeviceService;
   private readonly states: Responses<NodeState>['responses'];
   private readonly silent: Set<string>;
@@ -33,17 +39,25 @@ export class Survey {
   /** The time of the node whose clock is furthest ahead. */
   private readonly nowMs: number;
 
-  private constructor(service: DeviceService, states: Responses<NodeState>, departed: readonly string[]) {
+  private constructor(
+    service: DeviceService,
+    states: Responses<NodeState>,
+    departed: readonly string[],
+    rules: Rules,
+  ) {
     this.service = service;
     this.states = states.responses;
     this.silent = new Set(states.missing);
     this.departed = departed.filter(name => !this.silent.has(name));
     this.nowMs = Math.max(...this.states.map(({ value }) => value.nowMs));
+    const outages = this.states.flatMap(({ value }) => (value.mqttThreads > 0 && value.outages) || []);
+    this.expectations = new Expectations(rules, outages, this.nowMs);
+    this.expectations.isWhole = this.silent.size === 0;
   }
 
   /** Asks for the state of each node, and gives it the deletions that it has missed. `departed` names former members. */
-  static async begin(service: DeviceService, departed: readonly string[]): Promise<Survey> {
-    const survey = new Survey(service, await service.state.requestAll({}), departed);
+  static async begin(service: DeviceService, departed: readonly string[], rules: Rules): Promise<Survey> {
+    const survey = new Survey(service, await service.state.requestAll({}), departed, rules);
     const deletions = new Deletions();
     deletions.add(survey.states.flatMap(({ value }) => value.deletions));
     await survey.spread(deletions.all);
@@ -54,39 +68,71 @@ export class Survey {
     return [...this.silent].sort();
   }
 
-  async rank({ view, tenant, prefix = '', limit, silentSeconds }: RankingQuery): Promise<DeviceRanking> {
-    const ranking = new Ranking(view, limit, silentSeconds, this.nowMs);
+  /** False if a device may have a record that this survey does not see. */
+  get isComplete(): boolean {
+    return this.silent.size + this.departed.length === 0;
+  }
+
+  /** Calls `visit` for each device whose key has a prefix, in order. */
+  scan(keyPrefix: string, visit: (key: string, summary: Summary) => void): Promise<void> {
+    return joinRows(this.sources(keyPrefix), keyPrefix, visit, nextTurn);
+  }
+
+  async rank(query: RankingQuery): Promise<DeviceRanking> {
+    const { tenant, prefix = '' } = query;
+    const ranking = new Ranking(query, this.expectations);
+    const ids = new ChangingIds((key, summary, device) => ranking.add(key, summary, device));
     const idPrefix = byteString(prefix);
-    const keyPrefix = tenant === undefined ? '' : byteString(`${tenant}\0${prefix}`);
-    await joinRows(
-      this.sources(keyPrefix),
-      keyPrefix,
-      (key, summary) => {
-        if (prefix === '' || key.startsWith(idPrefix, key.indexOf('\0') + 1)) ranking.add(key, summary);
-      },
-      nextTurn,
-    );
-    const keys = ranking.keys();
-    const found: KnownDevice[] = [];
-    for (let at = 0; at < keys.length; at += LOOKED_UP_MAX)
-      found.push(...(await this.lookUp(keys.slice(at, at + LOOKED_UP_MAX))));
-    // The sources were read at different times, so a device that has just moved may have seemed to be gone.
-    const items = found
-      .filter(({ key, summary }) => ranking.scoreOf(key, summary) !== undefined)
-      .map(known => describeDevice(known, this.nowMs, this.silent.size === 0));
-    const total = ranking.total - (keys.length - items.length);
+    await this.scan(tenant === undefined ? '' : byteString(`${tenant}\0${prefix}`), (key, summary) => {
+      if (prefix === '' || key.startsWith(idPrefix, key.indexOf('\0') + 1)) ids.add(key, summary);
+    });
+    ids.flush();
+    const top = ranking.finish();
+    const items: Device[] = [];
+    for (let at = 0; at < top.length; at += LOOKED_UP_MAX)
+      items.push(...(await this.describe(top.slice(at, at + LOOKED_UP_MAX), ranking)));
     return {
       items,
-      total,
+      total: ranking.total - (top.length - items.length),
       counts: ranking.counts,
       traffic: roundedTraffic(ranking.traffic),
       ...this.coverage(),
     };
   }
 
+  private async describe(top: readonly Ranked[], ranking: Ranking): Promise<Device[]> {
+    const found = await this.lookUp(top.map(({ key }) => key));
+    return top.flatMap(({ key, isOneTime, fold }, at) => {
+      const known = found[at] && { ...found[at], summary: fold?.summary ?? found[at].summary };
+      // The sources were read at different times, so a device that has just moved may have seemed to be gone.
+      if (known === undefined || ranking.scoreOf(key, known.summary, isOneTime) === undefined) return [];
+      const device = describeDevice(known, this.expectations, isOneTime);
+      return fold ? { ...device, folded: { ids: fold.ids, prefix: firstWordOf(device.clientId) } } : device;
+    });
+  }
+
   async history(client: ClientKey): Promise<DeviceHistory | undefined> {
     const [known] = await this.lookUp([deviceKey(client)]);
-    return known && { ...describeDevice(known, this.nowMs, this.silent.size === 0), ...this.coverage() };
+    return known && { ...describeDevice(known, this.expectations, false), ...this.coverage() };
+  }
+
+  /** Returns whether the id is one of the changing ids of a device. It takes as long as a ranking. */
+  async isOneTime(client: ClientKey): Promise<boolean> {
+    const wanted = deviceKey(client);
+    let isOneTime = false;
+    const ids = new ChangingIds((key, _, device) => (isOneTime ||= key === wanted && device !== undefined));
+    await this.scan(byteString(`${client.tenant}\0${firstWordOf(client.clientId)}`), (key, summary) =>
+      ids.add(key, summary),
+    );
+    ids.flush();
+    return isOneTime;
+  }
+
+  /** Forgets the devices of a tenant whose ids have a prefix, and returns how many had a past connection. */
+  async forgetAll(tenant: string, prefix: string): Promise<number> {
+    const { counts } = await this.rank({ view: 'gone', tenant, prefix, limit: 1, silentSeconds: 0 });
+    await this.spread([[byteString(`${tenant}\0${prefix}`), this.nowMs]]);
+    return counts.recorded;
   }
 
   /** Returns whether an answering node had a past connection of the device. */
@@ -123,13 +169,15 @@ export class Survey {
     return this.states.flatMap(node =>
       [undefined, ...Array(node.value.mqttThreads).keys()].map(
         thread => (from: string) =>
-          this.ask(node, () => this.service.scan.request(node.id, { thread, prefix, from })),
+          this.ask(node, () =>
+            this.service.scan.request(node.id, { thread, prefix, from, withConnections: true }),
+          ),
       ),
     );
   }
 
-  /** Returns the devices that some node knows, in the order of `keys`. */
-  private async lookUp(keys: string[]): Promise<KnownDevice[]> {
+  /** Returns what the nodes know about each of up to `LOOKED_UP_MAX` devices. Unlike a scan, it misses no connection that is just ending. */
+  async lookUp(keys: string[]): Promise<(KnownDevice | undefined)[]> {
     const found: (KnownDevice | undefined)[] = keys.map(() => undefined);
     const askNode = async (node: NodeName) => {
       const sightings = await this.ask(node, () => this.service.find.request(node.id, { keys }));
@@ -144,7 +192,7 @@ export class Survey {
       }
     };
     await Promise.all(this.states.map(askNode));
-    return found.filter(known => known !== undefined);
+    return found;
   }
 
   private async spread(all: readonly Deletion[]): Promise<void> {
@@ -162,6 +210,7 @@ export class Survey {
     const result = this.silent.has(name) ? undefined : await call();
     if (result?.kind === 'ok') return result.value;
     this.silent.add(name);
+    this.expectations.isWhole = false;
     return undefined;
   }
 }
@@ -170,7 +219,7 @@ function gapsOf(name: string, { nowMs, keepMs, gapUntilMs, evictedUntilMs }: Nod
   if (keepMs === 0) return [`Node ${name} knows only its open connections, because devices.keepDays is 0.`];
   const gaps = [
     nowMs - gapUntilMs < WARNING_MS &&
-      `Node ${name} has lost records in a crash or under overload, so devices that left it more than ${duration(nowMs - gapUntilMs)} ago may be missing.`,
+      `Node ${name} has lost records in a crash or under overload, so devices that left it more than ${duration(nowMs - gapUntilMs)} ago may be missing, or show an earlier connection as their last.`,
     nowMs - evictedUntilMs < keepMs &&
       `Node ${name} had no space for some records that are older than ${duration(nowMs - evictedUntilMs)}. Raise devices.bytesMax.`,
   ];

@@ -3,11 +3,13 @@ import {
   addressAt,
   CONNECTIONS_KEPT,
   connectionEnd,
+  copyConnection,
   isBreak,
   joinSummaries,
   keyEnd,
   keyOf,
   readConnections,
+  readRow,
   readSummary,
   STANDING,
   SUMMARY_BYTES,
@@ -116,7 +118,7 @@ export class DeviceTable {
   /** Adds the record of a connection that has ended to that of its device. */
   add(ended: string): void {
     const key = keyOf(ended);
-    const summary = readSummary(ended, key.length);
+    const summary = readRow(ended, key.length);
     this.records.update(key, known =>
       known === undefined ? this.first(key, summary, ended) : this.extended(key, summary, ended, known),
     );
@@ -157,7 +159,8 @@ export class DeviceTable {
     this.remove(record);
     if (kept.length === 0) return;
     const writer = writeByteString(this.writer.reset(), record, 0, keyEnd(record) + SUMMARY_BYTES);
-    for (const connection of kept) writeConnection(writer, connection);
+    for (const [at, connection] of kept.entries())
+      writeConnection(writer, connection, at === 0 ? readRow(record) : undefined);
     this.insert(this.written());
   }
 
@@ -180,11 +183,13 @@ export class DeviceTable {
     let end = start;
     for (let count = 1; count < CONNECTIONS_KEPT && end < known.length; count++)
       end = connectionEnd(known, end);
-    const earlier = readSummary(known, key.length);
+    const earlier = readRow(known, key.length);
     this.count(known, -1, earlier);
     const joined = joinSummaries(earlier, summary);
     const writer = writeRow(this.writer.reset(), key, joined);
-    writeByteString(writeByteString(writer, ended, start), known, start, end);
+    copyConnection(writer, ended, start, joined);
+    copyConnection(writer, known, start);
+    writeByteString(writer, known, connectionEnd(known, start), end);
     const record = this.written();
     this.count(record, 1, joined);
     return record;

@@ -1,8 +1,17 @@
-import { clientOfKey, deviceKey, writeRow } from '../../clients/device-record.js';
+import {
+  clientOfKey,
+  deviceKey,
+  OPEN,
+  STANDING,
+  type Summary,
+  writeConnection,
+  writeRow,
+} from '../../clients/device-record.js';
 import { shortened } from '../../clients/words.js';
 import type { ThreadFeature } from '../../control/worker.js';
 import { shownUserName } from '../../mqtt/connection/client-log.js';
 import { EndedConnections } from '../../mqtt/connection/ended-connections.js';
+import type { Session } from '../../mqtt/session/session.js';
 import type { Shard } from '../../mqtt/shard.js';
 import { type RowScan, type RowSlice, sliceOfRows } from './rows.js';
 import {
@@ -41,25 +50,43 @@ export const devicesInThread: ThreadFeature = ({ main, shard, config }) => {
   };
 };
 
-function scanConnected({ sessions, turns }: Shard, { prefix, from }: RowScan): RowSlice {
+function scanConnected({ sessions, turns }: Shard, scan: RowScan): RowSlice {
   turns.readWallClock();
+  const atMs = turns.wallMs();
   return sliceOfRows(
-    sessions.from(clientOfKey(from)),
-    prefix,
+    sessions.from(clientOfKey(scan.from)),
+    scan,
     ({ identity }) => deviceKey(identity),
-    (writer, key, { connection }) =>
-      connection.identity === null || writeRow(writer, key, connection.summaryAt(turns.wallMs())),
+    (writer, key, session) => {
+      if (session.connection.identity === null) return;
+      const summary = summaryOf(session, atMs);
+      writeRow(writer, key, summary);
+      if (!scan.withConnections) return;
+      const { connectedAtMs, user, address, port } = connectionOf(session);
+      const { by, reasonCode, reason } = OPEN;
+      writeConnection(writer, { connectedAtMs, atMs, by, reasonCode, reason, user, address, port }, summary);
+    },
   );
 }
 
 function lookUpConnected({ sessions, turns }: Shard, keys: readonly string[]): Sighting[] {
   turns.readWallClock();
   return keys.flatMap((key, at) => {
-    const connection = sessions.get(clientOfKey(key))?.connection;
-    if (connection === undefined || connection.identity === null) return [];
-    const { connectedAtMs, identity, socket } = connection;
-    const user = shortened(shownUserName(identity.user));
-    const open = { connectedAtMs, user, address: socket.remoteAddress, port: socket.remotePort };
-    return { at, summary: connection.summaryAt(turns.wallMs()), connections: [open] };
+    const session = sessions.get(clientOfKey(key));
+    if (session === undefined || session.connection.identity === null) return [];
+    return { at, summary: summaryOf(session, turns.wallMs()), connections: [connectionOf(session)] };
   });
+}
+
+function summaryOf({ connection, hasAssignedId }: Session, nowMs: number): Summary {
+  const summary = connection.summaryAt(nowMs);
+  if (hasAssignedId || connection.isInternal) summary.standing = STANDING.RANDOM;
+  return summary;
+}
+
+function connectionOf({
+  connection: { connectedAtMs, identity, socket },
+}: Session): Sighting['connections'][0] {
+  const user = shortened(shownUserName(identity!.user));
+  return { connectedAtMs, user, address: socket.remoteAddress, port: socket.remotePort };
 }

@@ -1,25 +1,41 @@
 /**
  * Events tell other programs that clients connect, subscribe or lose messages. An mqtt thread publishes the events of its
  * clients on `$SYS` itself, and the main thread posts them to the webhook. The end of a stored session is reported by the
- * store that leads the sessions.
+ * store that leads the sessions, and an overdue device by the main thread.
  */
+import { DEFAULT_EVENT_NAMES } from '../../base/event-names.js';
+import type { ClientEvent } from '../../contract/events.js';
 import { feature } from '../../control/control.js';
 import { CLIENT_EVENTS } from './thread-messages.js';
 
 export const eventsFeature = feature({
   name: 'events',
   async start({ config, env, threads }) {
-    const { webhook: settings, sys } = config.events;
+    const { webhook: settings, sys, names } = config.events;
     const { url } = settings;
     const webhook =
       url === undefined
         ? undefined
         : new (await import('./webhook.js')).Webhook({ ...settings, url }, env.log, threads.block);
+    const publish = (events: readonly ClientEvent[]): void => {
+      const [publisher] = sys && events.length > 0 ? threads.mqtt : [];
+      if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
+    };
     threads.onReport(CLIENT_EVENTS, (events, { role }) => {
       webhook?.add(events);
-      const [publisher] = role !== 'mqtt' && sys ? threads.mqtt : [];
-      if (publisher !== undefined) threads.send(publisher, CLIENT_EVENTS, events);
+      if (role !== 'mqtt') publish(events);
     });
-    return { server: webhook?.server, close: () => webhook?.close() };
+    // A subscriber chooses its events by topic, whereas a webhook's server may refuse a batch with an unknown event.
+    const publishesAll = DEFAULT_EVENT_NAMES.every(name => names.includes(name));
+    return {
+      server: webhook?.server,
+      /** Sends events that the main thread has produced. */
+      report(events: readonly ClientEvent[]): void {
+        const named = events.filter(({ event }) => names.includes(event));
+        if (named.length > 0) webhook?.add(named);
+        publish(publishesAll ? events : named);
+      },
+      close: () => webhook?.close(),
+    };
   },
 });

@@ -8,6 +8,7 @@ import { prefixOf, type Records } from '../../records/records.js';
 import { TENANT } from '../../records/tenants.js';
 import type { ApiKeys } from '../access/keys.js';
 import { storedBridgeNames } from '../definitions/stored.js';
+import { OVERDUE_RULE, ruleId } from '../overdue/record.js';
 import { QUEUE } from '../queues/record.js';
 import type { Timers } from '../storage/ranges-commands.js';
 
@@ -46,7 +47,7 @@ export async function deleteTenant(sources: DeletionSources, tenant: string): Pr
   await records.update(TENANT, tenant, () => undefined);
 }
 
-/** Deletes the tenant's API keys, queues, stored bridges, users, access rules and bans. */
+/** Deletes the tenant's API keys, queues, stored bridges, users, access rules, bans and rules for overdue devices. */
 async function deleteAccess({ records, keys }: DeletionSources, tenant: string): Promise<void> {
   for (const key of keys.stored()) if (key.tenant === tenant) await keys.delete(key.name);
   for (const queue of [...records.list(QUEUE, `${tenant}/`)])
@@ -54,7 +55,10 @@ async function deleteAccess({ records, keys }: DeletionSources, tenant: string):
   const isOwn = (bridge: BridgeRecord | undefined) => (bridge?.settings.tenant ?? DEFAULT_TENANT) === tenant;
   for (const name of storedBridgeNames(records))
     await records.update(BRIDGE, name, bridge => (isOwn(bridge) ? undefined : bridge));
-  const prefixes = [prefixOf(BAN) + banIdPrefix(tenant)];
+  const prefixes = [
+    prefixOf(BAN) + banIdPrefix(tenant),
+    prefixOf(OVERDUE_RULE) + ruleId({ tenant, prefix: '' }),
+  ];
   if (tenantError(tenant) === undefined)
     prefixes.push(...[USER, RULE_LIST].map(kind => `${prefixOf(kind)}${tenant}/`));
   const found = prefixes.flatMap(prefix => [...records.keys(prefix)]);

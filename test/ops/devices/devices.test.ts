@@ -14,6 +14,7 @@ import { expect, it } from 'vitest';
 import { historyText, rankingText } from '../../../src/cli/tables/devices.js';
 import { REASON } from '../../../src/codec/codec.js';
 import { type EndedBatch, EndedConnections } from '../../../src/mqtt/connection/ended-connections.js';
+import { Rules } from '../../../src/ops/devices/rules.js';
 import { SLOW } from '../../e2e/tiers.js';
 import { DAY_MS, DeviceRig } from './rig.js';
 
@@ -222,4 +223,31 @@ it("takes a load balancer's check for an orderly visit, but no device that has d
   const logged = rig.broker.log.filter(({ message }) => message.includes('ECONNRESET'));
   expect([...new Set(logged.map(({ clientId }) => clientId))].sort()).toEqual(devices);
   expect(await rig.history('check')).toMatchObject({ state: 'disconnected' });
+});
+
+it('forgets the devices of one tenant by prefix', async () => {
+  const rig = new DeviceRig();
+  for (const id of ['lamp-1', 'lamp-2', 'lantern']) rig.connect(id).cut();
+  rig.connect('lamp-3', '10.0.0.1', { username: 'acme/ann' }).cut();
+  for (const id of ['lamp-2', 'lamp-4']) rig.connect(id);
+  expect(await (await rig.devices.survey()).forgetAll('default', 'lamp-')).toBe(2);
+  expect(await rig.rank('gone')).toMatchObject({ ids: ['lamp-3', 'lantern'], counts: { recorded: 2 } });
+});
+
+it('expects nothing of an assigned id, and learns the gaps of a device across threads and expiries', async () => {
+  const rig = new DeviceRig();
+  await rig.records.open();
+  rig.devices.rules = new Rules([{ tenant: 'acme', prefix: '', periodSeconds: 5 }]);
+  rig.connect('', '10.0.0.1', { username: 'acme/ann' }).publish('t', '');
+  for (let visit = 0; visit < 9; visit++) {
+    const sleeper = rig.connect('sleeper');
+    sleeper.publish('t', '');
+    sleeper.disconnect();
+    rig.wait(DAY_MS / 4);
+  }
+  await rig.records.tick();
+  rig.wait(DAY_MS / 2);
+  expect((await rig.rank('overdue')).items).toMatchObject([
+    { clientId: 'sleeper', expected: { periodSeconds: 54_000 }, connections: { length: 3 } },
+  ]);
 });

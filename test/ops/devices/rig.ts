@@ -6,6 +6,7 @@ import { Threads, type WorkerThread } from '../../../src/control/threads.js';
 import { type Envelope, MainThread } from '../../../src/control/worker.js';
 import { Devices } from '../../../src/ops/devices/feature.js';
 import { NodeRecords, type RecordsOptions } from '../../../src/ops/devices/node-records.js';
+import { readOpenRows } from '../../../src/ops/devices/service.js';
 import type { RankingQuery } from '../../../src/ops/devices/survey.js';
 import { devicesInThread } from '../../../src/ops/devices/thread.js';
 import { acceptLogin } from '../../../src/plugin/login-name.js';
@@ -29,7 +30,13 @@ export class DeviceRig {
     const { log } = broker.shards[0].io;
     const workers: WorkerThread[] = [];
     const threads = new Threads(workers, () => undefined);
-    const defaults = { bytesMax: 2 ** 20, keepMs: DAY_MS, file: undefined, isDiskFull: () => false };
+    const defaults = {
+      bytesMax: 2 ** 20,
+      keepMs: DAY_MS,
+      file: undefined,
+      isDiskFull: () => false,
+      openRows: () => readOpenRows(threads),
+    };
     this.records = new NodeRecords({ ...defaults, nowMs: () => broker.wallMs, ...options });
     this.devices = new Devices(new Nodes({ id: 1, name: 'a' }, log), threads, this.records, { watch() {} });
     const config = { devices: { keepDays: this.records.options.keepMs / DAY_MS } };

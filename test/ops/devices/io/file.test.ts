@@ -91,3 +91,59 @@ it.each([false, true])('loses a forgotten device at the next tick (full disk: %s
   await rig.records.tick();
   expect((await (await start()).rank('gone')).ids).toEqual(becomesFull ? [] : ['other']);
 });
+
+it('has the connections that were open at a crash, with their times and only once', async () => {
+  const rig = await start('lamp');
+  const [lamp, left] = ['lamp', 'left', ''].map(id => rig.connect(id));
+  lamp.publish('t', '');
+  await tickAfter(rig, 60_000);
+  const [before, savedAtMs] = [await rig.history('lamp'), rig.broker.wallMs];
+  const { openRows } = rig.records.options;
+  rig.records.options.openRows = () =>
+    openRows().finally(() => {
+      left.disconnect();
+      rig.broker.advance(1_000);
+    });
+  await rig.forget('other');
+  await rig.records.tick();
+  const { items } = await (await start()).rank('gone');
+  expect(items).toMatchObject([
+    {
+      clientId: 'lamp',
+      state: 'sent-away',
+      lastPublishAtMs: before.lastPublishAtMs,
+      connections: [{ endedAtMs: savedAtMs, reason: expect.stringContaining('crashed') }, { by: 'network' }],
+    },
+    { clientId: 'left', state: 'disconnected', connections: { length: 1 } },
+  ]);
+});
+
+it('is written for open connections only if they have changed', async () => {
+  const rig = await start();
+  const lamp = rig.connect('lamp');
+  const written: boolean[] = [];
+  for (const [ms, publishes] of [
+    [60_000, false],
+    [400_000, false],
+    [60_000, true],
+    [300_000, false],
+  ] as const) {
+    rmSync(path(), { force: true });
+    if (publishes) lamp.publish('t', '');
+    await tickAfter(rig, ms);
+    written.push(existsSync(path()));
+  }
+  expect(written).toEqual([true, false, false, true]);
+});
+
+it('keeps the reported devices, unless they are forgotten', async () => {
+  const rig = await start('lamp', 'other');
+  const entries = ['lamp', 'other'].map(id => [`default\0${id}\0`, 5] as const);
+  rig.records.reported.apply(entries, 7);
+  await rig.forget('other');
+  await rig.records.close();
+  expect((await start()).records.reported).toMatchObject({
+    version: 7,
+    sinceMs: new Map(entries.slice(0, 1)),
+  });
+});

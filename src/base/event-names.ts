@@ -1,0 +1,17 @@
+/** The names of the events of clients, which the configuration and the threads share. */
+
+export const DEFAULT_EVENT_NAMES = [
+  'connected',
+  'disconnected',
+  'subscribed',
+  'unsubscribed',
+  'session_ended',
+  'dropped',
+] as const;
+
+/** The main thread produces these, so they need nothing of an mqtt thread but their publication. */
+export const OVERDUE_EVENT_NAMES = ['overdue', 'returned'] as const;
+
+export const EVENT_NAMES = [...DEFAULT_EVENT_NAMES, ...OVERDUE_EVENT_NAMES] as const;
+
+export type EventName = (typeof EVENT_NAMES)[number];

@@ -1,0 +1,58 @@
+import { type Command, Option } from 'commander';
+import { quote } from '../../clients/words.js';
+import { clean } from '../../control/finding.js';
+import { durationSeconds } from '../arguments.js';
+import { printReport } from '../node-requests.js';
+import { rulesText } from '../tables/devices.js';
+import { type TenantOptions, TenantRequests } from '../tenant-requests.js';
+
+/** Defines the commands `shoalmq clients rules list`, `set` and `delete`. */
+
+const HELP = `
+A device is overdue when it has not published for longer than the period of its rule. The rule with the longest prefix wins.
+Choose a period that forgives a late or missed report.
+
+  $ shoalmq clients rules set meter- --period 40min    # for meters that report every 15 minutes
+  $ shoalmq clients rules set meter-test- --exempt
+  $ shoalmq clients rules set '' --period 1d           # all other devices of the tenant
+  $ shoalmq clients rules list
+  $ shoalmq clients rules delete meter-`;
+
+const REMEDY = '"shoalmq clients rules list" shows the rules, and --help how the command is used.';
+
+interface SetOptions extends TenantOptions {
+  readonly period?: number;
+  readonly exempt?: true;
+}
+
+export function addOverdueRuleCommands(clients: Command): void {
+  const requests = new TenantRequests(HELP, REMEDY);
+  const rules = clients.command('rules').description('say how long devices may go without publishing');
+  rules.addHelpText('after', HELP);
+  requests
+    .command(rules, 'list', 'list the rules, each with the number of its overdue devices')
+    .action(async (options: TenantOptions) =>
+      printReport(options, await requests.request(options, 'GET /api/v1/overdue-rules', {}), ({ items }) =>
+        rulesText(items),
+      ),
+    );
+  requests
+    .command(rules, 'set <prefix>', 'set the rule for the client ids that begin with a prefix')
+    .option('--period <duration>', 'the longest time without a PUBLISH, such as 40min', durationSeconds)
+    .addOption(new Option('--exempt', 'these devices are never overdue').conflicts('period'))
+    .action(async (prefix: string, options: SetOptions, command: Command) => {
+      const { period: periodSeconds, exempt } = options;
+      if (periodSeconds === undefined && !exempt) command.error('error: give --period or --exempt');
+      const body = { prefix, periodSeconds, exempt };
+      const rule = await requests.request(options, 'PUT /api/v1/overdue-rules', { body });
+      printReport(options, rule, () => clean(`the rule for the prefix ${quote(prefix)} is set`));
+    });
+  requests
+    .command(rules, 'delete <prefix>', 'delete the rule for a prefix')
+    .action(async (prefix: string, options: TenantOptions) => {
+      await requests.request(options, 'DELETE /api/v1/overdue-rules', { prefix });
+      printReport(options, { deleted: true }, () =>
+        clean(`the rule for the prefix ${quote(prefix)} is deleted`),
+      );
+    });
+}

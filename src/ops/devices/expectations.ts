@@ -1,0 +1,65 @@
+/** Decides whether a device is overdue. The decision is pure, and takes the joined summary of all nodes. */
+import { isUnlisted, OUTCOME, type Summary, timelineOf } from '../../clients/device-record.js';
+import { longestGap } from '../../clients/device-timeline.js';
+import type { Expectation } from '../../clients/devices.js';
+import { mergeOutages, type Outage } from './downtime.js';
+import type { Rules } from './rules.js';
+
+/** An estimate needs this many gaps between messages. */
+const GAPS_MIN = 8;
+/** An estimate allows this multiple of the longest recent gap, which forgives one missed report. */
+const GAP_FACTOR = 2.5;
+const ESTIMATE_SECONDS_MIN = 60;
+
+/** Returns the time of the last PUBLISH, or that of the first connection if there is none. */
+export function silentSinceMs(summary: Summary): number {
+  return summary.publishedAtMs || timelineOf(summary).firstSecond * 1000;
+}
+
+export function hasEstimate({ timeline }: Summary): boolean {
+  return timeline !== undefined && timeline.publishes > GAPS_MIN;
+}
+
+function estimatedSeconds(summary: Summary): number | undefined {
+  if (!hasEstimate(summary)) return undefined;
+  return Math.max(ESTIMATE_SECONDS_MIN, Math.ceil(GAP_FACTOR * longestGap(summary.timeline!)));
+}
+
+/** The expectations of all devices at one moment. */
+export class Expectations {
+  readonly rules: Rules;
+  readonly nowMs: number;
+  /** False if some node does not answer. */
+  isWhole = true;
+  private readonly outages: readonly Outage[];
+
+  constructor(rules: Rules, outages: readonly Outage[], nowMs: number) {
+    this.rules = rules;
+    this.outages = mergeOutages(outages);
+    this.nowMs = nowMs;
+  }
+
+  /** Returns undefined if nothing is expected of the device. A one-time id (changing-ids.ts) has no estimate. */
+  of(key: string, summary: Summary, isOneTime: boolean): Expectation | undefined {
+    if (isUnlisted(summary)) return undefined;
+    const rule = this.rules.of(key);
+    const periodSeconds = rule !== undefined || isOneTime ? rule?.periodSeconds : estimatedSeconds(summary);
+    if (periodSeconds === undefined) return undefined;
+    const periodMs = periodSeconds * 1000;
+    const lateAtMs = silentSinceMs(summary) + periodMs;
+    let dueAtMs = lateAtMs;
+    // An outage does not excuse a device that was overdue before it.
+    for (const outage of this.outages)
+      if (outage[0] <= dueAtMs) dueAtMs = Math.max(dueAtMs, outage[1] + periodMs);
+    const status = this.nowMs <= lateAtMs ? 'on-time' : this.statusOfLate(summary, periodMs, dueAtMs);
+    return { source: rule ? 'rule' : 'estimate', prefix: rule?.prefix, periodSeconds, dueAtMs, status };
+  }
+
+  private statusOfLate(summary: Summary, periodMs: number, dueAtMs: number): Expectation['status'] {
+    const { nowMs } = this;
+    const hasStayed =
+      summary.outcome === OUTCOME.CONNECTED && nowMs - timelineOf(summary).connectedAtMs > periodMs;
+    if (!this.isWhole && !hasStayed) return 'unknown';
+    return nowMs <= dueAtMs ? 'grace' : 'overdue';
+  }
+}

@@ -1,0 +1,16 @@
+import { overdueRule } from '../../config/devices.js';
+import type { RecordKind } from '../../records/records.js';
+import type { Rule } from '../devices/rules.js';
+
+/** The ids of a tenant's rules begin with that of its empty prefix, and those of no other tenant do. */
+export function ruleId({ tenant, prefix }: Rule): string {
+  return `${tenant.replace(/[%/]/g, encodeURIComponent)}/${prefix}`;
+}
+
+const stored = overdueRule.strip();
+
+/** A rule that was set by the API. Nodes of 0.10.0 copy and back up such records without reading them. */
+export const OVERDUE_RULE: RecordKind<Rule & { readonly exempt?: boolean | undefined }> = {
+  name: 'overdue',
+  read: json => stored.safeParse(json).data,
+};

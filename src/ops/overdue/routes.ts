@@ -1,0 +1,109 @@
+import { z } from 'zod';
+import { type Data, model } from '../../base/data.js';
+import { quote } from '../../clients/words.js';
+import {
+  hasPeriodOrIsExempt,
+  OVERDUE_RULES_MAX,
+  overdueRuleKeys,
+  PERIOD_OR_EXEMPT,
+} from '../../config/devices.js';
+import { ok, type Refusal, refusal } from '../../control/response.js';
+import { NO_CONTENT, route } from '../../control/route.js';
+import { DEFAULT_TENANT } from '../../plugin/plugin.js';
+import { RecordsError } from '../../records/records.js';
+import type { Rule } from '../devices/rules.js';
+import type { OverdueRules } from './feature.js';
+import { OVERDUE_RULE, ruleId } from './record.js';
+
+/** One tenant cannot use up the capacity of the others. */
+const TENANT_RULES_MAX = 500;
+
+const ruleRow = model('OverdueRule', {
+  tenant: z.string(),
+  prefix: z.string(),
+  periodSeconds: z.int().optional().describe('The longest time that a device may go without publishing.'),
+  exempt: z.boolean(),
+  source: z.enum(['file', 'api']),
+  overdue: z.int().describe('The devices that were reported as overdue, and have not returned.'),
+});
+
+export type RuleRow = Data<typeof ruleRow>;
+
+function rowsOf(rules: OverdueRules): RuleRow[] {
+  return Array.from(rules.counts(), ([{ tenant, prefix, periodSeconds, source }, overdue]) => ({
+    tenant,
+    prefix,
+    periodSeconds,
+    exempt: periodSeconds === undefined,
+    source,
+    overdue,
+  }));
+}
+
+function rowOf(rules: OverdueRules, { tenant, prefix }: Rule): RuleRow | undefined {
+  return rowsOf(rules).find(row => row.tenant === tenant && row.prefix === prefix);
+}
+
+function inFile(): Refusal {
+  return refusal(409, 'the configuration file has this rule; change devices.rules there, and reload');
+}
+
+function assertRoom({ stored }: OverdueRules, tenant: string): void {
+  const own = [...stored.values()].filter(rule => rule.tenant === tenant);
+  if (stored.size < OVERDUE_RULES_MAX && own.length < TENANT_RULES_MAX) return;
+  throw new RecordsError(
+    'invalid',
+    `a tenant has at most ${TENANT_RULES_MAX} rules, and a cluster ${OVERDUE_RULES_MAX}; delete some first`,
+  );
+}
+
+export function overdueRoutes(rules: OverdueRules) {
+  const common = { path: '/api/v1/overdue-rules', scope: 'tenant' } as const;
+  return [
+    route({
+      ...common,
+      method: 'GET',
+      summary: 'List the rules that say when a device is overdue',
+      role: 'viewer',
+      response: z.object({ items: z.array(ruleRow) }),
+      handle: ({ tenant }) =>
+        ok({ items: rowsOf(rules).filter(row => (tenant ?? row.tenant) === row.tenant) }),
+    }),
+    route({
+      ...common,
+      method: 'PUT',
+      summary: 'Set the period of the devices with a prefix, or exempt them',
+      role: 'administrator',
+      body: z.strictObject(overdueRuleKeys),
+      response: ruleRow,
+      async handle({ body, tenant = DEFAULT_TENANT }) {
+        const rule = { ...body, tenant };
+        if (!hasPeriodOrIsExempt(rule)) return refusal(400, `the rule ${PERIOD_OR_EXEMPT}`);
+        if (rowOf(rules, rule)?.source === 'file') return inFile();
+        await rules.records.update(OVERDUE_RULE, ruleId(rule), present => {
+          if (present === undefined) assertRoom(rules, tenant);
+          return rule;
+        });
+        const overdue = rowOf(rules, rule)?.overdue ?? 0;
+        return ok({ ...rule, exempt: rule.exempt === true, source: 'api', overdue } as const);
+      },
+    }),
+    route({
+      ...common,
+      method: 'DELETE',
+      summary: 'Delete the rule for a prefix',
+      role: 'administrator',
+      query: z.object({ prefix: overdueRuleKeys.prefix }),
+      async handle({ query: { prefix }, tenant = DEFAULT_TENANT }) {
+        const previous = await rules.records.update(
+          OVERDUE_RULE,
+          ruleId({ tenant, prefix }),
+          () => undefined,
+        );
+        if (previous !== undefined) return NO_CONTENT;
+        if (rowOf(rules, { tenant, prefix })?.source === 'file') return inFile();
+        return refusal(404, `tenant ${quote(tenant)} has no rule for the prefix ${quote(prefix)}`);
+      },
+    }),
+  ];
+}

@@ -102,17 +102,31 @@ export async function writeParquet(
   }
 }
 
-function* rowGroupsOf(view: RecordView, starts: readonly number[]): Generator<number[]> {
-  // Texts in Latin-1 sort like their bytes, which is the order of Parquet's statistics.
-  const byTopic = new Map<string, number[]>();
-  for (const start of starts) {
+/** Sorts by topic with a counting sort, which compares each distinct topic instead of each row. */
+function sortByTopic(view: RecordView, starts: readonly number[]): number[] {
+  const byId = starts.toSorted(view.compare);
+  const counts = new Map<string, { next: number }>();
+  const countOfRow = byId.map(start => {
+    // Texts in Latin-1 sort like their bytes, which is the order of Parquet's statistics.
     const topic = view.bytes.toString('latin1', view.read(start).topicStart, view.clientStart);
-    const earlier = byTopic.get(topic);
-    if (earlier === undefined) byTopic.set(topic, [start]);
-    else earlier.push(start);
+    let count = counts.get(topic);
+    if (count === undefined) counts.set(topic, (count = { next: 0 }));
+    count.next++;
+    return count;
+  });
+  let position = 0;
+  for (const topic of [...counts.keys()].sort()) {
+    const count = counts.get(topic)!;
+    position += count.next;
+    count.next = position - count.next;
   }
-  const sorted = [...byTopic.keys()].sort().flatMap(topic => byTopic.get(topic)!.sort(view.compare));
-  byTopic.clear();
+  const sorted = byId.slice();
+  for (let row = 0; row < byId.length; row++) sorted[countOfRow[row]!.next++] = byId[row]!;
+  return sorted;
+}
+
+function* rowGroupsOf(view: RecordView, starts: readonly number[]): Generator<number[]> {
+  const sorted = sortByTopic(view, starts);
   for (let from = 0, to = 0; from < sorted.length; from = to) {
     const last = Math.min(sorted.length, from + GROUP_ROWS_MAX);
     for (let bytes = 0; to < last && bytes < GROUP_BYTES; to++)
@@ -124,25 +138,64 @@ function* rowGroupsOf(view: RecordView, starts: readonly number[]): Generator<nu
 function columnsOf(tenant: string, view: RecordView, starts: readonly number[]): ColumnSource[] {
   const { buffer, byteOffset } = view.bytes;
   const part = (start: number, end: number) => new Uint8Array(buffer, byteOffset + start, end - start);
-  const partOrNull = (start: number, end: number) => (start === end ? null : part(start, end));
-  const column = <Value>(read: () => Value): Value[] => starts.map(start => view.read(start) && read());
-  const propertiesJson = () =>
-    view.propertiesStart === view.payloadStart
-      ? NO_PROPERTIES
-      : JSON.stringify(propertiesOf(view.bytes.subarray(view.propertiesStart, view.payloadStart)));
+  const [topics, clients, users] = [new TextColumn(view), new TextColumn(view), new TextColumn(view)];
+  const [ids, payloads]: [Uint8Array[], Uint8Array[]] = [[], []];
+  const [timestamps, qos, retain, properties]: [bigint[], number[], boolean[], string[]] = [[], [], [], []];
+  for (const start of starts) {
+    const { topicStart, clientStart, userStart, propertiesStart, payloadStart, end } = view.read(start);
+    ids.push(part(start, start + ID_BYTES));
+    topics.add(topicStart, clientStart);
+    clients.add(clientStart, userStart);
+    users.add(userStart, propertiesStart);
+    timestamps.push(BigInt(view.timestamp));
+    qos.push(view.qos);
+    retain.push(view.retain);
+    const block =
+      propertiesStart === payloadStart ? null : view.bytes.subarray(propertiesStart, payloadStart);
+    properties.push(block === null ? NO_PROPERTIES : JSON.stringify(propertiesOf(block)));
+    payloads.push(part(payloadStart, end));
+  }
   const columns: ColumnSource[] = [
-    { name: 'id', data: column(() => part(view.start, view.start + ID_BYTES)), encoding: 'PLAIN' },
+    { name: 'id', data: ids, encoding: 'PLAIN' },
     { name: 'tenant', data: starts.map(() => tenant), encoding: 'RLE_DICTIONARY' },
-    { name: 'topic', data: column(() => part(view.topicStart, view.clientStart)), statistics: true },
-    { name: 'clientid', data: column(() => partOrNull(view.clientStart, view.userStart)), bloomFilter: true },
-    { name: 'username', data: column(() => partOrNull(view.userStart, view.propertiesStart)) },
-    { name: 'timestamp', data: column(() => BigInt(view.timestamp)), encoding: 'PLAIN', statistics: true },
-    { name: 'qos', data: column(() => view.qos), encoding: 'RLE_DICTIONARY' },
-    { name: 'retain', data: column(() => view.retain) },
-    { name: 'properties', data: column(propertiesJson), encoding: 'RLE_DICTIONARY' },
-    { name: 'payload', data: column(() => part(view.payloadStart, view.end)), encoding: 'PLAIN' },
+    { name: 'topic', data: topics.data, encoding: topics.encoding, statistics: true },
+    { name: 'clientid', data: clients.data, encoding: clients.encoding, bloomFilter: true },
+    { name: 'username', data: users.data },
+    { name: 'timestamp', data: timestamps, encoding: 'PLAIN', statistics: true },
+    { name: 'qos', data: qos, encoding: 'RLE_DICTIONARY' },
+    { name: 'retain', data: retain },
+    { name: 'properties', data: properties, encoding: 'RLE_DICTIONARY' },
+    { name: 'payload', data: payloads, encoding: 'PLAIN' },
   ];
   return columns.map(source => ({ ...source, offsetIndex: false }));
+}
+
+/** Collects the values of a column of names, in which an empty name is null. Adjacent equal names share one view. */
+class TextColumn {
+  readonly data: (Uint8Array | null)[] = [];
+  private readonly bytes: Buffer;
+  private last: Uint8Array = NO_BYTES;
+  private runs = 0;
+
+  constructor({ bytes }: RecordView) {
+    this.bytes = bytes;
+  }
+
+  /** Saves the library the search for a dictionary if few names repeat. */
+  get encoding(): 'RLE_DICTIONARY' | 'PLAIN' {
+    return this.runs > 0 && this.runs * 4 < this.data.length ? 'RLE_DICTIONARY' : 'PLAIN';
+  }
+
+  add(start: number, end: number): void {
+    const { bytes, last } = this;
+    let at = end - start - 1;
+    if (last.length === end - start) while (at >= 0 && last[at] === bytes[start + at]) at--;
+    if (at >= 0) {
+      this.last = new Uint8Array(bytes.buffer, bytes.byteOffset + start, end - start);
+      this.runs++;
+    }
+    this.data.push(start === end ? null : this.last);
+  }
 }
 
 /** The conditions by which a reader selects rows. */

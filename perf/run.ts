@@ -23,6 +23,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { SingleBar } from 'cli-progress';
 import { Command, Option } from 'commander';
+import { measureArchive } from './archive/archive.js';
 import { measureBacklog } from './backlog.js';
 import { measureClients } from './clients.js';
 import { measureCluster } from './cluster.js';
@@ -223,6 +224,7 @@ const topics: Readonly<Record<string, (args: readonly string[]) => Promise<void>
   offline: measureOffline,
   retained: measureRetained,
   backlog: measureBacklog,
+  archive: measureArchive,
   large: measureLarge,
   volumes: measureVolumes,
   wear: measureWear,

@@ -18,6 +18,10 @@ const CHECKS_PER_PERIOD = 10;
 const INTERVAL_MS_MAX = 10_000;
 /** A large fleet is checked less often, so that the checks take about 1 % of a core (`npm run perf -- clients`). */
 const INTERVAL_MS_PER_DEVICE = 0.3;
+/** A starting node counts as the latest candidate, so that the others wait for it if it has the newest copy. */
+const STARTING = Number.MAX_SAFE_INTEGER;
+/** A node that is slow to answer may be checking, so the others omit this many checks before they go on without it. */
+const OMITTED_CHECKS_MAX = 2;
 
 export function checkIntervalMs(shortestPeriodSeconds: number, devices: number): number {
   const wantedMs = Math.min(INTERVAL_MS_MAX, (shortestPeriodSeconds * 1000) / CHECKS_PER_PERIOD);
@@ -40,7 +44,8 @@ export class Watch {
   private readonly devices: Devices;
   private readonly output: EventOutput;
   private readonly service;
-  private candidateSinceMs: number | undefined;
+  private candidateSinceMs: number | undefined = STARTING;
+  private omittedChecks = 0;
   private checkedAtMs = 0;
   private checkedDevices = 0;
   private isChecking = false;
@@ -69,8 +74,8 @@ export class Watch {
   }
 
   setCandidate(isCandidate: boolean): void {
-    if (isCandidate) this.candidateSinceMs ??= this.devices.records.options.nowMs();
-    else this.candidateSinceMs = undefined;
+    const nowMs = this.devices.records.options.nowMs();
+    this.candidateSinceMs = isCandidate ? Math.min(this.candidateSinceMs ?? nowMs, nowMs) : undefined;
   }
 
   /** Checks the devices if that is due, and if it is this node's task. */
@@ -81,7 +86,9 @@ export class Watch {
     this.checkedAtMs = nowMs;
     this.isChecking = true;
     try {
-      const { responses } = await this.service.state.requestAll({});
+      const { responses, silent } = await this.service.state.requestAll({});
+      if (!silent.some(({ failure }) => failure.kind === 'deadline')) this.omittedChecks = 0;
+      else if (this.omittedChecks++ < OMITTED_CHECKS_MAX) return;
       if (checkerOf(responses)?.isSelf) await this.check(responses);
     } finally {
       this.isChecking = false;

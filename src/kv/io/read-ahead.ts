@@ -16,6 +16,8 @@ const BYTES_PER_ENTRY = 1024;
 const FAULTS_MIN = 2; // @tiny 0 2
 /** Reading ahead ends when it has taken this much more time than it has waited for the disk. */
 const OVERHEAD_MS_MAX = 50;
+/** A search of the tree that takes longer than this has waited for a CPU. */
+const SEARCH_MS_MAX = 1;
 /** No disk answers faster than this. */
 const DISK_READ_MS_MIN = 0.03;
 /** A scan's window doubles while it takes less than this time, and is halved otherwise. */
@@ -152,7 +154,7 @@ export class ReadAhead {
     }
     const waitedMs = this.waitedMs - waitedBeforeMs;
     if (!isSnapshot) this.clientsWaitedMs += waitedMs;
-    const workedMs = performance.now() - beganMs - waitedMs;
+    const workedMs = Math.min(SEARCH_MS_MAX, performance.now() - beganMs - waitedMs);
     this.overheadMs = Math.max(0, this.overheadMs + workedMs - waitedMs);
     if (this.overheadMs < OVERHEAD_MS_MAX) return;
     this.isActive = false;
@@ -178,8 +180,11 @@ export class ReadAhead {
     const nowMs = performance.now();
     if (this.earnedAtMs > nowMs + REFILLS_AT_ONCE * REFILL_MS) return;
     this.cachedPieces.add(piece);
-    if (this.readFile((this.piece ??= Buffer.allocUnsafeSlow(READ_BYTES_MAX)), piece * READ_BYTES_MAX))
-      this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + (REFILL_MS * READ_BYTES_MAX) / this.fileBytes;
+    if (!this.readFile((this.piece ??= Buffer.allocUnsafeSlow(READ_BYTES_MAX)), piece * READ_BYTES_MAX))
+      return;
+    this.earnedAtMs = Math.max(this.earnedAtMs, nowMs) + (REFILL_MS * READ_BYTES_MAX) / this.fileBytes;
+    // The piece has spared up to 64 page faults, which pays for all searches so far.
+    this.overheadMs = 0;
   }
 
   /** Returns true if the read has waited for the disk. */

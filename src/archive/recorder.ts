@@ -18,7 +18,7 @@ const SPARE_BUFFERS_MAX = 2;
 export interface Loss {
   readonly tenant: string;
   readonly reason: GapReason;
-  readonly fromMs: number;
+  fromMs: number;
   toMs: number;
   messages: number;
 }
@@ -151,6 +151,7 @@ export class Recorder implements MessageRecorder {
     let loss = this.losses.get(key);
     if (loss === undefined)
       this.losses.set(key, (loss = { tenant, reason, fromMs: nowMs, toMs: 0, messages: 0 }));
+    loss.fromMs = Math.min(loss.fromMs, nowMs);
     loss.toMs = Math.max(loss.toMs, nowMs + 1);
     loss.messages++;
   }

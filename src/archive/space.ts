@@ -6,6 +6,8 @@
  * growing.
  */
 
+import { LOG_BYTES_MAX } from './archive.js';
+
 const MIB = 2 ** 20;
 /** With less free space, a store gives up its redo log and becomes slow. */
 const SHARED_FLOOR_BYTES = 384 * MIB;
@@ -26,6 +28,11 @@ export interface DiskUse {
  * no tenant displaces another. With `full`, nothing is recorded, and on a shared disk the largest tenant loses its oldest files.
  */
 export type Space = 'plenty' | 'tight' | 'full';
+
+/** A small disk gets small logs, so that those which wait for their conversion fit into its margin too. */
+export function logBytesMaxOn(totalBytes: number): number {
+  return Math.min(LOG_BYTES_MAX, totalBytes / 128 || LOG_BYTES_MAX);
+}
 
 export function judgeSpace({ freeBytes, totalBytes, archiveBytes, isShared }: DiskUse): Space {
   const floorBytes = isShared

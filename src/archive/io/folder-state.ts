@@ -13,15 +13,24 @@ export interface FolderState extends Coverage {
   readonly createdAtMs: number;
   /** The last settings, which keep applying to the files when the tenant is no longer configured. */
   readonly settings: ArchiveSettings;
+  /** The folder has at least this many Parquet files, unless another program has removed some. */
+  readonly parquetFiles: number;
 }
 
 /** Returns undefined if the folder has no valid state. */
 export function readState(folder: string): FolderState | undefined {
   try {
     const state = JSON.parse(readFileSync(join(folder, STATE_FILE), 'utf8')) as FolderState;
-    const { format, tenant, createdAtMs, deletedUntilMs, settings, periods, gaps } = state;
+    const { format, tenant, createdAtMs, deletedUntilMs, parquetFiles, settings, periods, gaps } = state;
     const times = [...periods.map(one => one.fromMs), ...gaps.flatMap(one => [one.fromMs, one.toMs])];
-    const numbers = [createdAtMs, deletedUntilMs, settings.keepDays, settings.bytesMax, ...times];
+    const numbers = [
+      createdAtMs,
+      deletedUntilMs,
+      parquetFiles,
+      settings.keepDays,
+      settings.bytesMax,
+      ...times,
+    ];
     const texts = [tenant, ...[settings, ...periods].flatMap(({ filters }) => [...filters])];
     const isValid =
       format === 1 && numbers.every(Number.isFinite) && texts.every(one => typeof one === 'string');

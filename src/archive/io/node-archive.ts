@@ -9,11 +9,17 @@ import { type FolderStatus, type Gap, LOG_BYTES_MAX, type TenantPlan } from '../
 import { type Coverage, type Peer, updatePeers } from '../gaps.js';
 import { RecordView } from '../record.js';
 import { BATCH_BYTES, type Batch, type Receipt } from '../recorder.js';
-import { judgeSpace, type Space } from '../space.js';
+import { judgeSpace, logBytesMaxOn, type Space } from '../space.js';
 import { folderNameOf } from './file-names.js';
 import { type FolderState, readState } from './folder-state.js';
-import { readPeers, readWatermark, removeNodeFiles, writePeers, writeWatermark } from './node-files.js';
-import { blockOfRecords } from './tenant-files.js';
+import {
+  readPeers,
+  readWatermark,
+  removeNodeFiles,
+  type Watermark,
+  writePeers,
+  writeWatermark,
+} from './node-files.js';
 import { type FolderContext, TenantFolder } from './tenant-folder.js';
 
 /** The logs are flushed this often. With the delay of a batch, a power cut loses well under ten seconds. */
@@ -23,17 +29,17 @@ const IDLE_WATERMARK_MS = 60_000;
 /** A thread whose messages are this late counts as a gap until they arrive. */
 const LATE_MS = 10_000;
 const CLOCK_STEP_MS = 2000;
-/** The node's own record of a shutdown is at most this much later than the archive's. */
-const SHUTDOWN_MS = 60_000;
 /** A shutdown begins no conversion after this time. The next start converts the remaining logs. */
 const CLOSING_MS = 1000;
 const DAY_MS = 86_400_000;
+/** The settings of a folder whose own are lost. */
+const UNLIMITED = { filters: [], keepDays: 3650, bytesMax: Number.MAX_SAFE_INTEGER };
 
-export interface NodeArchiveOptions extends FolderContext {
+export interface NodeArchiveOptions extends Omit<FolderContext, 'logBytesMax'> {
   readonly dir: string;
   /** The directory of the stores, if they use a disk. */
   readonly storeDir: string | undefined;
-  /** The cluster time at which the node was last known to run, before its present process. */
+  /** The latest cluster time at which the node is known to have served clients before this object existed, or 0. */
   readonly previousRunAtMs: number;
 }
 
@@ -48,6 +54,9 @@ export class NodeArchive {
   readonly folders = new Map<string, TenantFolder>();
   peers: readonly Peer[];
   private readonly options: NodeArchiveOptions;
+  private readonly context: FolderContext;
+  /** The names in the directory that have no valid state. */
+  private readonly strays = new Set<string>();
   /** The buffer for the file that is being converted. */
   private readonly view = new RecordView(Buffer.allocUnsafeSlow(LOG_BYTES_MAX));
   /** The port of each mqtt thread, with the date up to which it has handed over its messages. */
@@ -71,38 +80,40 @@ export class NodeArchive {
     this.dateAheadMs = options.dateMs() - performance.now();
     makeDirectoryDurably(dir);
     this.isShared = storeDir !== undefined && statSync(storeDir).dev === statSync(dir).dev;
+    this.context = { ...options, logBytesMax: logBytesMaxOn(this.disk?.totalBytes ?? 0) };
     this.peers = readPeers(dir);
     this.savedPeers = JSON.stringify(this.peers);
-    const gap = this.gapSincePreviousRun();
+    const previous = readWatermark(dir);
+    const gap = this.gapSince(previous);
     for (const name of readdirSync(dir)) {
       const state = readState(join(dir, name));
+      if (state === undefined) this.strays.add(name);
       if (state === undefined || folderNameOf(state.tenant) !== name) continue;
       const folder = this.openFolder(state, true);
-      if (gap !== undefined && folder.isRecording) folder.addGap(gap);
+      if (gap !== undefined) folder.addGap(gap);
       folder.recover(this.view, gap?.reason === 'crash');
     }
     // From here on, a crash must not look like the previous shutdown.
-    const previous = readWatermark(dir);
-    if (previous?.stoppedAtMs) this.saveWatermark(previous.untilMs, 0);
-    if ([...this.folders.values()].every(folder => folder.flush())) this.saveWatermark(options.dateMs(), 0);
+    // The date stays, because the mqtt threads may already have messages.
+    if (previous !== undefined || this.folders.size === 0)
+      this.saveWatermark(previous?.untilMs ?? options.dateMs(), 0);
   }
 
-  private gapSincePreviousRun(): Gap | undefined {
-    const { dir, previousRunAtMs, dateMs } = this.options;
-    const { untilMs = 0, stoppedAtMs = 0 } = readWatermark(dir) ?? {};
+  private gapSince(previous: Watermark | undefined): Gap | undefined {
+    const { previousRunAtMs, dateMs } = this.options;
+    const { untilMs = 0, stoppedAtMs = 0 } = previous ?? {};
     const nowMs = dateMs();
-    const range = {
-      fromMs: Math.min(untilMs, nowMs),
-      toMs: Math.max(untilMs + LATE_MS * +(untilMs > nowMs), nowMs) + 1,
-    };
+    // If the clock has been set back, the lost messages have later dates than the present.
+    const lastMs = untilMs > nowMs ? untilMs + IDLE_WATERMARK_MS + LATE_MS : nowMs;
+    const range = { fromMs: Math.min(untilMs, nowMs), toMs: lastMs + 1 };
     if (stoppedAtMs === 0) return { ...range, reason: 'crash' };
     // The node has run without this directory, for example as an older release.
-    return previousRunAtMs > stoppedAtMs + SHUTDOWN_MS ? { ...range, reason: 'not-recording' } : undefined;
+    return previousRunAtMs > stoppedAtMs ? { ...range, reason: 'not-recording' } : undefined;
   }
 
   private openFolder(state: FolderState, isSaved: boolean): TenantFolder {
     const path = join(this.options.dir, folderNameOf(state.tenant));
-    const folder = new TenantFolder(path, state, isSaved, this.options);
+    const folder = new TenantFolder(path, state, isSaved, this.context);
     this.folders.set(state.tenant, folder);
     return folder;
   }
@@ -136,12 +147,13 @@ export class NodeArchive {
     return Math.min(this.options.dateMs(), ...this.sources.values());
   }
 
-  configure(plans: readonly TenantPlan[]): void {
+  /** `atMs` is the cluster time at which the mqtt threads were given the filters of these plans. */
+  configure(plans: readonly TenantPlan[], atMs = this.options.nowMs()): void {
     this.plans = new Map(plans.map(plan => [plan.tenant, plan]));
     this.applyPlans();
     for (const [tenant, folder] of this.folders) {
       const plan = this.plans.get(tenant);
-      if (folder === this.folderOf(tenant)) folder.configure(plan?.settings, plan?.deletion);
+      if (folder === this.folderOf(tenant)) folder.configure(plan?.settings, plan?.deletion, atMs);
     }
     this.maintain();
   }
@@ -152,15 +164,24 @@ export class NodeArchive {
       const present = this.folders.get(tenant);
       if (present !== undefined && present !== this.folderOf(tenant) && present.erase())
         this.folders.delete(tenant);
-      if (this.folders.has(tenant) || !settings?.filters.length) continue;
-      const createdAtMs = Math.max(this.options.nowMs(), erasedAtMs + 1);
-      const state = { tenant, createdAtMs, settings, periods: [], gaps: [], deletedUntilMs: 0 };
+      if (this.folders.has(tenant)) continue;
+      // A folder whose state is damaged still has files, which must expire or be deleted.
+      const isStray = this.strays.size > 0 && this.strays.delete(folderNameOf(tenant));
+      if (!isStray && !settings?.filters.length) continue;
+      const nowMs = this.options.nowMs();
+      const empty = { periods: [], gaps: [], deletedUntilMs: 0, parquetFiles: 0 };
+      const state = {
+        tenant,
+        createdAtMs: Math.max(nowMs, erasedAtMs + 1),
+        settings: settings ?? UNLIMITED,
+        ...empty,
+      };
       const folder = this.openFolder({ format: 1, ...state }, false);
-      // A folder whose state is damaged still has files.
+      if (erasedAtMs > 0) folder.acceptsFromMs = Math.min(erasedAtMs + 1, nowMs);
       folder.recover(this.view, false);
-      if (folder.files.all.some(({ serial }) => serial <= erasedAtMs))
-        for (const file of folder.files.all.toReversed()) folder.files.remove(file);
-      folder.configure(settings, deletion);
+      if (folder.files.all.some(({ serial }) => serial <= erasedAtMs)) folder.files.removeAll();
+      // Batches that have arrived before the folder existed were discarded.
+      folder.configure(settings, deletion, nowMs);
     }
   }
 
@@ -180,7 +201,7 @@ export class NodeArchive {
   }
 
   private addGap(gap: Gap): void {
-    for (const folder of this.folders.values()) if (folder.isRecording) folder.addGap(gap);
+    for (const folder of this.folders.values()) folder.addGap(gap);
   }
 
   private receive(port: MessagePort, { buffer, tenants, ends, losses, untilMs, isLast }: Batch): void {
@@ -192,10 +213,7 @@ export class NodeArchive {
     }
     const space = parts.size === 0 ? 'plenty' : this.makeRoom();
     for (const [tenant, runs] of parts)
-      this.folderOf(tenant)?.append(
-        blockOfRecords(runs.length === 1 ? runs[0]! : Buffer.concat(runs)),
-        space,
-      );
+      this.folderOf(tenant)?.append(runs.length === 1 ? runs[0]! : Buffer.concat(runs), space);
     for (const { tenant, messages, ...gap } of losses) this.folderOf(tenant)?.lose(gap, messages);
     this.hasNewMessages ||= parts.size > 0;
     if (isLast) this.sources.delete(port);
@@ -228,14 +246,9 @@ export class NodeArchive {
 
   /** Deletes files while the stores need their space, and returns how much space there is then. */
   private makeRoom(): Space {
-    const { isShared, options } = this;
-    let disk: ReturnType<typeof spaceOf>;
-    try {
-      disk = spaceOf(options.dir, statfsSync(options.dir));
-    } catch {
-      // The next write reports what is wrong with the directory.
-      return 'tight';
-    }
+    const { isShared, disk } = this;
+    // The next write reports what is wrong with the directory.
+    if (disk === undefined) return 'tight';
     // Some file systems report freed space only later.
     const availableBytes = disk.freeBytes + this.bytes;
     for (;;) {
@@ -244,6 +257,15 @@ export class NodeArchive {
       if (space !== 'full' || !isShared) return space;
       const [largest] = [...this.folders.values()].sort((one, other) => other.files.bytes - one.files.bytes);
       if (!largest?.giveWay()) return space;
+    }
+  }
+
+  private get disk(): ReturnType<typeof spaceOf> | undefined {
+    const { dir } = this.options;
+    try {
+      return spaceOf(dir, statfsSync(dir));
+    } catch {
+      return undefined;
     }
   }
 
@@ -274,12 +296,13 @@ export class NodeArchive {
       if (wasBusy) await nextTurn();
     }
     const isDue = hasNewMessages || performance.now() - this.watermarkAtMs >= IDLE_WATERMARK_MS;
-    if (isDurable && isDue) this.saveWatermark(receivedUntilMs, 0);
-    return isDurable;
+    if (!isDurable || !isDue) return isDurable;
+    this.watermarkAtMs = performance.now();
+    this.saveWatermark(receivedUntilMs, 0);
+    return true;
   }
 
   private saveWatermark(untilMs: number, stoppedAtMs: number): void {
-    this.watermarkAtMs = performance.now();
     try {
       writeWatermark(this.options.dir, { untilMs, stoppedAtMs });
     } catch {
@@ -331,5 +354,6 @@ export class NodeArchive {
     for (const { files } of folders.values()) files.open = undefined;
     await this.converting;
     await this.convertAll();
+    for (const folder of folders.values()) folder.flush();
   }
 }

@@ -39,8 +39,8 @@ export class ArchiveTasks {
     });
   }
 
-  configure(plans: readonly TenantPlan[]): void {
-    this.archive.configure(plans);
+  configure({ plans, atMs }: { readonly plans: readonly TenantPlan[]; readonly atMs: number }): void {
+    this.archive.configure(plans, atMs);
   }
 
   attach(port: MessagePort): void {

@@ -33,6 +33,15 @@ export function blockOfRecords(records: Buffer): Block {
   return { records, fromMs, toMs, messages };
 }
 
+/** Returns the records whose timestamps are at least `fromMs`. */
+export function recordsFrom(records: Buffer, fromMs: number): Buffer {
+  const view = new RecordView(records);
+  const kept: Buffer[] = [];
+  while (view.end < records.length)
+    if (view.read(view.end).timestamp >= fromMs) kept.push(records.subarray(view.start, view.end));
+  return Buffer.concat(kept);
+}
+
 /** The logs and Parquet files in the folder of one tenant. Its methods throw the errors of the file system. */
 export class TenantFiles {
   readonly folder: string;
@@ -56,6 +65,10 @@ export class TenantFiles {
     let bytes = 0;
     for (const log of this.logs) bytes += log.bytes;
     return bytes;
+  }
+
+  get parquetFiles(): number {
+    return this.all.length - this.logs.size;
   }
 
   /** Lists the folder, and tidies up after a crash. Calls `onTorn` with the intact part of each log that is not whole. */
@@ -92,10 +105,15 @@ export class TenantFiles {
   private scanLog(log: ArchiveFile, view: RecordView): boolean {
     const { bytes } = log;
     log.firstMs = Number.POSITIVE_INFINITY;
-    log.bytes = readLog(this.pathOf(log), bytes, view, () => {
-      log.firstMs = Math.min(log.firstMs, view.timestamp);
-      log.lastMs = Math.max(log.lastMs, view.timestamp);
-    });
+    try {
+      log.bytes = readLog(this.pathOf(log), bytes, view, () => {
+        log.firstMs = Math.min(log.firstMs, view.timestamp);
+        log.lastMs = Math.max(log.lastMs, view.timestamp);
+      });
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      log.bytes = 0;
+    }
     return log.bytes === bytes && bytes > 0;
   }
 
@@ -199,8 +217,7 @@ export class TenantFiles {
     try {
       return this.load(file, ALL_ROWS, view);
     } catch (error) {
-      // A later attempt may be able to read the file.
-      if (Object.hasOwn(error as object, 'syscall') && !isSystemError(error, 'ENOENT')) throw error;
+      if (!isDamage(error)) throw error;
       return { starts: [], isWhole: false };
     }
   }
@@ -209,6 +226,12 @@ export class TenantFiles {
     rmSync(this.pathOf(file), { force: true });
     this.all.splice(this.all.indexOf(file), 1);
     this.forget(file);
+  }
+
+  /** Also removes the output of a conversion that is under way. */
+  removeAll(): void {
+    for (const file of this.all.toReversed()) this.remove(file);
+    rmSync(join(this.folder, UNFINISHED), { force: true });
   }
 
   private add(file: ArchiveFile): void {
@@ -227,6 +250,11 @@ export class TenantFiles {
   pathOf(file: ArchiveFile): string {
     return join(this.folder, fileNameOf(file));
   }
+}
+
+/** Returns false if a later attempt may be able to read the file, for example when descriptors are free again. */
+function isDamage(error: unknown): boolean {
+  return !Object.hasOwn(error as object, 'syscall') || isSystemError(error, 'ENOENT', 'EIO');
 }
 
 function isWanted(

@@ -2,26 +2,18 @@ import { rmdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { makeDirectoryDurably } from '../../base/io/durable-file.js';
 import { isOutOfSpace, isSystemError } from '../../kv/io/disk.js';
-import {
-  type ArchiveSettings,
-  type Deletion,
-  type FolderStatus,
-  type Gap,
-  type GapReason,
-  LOG_BYTES_MAX,
-  type TimeRange,
-} from '../archive.js';
+import type { ArchiveSettings, Deletion, FolderStatus, Gap, GapReason, TimeRange } from '../archive.js';
 import { withGap } from '../gaps.js';
 import type { RecordView } from '../record.js';
 import type { Space } from '../space.js';
 import { gapText } from '../words.js';
 import type { ArchiveFile } from './file-names.js';
 import { type FolderState, STATE_FILE, writeState } from './folder-state.js';
-import { type Block, TenantFiles } from './tenant-files.js';
+import { blockOfRecords, recordsFrom, TenantFiles } from './tenant-files.js';
 
 const DAY_MS = 86_400_000;
-/** While the logs of a tenant have this size, its new messages are dropped. */
-const BACKLOG_BYTES_MAX = 8 * LOG_BYTES_MAX;
+/** While the logs of a tenant have the size of this many full ones, its new messages are dropped. */
+const BACKLOG_LOGS_MAX = 8;
 const PERIODS_MAX = 64;
 /** The status names a problem for this long after its last occurrence. */
 const PROBLEM_MS = 60_000;
@@ -33,6 +25,8 @@ const DISORDER_MS = 10_000;
 export interface FolderContext {
   /** The age at which a log is converted. */
   readonly logAgeMs: number;
+  /** The size at which a log is converted. */
+  readonly logBytesMax: number;
   /** Returns cluster time. */
   nowMs(): number;
   dateMs(): number;
@@ -43,11 +37,15 @@ export interface FolderContext {
 export class TenantFolder {
   readonly files: TenantFiles;
   state: FolderState;
+  /** Messages from before this cluster time belong to a deleted tenant with the same name. */
+  acceptsFromMs: number | undefined;
   private readonly context: FolderContext;
   private savedState: FolderState | undefined;
   /** The size of the Parquet files when the disk became tight. */
   private frozenBytes: number | undefined;
   private problem: { readonly text: string; readonly untilMs: number } | undefined;
+  /** The `atMs` of the last deletion that has been applied. */
+  private deletedAtMs: number | undefined;
   private convertsFromMs = 0;
   private recordedMessages = 0;
   private droppedMessages = 0;
@@ -85,38 +83,61 @@ export class TenantFolder {
       const fromMs = (bytes > 0 ? lastMs : serial + aheadMs) - DISORDER_MS;
       this.addGap({ fromMs, toMs, reason: hasCrashed ? 'crash' : 'damaged' });
     };
-    if (!this.attempt('read its folder', () => this.files.recover(view, onTorn)))
+    const isRead = this.attempt('read its folder', () => this.files.recover(view, onTorn));
+    if (!isRead || this.files.parquetFiles < this.state.parquetFiles)
       this.addGap({ fromMs: 0, toMs, reason: 'damaged' });
     this.save();
   }
 
-  /** Without settings, the recording ends and the last limits stay. */
-  configure(given: ArchiveSettings | undefined, deletion: Deletion | undefined): void {
-    const { state, files } = this;
+  /** The mqtt threads have had the settings since `atMs`. Without settings, the recording ends and the last limits stay. */
+  configure(given: ArchiveSettings | undefined, deletion: Deletion | undefined, atMs: number): void {
+    const { state } = this;
     const settings = given ?? { ...state.settings, filters: [] };
     const { filters } = settings;
     if (JSON.stringify(settings) !== JSON.stringify(state.settings)) this.state = { ...state, settings };
     if (JSON.stringify(filters) !== JSON.stringify(state.periods.at(-1)?.filters)) {
-      const periods = [...state.periods, { fromMs: this.context.nowMs(), filters }].slice(-PERIODS_MAX);
+      const periods = [...state.periods, { fromMs: atMs, filters }].slice(-PERIODS_MAX);
       this.state = { ...this.state, periods };
     }
-    files.deletion = deletion;
-    if (deletion !== undefined && state.createdAtMs <= deletion.atMs) this.noteDeleted(deletion.beforeMs);
-    if (files.open !== undefined && files.deletedBeforeMs(files.open) > 0) files.open = undefined;
+    this.applyDeletion(deletion);
     this.save();
   }
 
-  append(block: Block, space: Space): void {
-    const { files, state, context } = this;
+  private applyDeletion(deletion: Deletion | undefined): void {
+    const { files } = this;
+    if (deletion === undefined || deletion.atMs === this.deletedAtMs) return;
+    this.deletedAtMs = deletion.atMs;
+    const { beforeMs } = deletion;
+    // Deleted messages may still be on their way from the mqtt threads, and get into a later log.
+    const isNew = beforeMs > this.state.deletedUntilMs && beforeMs <= this.context.dateMs() + 1;
+    const atMs = Math.max(deletion.atMs, isNew ? this.context.nowMs() : 0) + DISORDER_MS;
+    files.deletion = { beforeMs, atMs };
+    if (this.state.createdAtMs <= deletion.atMs || files.withDeletedMessages.length > 0)
+      this.noteDeleted(beforeMs);
+  }
+
+  append(records: Buffer, space: Space): void {
+    const { files, context, acceptsFromMs } = this;
+    const acceptedMs = (acceptsFromMs ?? Number.NEGATIVE_INFINITY) + context.dateMs() - context.nowMs();
+    let block = blockOfRecords(records);
+    if (block.fromMs < acceptedMs) block = blockOfRecords(recordsFrom(records, acceptedMs));
+    if (block.messages === 0) return;
     const drop = (reason: GapReason) =>
       this.lose({ fromMs: block.fromMs, toMs: block.toMs, reason }, block.messages);
     if (space === 'full') return drop('disk');
-    if (files.logBytes >= BACKLOG_BYTES_MAX) return drop('overload');
+    if (files.logBytes >= BACKLOG_LOGS_MAX * context.logBytesMax) return drop('overload');
     // A folder without a state would be taken for a foreign one, and never expire.
     if (this.savedState === undefined && !this.save()) return drop('disk');
-    const append = () => files.append(block, logBytesMaxOf(state.settings), context.nowMs());
+    const append = () => files.append(block, this.logBytesMax, context.nowMs());
     if (this.attempt('write a log file', append)) this.recordedMessages += block.messages;
     else drop('disk');
+    // A flood must not use up the disk's margin between two ticks.
+    if (space === 'tight') this.maintain(space);
+  }
+
+  /** A small archive has small files, so that its size limit deletes only a small part at a time. */
+  private get logBytesMax(): number {
+    return Math.min(this.context.logBytesMax, this.state.settings.bytesMax / 8);
   }
 
   lose(gap: Gap, messages: number): void {
@@ -146,10 +167,9 @@ export class TenantFolder {
     const { files, context } = this;
     const { settings } = this.state;
     const nowMs = context.nowMs();
-    if (files.open !== undefined && (!this.isRecording || nowMs - files.open.serial >= context.logAgeMs))
-      files.open = undefined;
+    if (files.open !== undefined && this.mustClose(files.open, nowMs)) files.open = undefined;
     let bytes = files.bytes - files.logBytes;
-    const logBytesMax = logBytesMaxOf(settings);
+    const { logBytesMax } = this;
     this.frozenBytes = space === 'plenty' ? undefined : (this.frozenBytes ?? Math.max(bytes, logBytesMax));
     const bytesMax = Math.min(settings.bytesMax - logBytesMax, this.frozenBytes ?? settings.bytesMax);
     const removed: ArchiveFile[] = [];
@@ -166,6 +186,13 @@ export class TenantFolder {
     this.delete(files.withDeletedMessages.filter(file => file.lastMs < files.deletedBeforeMs(file)));
   }
 
+  private mustClose(log: ArchiveFile, nowMs: number): boolean {
+    const { files, context } = this;
+    // If the clock were set back, a deletion would apply to the new messages in an old log.
+    const isBeforeDeletion = files.deletedBeforeMs(log) > 0 && nowMs > files.deletion!.atMs;
+    return !this.isRecording || isBeforeDeletion || nowMs - log.serial >= context.logAgeMs;
+  }
+
   /** Deletes the oldest file to make room for other data, and returns whether it could. */
   giveWay(): boolean {
     this.frozenBytes = undefined;
@@ -176,7 +203,7 @@ export class TenantFolder {
   erase(): boolean {
     const { files } = this;
     return this.attempt('delete its folder', () => {
-      for (const file of files.all.toReversed()) files.remove(file);
+      files.removeAll();
       for (const name of [`${STATE_FILE}.new`, STATE_FILE]) rmSync(join(files.folder, name), { force: true });
       try {
         rmdirSync(files.folder);
@@ -213,7 +240,7 @@ export class TenantFolder {
     if (removed.length === 0) return true;
     this.noteDeleted(removed.reduce((untilMs, { lastMs }) => Math.max(untilMs, lastMs + 1), 0));
     // On a full disk, the state can only be saved afterwards.
-    const isSaved = this.save();
+    const isSaved = this.save(this.files.parquetFiles - removed.filter(({ isLog }) => !isLog).length);
     const isDeleted = this.attempt('delete a file', () => {
       for (const file of removed) this.files.remove(file);
     });
@@ -229,7 +256,8 @@ export class TenantFolder {
     this.state = { ...state, deletedUntilMs, gaps: state.gaps.filter(({ toMs }) => toMs > deletedUntilMs) };
   }
 
-  private save(): boolean {
+  private save(parquetFiles = this.files.parquetFiles): boolean {
+    if (parquetFiles !== this.state.parquetFiles) this.state = { ...this.state, parquetFiles };
     const { state, files } = this;
     if (state === this.savedState) return true;
     return this.attempt(`write ${STATE_FILE}`, () => {
@@ -268,9 +296,4 @@ export class TenantFolder {
 
 export function rangeOf({ firstMs, lastMs }: ArchiveFile): TimeRange {
   return { fromMs: firstMs, toMs: lastMs + 1 };
-}
-
-/** A small archive has small files, so that its size limit deletes only a small part at a time. */
-function logBytesMaxOf({ bytesMax }: ArchiveSettings): number {
-  return Math.min(LOG_BYTES_MAX, bytesMax / 8);
 }

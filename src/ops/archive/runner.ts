@@ -73,6 +73,11 @@ export class ArchiveRunner {
     return this.failure?.text;
   }
 
+  /** True if the archive has been in use since the start of the node. */
+  get hasRun(): boolean {
+    return this.runs > 0;
+  }
+
   get isRunning(): boolean {
     return this.run !== undefined;
   }
@@ -93,7 +98,7 @@ export class ArchiveRunner {
         settings?.filters.length ? [[tenant, settings.filters]] : [],
       ),
     );
-    if (this.run !== undefined) this.tell('configure', recorded);
+    if (this.run !== undefined) this.tell('configure', { plans: recorded, atMs: this.context.time.nowMs() });
     this.startIfNeeded();
     if (this.dir !== undefined && (hadFilters || this.filters.size > 0)) this.publish();
   }
@@ -134,9 +139,11 @@ export class ArchiveRunner {
       origin,
       storeDir: config.storage.kind === 'disk' ? config.node.dataDir : undefined,
       logAgeMs: config.archive.fileSeconds * 1000,
-      previousRunAtMs: time.previousRunAtMs,
+      // The node saves its clock until the end of a shutdown, and thus after the archive has stopped.
+      previousRunAtMs:
+        failure === undefined ? time.previousRunAtMs - config.shutdown.timeoutMs : time.nowMs(),
     });
-    this.tell('configure', this.plans);
+    this.tell('configure', { plans: this.plans, atMs: time.nowMs() });
     this.timer ??= everyTick(TICK_MS, () => void this.tick());
     this.publish();
   }

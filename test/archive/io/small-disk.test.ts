@@ -1,0 +1,82 @@
+/** The archive on a small disk of its own, and on one that it shares with the stores. */
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, it } from 'vitest';
+import { lacksSmallDisk, SmallDisk } from '../small-disk.js';
+import { MIB, SECOND_MS, SETTINGS, TENANT, TestNode } from './test-node.js';
+
+const BUSY = 'busy';
+const PLANS = [TENANT, BUSY].map(tenant => ({ tenant, settings: SETTINGS }));
+
+function open(megabytes: number, isShared: boolean) {
+  const disk = new SmallDisk(megabytes);
+  return { disk, node: new TestNode(PLANS, { dir: join(disk.path, 'archive'), isShared }) };
+}
+
+const textsOf = async (node: TestNode, tenant: string) => (await node.read({ tenant })).texts;
+
+describe.skipIf(lacksSmallDisk())('a small disk', () => {
+  it('that is shared loses the oldest files of the largest tenant as other data grows', async () => {
+    const { disk, node } = open(64, true);
+    const small = await node.addFile();
+    const large: string[] = [];
+    for (let count = 0; count < 8; count++) large.push(await node.addFile({ tenant: BUSY, bytes: MIB }));
+    expect(node.archive.status.reclaimableBytes).toBeGreaterThan(8 * MIB);
+    disk.fill(12.5 * MIB);
+    await node.pass();
+    expect([await textsOf(node, TENANT), await textsOf(node, BUSY)]).toEqual([[small], large.slice(4)]);
+    expect(await node.check(BUSY)).toEqual({ faults: [], reasons: ['deleted'] });
+  });
+
+  it.each([true, false])('that is full only stops the recording (shared: %s)', async isShared => {
+    const { disk, node } = open(32, isShared);
+    const before = await node.addFile();
+    const filler = disk.fill(0);
+    node.publish();
+    await node.pass(5 * SECOND_MS);
+    expect(node.archive.status.folders[0]).toMatchObject({
+      droppedMessages: 1,
+      problem: expect.stringContaining('full'),
+    });
+    await node.restart();
+    expect((await node.check()).faults).toEqual([]);
+    rmSync(filler);
+    const after = await node.addFile();
+    await node.restart();
+    expect((await node.check()).faults).toEqual([]);
+    expect(await textsOf(node, TENANT)).toEqual(isShared ? [after] : [before, after]);
+  });
+
+  it('that is full during a conversion keeps the log, and converts it later', async () => {
+    const { disk, node } = open(32, false);
+    const text = node.publish({ bytes: MIB });
+    await node.pass();
+    const filler = disk.fill(MIB / 2);
+    await node.pass(3600 * SECOND_MS);
+    expect(readdirSync(node.folderOf()).sort()).toEqual([expect.stringMatching(/log$/), 'state.json']);
+    rmSync(filler);
+    await node.pass(60 * SECOND_MS);
+    expect([node.files('.log'), await textsOf(node, TENANT)]).toEqual([[], [text]]);
+  });
+
+  it.each([true, false])(
+    "does not let a flood displace another tenant's files (shared: %s)",
+    async isShared => {
+      const { node } = open(32, isShared);
+      const own: string[] = [];
+      for (let count = 0; count < 20; count++) own.push(await node.addFile({ bytes: MIB / 2 }));
+      const kept = await textsOf(node, TENANT);
+      expect(kept).toEqual(own);
+      for (let round = 0; round < 4; round++) {
+        for (let count = 0; count < 50; count++) node.publish({ tenant: BUSY, bytes: MIB / 8 });
+        await node.threads[0]!.handOver();
+        if (round % 2 === 1) await node.pass();
+      }
+      await node.pass();
+      const last = await node.addFile({ tenant: BUSY });
+      expect(await textsOf(node, TENANT)).toEqual(kept);
+      expect(await textsOf(node, BUSY)).toContain(last);
+      expect((await node.check(BUSY)).faults).toEqual([]);
+    },
+  );
+});

@@ -33,6 +33,7 @@ import { PersistentClock } from '../../src/node/process/persistent-clock.js';
 import { decodeStopRecord, encodeStopRecord } from '../../src/node/stop/stop-file.js';
 import { ApiKeys } from '../../src/ops/access/keys.js';
 import { hashOf } from '../../src/ops/access/secrets.js';
+import { ARCHIVE } from '../../src/ops/archive/record.js';
 import { readState } from '../../src/ops/backups/commands.js';
 import { QUEUE } from '../../src/ops/queues/record.js';
 import { RULE_LIST, ruleListId, USER, userId } from '../../src/records/access.js';
@@ -378,6 +379,14 @@ record('a queue', QUEUE, `${TENANT}/orders`, {
   ackTimeoutSeconds: 7,
   inflightMax: 8,
   deadLetterTopic: 'dead/orders',
+});
+
+record("a tenant's archive", ARCHIVE, TENANT, {
+  tenant: TENANT,
+  changedAtMs: 3,
+  settings: { filters: ['plant/#'], keepDays: 4, bytesMax: 50_000_000 },
+  deletion: { beforeMs: 6, atMs: 7 },
+  erasedAtMs: 8,
 });
 
 golden.lines('record of an API key', async () => {

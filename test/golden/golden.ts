@@ -13,6 +13,7 @@
  * | ranges | Raft, snapshots, the records and commands of ranges, the journal, the map, orders and statuses |
  * | cluster | gossip, replicated maps, RPC, the registry of client ids, hashes and placements |
  * | files | the data directory, the redo log, backups and records |
+ * | archive | the logs, file names and state of the message archive |
  * | devices | the record of a device |
  * | features | each field of the JSON schemas between nodes, but not the answers about clients, bridges and queues, which have none |
  *

@@ -328,7 +328,10 @@ export class NodeArchive {
     const nowMs = this.options.dateMs();
     let keepDays = 0;
     for (const { state } of this.folders.values()) keepDays = Math.max(keepDays, state.settings.keepDays);
-    this.peers = updatePeers(this.peers, present, nowMs, nowMs - (keepDays + 1) * DAY_MS);
+    // The other nodes may have begun to record before this one first looks at them.
+    const seenMs =
+      this.peers.length === 0 && performance.now() - this.openedAtMs < LATE_MS ? nowMs - LATE_MS : nowMs;
+    this.peers = updatePeers(this.peers, present, seenMs, nowMs - (keepDays + 1) * DAY_MS);
     const json = JSON.stringify(this.peers);
     try {
       if (json !== this.savedPeers) writePeers(this.options.dir, this.peers);

@@ -25,7 +25,8 @@ export const ARCHIVE: RecordKind<ArchiveRecord> = {
 
 /** Returns the settings of the tenants that the configuration file names. */
 export function settingsInFile({ archive }: Config): Map<string, ArchiveSettings> {
-  const own = archive.filters.length === 0 ? [] : [{ ...archive, tenant: DEFAULT_TENANT }];
+  const own: Config['archive']['tenants'] =
+    archive.filters.length === 0 ? [] : [{ tenant: DEFAULT_TENANT, filters: archive.filters }];
   return new Map(
     [...own, ...archive.tenants].map(({ tenant, filters, keepDays, bytesMax }) => [
       tenant,

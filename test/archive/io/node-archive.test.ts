@@ -12,7 +12,7 @@
  * | an MQTT client | waits for the archive's disk, or its node runs out of memory or does not stop | "overload"; long/archive-faults |
  * | an operator with a wrong clock | loses files early | "the clock" |
  * | an operator who does not use it | pays with a thread, a library or files | e2e/archive |
- * | an operator who upgrades or rolls back | cannot start a node, or is not told what an old node lacks | golden/files; long/archive-faults |
+ * | an operator who upgrades or rolls back | cannot start a node, or is not told what an old node lacks | golden/archive; long/archive-faults |
  */
 import {
   existsSync,
@@ -114,6 +114,14 @@ describe('an answer', () => {
     await node.threads[0]!.handOver();
     node.archive.tick([]);
     expect(await node.check()).toEqual(COMPLETE);
+  });
+
+  it('knows the other nodes from the beginning of the recording', async () => {
+    const node = new TestNode();
+    node.nowMs += SECOND_MS;
+    node.archive.tick(['b']);
+    await node.restart();
+    expect(node.archive.peers[0]!.fromMs).toBeLessThanOrEqual(node.beganMs);
   });
 
   it('names the time in which the node ran without its archive', async () => {

@@ -190,15 +190,18 @@ export class TestNode {
     const topicBytes = Buffer.from(topic);
     const publication = {
       topic: { tenant: { name: tenant }, topicBytes, isReserved: false },
-      ...{
-        topicBytes,
-        buffer,
-        payloadStart: 0,
-        payloadEnd: buffer.length,
-        propertiesStart: 0,
-        propertiesEnd: 0,
-      },
-      ...{ qos: 1, retain: false, expirySeconds: -1, deduplicationId: 0, origin: null, count: 1 },
+      topicBytes,
+      buffer,
+      payloadStart: 0,
+      payloadEnd: buffer.length,
+      propertiesStart: 0,
+      propertiesEnd: 0,
+      qos: 1,
+      retain: false,
+      expirySeconds: -1,
+      deduplicationId: 0,
+      origin: null,
+      count: 1,
     };
     this.threads[thread]!.recorder.record(publication as never, { origin: { clientId, user: '' } } as never);
     this.ledgerOf(tenant).push({ text, fromMs: this.dateMs, toMs: this.dateMs + 1 });

@@ -124,6 +124,18 @@ ssize_t pwrite64(int fd, const void *bytes, size_t length, off_t at) {
   return RECORDED(syscall(SYS_pwrite64, fd, bytes, length, at), kind, file_of(fd, path), at, bytes, result);
 }
 
+ssize_t pwritev64(int fd, const struct iovec *parts, int count, off_t start) {
+  off_t at = start;
+  for (int i = 0; i < count; i++) {
+    ssize_t written = pwrite64(fd, parts[i].iov_base, parts[i].iov_len, at);
+    if (written < 0) return written;
+    at += written;
+  }
+  return at - start;
+}
+
+ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t start) { return pwritev64(fd, parts, count, start); }
+
 ssize_t writev(int fd, const struct iovec *parts, int count) {
   char path[PATH_BYTES];
   if (file_of(fd, path) == NULL) {

@@ -1,0 +1,122 @@
+/** The files of the message archive, apart from Parquet, which has a specification of its own. */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { afterEach, beforeEach } from 'vitest';
+import { type ArchivedMessage, GAP_REASONS } from '../../src/archive/archive.js';
+import type { Peer } from '../../src/archive/gaps.js';
+import {
+  type ArchiveFile,
+  fileNameOf,
+  folderNameOf,
+  parseFileName,
+} from '../../src/archive/io/file-names.js';
+import { type FolderState, readState, writeState } from '../../src/archive/io/folder-state.js';
+import { appendBlock, readLog } from '../../src/archive/io/log-file.js';
+import {
+  readPeers,
+  readWatermark,
+  type Watermark,
+  writePeers,
+  writeWatermark,
+} from '../../src/archive/io/node-files.js';
+import { blockOf, RecordView, writeId } from '../../src/archive/record.js';
+import { Golden } from './golden.js';
+import { NOW_MS, TENANT } from './values.js';
+
+const golden = new Golden('archive');
+let folder: string;
+
+beforeEach(() => {
+  folder = mkdtempSync(join(tmpdir(), 'shoalmq-golden-'));
+});
+
+afterEach(() => rmSync(folder, { recursive: true }));
+
+function file<Value>(
+  name: string,
+  write: (dir: string, value: Value) => void,
+  read: (dir: string) => unknown,
+) {
+  return {
+    write(value: Value) {
+      write(folder, value);
+      return readFileSync(join(folder, name));
+    },
+    read(bytes: Buffer) {
+      writeFileSync(join(folder, name), bytes);
+      return read(folder);
+    },
+  };
+}
+
+function writeMessage(dir: string, message: Omit<ArchivedMessage, 'id'>): void {
+  const view = new RecordView(Buffer.alloc(256));
+  const append = (part: string | Buffer | null, at: number) =>
+    at + Buffer.from(part ?? '').copy(view.bytes, at);
+  writeId(view.words, 0, message.timestamp, 2 ** 30 + 5, 0x0a0b0c0d);
+  view.qos = message.qos;
+  view.retain = message.retain;
+  view.clientStart = append(message.topic, view.topicStart);
+  view.userStart = append(message.clientid, view.clientStart);
+  view.propertiesStart = append(message.username, view.userStart);
+  view.payloadStart = append(blockOf(message.properties), view.propertiesStart);
+  view.end = append(Buffer.from(message.payloadBase64, 'base64'), view.payloadStart);
+  view.writeHead();
+  appendBlock(join(dir, 'log'), 0, view.bytes.subarray(0, view.end));
+}
+
+function readMessage(dir: string): ArchivedMessage | undefined {
+  const view = new RecordView(Buffer.alloc(256));
+  const found: ArchivedMessage[] = [];
+  readLog(join(dir, 'log'), 256, view, () => found.push(view.toMessage(256)));
+  return found[0];
+}
+
+golden.format('block of a log', file('log', writeMessage, readMessage), {
+  topic: 'plant/1',
+  clientid: 'the device',
+  username: 'user',
+  timestamp: NOW_MS,
+  qos: 2,
+  retain: true,
+  properties: { contentType: 'text', userProperties: [['unit', 'bars']], messageExpiryInterval: 9 },
+  payloadBytes: 11,
+  payloadBase64: btoa('the payload'),
+});
+
+golden.format<Watermark>('watermark', file('watermark.bin', writeWatermark, readWatermark), {
+  untilMs: NOW_MS,
+  stoppedAtMs: NOW_MS + 1,
+});
+
+golden.format<readonly Peer[]>('other nodes', file('peers.json', writePeers, readPeers), [
+  { name: 'present', fromMs: 1 },
+  { name: 'gone', fromMs: 2, toMs: 3 },
+]);
+
+golden.format<FolderState>('state of a folder', file('state.json', writeState, readState), {
+  format: 1,
+  tenant: TENANT,
+  createdAtMs: 2,
+  settings: { filters: ['plant/#'], keepDays: 3, bytesMax: 4 },
+  periods: [{ fromMs: 5, filters: ['#'] }],
+  gaps: [{ fromMs: 6, toMs: 7, reason: 'crash' }],
+  deletedUntilMs: 8,
+  parquetFiles: 9,
+});
+
+const names = {
+  write: (one: ArchiveFile) => Buffer.from(fileNameOf(one)),
+  read: (bytes: Buffer) => parseFileName(bytes.toString()),
+};
+const LOG = { serial: NOW_MS, tag: '0a1b2c3d', isLog: true, firstMs: 0, lastMs: 0, bytes: 0 };
+golden.format('name of a log', names, LOG);
+golden.format('name of a Parquet file', names, {
+  ...LOG,
+  isLog: false,
+  firstMs: NOW_MS + 1,
+  lastMs: NOW_MS + 2,
+});
+golden.value('names of folders', () => ['acme', 'Acme/1', 'con'].map(folderNameOf));
+golden.codes('reason of a gap', Object.fromEntries(GAP_REASONS.map(reason => [reason, reason])));

@@ -149,3 +149,22 @@ it('a write buffer reuses the memory of another one, unless a snapshot shows tha
   const third = filled(3, second);
   expect([snapshot, third].map(reader => reader.get(Uint8Array.of(0x20))![0])).toEqual([2, 3]);
 });
+
+it('a write buffer sorts keys with long common prefixes, whichever key was read before a write', () => {
+  const random = randomFor('keys with common prefixes');
+  // Zeros resemble the end of a key, and 0 to 3 differ only in the bits that a head lacks.
+  const byte = () => random.pick([0, 1, 3, 4, 0xff]);
+  const drawn = () =>
+    Buffer.of(97, ...Buffer.alloc(random.pick([0, 9]), 4), ...Array.from({ length: random.below(8) }, byte));
+  const [buffer, model] = [new WriteBuffer(new MemoryEngine(), 16), new Map<string, number>()];
+  for (let number = 0; number < 20_000; number++) {
+    const key = drawn();
+    const read = random.pick([key, key, Buffer.of(...key, 0), key.subarray(0, -1), drawn()]);
+    if (buffer.get(read)?.[0] !== model.get(read.toString('hex'))) expect.unreachable(read.toString('hex'));
+    buffer.put(key, Buffer.of(number));
+    model.set(key.toString('hex'), number % 256);
+  }
+  const entries = entriesIn(buffer, { start: Buffer.of(97), end: Buffer.of(98) });
+  expect(entries.map(([key]) => Buffer.from(key).toString('hex'))).toEqual([...model.keys()].sort());
+  expect(entries.length).toBeGreaterThan(4000);
+});

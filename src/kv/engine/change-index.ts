@@ -3,19 +3,25 @@ import { type ByteWriter, u32At } from '../../base/bytes.js';
 const LEAF_BITS = 9; // @tiny 2 4
 const LEAF_SLOTS = 1 << LEAF_BITS;
 const OFFSET_MASK = LEAF_SLOTS - 1;
+/** No search returns this, because the last slot of a leaf never has an entry. */
+const NOT_SEARCHED = OFFSET_MASK;
 
 /** A leaf is split as soon as it is full, so the slot behind its last entry still belongs to it. */
 class Leaf {
   count = 0;
-  readonly positions = new Int32Array(new ArrayBuffer(5 * LEAF_SLOTS), 0, LEAF_SLOTS);
+  /** The length of a prefix that all present and future keys of the leaf share. */
+  sharedBytes = 0;
+  /** Has two words for each entry: its position and its head. */
+  readonly words = new Int32Array(new ArrayBuffer(9 * LEAF_SLOTS), 0, 2 * LEAF_SLOTS);
   /** Holds 1 for each entry that is joined to its predecessor, and 0 in all other slots. */
-  readonly joins = Buffer.from(this.positions.buffer, 4 * LEAF_SLOTS);
+  readonly joins = Buffer.from(this.words.buffer, 8 * LEAF_SLOTS);
 
   /** Returns a new leaf with the entries from `start` on. */
   slice(start: number): Leaf {
     const copy = new Leaf();
     copy.count = this.count - start;
-    copy.positions.set(this.positions.subarray(start));
+    copy.sharedBytes = this.sharedBytes;
+    copy.words.set(this.words.subarray(2 * start));
     copy.joins.set(this.joins.subarray(start));
     return copy;
   }
@@ -23,6 +29,9 @@ class Leaf {
 
 /**
  * Sorts the positions of keys that lie in a buffer as `u32 length, key`. It is a B-tree of two levels without removals.
+ *
+ * The keys are scattered over megabytes, so a comparison usually misses the CPU's cache. A leaf therefore holds the *head* of each
+ * key, which decides most comparisons. A head is the first bits behind the prefix that all keys of the leaf share.
  *
  * A *slot* names an entry until the next `set`. Slots ascend with their keys, begin at 0, and have gaps. The owner can
  * *join* neighbouring entries into runs, whose ends are found without visiting the entries between them.
@@ -35,8 +44,8 @@ export class ChangeIndex {
   private leaves = [new Leaf()];
   /** The number of leading bytes that the last comparison found equal. */
   private equalBytes = 0;
-  /** The same for the predecessor of the key that the last search has not found. */
-  private predecessorBytes = 0;
+  /** The result of the last search since `set`. Most keys are read just before they are written. */
+  private lastFound = NOT_SEARCHED;
 
   constructor(buffer: Pick<ByteWriter, 'bytes'>) {
     this.buffer = buffer;
@@ -56,7 +65,7 @@ export class ChangeIndex {
   }
 
   positionAt(slot: number): number {
-    return this.leafOf(slot).positions[slot & OFFSET_MASK]!;
+    return this.leafOf(slot).words[2 * (slot & OFFSET_MASK)]!;
   }
 
   next(slot: number): number {
@@ -78,24 +87,42 @@ export class ChangeIndex {
   /** Enters the key at `position`, which is then joined to no neighbour. Returns the position that it replaces, or -1. */
   set(position: number): number {
     const { bytes } = this.buffer;
-    const length = u32At(bytes, position);
-    const found = this.search(bytes, position + 4, position + 4 + length);
+    const start = position + 4;
+    const end = start + u32At(bytes, position);
+    const found = this.isLastFound(bytes, start, end) ? this.lastFound : this.search(bytes, start, end);
+    this.lastFound = NOT_SEARCHED;
     const slot = found < 0 ? ~found : found;
     const leaf = this.leafOf(slot);
     const offset = slot & OFFSET_MASK;
-    const replaced = found < 0 ? -1 : leaf.positions[offset]!;
+    const replaced = found < 0 ? -1 : leaf.words[2 * offset]!;
     if (found < 0) {
-      leaf.positions.copyWithin(offset + 1, offset, leaf.count);
+      if (this.isScattered(slot, bytes, start, end)) this.scattered++;
+      leaf.words.copyWithin(2 * offset + 2, 2 * offset, 2 * leaf.count);
+      leaf.words[2 * offset + 1] = headOf(bytes, start + leaf.sharedBytes, end);
       leaf.joins.copyWithin(offset + 1, offset, leaf.count++);
       this.size++;
-      if (this.predecessorBytes < length - 1) this.scattered++;
     }
-    leaf.positions[offset] = position;
+    leaf.words[2 * offset] = position;
     leaf.joins[offset] = 0;
     if (leaf.count === LEAF_SLOTS) this.split(slot >> LEAF_BITS);
     const next = this.next(offset < leaf.count ? slot : slot + LEAF_SLOTS / 2);
     this.leafOf(next).joins[next & OFFSET_MASK] = 0;
     return replaced;
+  }
+
+  /** Returns true if a search for the key would have the same result as the last one. */
+  private isLastFound(key: Uint8Array, start: number, end: number): boolean {
+    const { lastFound } = this;
+    if (lastFound >= 0) return lastFound !== NOT_SEARCHED && this.compare(lastFound, key, start, end) === 0;
+    const slot = ~lastFound;
+    if (slot > 0 && this.compare(slot - 1, key, start, end) >= 0) return false;
+    return slot === this.end || this.compare(this.skipGap(slot), key, start, end) > 0;
+  }
+
+  private isScattered(slot: number, key: Uint8Array, start: number, end: number): boolean {
+    if (slot === 0) return end - start > 1;
+    this.compare(slot - 1, key, start, end, this.leafOf(slot).sharedBytes);
+    return this.equalBytes < end - start - 1;
   }
 
   /** Joins an entry to its predecessor. */
@@ -125,27 +152,46 @@ export class ChangeIndex {
     let highBytes = 0;
     let low = 1;
     let high = this.leaves.length;
-    // The first round searches the first keys of the leaves, and the second one the slots of a leaf.
-    for (let shift = LEAF_BITS; ; shift = 0) {
-      while (low < high) {
-        const middle = (low + high) >>> 1;
-        const order = this.compare(middle << shift, key, start, end, Math.min(lowBytes, highBytes));
-        if (order === 0) return middle << shift;
-        if (order < 0) {
-          low = middle + 1;
-          lowBytes = this.equalBytes;
-        } else {
-          high = middle;
-          highBytes = this.equalBytes;
-        }
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      const order = this.compare(middle << LEAF_BITS, key, start, end, Math.min(lowBytes, highBytes));
+      if (order === 0) return (this.lastFound = middle << LEAF_BITS);
+      if (order < 0) {
+        low = middle + 1;
+        lowBytes = this.equalBytes;
+      } else {
+        high = middle;
+        highBytes = this.equalBytes;
       }
-      if (shift === 0) {
-        this.predecessorBytes = lowBytes;
-        return ~low;
-      }
-      low = (low - 1) << LEAF_BITS;
-      high = low + this.leafOf(low).count;
     }
+    return (this.lastFound = this.searchLeaf((low - 1) << LEAF_BITS, key, start, end, lowBytes, highBytes));
+  }
+
+  /** Continues a search in the leaf whose first slot is `first`. */
+  private searchLeaf(
+    first: number,
+    key: Uint8Array,
+    start: number,
+    end: number,
+    lowBytes: number,
+    highBytes: number,
+  ): number {
+    const { words, count, sharedBytes } = this.leafOf(first);
+    const head = headOf(key, start + sharedBytes, end);
+    let low = 0;
+    for (let high = count; low < high; ) {
+      const middle = (low + high) >>> 1;
+      let order = words[2 * middle + 1]! - head;
+      if (order === 0) {
+        order = this.compare(first + middle, key, start, end, Math.min(lowBytes, highBytes));
+        if (order === 0) return first + middle;
+        if (order < 0) lowBytes = this.equalBytes;
+        else highBytes = this.equalBytes;
+      }
+      if (order < 0) low = middle + 1;
+      else high = middle;
+    }
+    return ~(first + low);
   }
 
   /** Compares an entry with a key, of which the first `knownBytes` are known to be equal. */
@@ -185,5 +231,29 @@ export class ChangeIndex {
     this.leaves.splice(number + 1, 0, leaf.slice(LEAF_SLOTS / 2));
     leaf.count = LEAF_SLOTS / 2;
     leaf.joins.fill(0, leaf.count);
+    this.renewHeads(number);
+    this.renewHeads(number + 1);
   }
+
+  /** The keys of a leaf lie between its first key and that of the next leaf. The outer leaves lack one of those bounds. */
+  private renewHeads(number: number): void {
+    if (number === 0 || number === this.leaves.length - 1) return;
+    const { bytes } = this.buffer;
+    const leaf = this.leaves[number]!;
+    const { words } = leaf;
+    this.compare((number + 1) << LEAF_BITS, bytes, words[0]! + 4, words[0]! + 4 + u32At(bytes, words[0]!));
+    if (this.equalBytes === leaf.sharedBytes) return;
+    leaf.sharedBytes = this.equalBytes;
+    for (let at = 0; at < 2 * leaf.count; at += 2) {
+      const start = words[at]! + 4;
+      words[at + 1] = headOf(bytes, start + leaf.sharedBytes, start + u32At(bytes, start - 4));
+    }
+  }
+}
+
+/** Returns the first 30 bits from `start` on, with zeros behind `end`. If two heads differ, their keys have the same order. */
+function headOf(key: Uint8Array, start: number, end: number): number {
+  let head = 0;
+  for (let at = start; at < start + 4; at++) head = (head << 8) | (at < end ? key[at]! : 0);
+  return head >>> 2;
 }

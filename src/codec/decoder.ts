@@ -44,6 +44,8 @@ export interface PacketSink {
     readonly bytes: Buffer;
     /** Allocates at most `RESERVED_BYTES_MAX` bytes in `bytes`, which it may replace, and returns their offset. */
     reserve(length: number): number;
+    /** Returns true if it has taken over a buffer of the pool, and has allocated the first `length` bytes in it. */
+    adopt(buffer: Buffer, length: number): boolean;
   };
   /** Is asked before each packet that has arrived in one piece. It returns true if it has stopped, to get the packet later. */
   postpones?(buffer: Buffer, start: number, bodyStart: number, end: number): boolean;
@@ -235,10 +237,13 @@ export class Decoder {
     const have = this.partialBytes + count;
     if (have === total && total <= RESERVED_BYTES_MAX) {
       const { memory } = sink;
-      const packetAt = memory.reserve(total);
-      partial.copy(memory.bytes, packetAt, 0, this.partialBytes);
+      const isAdopted = total <= partial.length && memory.adopt(partial, total);
+      const packetAt = isAdopted ? 0 : memory.reserve(total);
       chunk.copy(memory.bytes, packetAt + this.partialBytes, at, at + count);
-      BUFFERS.give(partial);
+      if (!isAdopted) {
+        partial.copy(memory.bytes, packetAt, 0, this.partialBytes);
+        BUFFERS.give(partial);
+      }
       this.decodeCompleted(memory.bytes, packetAt, sink);
       return at + count;
     }

@@ -75,6 +75,14 @@ export class ReceiveMemory {
     return used;
   }
 
+  /** Makes a buffer of the pool the next slab, whose first `length` bytes are taken. Returns false if it has another size. */
+  adopt(buffer: Buffer, length: number): boolean {
+    if (buffer.length !== SLAB_BYTES) return false;
+    this.nextSlab(buffer);
+    this.reserve(length);
+    return true;
+  }
+
   /** Prevents this turn's input from ever being overwritten. */
   keep(): void {
     this.isKept = true;
@@ -139,9 +147,9 @@ export class ReceiveMemory {
     while (filled.length > 0) BUFFERS.give(filled.pop()!);
   }
 
-  private nextSlab(): void {
+  private nextSlab(slab = BUFFERS.take(SLAB_BYTES)): void {
     if (this.bytes !== this.first) this.filled.push(this.bytes);
-    this.bytes = BUFFERS.take(SLAB_BYTES);
+    this.bytes = slab;
     this.words = viewOf(this.bytes);
     this.page++;
     this.used = 0;

@@ -35,6 +35,23 @@ describe('receive memory', () => {
     expect(next.start).toBe(0);
   });
 
+  it('continues in an adopted buffer of the size of a slab, and releases that after the turn', () => {
+    const memory = new ReceiveMemory();
+    const before = take(memory, 100);
+    const buffer = BUFFERS.take(memory.bytes.length).fill(7);
+    expect([memory.adopt(BUFFERS.take(1000), 10), memory.adopt(buffer, 200_000)]).toEqual([false, true]);
+    const after = take(memory, 100);
+    expect([after.bytes === buffer, after.start, buffer[199_999], isIntact(before)]).toEqual([
+      true,
+      200_000,
+      7,
+      true,
+    ]);
+    BUFFERS.clear();
+    memory.endTurn();
+    expect(BUFFERS.take(buffer.length) === buffer).toBe(true);
+  });
+
   it('continues after kept bytes', () => {
     const memory = new ReceiveMemory();
     const kept = take(memory, 100);

@@ -34,8 +34,9 @@ const SLICED_SHARE = 32;
 /** A tail spans at most this many sequence numbers, including the gaps behind an unacknowledged message. */
 const SEQS_MAX = 8192; // @tiny 4 32
 const READ_SEQS_MAX = 4 * SEQS_MAX;
-/** The tail of a queue of at least so many messages remembers the sizes of at most so many. */
+/** A tail remembers the sizes of at most so many messages, if its queue has at least so many, or if they are large. */
 const SCANNED_MAX = 1024; // @tiny 1 4
+const LARGE_BYTES = 4096; // @tiny 64 1024
 
 /** A tail as it was at one moment. It shares the bytes of its messages, which are never overwritten. */
 export type FrozenTail = Readonly<Pick<Tail, 'nextSeq' | 'appended' | 'removed' | 'receipts'>>;
@@ -195,7 +196,8 @@ export class Tail implements SessionAddress, QueueCounters {
     const { appended, firstSeq, removed } = this;
     const unlessRemoved: QueueVisitor = (seq, value) => {
       if (removed?.has(seq)) return true;
-      if (this.queueMessages >= SCANNED_MAX && !isReference(value) && (this.scanned?.size ?? 0) < SCANNED_MAX)
+      const isCostly = this.queueMessages >= SCANNED_MAX || value.length >= LARGE_BYTES;
+      if (isCostly && !isReference(value) && (this.scanned?.size ?? 0) < SCANNED_MAX)
         (this.scanned ??= new Map()).set(seq, value.length);
       return visit(seq, value);
     };

@@ -46,7 +46,7 @@ export interface Boundary {
 export interface Coprocessor {
   /** Answers a query from committed data and the current turn's transaction. A query changes nothing. */
   query(input: ByteReader, reader: KvReader, output: ByteWriter): void;
-  /** Applies one command and appends its outcome to `output`. */
+  /** Applies one command and appends its outcome to `output`. The bytes of `input` are valid only until the end of the turn. */
   mutate(input: ByteReader, writer: KvWriter, output: ByteWriter): void;
   /** Returns false for a command whose durability is promised to nobody. A range with one replica flushes it later. */
   needsFlush?(command: ByteReader): boolean;

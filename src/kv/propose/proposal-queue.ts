@@ -1,5 +1,6 @@
 import { assert } from '../../base/assert.js';
 import { BoundedWait } from '../../base/bounded-wait.js';
+import { BUFFERS } from '../../base/buffer-pool.js';
 import { ByteReader, ByteWriter, NO_BYTES } from '../../base/bytes.js';
 import type { Clock } from '../../base/env.js';
 import { Fifo } from '../../base/fifo.js';
@@ -28,6 +29,8 @@ export interface ProposalTarget {
   readonly isCurrent: boolean;
   /** True while committed entries wait for a saturated disk. */
   readonly isThrottled?: boolean;
+  /** True if the range's only replica is in this store, and its log has dropped all entries that it has applied. */
+  readonly dropsAppliedEntries?: boolean;
   /** Sends an entry. `ProposalQueue.outcome` may be called from within. */
   send(entry: Entry): void;
   /** Looks for another replica, because the queue makes no progress. */
@@ -69,6 +72,8 @@ class Batch<Call> {
   proposal: Buffer;
   /** The buffer in which `commands` lie, until the first proposal makes it the data of a log entry. */
   data: Buffer | undefined;
+  /** The pool's buffer that holds `data`. It is forgotten at a second proposal, because the first may then outlast the outcome. */
+  pooled: Buffer | undefined;
   readonly callers: number[];
   readonly callIds: readonly Call[];
   /** The monotonic time at which the batch's commands time out. */
@@ -83,9 +88,17 @@ class Batch<Call> {
   /** True if the range has passed the queue's epoch without applying the batch. */
   isRefused = false;
 
-  constructor(number: number, commands: Buffer, callers: number[], callIds: readonly Call[], dueMs: number) {
+  constructor(
+    number: number,
+    commands: Buffer,
+    callers: number[],
+    callIds: readonly Call[],
+    dueMs: number,
+    isPooled = false,
+  ) {
     this.number = number;
-    this.data = withHeadroom(commands);
+    this.pooled = isPooled ? BUFFERS.take(IN_ORDER_HEAD_BYTES + commands.length) : undefined;
+    this.data = withHeadroom(commands, this.pooled);
     this.commands = this.proposal = this.data.subarray(IN_ORDER_HEAD_BYTES);
     this.callers = callers;
     this.callIds = callIds;
@@ -297,7 +310,8 @@ export class ProposalQueue<Call = number> {
     const nowMs = this.clock.monotonicMs();
     const dueMs = Math.min(this.dueMs, nowMs + TIMINGS.refuseAfterMs);
     if (this.heldBytes === 0) this.waitsSinceMs = nowMs;
-    this.waiting.push(new Batch(++this.lastNumber, gathered.view(), callers, callIds, dueMs));
+    const isPooled = this.target.dropsAppliedEntries === true;
+    this.waiting.push(new Batch(++this.lastNumber, gathered.view(), callers, callIds, dueMs, isPooled));
     this.heldBytes += gathered.length;
     this.callers = [];
     this.callIds = [];
@@ -330,6 +344,7 @@ export class ProposalQueue<Call = number> {
   private propose(batch: Batch<Call>): void {
     const { sequence, proposal: commands, data } = batch;
     batch.data = undefined;
+    if (data === undefined) batch.pooled = undefined;
     const { session, target, inFlight } = this;
     this.proposedRoute = target.route;
     if (this.reproposeAtMs === Number.POSITIVE_INFINITY)
@@ -381,7 +396,7 @@ export class ProposalQueue<Call = number> {
 
   private finish(output: ByteReader | undefined): void {
     const { owner, command } = this;
-    const { commands, callers, callIds, sentMs, inFlightBytes } = this.inFlight.shift()!;
+    const { commands, callers, callIds, sentMs, inFlightBytes, pooled } = this.inFlight.shift()!;
     const nowMs = this.clock.monotonicMs();
     this.heldBytes -= commands.length;
     this.inFlightBytes -= commands.length;
@@ -413,6 +428,7 @@ export class ProposalQueue<Call = number> {
     }
     assert(at === commands.length, 'a batch has one caller for each command');
     command.over(NO_BYTES);
+    if (pooled !== undefined && this.target.dropsAppliedEntries) BUFFERS.give(pooled);
   }
 
   private noteProgress(nowMs: number): void {

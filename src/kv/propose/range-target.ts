@@ -65,6 +65,10 @@ export class RangeTarget implements ProposalTarget {
     return this.route !== '' && this.store === this.self && this.server.isThrottled(this.address!.range);
   }
 
+  get dropsAppliedEntries(): boolean {
+    return this.isCurrent && this.store === this.self && this.server.dropsAppliedEntries(this.origin.range);
+  }
+
   send(entry: Entry): void {
     this.server.send(this.store, this.address!, entry);
   }

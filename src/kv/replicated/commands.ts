@@ -114,9 +114,10 @@ export function beginCommand(writer: ByteWriter, command: number, epoch: number)
 export const IN_ORDER_HEAD_BYTES = COMMAND_HEAD_BYTES + LOWEST_BYTES;
 const HEAD = new ByteWriter(IN_ORDER_HEAD_BYTES);
 
-/** Returns a copy of a batch of commands, behind the space for its header. */
-export function withHeadroom(commands: Uint8Array): Buffer {
-  const data = Buffer.allocUnsafe(IN_ORDER_HEAD_BYTES + commands.length);
+/** Returns a copy of a batch of commands, behind the space for its header. It lies at the start of `memory`, if that is given. */
+export function withHeadroom(commands: Uint8Array, memory?: Buffer): Buffer {
+  const length = IN_ORDER_HEAD_BYTES + commands.length;
+  const data = memory?.subarray(0, length) ?? Buffer.allocUnsafe(length);
   data.set(commands, IN_ORDER_HEAD_BYTES);
   return data;
 }

@@ -434,6 +434,11 @@ export class Replica {
     else if (raft.lastIndex >= log.applied) log.compact(compactableTo);
   }
 
+  /** True if nothing will read an applied entry again, so that its proposer may reuse the memory. */
+  get dropsAppliedEntries(): boolean {
+    return this.isAlone() && this.log.snapshot.index >= this.appliedTo;
+  }
+
   private isAlone(): boolean {
     const { voters, outgoing, learners } = this.raft.configuration;
     return (

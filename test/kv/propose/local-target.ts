@@ -13,9 +13,12 @@ export function localTarget(store: RaftStore, find: () => Replica | undefined): 
       if (replica?.state === undefined || replica.raft.leader === NOBODY) return '';
       return `${replica.raft.leader} ${replica.raft.term}`;
     },
-    send({ session, sequence, lowest, commands }) {
+    get dropsAppliedEntries() {
+      return find()?.dropsAppliedEntries === true;
+    },
+    send({ session, sequence, lowest, commands, data }) {
       const replica = find()!;
-      replica.proposeInOrder(session, sequence, lowest, replica.descriptor!.epoch, commands);
+      replica.proposeInOrder(session, sequence, lowest, replica.descriptor!.epoch, commands, data);
       store.touch(replica);
     },
     probe() {},

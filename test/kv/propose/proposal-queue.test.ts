@@ -1,4 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
+import { BUFFERS } from '../../../src/base/buffer-pool.js';
 import { ProposalQueue } from '../../../src/kv/propose/proposal-queue.js';
 import { OUTCOME } from '../../../src/kv/replicated/commands.js';
 import { cases, SEED } from '../../seed.js';
@@ -85,6 +86,50 @@ function logOf(cluster, index = 0) {
   const held = cluster.held(cluster.hosts[index]).find(entry => entry.startsWith('log='));
   return (held ?? 'log=').slice(4).trim().split(' ').filter(Boolean);
 }
+
+describe('the memory of an applied entry', () => {
+  it.each([
+    [1, true],
+    [3, false],
+  ])('is reused in a range with %i replicas: %s', (stores, isReused) => {
+    const cluster = begin(stores);
+    const caller = new Caller(cluster, 0, 1);
+    run(cluster, 5000);
+    BUFFERS.clear();
+    for (let round = 0; round < 3; round++) {
+      caller.add();
+      run(cluster, 500);
+    }
+    expect(logOf(cluster, stores - 1)).toEqual(['s1:1', 's1:2', 's1:3']);
+    expect(BUFFERS.spareBytes).toBe(isReused ? 256 : 0);
+  });
+
+  it.each(['it is proposed again', 'its range gets another replica'])('stays intact if %s', event => {
+    const send = vi.fn();
+    const target = {
+      route: 'a',
+      gathers: false,
+      isCurrent: true,
+      dropsAppliedEntries: true,
+      send,
+      probe() {},
+    };
+    const queue = new ProposalQueue(
+      1,
+      target,
+      { applied() {}, timedOut: () => false },
+      { monotonicMs: () => 0 },
+    );
+    queue.begin(1, 1).text('command');
+    queue.end();
+    queue.flush();
+    if (event === 'it is proposed again') target.route = 'b';
+    else target.dropsAppliedEntries = false;
+    queue.changed();
+    queue.outcome(1, OUTCOME.DONE_BEFORE, Buffer.of(), 0, 0);
+    expect([queue.isEmpty, send.mock.calls[0][0].data.includes('command')]).toEqual([true, true]);
+  });
+});
 
 describe('a proposal queue', () => {
   it.each(['before', 'after'])('makes a reader from %s a time-out wait for the resent command', when => {

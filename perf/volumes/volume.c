@@ -2,7 +2,7 @@
  * A library for LD_PRELOAD that makes the files below VOLUME_FOLDER as slow as those of a rented volume. The file
  * VOLUME_STATE holds the limits and the counters (volume.ts).
  *
- * - Writes are charged at their flush. Adjacent dirty pages of a file are one operation, up to 256 KiB.
+ * - Writes are charged at their flush, and direct ones at once. Adjacent dirty pages of a file are one operation, up to 256 KiB.
  * - Reads are charged as the kernel counts them for the thread, so the page cache is free and read-ahead is not. A thread
  *   that has read through a memory map waits when it next looks at a clock.
  * - The data files leave the page cache whenever the process has read as much as the cache may hold.
@@ -84,7 +84,7 @@ static struct file *file_of(int fd) {
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     int is_below = readlink(link, path, sizeof path - 1) > 0 && !strncmp(path, folder, strlen(folder));
     file->is_data_file = strstr(path, DATA_FILE) != 0;
-    file->kind = !is_below ? ELSEWHERE : fcntl(fd, F_GETFL) & O_DSYNC ? SYNCHRONOUS : CACHED;
+    file->kind = !is_below ? ELSEWHERE : fcntl(fd, F_GETFL) & (O_DSYNC | O_DIRECT) ? SYNCHRONOUS : CACHED;
   }
   return file->kind == ELSEWHERE ? 0 : file;
 }

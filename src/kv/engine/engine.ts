@@ -70,7 +70,7 @@ export interface SnapshotEngine extends Engine {
   freeBytes?(): number;
   /** The part of `freeBytes` that the engine holds in a file, so that the disk does not report it as free. */
   readonly unusedReserveBytes?: number;
-  /** The total time of the waits for the disk that can also happen outside `write`. */
+  /** The total time of the waits for the disk that can also happen outside `write`, or during its work. */
   readonly waitedMs?: number;
   /** The total time of the waits for pages that were not in the page cache, except those of snapshots. It is no part of `waitedMs`. */
   readonly readWaitedMs?: number;

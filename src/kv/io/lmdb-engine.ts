@@ -43,6 +43,7 @@ const READ_ONLY_BYTES_MAX = 256 * 1024 * 1024;
  *   logged-file.ts    the data file, its buffers and its log, and why they survive a crash
  *   write-policy.ts   when changes reach the data file
  *   log-segments.ts   short-lived values, which stay in the log
+ *   direct-writer.ts  writes to the log that bypass the page cache
  *   read-ahead.ts     reads of pages that the page cache lacks
  *   long-keys.ts      keys that are too long for LMDB
  *
@@ -62,10 +63,10 @@ export class LmdbEngine implements SnapshotEngine, KvWriter {
    * error of `diskError`. The lock on the data directory keeps two engines from opening the same path (data-dir.ts).
    */
   constructor(options: LmdbOptions) {
-    const { path, mustExist, isReadOnly = false, memoryBytes } = options;
+    const { path, mustExist, isReadOnly = false, memoryBytes, durability } = options;
     this.options = options;
     const file = new DataFile(path, mustExist || isReadOnly || logFilesIn(path).length > 0, options);
-    this.data = new LoggedFile(path, file, initialCapacityFor(memoryBytes));
+    this.data = new LoggedFile(path, file, initialCapacityFor(memoryBytes), durability === 'flush');
     try {
       this.data.open(isReadOnly);
       this.policy = new WritePolicy(this.data, memoryBytes);

@@ -6,6 +6,7 @@ import { decodePointer, encodePointer } from '../engine/redo-record.js';
 import { copyOf, recordSpan } from '../keys.js';
 import type { Boundary } from '../kv.js';
 import { RECORD } from '../replicated/records.js';
+import type { DiskTimer } from './direct-writer.js';
 import { isPresent } from './disk.js';
 import type { Extent } from './format.js';
 import { logFileOf, RedoLog } from './redo-log.js';
@@ -20,6 +21,10 @@ export const SHORT_LIVED: Boundary = {
 const SLOW_CREATION_MS = 750;
 const PIECES = 16;
 
+/** After more reads of values than this during one segment, so many further segments are written to the page cache. */
+const READS_MAX = 8; // @tiny 1 64
+const CACHED_SEGMENTS = 24; // @tiny 1 2
+
 interface Segment {
   readonly log: RedoLog;
   /** Includes each key that points into the file. Most of them have been deleted or replaced since. */
@@ -30,6 +35,9 @@ interface Segment {
  * The files of a busy store's redo log, which take records in turn. A large short-lived value is written once, to the
  * newest segment, and its key holds only a pointer (engine/redo-record.ts). The value is usually deleted before its segment
  * is needed again, so it never reaches the data file.
+ *
+ * Most values are never read, so the segments bypass the page cache (direct-writer.ts). They use it while values are being read,
+ * for example for a replica that lags, because each read would otherwise wait for the disk.
  *
  * Invariants, which logged-file.ts keeps
  * - A segment is flushed before a commit, because the commit may hold pointers into it.
@@ -46,8 +54,15 @@ export class LogSegments {
   /** The file that `create` returns next. No replay reads it, and a start deletes it. */
   private spare: RedoLog | undefined;
   private isDiskSlow = false;
+  private readonly directTimer: DiskTimer | undefined;
+  /** The reads of values since the newest segment was added. */
+  private reads = 0;
+  /** The number of further segments that use the page cache. */
+  private cachedSegments = 0;
 
-  constructor(folder: string, id: Uint8Array) {
+  /** Without `directTimer`, which counts the time of direct writes, all writes use the page cache. */
+  constructor(folder: string, id: Uint8Array, directTimer?: DiskTimer) {
+    this.directTimer = directTimer;
     this.folder = folder;
     this.id = id;
   }
@@ -97,7 +112,25 @@ export class LogSegments {
   private begin(): RedoLog | undefined {
     let segment = 1;
     while (this.segments.has(segment)) segment++;
-    return RedoLog.begin(this.folder, this.id, segment);
+    const log = RedoLog.begin(this.folder, this.id, segment);
+    // The creation of a file is timed as a whole.
+    if (this.bypassesCache) log?.bypassCache(wait => wait());
+    return log;
+  }
+
+  /** Lets `next` take the records in place of `previous`, which has been flushed. No key may point into it yet. */
+  continueIn(next: RedoLog, previous: RedoLog): this {
+    previous.useCache();
+    if (this.reads > READS_MAX) this.cachedSegments = CACHED_SEGMENTS;
+    else if (this.cachedSegments > 0) this.cachedSegments--;
+    this.reads = 0;
+    if (this.bypassesCache) next.bypassCache(this.directTimer!);
+    else next.useCache();
+    return this.add(next);
+  }
+
+  private get bypassesCache(): boolean {
+    return this.directTimer !== undefined && this.cachedSegments === 0;
   }
 
   /** Makes a file the newest segment. No key may point into it yet. */
@@ -138,7 +171,9 @@ export class LogSegments {
   /** Returns the value that a pointer names, and any other value unchanged. */
   resolve(stored: Uint8Array): Uint8Array {
     const pointer = decodePointer(this.id, stored);
-    return pointer === undefined ? stored : this.open(pointer.segment).log.readValue(pointer);
+    if (pointer === undefined) return stored;
+    this.reads++;
+    return this.open(pointer.segment).log.readValue(pointer);
   }
 
   /** Returns the keys that still point into a segment. */

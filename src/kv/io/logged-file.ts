@@ -8,6 +8,7 @@ import type { LogMode } from '../engine/write-actions.js';
 import { fitsOneStep, WriteBack } from '../engine/write-back.js';
 import { WriteBuffer } from '../engine/write-buffer.js';
 import type { DataFile } from './data-file.js';
+import { type DiskTimer, suitsDirectWrites } from './direct-writer.js';
 import { readIfPresent } from './disk.js';
 import { decodeFormat, type Extent, encodeFormat, FORMAT, type Format, KEY_FORMAT } from './format.js';
 import { type LogSource, replayLog } from './log-replay.js';
@@ -75,10 +76,12 @@ export class LoggedFile {
   /** The buffer that was written back last. Reusing its memory spares full collections, and keeps malloc from hoarding. */
   private unusedBuffer: WriteBuffer | undefined;
   private readonly capacityBytes: number;
+  private readonly directTimer: DiskTimer | undefined;
   private hasFailed = false;
 
-  /** Each buffer begins with the memory `capacityBytes`. */
-  constructor(path: string, file: DataFile, capacityBytes: number) {
+  /** Each buffer begins with the memory `capacityBytes`. Only writes that wait for the disk anyway may bypass the page cache. */
+  constructor(path: string, file: DataFile, capacityBytes: number, waitsForDisk: boolean) {
+    this.directTimer = waitsForDisk && suitsDirectWrites(path) ? wait => this.timed(wait) : undefined;
     this.capacityBytes = capacityBytes;
     this.path = path;
     this.file = file;
@@ -140,7 +143,7 @@ export class LoggedFile {
     const { count, end } = replayLog(format, file.lastCommit, source, this.buffer);
     this.loggedBytes = this.buffer.bytes;
     this.closed = closed;
-    this.segments = start && new LogSegments(path, logId);
+    this.segments = start && new LogSegments(path, logId, this.directTimer);
     if (isReadOnly) return;
     const extent = { segment: 0, position: 0, commit: file.lastCommit, ...start, count };
     this.log = RedoLog.reopen(path, logId, extent, end);
@@ -156,6 +159,7 @@ export class LoggedFile {
     if (this.unloggedBytes > 0 && !this.appendChanges(this.buffer.since(this.loggedBytes)))
       return this.commit();
     if (flushes) this.log?.flush();
+    else this.log?.endWrite();
     this.loggedBytes = this.buffer.bytes;
   }
 
@@ -289,7 +293,7 @@ export class LoggedFile {
       if (!isCommitted && next !== freed) next.close();
     }
     if (!isCommitted) return false;
-    this.segments = segments.add(next);
+    this.segments = segments.continueIn(next, log);
     this.log = next;
     if (freed && freed !== next) segments.delete(freed);
     if (buffer === 'commit' && log.segment === 0) segments.delete(log);
@@ -306,12 +310,12 @@ export class LoggedFile {
   /** Writes the file of a plain log's first segment. Returns false if the disk is so slow that the log should stay plain for now. */
   prepareFirstSegment(): boolean {
     if (this.segments !== undefined) return true;
-    this.comingSegments ??= new LogSegments(this.path, this.log!.id);
+    this.comingSegments ??= new LogSegments(this.path, this.log!.id, this.directTimer);
     return this.comingSegments.completeSpare(LOG_BYTES);
   }
 
   private takeComingSegments(): LogSegments {
-    const segments = this.comingSegments ?? new LogSegments(this.path, this.log!.id);
+    const segments = this.comingSegments ?? new LogSegments(this.path, this.log!.id, this.directTimer);
     this.comingSegments = undefined;
     return segments;
   }
@@ -410,10 +414,11 @@ export class LoggedFile {
     return this.file.close();
   }
 
+  /** Calls may be nested. */
   private timed(wait: () => void): void {
-    const startedMs = performance.now();
+    const [startedMs, beforeMs] = [performance.now(), this.waitedMs];
     wait();
-    this.waitedMs += performance.now() - startedMs;
+    this.waitedMs = beforeMs + performance.now() - startedMs;
   }
 
   /** Returns false if `step` runs out of space. Any other error is thrown, and ends the use of the file. */

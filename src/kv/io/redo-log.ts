@@ -10,7 +10,6 @@ import {
   readSync,
   rmSync,
   statSync,
-  writeSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { ByteWriter } from '../../base/bytes.js';
@@ -28,6 +27,7 @@ import {
   RECORD_HEAD_BYTES,
   type RecordHead,
 } from '../engine/redo-record.js';
+import { DirectWriter, type DiskTimer, writeAll } from './direct-writer.js';
 import { diskError, isOutOfSpace, isPresent } from './disk.js';
 import type { Extent } from './format.js';
 
@@ -78,6 +78,8 @@ export class RedoLog implements RecordHead {
   private limit = 0;
   /** The part of a new file that has been written in advance. */
   private filled = 0;
+  /** Exists while the writes bypass the page cache. */
+  private direct: DirectWriter | undefined;
 
   private constructor(folder: string, id: Uint8Array, segment: number, flags: 'wx+' | 'r+' | 'r') {
     this.id = id;
@@ -186,6 +188,27 @@ export class RedoLog implements RecordHead {
     this.number = this.flushed = 0;
   }
 
+  /** Lets the writes of a segment bypass the page cache, if the system allows it. The owner must then call `endWrite`. */
+  bypassCache(timed: DiskTimer): void {
+    this.useCache();
+    this.direct = DirectWriter.open(this.fd, timed);
+  }
+
+  useCache(): void {
+    this.endWrite();
+    this.direct?.close();
+    this.direct = undefined;
+  }
+
+  /** Makes the appended records survive the end of the process, though not a power cut. */
+  endWrite(): void {
+    try {
+      this.direct?.passToCache();
+    } catch (cause) {
+      throw this.failure(cause);
+    }
+  }
+
   /** Returns false if there is no space, which happens on file systems that never overwrite in place. */
   append(changes: Uint8Array): boolean {
     encodeRecord(RECORDS, this, changes);
@@ -216,7 +239,8 @@ export class RedoLog implements RecordHead {
     try {
       this.write(RECORDS.view(), this.position);
     } catch (cause) {
-      if (!isOutOfSpace(cause)) throw this.failure(cause);
+      // A direct write also holds earlier records, which the owner counts on.
+      if (!isOutOfSpace(cause) || this.direct !== undefined) throw this.failure(cause);
       this.limit = 0;
       return false;
     }
@@ -227,6 +251,7 @@ export class RedoLog implements RecordHead {
 
   /** Returns a copy of a value. Throws SHOAL_STORAGE_CORRUPT, or an error of `diskError`. */
   readValue(pointer: Pointer): Uint8Array {
+    this.useCache();
     try {
       const records = Buffer.allocUnsafe(encodedBytesOf(pointer.length));
       const count = readSync(this.fd, records, 0, records.length, pointer.position);
@@ -249,6 +274,7 @@ export class RedoLog implements RecordHead {
   /** Gives the unused part of the file back to the disk, if it can. The log takes no records afterwards. */
   shrink(): void {
     const at = nextBlock(this.position);
+    this.useCache();
     this.limit = 0;
     try {
       this.writeLastBlock(at);
@@ -267,12 +293,13 @@ export class RedoLog implements RecordHead {
   }
 
   private write(bytes: Uint8Array, at: number): void {
-    for (let done = 0; done < bytes.length; )
-      done += writeSync(this.fd, bytes, done, bytes.length - done, at + done);
+    if (this.direct === undefined) writeAll(this.fd, bytes, at);
+    else this.direct.write(bytes, at);
   }
 
   private sync(): void {
     try {
+      this.direct?.passBeforeFlush();
       fdatasyncSync(this.fd);
     } catch (cause) {
       throw this.failure(cause);
@@ -288,6 +315,7 @@ export class RedoLog implements RecordHead {
   }
 
   close(): void {
+    this.direct?.close();
     closeSync(this.fd);
   }
 

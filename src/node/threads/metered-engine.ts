@@ -77,8 +77,10 @@ export class MeteredEngine implements SnapshotEngine {
           // The reserve grows before a write, and a second of growth could raise the alarm `disk`.
           counters.values[STORE_UNUSED_RESERVE_BYTES] = this.engine.unusedReserveBytes ?? 0;
           startedMs = performance.now();
+          const earlierMs = this.engine.waitedMs ?? 0;
           work(writer);
-          workedMs = performance.now();
+          // A large write begins to wait for the disk during its work. That time belongs to its flush.
+          workedMs = performance.now() - ((this.engine.waitedMs ?? 0) - earlierMs);
         },
         () => {
           isDurable = true;

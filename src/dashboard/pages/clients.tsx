@@ -20,6 +20,7 @@ type Client = ItemOf<'GET /api/v1/clients'>;
 const PER_PAGE = 50;
 const VIEWS = {
   all: 'All',
+  overdue: 'Overdue',
   gone: 'Gone',
   silent: 'Silent',
   reconnecting: 'Reconnecting',
@@ -181,7 +182,7 @@ function NoMatch(props: { readonly by: string; readonly text: string; readonly m
   // A name may contain these characters, so the search is not refused.
   const [longestPart = ''] = text.split(/[*?%]/).sort((one, other) => other.length - one.length);
   const isAboutId = by === 'prefix' || by === 'contains';
-  const query = { view: 'gone', prefix: text, limit: PER_PAGE, tenant } as const;
+  const query = { view: 'gone', prefix: text, limit: PER_PAGE, tenant, fold: true } as const;
   const gone = useLoad(
     'GET /api/v1/devices',
     text !== '' && isAboutId && mayBeGone ? query : undefined,
@@ -197,7 +198,7 @@ function NoMatch(props: { readonly by: string; readonly text: string; readonly m
           </Link>{' '}
           {gone.data.total === 1 ? 'has' : 'have'} left.
         </p>
-        <DeviceTable view="gone" ranking={gone.data} />
+        <DeviceTable view="gone" ranking={gone.data} onChanged={gone.reload} />
       </div>
     );
   if (longestPart !== text && (isAboutId || by === 'userContains'))

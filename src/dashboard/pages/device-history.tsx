@@ -6,10 +6,11 @@ import { useLoad } from '../loading.js';
 import { call } from '../requests.js';
 import { useHasSeveralNodes, useSession } from '../session.js';
 import { plural, visible } from '../values/format.js';
-import { DeviceState } from '../widgets/devices.js';
+import { DeviceState, periodText, STATUSES } from '../widgets/devices.js';
 import { Dialog } from '../widgets/forms.js';
-import { Await, Card, Name, Notice, When } from '../widgets/layout.js';
+import { Await, Card, Link, Name, Notice, When } from '../widgets/layout.js';
 import { Table } from '../widgets/table.js';
+import { RuleFromEstimate } from './overdue-rules.js';
 
 /** Renders the state of a device and its last connections to any node. */
 export function DeviceHistory({ id, tenant }: { readonly id: string; readonly tenant: string }): VNode {
@@ -35,9 +36,46 @@ export function DeviceHistory({ id, tenant }: { readonly id: string; readonly te
       {loaded.error?.status === 404 ? (
         <p class="muted">No connection of this client id is on record.</p>
       ) : (
-        <Await loaded={loaded}>{device => <History device={device} />}</Await>
+        <Await loaded={loaded}>
+          {device => (
+            <>
+              <Expectation device={device} onChanged={loaded.reload} />
+              <History device={device} />
+            </>
+          )}
+        </Await>
       )}
     </Card>
+  );
+}
+
+/** Says whether the device publishes as often as expected, and where that expectation comes from. */
+function Expectation(props: { readonly device: Device; readonly onChanged: () => void }): VNode | null {
+  const { expected } = props.device;
+  if (expected === undefined) return null;
+  const { status, source, prefix, dueAtMs } = expected;
+  const due = <When atMs={dueAtMs} />;
+  const verdict = {
+    'on-time': 'This device is on time.',
+    overdue: <>This device became overdue {due}.</>,
+    grace: <>After the broker's downtime, this device becomes overdue {due}.</>,
+    unknown: 'This device is overdue, unless it is on a node that does not answer.',
+  }[status];
+  const rule = (
+    <Link to="clients" params={{ view: 'overdue' }}>
+      rule for {prefix ? <Name text={prefix} /> : 'all devices'}
+    </Link>
+  );
+  return (
+    <Notice tone={STATUSES[status][0]}>
+      <div class="row">
+        <p class="offer">
+          <strong>{verdict}</strong> {source === 'rule' ? <>By the {rule}</> : 'By an estimate'}, it should
+          publish at least every {periodText(expected)}.
+        </p>
+        <RuleFromEstimate {...props} />
+      </div>
+    </Notice>
   );
 }
 

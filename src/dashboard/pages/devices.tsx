@@ -9,15 +9,25 @@ import {
 } from '../../clients/device-views.js';
 import type { Device, DeviceRanking } from '../../clients/devices.js';
 import { useLoad } from '../loading.js';
-import { goTo, linkTo } from '../location.js';
+import { goTo, linkTo, type Params } from '../location.js';
 import { type PageProps, useHasSeveralNodes, useSession } from '../session.js';
 import { count, size, visible } from '../values/format.js';
-import { DeviceState, RANKING_REFRESH_MS, shareText } from '../widgets/devices.js';
+import {
+  DeviceState,
+  foldedText,
+  graceText,
+  isOverdue,
+  keyOfDevice,
+  OverdueStatus,
+  periodText,
+  RANKING_REFRESH_MS,
+  shareText,
+} from '../widgets/devices.js';
 import { Form, Input, Tabs, type Values } from '../widgets/forms.js';
-import { Await, Badge, Card, ClientLink, Empty, Link, When } from '../widgets/layout.js';
+import { Await, Badge, Card, ClientLink, Empty, Link, Name, When } from '../widgets/layout.js';
 import { type Column, Table, useTenantColumn } from '../widgets/table.js';
-
-type Ranked = Pick<DeviceRanking, 'items' | 'counts' | 'traffic'>;
+import { DeviceDeletion } from './device-deletion.js';
+import { OverdueRules, RuleFromEstimate } from './overdue-rules.js';
 
 const ROWS = { FIRST: 50, MORE: 1_000 } as const;
 
@@ -49,9 +59,10 @@ export function DeviceList({
   view,
   params: { prefix = '', more },
 }: PageProps & { readonly view: DeviceView }): VNode {
-  const { tenant } = useSession();
+  const { tenant, mayChange } = useSession();
   const limit = more ? ROWS.MORE : ROWS.FIRST;
-  const loaded = useLoad('GET /api/v1/devices', { view, prefix, limit, tenant }, RANKING_REFRESH_MS);
+  const query = { view, prefix, limit, tenant, fold: true };
+  const loaded = useLoad('GET /api/v1/devices', query, RANKING_REFRESH_MS);
   const { title, views } = TABS[tabOf(view)];
   const search = (values: Values) => {
     goTo('clients', { view, ...values });
@@ -65,66 +76,127 @@ export function DeviceList({
       linkOf={one => linkTo('clients', { view: one, prefix, tenant })}
     />
   );
+  const first = loaded.data?.items[0];
+  const deletion = mayChange && view === 'gone' && prefix !== '' && first && (
+    <DeviceDeletion
+      action="Forget all that match"
+      tenant={first.tenant}
+      prefix={prefix}
+      onDeleted={loaded.reload}
+    />
+  );
+  const empty = (
+    <Empty title={noDeviceText(view)}>
+      {prefix !== '' && 'Only the ids with this beginning were searched. '}
+      {view === 'overdue' &&
+        'A device can be overdue only if it has a rule, or has published often enough for an estimate.'}
+    </Empty>
+  );
   return (
-    <Card title={title} aside={tabs}>
-      <Form action="Search" onSubmit={search}>
-        <Input
-          label="Client id begins with"
-          name="prefix"
-          blanks="ask"
-          value={prefix}
-          placeholder="sensor-"
-        />
-      </Form>
-      <Await loaded={loaded}>
-        {({ items, total, counts, traffic, recordedSinceMs }) => (
-          <>
-            <DeviceTable
-              view={view}
-              ranking={{ items, counts, traffic }}
-              empty={
-                <Empty title={noDeviceText(view)}>
-                  {prefix !== '' && 'Only the ids with this beginning were searched.'}
-                </Empty>
-              }
-            />
-            <p class="muted">
-              The records began <When atMs={recordedSinceMs} />.{' '}
-              {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
-              {total > items.length && !more && (
-                <Link to="clients" params={{ view, prefix, more: 'true' }}>
-                  Show more
-                </Link>
-              )}
-            </p>
-          </>
-        )}
-      </Await>
-    </Card>
+    <>
+      <Card title={title} aside={tabs || deletion}>
+        <Form action="Search" onSubmit={search}>
+          <Input
+            label="Client id begins with"
+            name="prefix"
+            blanks="ask"
+            value={prefix}
+            placeholder="sensor-"
+          />
+        </Form>
+        <Await loaded={loaded}>
+          {ranking => (
+            <>
+              <DeviceTable view={view} ranking={ranking} empty={empty} onChanged={loaded.reload} />
+              <Coverage
+                view={view}
+                ranking={ranking}
+                more={more ? undefined : { view, prefix, more: 'true' }}
+              />
+            </>
+          )}
+        </Await>
+      </Card>
+      {view === 'overdue' && <OverdueRules onChanged={loaded.reload} />}
+    </>
   );
 }
 
-export function DeviceTable(props: {
+interface RankingProps {
   readonly view: DeviceView;
-  readonly ranking: Ranked;
-  readonly empty?: ComponentChildren;
-}): VNode {
+  readonly ranking: DeviceRanking;
+}
+
+/** Says what a list leaves out. `more` has the parameters of a longer list, if there is one. */
+function Coverage({ view, ranking, more }: RankingProps & { readonly more: Params | undefined }): VNode {
+  const { items, total, counts, recordedSinceMs } = ranking;
+  return (
+    <p class="muted">
+      {view === 'overdue' && counts.inGrace > 0 && `${graceText(counts.inGrace)}. `}
+      The records began <When atMs={recordedSinceMs} />.{' '}
+      {total > items.length && `These are the first ${count(items.length)} of ${count(total)}. `}
+      {total > items.length && more && (
+        <Link to="clients" params={more}>
+          Show more
+        </Link>
+      )}
+    </p>
+  );
+}
+
+export function DeviceTable(
+  props: RankingProps & { readonly empty?: ComponentChildren; readonly onChanged: () => void },
+): VNode {
+  const { view, ranking, empty, onChanged } = props;
+  const { mayChange } = useSession();
+  // An empty prefix would forget all devices of the tenant.
+  const actions: Column<Device> = {
+    title: '',
+    isNeededBy: ({ folded, expected }) =>
+      view === 'overdue' ? expected?.source === 'estimate' : Boolean(folded?.prefix),
+    cell: device =>
+      view === 'overdue' ? (
+        <RuleFromEstimate device={device} onChanged={onChanged} />
+      ) : (
+        device.folded?.prefix && (
+          <DeviceDeletion
+            action="Forget"
+            tenant={device.tenant}
+            prefix={device.folded.prefix}
+            onDeleted={onChanged}
+          />
+        )
+      ),
+  };
   return (
     <Table
-      rows={props.ranking.items}
-      keyOf={one => `${one.tenant}\0${one.clientId}`}
-      columns={[...useNameColumns(), ...columnsOf(props.view, props.ranking)]}
-      empty={props.empty}
+      rows={ranking.items}
+      keyOf={keyOfDevice}
+      columns={[...useNameColumns(), ...columnsOf(view, ranking), mayChange && actions]}
+      empty={empty}
     />
+  );
+}
+
+function DeviceName({ device }: { readonly device: Device }): VNode {
+  const { clientId, tenant, folded, connections } = device;
+  const { user } = connections[0]!;
+  return (
+    <>
+      <ClientLink clientId={clientId} tenant={tenant} />
+      {folded && (
+        <div class="muted">
+          latest of {foldedText(folded)}
+          {user !== '' && [' of the user ', <Name key="user" text={user} />]}
+        </div>
+      )}
+    </>
   );
 }
 
 function useNameColumns(): (Column<Device> | false)[] {
   return [
-    {
-      title: 'Client id',
-      cell: one => <ClientLink clientId={one.clientId} tenant={one.tenant} />,
-    },
+    { title: 'Client id', cell: device => <DeviceName device={device} /> },
     useTenantColumn(),
     { title: 'Address', cell: ({ connections }) => connections[0]!.address, isOptional: true },
     useHasSeveralNodes() && {
@@ -135,34 +207,47 @@ function useNameColumns(): (Column<Device> | false)[] {
   ];
 }
 
-function columnsOf(view: DeviceView, { items, counts, traffic }: Ranked): Column<Device>[] {
+const COLUMN = {
+  state: { title: 'State', cell: device => <DeviceState device={device} /> },
+  status: {
+    title: 'Publishing',
+    cell: device => <OverdueStatus device={device} />,
+    isNeededBy: ({ expected }) => expected !== undefined,
+  },
+  reason: { title: 'Reason', cell: device => <Reason device={device} /> },
+  left: { title: 'Left', cell: ({ connections }) => <When atMs={connections[0]!.endedAtMs!} /> },
+  connected: { title: 'Connected', cell: ({ connections }) => <When atMs={connections[0]!.connectedAtMs} /> },
+  reconnects: { title: 'Reconnects', cell: ({ reconnects }) => count(reconnects), isNumber: true },
+  lastPublish: {
+    title: 'Last PUBLISH',
+    cell: ({ lastPublishAtMs: atMs }) => (atMs ? <When atMs={atMs} /> : 'none on record'),
+  },
+  period: {
+    title: 'Overdue after',
+    cell: ({ expected }) =>
+      expected && (
+        <>
+          {periodText(expected)} {expected.source === 'estimate' && <Badge tone="plain">estimate</Badge>}
+        </>
+      ),
+  },
+} as const satisfies Readonly<Record<string, Column<Device>>>;
+
+function columnsOf(view: DeviceView, { items, counts, traffic }: DeviceRanking): Column<Device>[] {
+  const { state, status, reason, left, connected, reconnects, lastPublish, period } = COLUMN;
   if (isTrafficView(view)) return trafficColumns(view, traffic);
-  const state = { title: 'State', cell: (device: Device) => <DeviceState device={device} /> };
-  const reason = { title: 'Reason', cell: (device: Device) => <Reason device={device} /> };
-  if (view === 'gone')
-    return [
-      state,
-      { title: 'Left', cell: ({ connections }) => <When atMs={connections[0]!.endedAtMs!} /> },
-      reason,
-    ];
-  if (view === 'reconnecting')
-    return [
-      state,
-      { title: 'Reconnects', cell: ({ reconnects }) => count(reconnects), isNumber: true },
-      reason,
-    ];
+  if (view === 'overdue')
+    return [state, { ...status, isNeededBy: one => !isOverdue(one) }, lastPublish, period];
+  if (view === 'gone') return [state, status, left, reason];
+  if (view === 'reconnecting') return [state, status, reconnects, reason];
   // The longest silence comes first, so these are the devices that the Overview counts.
   const silent = new Set(view === 'silent' ? items.slice(0, counts.silent) : []);
-  const lastPublish = (device: Device) => (
+  const marked = (device: Device) => (
     <>
-      {device.lastPublishAtMs ? <When atMs={device.lastPublishAtMs} /> : 'none on record'}{' '}
-      {silent.has(device) && <Badge tone="warn">silent</Badge>}
+      {lastPublish.cell(device)} {silent.has(device) && <Badge tone="warn">silent</Badge>}
     </>
   );
-  return [
-    { title: 'Connected', cell: ({ connections }) => <When atMs={connections[0]!.connectedAtMs} /> },
-    { title: 'Last PUBLISH', cell: lastPublish },
-  ];
+  return [status, connected, { ...lastPublish, cell: marked }];
 }
 
 function trafficColumns(view: TrafficView, total: Device['traffic']): Column<Device>[] {

@@ -158,7 +158,9 @@ function natsLauncher(flushes: boolean): Launcher {
       `listen: 127.0.0.1:${ports.ws}`,
       `jetstream { store_dir: ${JSON.stringify(directory)}${flushes ? ', sync_interval: always' : ''} }`,
       // By default a subscription has 1,024 messages in flight. A filter that ends with # takes this number twice, of 65,535.
-      `mqtt { listen: 127.0.0.1:${ports.tcp}, max_ack_pending: 32767 }`,
+      `mqtt { listen: 127.0.0.1:${ports.tcp}, max_ack_pending: 32767`,
+      // By default it gives up if loading a subscription's retained messages takes five seconds.
+      'js_api_timeout: "2m" }',
     ];
     writeFileSync(file, `${lines.join('\n')}\n`);
     return { command: nats!, args: ['--config', file], awaits: [ports.tcp] };

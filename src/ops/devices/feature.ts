@@ -104,10 +104,11 @@ export class Devices implements Hooks {
   /** Calls `watch` every second from now on. Without it, there are no rules, and so no reported devices. */
   setWatch(watch: (() => Promise<void>) | undefined): void {
     const { records } = this;
+    const hasChanged = (watch === undefined) !== (this.watch === undefined);
     this.watch = watch;
     if (watch === undefined) records.reported.clear();
-    if (records.isWatched === (watch !== undefined)) return;
-    records.isWatched = watch !== undefined;
+    if (!hasChanged) return;
+    records.setWatched(watch !== undefined);
     this.startTimer();
   }
 
@@ -139,8 +140,8 @@ export class Devices implements Hooks {
   }
 
   private startTimer(): void {
-    const { downtime, options, isWatched } = this.records;
-    const intervalMs = isWatched ? WATCHED_TICK_MS : TICK_MS;
+    const { downtime, options } = this.records;
+    const intervalMs = this.watch === undefined ? TICK_MS : WATCHED_TICK_MS;
     downtime.noteAlive(options.nowMs(), intervalMs);
     this.timer?.close();
     this.timer = everyTick(intervalMs, () => void this.tick());

@@ -43,7 +43,7 @@ export class NodeRecords {
   readonly downtime = new Downtime();
   readonly reported: ReportedDevices;
   /** True while there are rules. The file is then saved even without a change, because its time dates a crash. */
-  isWatched = false;
+  private isWatched = false;
   private readonly deletions = new Deletions();
   private beganAtMs: number;
   /** Some connections that ended until this time are missing. */
@@ -52,8 +52,11 @@ export class NodeRecords {
   private savedAtMs: number;
   /** The version of the table in the file. It is undefined if the file lacks something else. */
   private savedVersion: number | undefined;
-  /** The digest of the open connections in the file. It is undefined until the first tick. */
-  private savedOpen: number | undefined;
+  /** The digest of the open connections in the file. */
+  private savedOpen = 0;
+  /** The time at which the open connections were last read, and that of the start or of the first rule. */
+  private readAtMs = 0;
+  private earlyFromMs = 0;
   private expiredAtMs = 0;
   private hasUnsavedDeletion = false;
   private deleting = Promise.resolve();
@@ -95,8 +98,14 @@ export class NodeRecords {
     const { file, isDiskFull, nowMs } = this.options;
     this.isOpen = true;
     this.downtime.noteUp(nowMs());
+    this.setWatched(this.isWatched);
     if (file?.bytes === 0) await this.save([], nowMs());
     else if (!isDiskFull()) await file?.mark('RUNNING');
+  }
+
+  setWatched(isWatched: boolean): void {
+    this.isWatched = isWatched;
+    this.readAtMs = this.earlyFromMs = this.options.nowMs();
   }
 
   add({ records, hasGap }: EndedBatch): void {
@@ -173,17 +182,21 @@ export class NodeRecords {
       if (this.deletions.expire(nowMs - keepMs)) this.savedVersion = undefined;
       await this.removeUntil('', nowMs - keepMs);
     }
-    if (file === undefined) return;
-    const intervalMs = (this.isWatched ? WATCHED_SAVE_MS : SAVE_MS) * (1 + file.bytes / 1e6);
-    const isDue = nowMs - this.savedAtMs >= intervalMs;
-    // A fleet connects right after the start, so its connections are saved early.
-    if (!isDue && !this.hasUnsavedDeletion && this.savedOpen !== undefined) return;
+    if (file !== undefined) await this.saveIfDue(nowMs, 1 + file.bytes / 1e6);
+  }
+
+  /** A fleet connects soon after the start, so the open connections are at first read at intervals that double. */
+  private async saveIfDue(nowMs: number, sizeFactor: number): Promise<void> {
+    const { isWatched, readAtMs } = this;
+    const isDue = nowMs - this.savedAtMs >= (isWatched ? WATCHED_SAVE_MS : SAVE_MS) * sizeFactor;
+    const isEarly = nowMs - readAtMs >= (readAtMs - this.earlyFromMs) * sizeFactor;
+    if (!isDue && !isEarly && !this.hasUnsavedDeletion) return;
+    this.readAtMs = nowMs;
     const open = await this.options.openRows();
     const digest = await digestOf(open);
-    const hasOpenChanged = digest !== (this.savedOpen ?? 0);
+    const hasNews = digest !== this.savedOpen || ((isDue || isWatched) && this.isChanged);
     this.savedOpen = digest;
-    if (this.hasUnsavedDeletion || hasOpenChanged || (isDue && (this.isChanged || this.isWatched)))
-      await this.save(open, nowMs);
+    if (this.hasUnsavedDeletion || hasNews || (isDue && isWatched)) await this.save(open, nowMs);
     else if (isDue) this.savedAtMs = nowMs;
   }
 

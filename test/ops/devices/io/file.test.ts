@@ -147,3 +147,17 @@ it('keeps the reported devices, unless they are forgotten', async () => {
     sinceMs: new Map(entries.slice(0, 1)),
   });
 });
+
+it('is written at doubling intervals after the first rule, and then every minute', async () => {
+  const rig = await start();
+  rig.records.setWatched(true);
+  const seconds: number[] = [];
+  for (let second = 1; second <= 200; second++) {
+    rmSync(path(), { force: true });
+    if (second < 50) rig.connect('lamp').cut();
+    await tickAfter(rig, 1_000);
+    if (existsSync(path())) seconds.push(second);
+  }
+  const gaps = seconds.map((second, at) => second - (seconds[at - 1] ?? 0));
+  expect(gaps).toEqual([1, 2, 4, 8, 16, 32, 61, 61]);
+});

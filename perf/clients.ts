@@ -2,6 +2,7 @@
  * `npm run perf -- clients` measures an operator's requests on three nodes with many connections and stored sessions:
  * at a tenth of the size and at the full size, each at last with one node frozen. The rankings of devices also read the
  * records of devices that have connected, published and lost their socket, and then as many connected devices on a lone node.
+ * Both fleets then get rules for overdue devices, whose checks run in the background.
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -13,11 +14,13 @@ import { type AdminPort, findAdmin, requestAdmin } from '../src/api/io/client.js
 import type { Client as ClientRow, Page } from '../src/clients/clients.js';
 import type { DeviceRanking } from '../src/clients/devices.js';
 import { loadConfig } from '../src/config/config.js';
+import { checkIntervalMs } from '../src/ops/overdue/watch.js';
 import { longestWaits, roundTrip } from './client-probe.js';
 import { ClusterNode } from './cluster-node.js';
 import { Day } from './fleet-day/day.js';
 import { FleetNode } from './fleet-day/fleet-node.js';
 import { describeMachine, machineLine } from './machine.js';
+import { cpuSecondsOf } from './process-usage.js';
 import { alignedTable, formatNumber } from './report.js';
 import { restoreSessions } from './restored-sessions.js';
 import { shapeOf } from './shape.js';
@@ -33,6 +36,8 @@ const QUEUED = 1_000;
 const PROGRESS_VISITS = 20_000;
 /** The nodes get this long to meet, and to finish the work that loading them has left. */
 const SETTLE_MS = 3_000;
+const RULES = 100;
+const IDLE_MS = 10_000;
 
 interface Size {
   readonly connections: number;
@@ -158,6 +163,12 @@ class Bench {
       ...rankings,
       ...turnFigures('during these rankings', undefined, turn),
       ['history of one device', 200, await this.medianMs('/devices/device-1-gone')],
+      ...(await measureRules(
+        'gone',
+        this.port,
+        this.nodes[0]!.port,
+        this.nodes.map(({ pid }) => pid),
+      )),
     ];
   }
 
@@ -188,7 +199,7 @@ async function measureRankings(
 ): Promise<Figure[]> {
   const figures: Figure[] = [];
   const rank = async () => {
-    for (const view of ['gone', 'silent', 'reconnecting', 'messages-in']) {
+    for (const view of ['overdue', 'gone', 'silent', 'reconnecting', 'messages-in']) {
       const startMs = performance.now();
       const { total, warnings = [] } = await requestAdmin<DeviceRanking>(
         admin,
@@ -211,6 +222,39 @@ async function measureRankings(
   ];
 }
 
+/** Sets rules that cover all devices, and measures what the checks add to the CPU time of all nodes together. */
+async function measureRules(
+  state: 'gone' | 'connected',
+  admin: AdminPort,
+  mqttPort: number,
+  pids: readonly number[],
+): Promise<Figure[]> {
+  const cpuMsPerSecond = async (ms: number) => {
+    const cpuSeconds = () => pids.reduce((sum, pid) => sum + cpuSecondsOf(pid), 0);
+    const before = cpuSeconds();
+    await sleep(ms);
+    return ((cpuSeconds() - before) * 1e6) / ms;
+  };
+  const setRule = (body: object) => requestAdmin(admin, 'PUT', '/api/v1/overdue-rules', body);
+  const { counts, total } = await requestAdmin<DeviceRanking>(admin, 'GET', '/api/v1/devices?view=silent');
+  for (let at = 1; at < RULES; at++) await setRule({ prefix: `device-${at}`, exempt: true });
+  await sleep(SETTLE_MS);
+  const idle = await cpuMsPerSecond(IDLE_MS);
+  const { publishMs } = await longestWaits(mqttPort, async () => {
+    for (let at = 0; at < RULES; at++)
+      await setRule({ prefix: at === 0 ? '' : `device-${at}`, periodSeconds: 3_600 });
+    await sleep(2 * SETTLE_MS);
+  });
+  const devices = counts.gone + counts.neverPublished + total;
+  // This time contains exactly one check.
+  const busy = await cpuMsPerSecond(checkIntervalMs(3_600, devices));
+  return [
+    [`CPU per second that ${RULES} rules add, with ${state} devices`, 20, busy - idle],
+    ['  CPU per second without rules', undefined, idle],
+    ['  longest wait for a PUBACK during a check', 100, publishMs],
+  ];
+}
+
 /** Ranks devices that are all connected to one node. They have no sockets, and so need no open files. */
 async function measureConnected({ devices }: Size): Promise<Figure[]> {
   process.stderr.write(`${formatNumber(devices)} connected devices on a lone node\n`);
@@ -229,12 +273,11 @@ async function measureConnected({ devices }: Size): Promise<Figure[]> {
     await day.report();
     await day.end();
     await sleep(SETTLE_MS);
-    return await measureRankings(
-      'connected',
-      devices,
-      adminOf(path.join(node.directory, 'data')),
-      node.ports.own,
-    );
+    const admin = adminOf(path.join(node.directory, 'data'));
+    return [
+      ...(await measureRankings('connected', devices, admin, node.ports.own)),
+      ...(await measureRules('connected', admin, node.ports.own, [node.pid])),
+    ];
   } finally {
     await node.stop();
     rmSync(node.directory, { recursive: true, force: true });

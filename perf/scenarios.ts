@@ -324,6 +324,7 @@ function retained(name: string, count: number, readers: number): Row {
     transport: 'tcp',
     targets: WITH_NATS,
     goals: [rate('setsPerSecond', 'set/s', 1), rate('readsPerSecond', 'delivered/s', 2)],
+    figures: [CPU],
   };
 }
 

@@ -29,3 +29,14 @@ export function joinGaps(
   }
   return joined;
 }
+
+/** Widens gaps to whole seconds for people to read, and joins those that then overlap. */
+export function inWholeSeconds(gaps: readonly ClusterGap[]): ClusterGap[] {
+  return joinGaps(
+    gaps.map(gap => ({
+      ...gap,
+      fromMs: 1000 * Math.floor(gap.fromMs / 1000),
+      toMs: 1000 * Math.ceil(gap.toMs / 1000),
+    })),
+  );
+}

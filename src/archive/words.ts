@@ -24,9 +24,9 @@ export function gapText({ reason, filters }: Pick<Gap, 'reason' | 'filters'>): s
   return filters === undefined ? GAP_TEXTS[reason] : `${GAP_TEXTS[reason]}: ${filters.join(', ')}`;
 }
 
-/** Describes a gap with its time and its nodes. The end is rounded up, because `dateText` writes whole seconds. */
+/** Describes a gap with its time and its nodes. */
 export function gapLine(gap: ClusterGap, dateText: (dateMs: number) => string): string {
-  const end = dateText(gap.toMs + 999);
+  const end = dateText(gap.toMs);
   const time = gap.fromMs === 0 ? `before ${end}` : `${dateText(gap.fromMs)} to ${end}`;
   return `${time}${gap.nodes.length === 0 ? '' : `, ${nodesText(gap.nodes)}`}: ${gapText(gap)}`;
 }

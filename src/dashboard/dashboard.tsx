@@ -10,6 +10,7 @@
  * | widgets/ | tables, forms, charts and payloads, which the pages share |
  * | values/ | JSON, bytes, units and the tree of live topics. These files need no browser, and have unit tests |
  * | requests.ts, loading.ts, tracing.ts | calls of the API; hooks that load, refresh and page; the hook that follows a trace |
+ * | archive-search.ts | the conditions of a search in the archive, and its requests |
  * | location.ts | the page and its parameters, kept in the address after `#` |
  * | sign-on.ts | the way to the provider of single sign-on, and back |
  * | session.ts | the caller, the chosen tenant and the state of health |

@@ -65,7 +65,7 @@ export function whenVisible(run: () => unknown, signal: AbortSignal): void {
   else run();
 }
 
-export interface Paged<T> extends Loaded<Pages<T>> {
+export interface Paged<T, Page extends Pages<T> = Pages<T>> extends Loaded<Page> {
   /** The number of items on the earlier pages. */
   readonly skipped: number;
   readonly next: (() => void) | undefined;
@@ -79,7 +79,18 @@ export function usePages<Name extends ListName>(
   limit: number,
   refreshMs = REFRESH_MS,
 ): Paged<ItemOf<Name>> {
-  const list = JSON.stringify([name, input]);
+  return usePagesWith(JSON.stringify([name, input]), limit, refreshMs, (cursor, signal) =>
+    readList(name, { ...input, limit, cursor }, signal),
+  );
+}
+
+/** Like `usePages`, for a list whose pages have further fields. It begins anew when `list` changes. */
+export function usePagesWith<Page extends Pages<unknown>>(
+  list: string,
+  limit: number,
+  refreshMs: number,
+  readPage: (cursor: string | undefined, signal: AbortSignal) => Promise<Page>,
+): Paged<Page['items'][number], Page> {
   const [trail, setTrail] = useState<{ list: string; cursors: readonly string[] } | undefined>(undefined);
   const cursors: readonly string[] = trail?.list === list ? trail.cursors : (history.state?.[list] ?? []);
   // A link within the page makes a new entry in the history, which must have the place too.
@@ -89,7 +100,7 @@ export function usePages<Name extends ListName>(
     if (trail?.list !== list) setTrail({ list, cursors });
   });
   const loaded = useLoadWith(list + (cursors.at(-1) ?? ''), refreshMs, signal =>
-    readList(name, { ...input, limit, cursor: cursors.at(-1) }, signal),
+    readPage(cursors.at(-1), signal),
   );
   const cursor = loaded.data?.cursor;
   return {

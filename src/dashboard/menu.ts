@@ -1,5 +1,6 @@
 import type { VNode } from 'preact';
 import type { Caller } from '../control/route.js';
+import { ArchivePage } from './pages/archive.js';
 import { BansPage } from './pages/bans.js';
 import { BridgesPage } from './pages/bridges.js';
 import { ChainsPage } from './pages/chains.js';
@@ -77,6 +78,15 @@ export const MENU: Readonly<Record<string, readonly MenuEntry[]>> = {
       isFor: views,
       tenants: 'one',
       icon: 'M6 4h12v16l-6-4-6 4z',
+    },
+    {
+      name: 'archive',
+      title: 'Archive',
+      View: ArchivePage,
+      item: { name: 'tenant-archive', View: ArchivePage },
+      isFor: views,
+      tenants: 'one',
+      icon: 'M3 4h18v5H3zm2 5v11h14V9m-9 4h4',
     },
     {
       name: 'delayed',

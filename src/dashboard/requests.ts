@@ -70,16 +70,18 @@ export async function call<Name extends RouteName>(
 }
 
 /** Gives up when `signal` is aborted, or if the node takes too long. */
-async function get<T>(request: HttpRequest, signal: AbortSignal): Promise<T> {
-  return resultOf(await send(request, AbortSignal.any([signal, AbortSignal.timeout(READ_MS_MAX)])));
+async function get<T>(request: HttpRequest, signal: AbortSignal, waitMs = 0): Promise<T> {
+  return resultOf(await send(request, AbortSignal.any([signal, AbortSignal.timeout(READ_MS_MAX + waitMs)])));
 }
 
+/** `waitMs` is the time for which the route itself may work. */
 export function read<Name extends RouteName>(
   name: Name,
   input: InputOf<Name>,
   signal: AbortSignal,
+  waitMs = 0,
 ): Promise<ResultOf<Name>> {
-  return get(requestOf(name, input), signal);
+  return get(requestOf(name, input), signal, waitMs);
 }
 
 /** Reads `input.limit` items of a list, or all of them, with as many requests as that takes. */

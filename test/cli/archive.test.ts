@@ -106,7 +106,9 @@ describe('shoalmq archive', () => {
       payload: 'nul\0\u001b[2J',
       encoding: 'plain',
     });
-    expect(stderr).toMatch(/only some topics were recorded: -plant\/#\n.*exported 10 messages.*2 gaps/);
+    expect(stderr).toMatch(
+      /only some topics were recorded: -plant\/#\n.*exported 10 messages.*during the gaps/,
+    );
   });
 
   it('exports CSV without formulas into a private file, which it never replaces', async () => {

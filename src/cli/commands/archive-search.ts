@@ -112,8 +112,7 @@ async function exportMessages(requests: TenantRequests, filter: string | undefin
   const outcome = await (output === undefined ? writeAll(writeOutput) : intoFile(output, writeAll));
   for (const line of gapLines(outcome)) complain(line);
   const { messages, gaps, missing } = outcome;
-  const caveat =
-    gaps.length === 0 ? '' : `; more may have been published during ${counted(gaps.length, 'gap')}`;
+  const caveat = gaps.length === 0 ? '' : '; more may have been published during the gaps';
   const summary = `exported ${counted(messages, 'message')} from before ${localText(query.toMs)}${caveat}`;
   if (output === undefined) complain(summary);
   else printReport(options, { messages, gaps, missing }, () => summary);
@@ -132,7 +131,7 @@ async function intoFile<Result>(path: string, fill: (write: Write) => Promise<Re
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `${path} exists already`, {
       remedy: 'Choose another name, or delete the file first.',
     });
-  const partial = `${path}.${process.pid}.partial`;
+  const partial = `${path}.${process.pid}.part`;
   const refuse = (cause: NodeJS.ErrnoException): never => {
     throw new ShoalError('SHOAL_ADMIN_REFUSED', `${path} cannot be written (${cause.code})`, {
       cause,

@@ -1,6 +1,7 @@
 /** Formats the reports of `shoalmq archive`. */
 import type { ResultOf } from '../../api/calls.js';
 import { localText } from '../../archive/io/dates.js';
+import { inWholeSeconds } from '../../archive/joined-gaps.js';
 import type { Completeness, MessagePage } from '../../archive/pages.js';
 import { gapLine } from '../../archive/words.js';
 import { bytesText } from '../../base/units.js';
@@ -61,5 +62,5 @@ export function archivedText({ items, gaps }: MessagePage): string {
 /** Returns one line for each gap, and one for the nodes that did not answer. */
 export function gapLines({ gaps, missing }: Completeness): string[] {
   const silence = missing.length === 0 ? [] : [`the result is incomplete, because ${silenceOf(missing)}`];
-  return [...gaps.map(gap => `gap ${gapLine(gap, localText)}`), ...silence].map(clean);
+  return [...inWholeSeconds(gaps).map(gap => `gap ${gapLine(gap, localText)}`), ...silence].map(clean);
 }

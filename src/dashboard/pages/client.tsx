@@ -26,6 +26,7 @@ import {
 import { PayloadPreview } from '../widgets/payload.js';
 import { ClientState, SUBSCRIPTION, type SubscriptionRow } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
+import { DeviceMessages } from './archive-cards.js';
 import { NewBan } from './bans.js';
 import { DeviceHistory } from './device-history.js';
 
@@ -68,6 +69,7 @@ export function ClientPage({ params: { id = '', of } }: PageProps): VNode {
         {useSession().mayChange && <Actions {...name} client={client} onChange={loaded.reload} />}
       </Heading>
       <DeviceHistory {...name} />
+      <DeviceMessages {...name} />
       <Explain key={JSON.stringify(name)} {...name} />
       {loaded.error?.status === 404 ? (
         <Card>

@@ -81,7 +81,7 @@ function Found({ text, ...props }: TreeProps & { readonly text: string }): VNode
       <Await loaded={loaded}>
         {({ cursor }) =>
           topics.length === 0 ? (
-            <Empty title="No topic contains this text">
+            <Empty title="No live or retained topic contains this text">
               It has no wildcards, and finds no retained topic that begins with <code>$</code>. The page{' '}
               <Link to="retained">Retained</Link> searches by a filter.
             </Empty>
@@ -92,6 +92,11 @@ function Found({ text, ...props }: TreeProps & { readonly text: string }): VNode
           )
         }
       </Await>
+      <p class="muted">
+        <Link to="archive" params={{ filter: text }}>
+          Search the archive for <Name text={text} />
+        </Link>
+      </p>
     </>
   );
 }

@@ -8,8 +8,8 @@ import { useOneTenant, useSession } from '../session.js';
 import type { TraceEvent } from '../tracing.js';
 import { base64OfHex, isCut, payloadOf, textOf } from '../values/bytes.js';
 import { FieldError } from '../values/field-errors.js';
-import { count, precise, timeOfDay, visible } from '../values/format.js';
-import { jsonLines, numbersIn } from '../values/json.js';
+import { count, precise, timeOfDay } from '../values/format.js';
+import { defaultPath, jsonLines, numbersIn, pathLabel } from '../values/json.js';
 import { matches } from '../values/live-tree.js';
 import { Chart, TEAL } from '../widgets/chart.js';
 import { CopyButton } from '../widgets/copy.js';
@@ -20,6 +20,7 @@ import { Payload } from '../widgets/payload.js';
 import { MessagePreview, Metrics, type SparkplugView } from '../widgets/sparkplug.js';
 import { keyOfSubscription, SUBSCRIPTION } from '../widgets/subscriptions.js';
 import { PagedTable } from '../widgets/table.js';
+import { TopicArchive } from './archive-cards.js';
 import { RetainedDeletion } from './retained-deletion.js';
 
 const RECEIVERS_PER_PAGE = 8;
@@ -83,6 +84,7 @@ export function TopicDetails({ topic, filter, decodes, values, onChange }: Topic
         )}
       </Card>
       {values.length === 0 && retainedCard}
+      <TopicArchive {...name} />
       {mayChange && <Publish topic={topic} onPublished={changed} />}
       {values.length > 0 && retainedCard}
       <Receivers topic={topic} />
@@ -168,9 +170,6 @@ function numbersOfMetrics({ metrics }: SparkplugView): Map<string, number> {
   return new Map(metrics.filter(isCharted).map(one => [`.${metricName(one)}`, Number(one.value)]));
 }
 
-/** A chart of the time in a payload is a straight line, so another number is the default. */
-const TIME_PATH = /\.(ts|time|timestamp)$/i;
-
 function NumberChart({
   values,
   shown,
@@ -179,7 +178,7 @@ function NumberChart({
   // A Sparkplug message has only the metrics that have changed.
   const sources = shown.sparkplug ? values : [values[0]!, shown];
   const paths = [...new Set(sources.flatMap(value => [...numbersOf(value).keys()]).concat(chosen ?? []))];
-  const path = chosen ?? paths.find(one => !TIME_PATH.test(one)) ?? paths[0];
+  const path = chosen ?? defaultPath(paths);
   const chart = useMemo(() => {
     // Messages from different threads may arrive out of order.
     const points = values
@@ -191,7 +190,6 @@ function NumberChart({
     };
   }, [values.at(-1), path]);
   if (path === undefined) return null;
-  const labelOf = (one: string) => (one === '.' ? 'value' : visible(one.replace(/^\./, '')));
   const { atMs, numbers } = chart;
   return (
     <>
@@ -200,7 +198,7 @@ function NumberChart({
           label="Chart of"
           name="path"
           value={path}
-          options={paths.map(one => [one, labelOf(one)] as const)}
+          options={paths.map(one => [one, pathLabel(one)] as const)}
           onChange={choose}
         />
         {numbers.length > 0 && (
@@ -211,9 +209,9 @@ function NumberChart({
       </div>
       <Chart
         key={path}
-        label={`Chart of ${labelOf(path)}`}
+        label={`Chart of ${pathLabel(path)}`}
         atMs={atMs}
-        lines={[{ label: labelOf(path), values: numbers, colour: TEAL }]}
+        lines={[{ label: pathLabel(path), values: numbers, colour: TEAL }]}
         format={precise}
         isMeasured
       />

@@ -2,6 +2,7 @@
  * Lays out JSON without converting it. `JSON.parse` would round large numbers, reorder and merge keys, and refuse a
  * payload of which only the beginning is known.
  */
+import { visible } from './format.js';
 
 export interface JsonLine {
   readonly depth: number;
@@ -92,4 +93,13 @@ export function numbersIn(text: string, isCut = false): Map<string, number> {
   for (const [path, value] of values ?? (isCut ? [] : [['.', text] as const]))
     if (DECIMAL.test(value) && Number.isFinite(Number(value))) numbers.set(path, Number(value));
   return numbers;
+}
+
+/** Chooses the number for a chart. The time in a payload would be a straight line, so another number comes first. */
+export function defaultPath(paths: readonly string[]): string | undefined {
+  return paths.find(path => !/\.(ts|time|timestamp)$/i.test(path)) ?? paths[0];
+}
+
+export function pathLabel(path: string): string {
+  return path === '.' ? 'value' : visible(path.replace(/^\./, ''));
 }

@@ -1,6 +1,7 @@
 import type { VNode } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
 import uPlot from 'uplot';
+import type { TimeRange } from '../../archive/archive.js';
 
 export interface Line {
   readonly label: string;
@@ -16,6 +17,10 @@ interface ChartProps {
   readonly format: (value: number) => string;
   /** True for the values of single messages. They get points, and an axis that need not begin at 0. */
   readonly isMeasured?: boolean;
+  /** The time that the chart spans. By default, it is that of the values. */
+  readonly range?: TimeRange;
+  /** The times for which values may be missing. They are shaded. */
+  readonly gaps?: readonly TimeRange[];
 }
 
 export const [TEAL, VIOLET, RED] = ['#15a0b5', '#8b6cf0', '#e5534b'];
@@ -25,6 +30,8 @@ const POINTS_MIN = 12;
 const SECONDS_MIN = 10;
 const DAY_SECONDS = 86_400;
 const DIGIT_PIXELS = 7;
+const GAP_PIXELS_MIN = 3;
+const GAP_COLOUR = '#e6a23c40';
 const AXIS = {
   stroke: '#7d8b99',
   font: '12px system-ui, sans-serif',
@@ -32,7 +39,24 @@ const AXIS = {
   ticks: { show: false },
 };
 
-function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uPlot.Options {
+function shade(plot: uPlot, gaps: readonly TimeRange[]): void {
+  const { ctx, bbox } = plot;
+  const widthMin = GAP_PIXELS_MIN * devicePixelRatio;
+  ctx.save();
+  ctx.beginPath();
+  for (const { fromMs, toMs } of gaps) {
+    const [left, right] = [plot.valToPos(fromMs / 1000, 'x', true), plot.valToPos(toMs / 1000, 'x', true)];
+    ctx.rect(left, bbox.top, Math.max(widthMin, right - left), bbox.height);
+  }
+  ctx.fillStyle = GAP_COLOUR;
+  ctx.fill();
+  ctx.restore();
+}
+
+function optionsOf(
+  { lines, format, isMeasured, range, gaps = [] }: ChartProps,
+  width: number,
+): uPlot.Options {
   const time = (seconds: number, hasSeconds: boolean) =>
     new Date(seconds * 1000).toLocaleTimeString('en-GB', { timeStyle: hasSeconds ? 'medium' : 'short' });
   const day = (seconds: number) =>
@@ -48,9 +72,13 @@ function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uP
     height: HEIGHT,
     padding: [10, 24, 0, 0],
     cursor: { y: false, drag: { x: false }, sync: { key: 'time' } },
+    hooks: { drawAxes: [plot => shade(plot, gaps)] },
     scales: {
       // Without a span of its own, a single point would get an axis of years.
-      x: { range: (_, min, max) => [Math.min(min, max - SECONDS_MIN), max] },
+      x: {
+        range: (_, min, max) =>
+          range ? [range.fromMs / 1000, range.toMs / 1000] : [Math.min(min, max - SECONDS_MIN), max],
+      },
       y: isMeasured ? {} : { range: (_, _min, max) => [0, Math.max(4, (max ?? 0) * 1.1)] },
     },
     axes: [
@@ -86,7 +114,7 @@ function optionsOf({ lines, format, isMeasured }: ChartProps, width: number): uP
   };
 }
 
-/** Renders lines over time. The labels and colours of the lines must not change. */
+/** Renders lines over time. The labels and colours of the lines, the range and the gaps must not change. */
 export function Chart(props: ChartProps): VNode {
   const holder = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);

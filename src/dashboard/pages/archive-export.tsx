@@ -1,0 +1,96 @@
+/** Exports the messages of a search into a file, page by page. */
+import type { VNode } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+import { EXPORT_FORMATS, type ExportFormat, formatterOf } from '../../archive/export.js';
+import { localText, utcText } from '../../archive/io/dates.js';
+import { followPages, type SearchOutcome, shareRead } from '../../archive/pages.js';
+import { type ArchiveSearch, rangeOf, readerOf } from '../archive-search.js';
+import { messageOf } from '../requests.js';
+import { plural, size, visible } from '../values/format.js';
+import { Gaps } from '../widgets/archive.js';
+import { Notice } from '../widgets/layout.js';
+
+/** The browser holds the whole file until it is saved. */
+const EXPORT_BYTES_MAX = 500_000_000;
+/** The browser needs the address of a file only until its download has begun. */
+const DOWNLOAD_START_MS = 60_000;
+
+type ExportState =
+  | { readonly kind: 'running'; readonly messages: number; readonly share: number }
+  | { readonly kind: 'saved'; readonly outcome: SearchOutcome }
+  | { readonly kind: 'failed'; readonly error: string };
+
+async function exportFile(
+  search: ArchiveSearch,
+  format: ExportFormat,
+  signal: AbortSignal,
+  onProgress: (state: ExportState) => void,
+): Promise<SearchOutcome> {
+  const { tenant, filter, clientId, order = 'newest' } = search;
+  const { fromMs, toMs = Infinity } = rangeOf(search);
+  // Without a fixed end, the export of a busy broker would never catch up.
+  const range = { fromMs, toMs: Math.min(toMs, Date.now()) };
+  const { header, lineOf } = formatterOf(format, tenant, utcText);
+  const parts = [new Blob([header])];
+  let bytes = 0;
+  const read = readerOf({ tenant, filter, clientId, order, ...range }, signal);
+  const outcome = await followPages(read, {}, (items, soFar) => {
+    signal.throwIfAborted();
+    parts.push(new Blob([items.map(lineOf).join('')]));
+    bytes += parts.at(-1)!.size;
+    if (bytes > EXPORT_BYTES_MAX)
+      throw new Error(
+        `it is larger than ${size(EXPORT_BYTES_MAX)}. Narrow the search, or use the command "shoalmq archive export"`,
+      );
+    onProgress({ kind: 'running', messages: soFar.messages, share: shareRead(soFar, range, order) });
+  });
+  const link = document.createElement('a');
+  link.href = URL.createObjectURL(new Blob(parts, { type: 'application/octet-stream' }));
+  link.download = `messages-${localText(range.toMs).replace(/[ :]/g, '-')}.${format}`;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_START_MS);
+  return outcome;
+}
+
+/** An export ends when this component leaves the page. */
+export function Export({ search }: { readonly search: ArchiveSearch }): VNode {
+  const [order, setOrder] = useState<{ readonly format: ExportFormat } | undefined>(undefined);
+  const [state, setState] = useState<ExportState | undefined>(undefined);
+  useEffect(() => {
+    setState(order && { kind: 'running', messages: 0, share: 0 });
+    if (order === undefined) return;
+    const ended = new AbortController();
+    const show = (next: ExportState) => void (ended.signal.aborted || setState(next));
+    exportFile(search, order.format, ended.signal, show).then(
+      outcome => show({ kind: 'saved', outcome }),
+      error => show({ kind: 'failed', error: messageOf(error) }),
+    );
+    return () => ended.abort();
+  }, [order]);
+  if (state?.kind === 'running')
+    return (
+      <div class="row">
+        <progress value={state.share} aria-label="Progress of the export" />
+        <span class="muted">{plural(state.messages, 'message')} so far</span>
+        <button type="button" class="small" onClick={() => setOrder(undefined)}>
+          Cancel the export
+        </button>
+      </div>
+    );
+  return (
+    <>
+      <div class="row">
+        {EXPORT_FORMATS.map(format => (
+          <button key={format} type="button" class="small" onClick={() => setOrder({ format })}>
+            Export {format.toUpperCase()}
+          </button>
+        ))}
+        <span class="muted" role="status">
+          {state?.kind === 'saved' && `The file has ${plural(state.outcome.messages, 'message')}.`}
+        </span>
+      </div>
+      {state?.kind === 'saved' && <Gaps gaps={state.outcome.gaps} title="The file may lack messages" />}
+      {state?.kind === 'failed' && <Notice tone="bad">The export has failed. {visible(state.error)}</Notice>}
+    </>
+  );
+}

@@ -1,0 +1,125 @@
+import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
+import {
+  type ArchiveSearch,
+  dateIn,
+  isInUse,
+  lastNight,
+  useArchive,
+  useSearchPlace,
+} from '../archive-search.js';
+import { goTo } from '../location.js';
+import { type PageProps, useOneTenant, useSession } from '../session.js';
+import { ArchiveChart, ArchivedMessages } from '../widgets/archive.js';
+import { Form, Input, Select, type Values } from '../widgets/forms.js';
+import { Card, Empty, Heading, Link, Name } from '../widgets/layout.js';
+import { Export } from './archive-export.js';
+import { Recording, Settings } from './archive-settings.js';
+
+const PER_PAGE = 25;
+/** Only the settings and sizes are refreshed, which the nodes have in memory. */
+const REFRESH_MS = 10_000;
+
+/** The parameter `of` names another tenant than the chosen one. */
+export function ArchivePage({ params: { of, filter, clientId, from, to, order } }: PageProps): VNode {
+  const chosen = useOneTenant();
+  const tenant = of ?? chosen;
+  const search: ArchiveSearch = {
+    tenant,
+    filter,
+    clientId,
+    from,
+    to,
+    order: order === 'oldest' ? order : undefined,
+  };
+  const loaded = useArchive(tenant, REFRESH_MS);
+  const archive = loaded.data;
+  // The results are loaded anew when their key changes.
+  const [round, setRound] = useState(0);
+  const key = JSON.stringify([search, round]);
+  const onChange = () => {
+    loaded.reload();
+    setRound(old => old + 1);
+  };
+  const about = (
+    <>
+      The messages that clients have published
+      {of === undefined ? (
+        ''
+      ) : (
+        <>
+          {' '}
+          in the tenant <Name text={of} />
+        </>
+      )}
+      .
+    </>
+  );
+  return (
+    <>
+      <Heading title="Archive" about={about}>
+        {useSession().mayChange && archive && archive.source !== 'file' && (
+          <Settings archive={archive} onChange={onChange} />
+        )}
+      </Heading>
+      {archive && !isInUse(archive) && (
+        <Card>
+          <Empty title="The archive is off">
+            After an administrator has started the recording, this page finds past messages by topic, client
+            id and time.
+          </Empty>
+        </Card>
+      )}
+      {archive && isInUse(archive) && (
+        <>
+          <Card>
+            <SearchFields search={search} onRepeat={onChange} />
+          </Card>
+          {filter !== undefined && !/[#+]/.test(filter) && (
+            <Card title="Chart of the topic" aside={<Name text={filter} />}>
+              <ArchiveChart key={key} search={search} />
+            </Card>
+          )}
+          <Card key={key} title="Messages">
+            <Export search={search} />
+            <ArchivedMessages search={search} perPage={PER_PAGE} />
+          </Card>
+        </>
+      )}
+      <Recording loaded={loaded} onChange={onChange} />
+    </>
+  );
+}
+
+function SearchFields(props: { readonly search: ArchiveSearch; readonly onRepeat: () => void }): VNode {
+  const { tenant, ...conditions } = props.search;
+  const { filter, clientId, from, to, order = 'newest' } = conditions;
+  const placeOf = useSearchPlace(tenant);
+  const submit = (values: Values) => {
+    const before = location.hash;
+    const place = placeOf({ ...values, order: values.order === 'oldest' ? 'oldest' : undefined });
+    goTo(place.to, place.params);
+    if (location.hash === before) props.onRepeat();
+  };
+  return (
+    <>
+      <Form action="Search" onSubmit={submit}>
+        <Input label="Topic filter" name="filter" blanks="ask" value={filter} placeholder="all topics" />
+        <Input label="Client id" name="clientId" blanks="ask" value={clientId} placeholder="all clients" />
+        <Input label="From" name="from" value={from} placeholder="any time" check={dateIn} />
+        <Input label="To" name="to" value={to} placeholder="now" check={dateIn} />
+        <Select
+          label="Order"
+          name="order"
+          value={order}
+          options={{ newest: 'Newest first', oldest: 'Oldest first' }}
+        />
+      </Form>
+      <p class="muted">
+        A time is an age such as <code>12h</code> or <code>7d</code>, or a local date such as{' '}
+        <code>{lastNight().from}</code>.{' '}
+        <Link {...placeOf({ ...conditions, ...lastNight() })}>Last night</Link>
+      </p>
+    </>
+  );
+}

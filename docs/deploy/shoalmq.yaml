@@ -37,6 +37,13 @@ limits:
   # For this long, an absent client's queue may grow beyond 1,000 messages, while the disk has room.
   #backlogAwaySecondsMax: 1h
 
+archive:
+  # The messages of these topics are recorded for later searches. The files are neither replicated nor backed up.
+  #filters: ['plant/#']
+  # The oldest files are deleted beyond this age, or beyond this size on each node.
+  #keepDays: 7
+  #bytesMax: 1GiB
+
 log:
   # The log goes to standard error. The levels are debug, info, warn, error and silent.
   level: info

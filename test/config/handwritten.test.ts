@@ -159,6 +159,7 @@ it('the commented configuration works as it is, and with all its lines switched 
     node: { memoryBytesMax: 2 ** 29 },
     listeners: { tcp: { host: '0.0.0.0' }, tls: { enabled: true, keyFile: 'host.key' } },
     auth: { rights: [{ kind: 'rules' }] },
+    archive: { filters: ['plant/#'] },
     limits: {
       ...load('').limits,
       backlogAwaySecondsMax: 3_600,

@@ -1,10 +1,11 @@
-/** The files of the message archive, apart from Parquet, which has a specification of its own. */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+/** The files of the message archive, apart from what the specification of Parquet defines. */
+import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach } from 'vitest';
 import { type ArchivedMessage, GAP_REASONS } from '../../src/archive/archive.js';
 import type { Peer } from '../../src/archive/gaps.js';
+import { CheckedReader, CheckedWriter } from '../../src/archive/io/checked-file.js';
 import {
   type ArchiveFile,
   fileNameOf,
@@ -83,6 +84,27 @@ golden.format('block of a log', file('log', writeMessage, readMessage), {
   properties: { contentType: 'text', userProperties: [['unit', 'bars']], messageExpiryInterval: 9 },
   payloadBytes: 11,
   payloadBase64: btoa('the payload'),
+});
+
+function writeChecked(dir: string, { content, footer }: Record<string, Buffer>): void {
+  const fd = openSync(join(dir, 'checked'), 'w');
+  new CheckedWriter(fd).end(Buffer.concat([content!, footer!]));
+  closeSync(fd);
+}
+
+function readChecked(dir: string): Record<string, Buffer> {
+  const fd = openSync(join(dir, 'checked'), 'r');
+  try {
+    const reader = new CheckedReader(fd);
+    return { content: reader.read(0, 11), footer: reader.footer };
+  } finally {
+    closeSync(fd);
+  }
+}
+
+golden.format('checksums of a Parquet file', file('checked', writeChecked, readChecked), {
+  content: Buffer.from('the content'),
+  footer: Buffer.from('footer\x06\0\0\0PAR1'),
 });
 
 golden.format<Watermark>('watermark', file('watermark.bin', writeWatermark, readWatermark), {

@@ -5,7 +5,7 @@
  *
  * The reader uses the parts of hyparquet that return bytes. Its queries decode texts, which would drop a leading U+FEFF.
  */
-import { closeSync, fstatSync, fsyncSync, openSync, readSync, writeFileSync } from 'node:fs';
+import { closeSync, fsyncSync, openSync } from 'node:fs';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import {
@@ -19,19 +19,16 @@ import { hashParquetValue, readBloomFilter, sbbfContains } from 'hyparquet/src/b
 import { readColumn } from 'hyparquet/src/column.js';
 import { DEFAULT_PARSERS } from 'hyparquet/src/convert.js';
 import { ByteWriter, type ColumnSource, ParquetWriter } from 'hyparquet-writer';
-import { NO_BYTES } from '../../base/bytes.js';
+import { bufferOf, NO_BYTES } from '../../base/bytes.js';
 import { PRIVATE_FILE } from '../../base/io/private-file.js';
 import { matchesBytes } from '../../topic/topic.js';
-import { LOG_BYTES_MAX } from '../archive.js';
 import { blockOf, ID_BYTES, propertiesOf, type RecordView } from '../record.js';
+import { CheckedReader, CheckedWriter, PART_BYTES_MAX } from './checked-file.js';
 
 const GROUP_ROWS_MAX = 2048;
 const GROUP_BYTES = 1024 * 1024;
 /** Longer topics are cut in the statistics. */
 const STATISTICS_BYTES_MAX = 256;
-/** The JSON of a message's properties can have six times their size. */
-const PAGE_BYTES_MAX = 2 * LOG_BYTES_MAX;
-const FOOTER_BYTES = 8;
 const NO_PROPERTIES = '{}';
 
 const text = (name: string, repetition_type: 'REQUIRED' | 'OPTIONAL'): SchemaElement => ({
@@ -83,20 +80,18 @@ export async function writeParquet(
     statisticsTruncateLength: STATISTICS_BYTES_MAX,
   });
   const fd = openSync(path, 'wx', PRIVATE_FILE);
-  const drain = () => {
-    writeFileSync(fd, output.getBytes());
-    output.index = 0;
-  };
+  const file = new CheckedWriter(fd);
   try {
     for (const group of rowGroupsOf(view, starts)) {
       await nextTurn();
       await writer.write({ columnData: columnsOf(tenant, view, group), rowGroupSize: group.length });
-      drain();
+      file.write(output.getBytes());
+      output.index = 0;
     }
     await writer.finish();
-    drain();
+    const bytes = file.end(bufferOf(output.getBytes()));
     fsyncSync(fd);
-    return output.offset;
+    return bytes;
   } finally {
     closeSync(fd);
   }
@@ -262,18 +257,16 @@ const PARSERS = {
   stringFromBytes: (bytes: Uint8Array) => bytes,
   uuidFromBytes: (bytes: Uint8Array) => bytes,
 } as unknown as typeof DEFAULT_PARSERS;
-const DECOMPRESSORS = { GZIP: (input: Uint8Array) => gunzipSync(input, { maxOutputLength: PAGE_BYTES_MAX }) };
+const DECOMPRESSORS = { GZIP: (input: Uint8Array) => gunzipSync(input, { maxOutputLength: PART_BYTES_MAX }) };
 
 class ParquetReader {
   readonly metadata: FileMetaData;
-  private readonly fd: number;
+  private readonly file: CheckedReader;
   private clientHash: bigint | undefined;
 
   constructor(fd: number) {
-    this.fd = fd;
-    const { size } = fstatSync(fd);
-    const length = FOOTER_BYTES + this.read(size - FOOTER_BYTES, FOOTER_BYTES).readUInt32LE();
-    this.metadata = parquetMetadata(this.read(size - length, length), {
+    this.file = new CheckedReader(fd);
+    this.metadata = parquetMetadata(new Uint8Array(this.file.footer).buffer, {
       parsers: PARSERS,
       geoparquet: false,
     });
@@ -297,7 +290,7 @@ class ParquetReader {
   private mayHaveClient(group: RowGroup, clientId: Buffer): boolean {
     const { bloom_filter_offset: offset, bloom_filter_length: length } = chunkOf(group, 'clientid');
     if (offset === undefined || length === undefined) return true;
-    const bloom = readBloomFilter(readerOf(this.read(Number(offset), length)));
+    const bloom = readBloomFilter(readerOf(this.file.read(Number(offset), length)));
     this.clientHash ??= hashParquetValue(clientId, text('clientid', 'OPTIONAL'));
     return bloom === undefined || sbbfContains(bloom.blocks, this.clientHash!);
   }
@@ -309,7 +302,7 @@ class ParquetReader {
     const rows = Number(group.num_rows);
     const start = Number(chunk.dictionary_page_offset ?? chunk.data_page_offset);
     const { data } = readColumn(
-      readerOf(this.read(start, Number(chunk.total_compressed_size))),
+      readerOf(this.file.read(start, Number(chunk.total_compressed_size))),
       { groupStart: 0, groupRows: rows, selectStart: 0, selectEnd: rows },
       {
         ...chunk,
@@ -324,13 +317,6 @@ class ParquetReader {
     const values = data.length === 1 ? (data[0] as Value[]) : data.flatMap(page => page as Value[]);
     if (values.length !== rows) throw new Error(`the column ${name} has ${values.length} of ${rows} values`);
     return values;
-  }
-
-  private read(start: number, length: number): Buffer {
-    if (start < 0 || length > PAGE_BYTES_MAX) throw new Error('the file has an invalid offset or length');
-    const bytes = Buffer.allocUnsafeSlow(length);
-    if (readSync(this.fd, bytes, 0, length, start) < length) throw new Error('the file ends early');
-    return bytes;
   }
 }
 

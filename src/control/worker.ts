@@ -46,6 +46,8 @@ export interface ThreadHooks {
   /** Returns the hooks to use in place of those that `config` names, which it then owns. It must not fail. */
   extendAuth?(config: Config, configured: Auth): Promise<Auth>;
   close?(): Promise<void>;
+  /** Called after `close`, when the connections have ended and the thread dispatches no further message. */
+  afterLastMessage?(): void;
 }
 
 /** An mqtt thread as a feature sees it. A reload replaces `config`, `auth` and `willPolicy`. */

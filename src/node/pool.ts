@@ -1,4 +1,5 @@
 import { Piscina } from 'piscina';
+import { dieBy } from './process/die.js';
 import type { Role, TaskPool } from './threads/task.js';
 
 /**
@@ -62,9 +63,23 @@ export function openSinkPool(isPinned: boolean): Piscina {
   });
 }
 
+/** A terminated thread that has not ended after this time is waiting for the operating system. */
+const STUCK_MS = 900;
+
+/** `process.exit` would wait forever for a thread whose disk hangs, so the process kills itself in that case. */
+class ArchivePool extends Piscina {
+  override async destroy(): Promise<void> {
+    const kill = () => dieBy('SIGKILL');
+    const timer = setTimeout(() => process.once('exit', kill), STUCK_MS);
+    await super.destroy();
+    clearTimeout(timer);
+    process.off('exit', kill);
+  }
+}
+
 /** Creates the thread of archive/io/tasks.ts. Its heap is small, so that V8 frees the buffers of each row group early. */
 export function openArchivePool(): Piscina {
-  return new Piscina({
+  return new ArchivePool({
     filename: new URL('../../workers/archive.js', import.meta.url).href,
     minThreads: 1,
     maxThreads: 1,

@@ -239,9 +239,16 @@ export class NodeArchive {
     const space = this.makeRoom();
     for (const [tenant, folder] of this.folders) {
       folder.maintain(space);
-      if (!folder.isRecording && folder.files.all.length === 0 && folder.erase()) this.folders.delete(tenant);
+      if (this.isUnused(folder) && folder.erase()) this.folders.delete(tenant);
     }
     this.convertDue();
+  }
+
+  /** The last messages of a recording that has just ended may still be in the mqtt threads. */
+  private isUnused({ isRecording, files, state: { periods } }: TenantFolder): boolean {
+    if (isRecording || files.all.length > 0) return false;
+    const delayMs = this.options.dateMs() - this.receivedUntilMs;
+    return periods.length < 2 || periods.at(-1)!.fromMs < this.options.nowMs() - delayMs;
   }
 
   /** Deletes files while the stores need their space, and returns how much space there is then. */

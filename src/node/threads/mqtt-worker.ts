@@ -524,6 +524,7 @@ class MqttWorker implements ThreadContext {
     await this.listeners.destroy();
     this.links?.close();
     this.loop.close();
+    for (const feature of this.features) feature.afterLastMessage?.();
     this.mesh.flush();
     this.mesh.close();
     await this.prepared?.auth.close();

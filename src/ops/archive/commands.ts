@@ -121,9 +121,11 @@ export async function deleteBefore(
   const { time } = sources.context;
   const atMs = time.nowMs();
   const beforeMs = Math.min(dateMs, time.dates.dateOf(atMs) + 1);
-  const changedAtMs = await update(sources, tenant, ({ deletion }) => ({
-    deletion: { beforeMs: Math.max(beforeMs, deletion?.beforeMs ?? 0), atMs },
-  }));
+  const changedAtMs = await update(sources, tenant, ({ deletion }) => {
+    // A node may have missed the previous deletion, whose date is too late if the clock has been set back since.
+    const previousMs = deletion ? Math.min(deletion.beforeMs, time.dates.dateOf(deletion.atMs) + 1) : 0;
+    return { deletion: { beforeMs: Math.max(beforeMs, previousMs), atMs } };
+  });
   const isDone = ({ appliedAtMs, folders, problem }: NodeStatus) =>
     appliedAtMs >= changedAtMs && problem === undefined && !folders.some(({ isDeleting }) => isDeleting);
   return { pending: await awaitNodes(sources, tenant, isDone) };
@@ -134,9 +136,12 @@ export async function deleteBefore(
  * unless there is no sign that the tenant has ever been recorded.
  */
 export async function eraseTenant(sources: ArchiveSources, tenant: string): Promise<void> {
-  const { context, records } = sources;
+  const { context, records, service } = sources;
   const isKnown =
-    settingsInFile(context.config).has(tenant) || (await records.getLatest(ARCHIVE, tenant)) !== undefined;
+    settingsInFile(context.config).has(tenant) ||
+    (await records.getLatest(ARCHIVE, tenant)) !== undefined ||
+    // The configuration file may have named the tenant earlier, or may do so on other nodes.
+    (await service.status.requestAll({ tenant })).responses.some(({ value }) => value.hasRun);
   if (!isKnown) return;
   const erasedAtMs = context.time.nowMs();
   const changedAtMs = await update(sources, tenant, () => ({

@@ -8,7 +8,7 @@ import { mergeSlices, type PageQuery, timestampOf } from '../../archive/slices.j
 import { MODULE } from '../../contract/hosts.js';
 import type { FeatureContext } from '../../control/control.js';
 import type { NodeName } from '../../control/nodes.js';
-import type { ArchiveService, NodeAnswer } from './service.js';
+import type { ArchiveService, Known, NodeAnswer } from './service.js';
 
 /** A chart reads files for at most this long, and reports the rest of its range as a gap. */
 const SERIES_MS_MAX = 10_000;
@@ -23,7 +23,7 @@ export interface Chart extends Completeness {
 export async function findMessages(
   service: ArchiveService,
   context: QueryContext,
-  query: PageQuery,
+  query: PageQuery & Known,
 ): Promise<MessagePage> {
   const { responses, missing } = await service.page.requestAll(query);
   const { messages, reached } = mergeSlices(
@@ -38,7 +38,7 @@ export async function findMessages(
 export async function chartTopic(
   service: ArchiveService,
   context: QueryContext,
-  query: SeriesQuery,
+  query: SeriesQuery & Known,
   signal: AbortSignal,
 ): Promise<Chart> {
   const { nodes, env } = context;

@@ -164,7 +164,8 @@ const seriesQuery = z.object({
     .describe('Each bucket yields its lowest and its highest value.'),
 });
 
-function queryRoutes({ service, context }: ArchiveSources) {
+function queryRoutes({ service, context, stored }: ArchiveSources) {
+  const known = (tenant: string) => ({ tenant, changedAtMs: stored.get(tenant)?.changedAtMs ?? 0 });
   const queries = new Semaphore(QUERIES_RUNNING_MAX, QUERIES_WAITING_MAX);
   async function inTurn<Body>(signal: AbortSignal, run: () => Promise<Body>): Promise<Response<Body>> {
     if (!(await queries.enter()))
@@ -191,7 +192,7 @@ function queryRoutes({ service, context }: ArchiveSources) {
         demand(query.fromMs < query.toMs, 'fromMs must be earlier than toMs');
         checkText('the client id', query.clientId);
         return inTurn(signal, () =>
-          findMessages(service, context, { ...query, tenant: tenantIn({ tenant }) }),
+          findMessages(service, context, { ...query, ...known(tenantIn({ tenant })) }),
         );
       },
     }),
@@ -214,7 +215,7 @@ function queryRoutes({ service, context }: ArchiveSources) {
         const { toMs = context.time.dates.dateOf(context.time.nowMs()) + 1 } = query;
         const { fromMs = Math.max(0, toMs - DAY_MS) } = query;
         demand(fromMs < toMs, 'fromMs must be earlier than toMs');
-        const full = { ...query, fromMs, toMs, tenant: tenantIn({ tenant }) };
+        const full = { ...query, fromMs, toMs, ...known(tenantIn({ tenant })) };
         return inTurn(signal, async () => ({
           fromMs,
           toMs,

@@ -19,6 +19,8 @@ const RESTART_MS = 5000;
 const HUNG_MS = 30_000;
 /** The node stops without the archive after this time. The next start then reports a gap. */
 const CLOSE_MS = 4000;
+/** A thread ends within this time when it is terminated, unless it waits for its disk. */
+const TERMINATE_MS = 1000;
 /** The bytes that all mqtt threads together, and at least each of them, may have on their way to the archive thread. */
 const UNCONFIRMED_BYTES = 32 * 2 ** 20;
 const THREAD_UNCONFIRMED_BYTES_MIN = 4 * 2 ** 20;
@@ -223,12 +225,12 @@ export class ArchiveRunner {
     const { run } = this;
     this.isClosed = true;
     this.timer?.close();
-    if (run === undefined) return this.ended;
-    this.stop(run);
+    if (run !== undefined) this.stop(run);
     const isLate = await Promise.race([this.ended, sleep(CLOSE_MS, true, { ref: false })]);
     if (!isLate) return;
     this.context.env.log.warn({ dir: this.dir }, 'the archive has not saved its last messages in time');
-    void run.pool.then(pool => pool.destroy());
+    const destroyed = run?.pool.then(pool => pool.destroy());
+    await Promise.race([destroyed, sleep(TERMINATE_MS, undefined, { ref: false })]);
   }
 }
 

@@ -21,6 +21,8 @@ export interface NodeStatus {
   readonly servesClients: boolean;
   readonly folders: readonly FolderStatus[];
   readonly problem?: string | undefined;
+  /** True if the node has recorded something or has had files since its start. */
+  readonly hasRun: boolean;
   /** The `changedAtMs` of the requested tenant's record on this node. */
   readonly appliedAtMs: number;
 }
@@ -30,10 +32,17 @@ export interface NodeAnswer<Result> extends NodeGaps {
   readonly result?: Result | undefined;
 }
 
+/** The `changedAtMs` of the tenant's record on the asking node, or 0. */
+export interface Known {
+  readonly changedAtMs: number;
+}
+
+type SeriesRequest = SeriesQuery & Known & { readonly serialMax: number };
+
 export interface ArchiveService {
   readonly status: NodeRequest<{ tenant?: string | undefined }, NodeStatus>;
-  readonly page: NodeRequest<PageQuery, NodeAnswer<Slice>>;
-  readonly series: NodeRequest<SeriesQuery & { readonly serialMax: number }, NodeAnswer<SeriesPart>>;
+  readonly page: NodeRequest<PageQuery & Known, NodeAnswer<Slice>>;
+  readonly series: NodeRequest<SeriesRequest, NodeAnswer<SeriesPart>>;
 }
 
 export function serveArchive(
@@ -44,9 +53,11 @@ export function serveArchive(
   const servesClients = config.services.mqtt.enabled;
   let queries = 0;
   async function answer<Result>(
-    { fromMs, toMs, filter }: Selection,
+    { tenant, fromMs, toMs, filter, changedAtMs }: Selection & Known,
     find: () => Promise<Found<Result>>,
   ): Promise<NodeAnswer<Result> | undefined> {
+    // A node that has been away must not answer before it has learned of the deletions that it has missed.
+    if ((stored.get(tenant)?.changedAtMs ?? 0) < changedAtMs) return undefined;
     if (!runner.isRunning) {
       const gaps: Gap[] = runner.problem === undefined ? [] : [{ fromMs, toMs, reason: 'disk' }];
       return { servesClients, gaps, peers: [] };
@@ -80,17 +91,18 @@ export function serveArchive(
           one => one.tenant === (tenant ?? one.tenant),
         );
         const isLate = isAsked && current === undefined;
-        return { servesClients, folders, problem: runner.problem, appliedAtMs: isLate ? 0 : appliedAtMs };
+        const { problem, hasRun } = runner;
+        return { servesClients, folders, problem, hasRun, appliedAtMs: isLate ? 0 : appliedAtMs };
       },
     }),
     page: nodeRequest({
-      request: objectOf<PageQuery>(),
+      request: objectOf<PageQuery & Known>(),
       response: objectOf<NodeAnswer<Slice>>(),
       deadlineMs: QUERY_DEADLINE_MS,
       handle: query => answer(query, () => runner.call('page', query)),
     }),
     series: nodeRequest({
-      request: objectOf<SeriesQuery & { readonly serialMax: number }>(),
+      request: objectOf<SeriesRequest>(),
       response: objectOf<NodeAnswer<SeriesPart>>(),
       deadlineMs: QUERY_DEADLINE_MS,
       handle: query => answer({ ...query, filter: query.topic }, () => runner.call('series', query)),

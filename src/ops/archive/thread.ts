@@ -11,7 +11,7 @@ const TICK_MS = 500;
 export const archiveInThread: ThreadFeature = context => {
   let link: RecorderLink | undefined;
   context.main.on(RECORDING, recording => (link ??= new RecorderLink(context)).apply(recording));
-  return { close: async () => link?.close() };
+  return { afterLastMessage: () => link?.close() };
 };
 
 /** Connects a thread's recorder to the dispatcher, and to the present archive thread. */

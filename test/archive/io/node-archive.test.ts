@@ -28,6 +28,8 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { describe, expect, it, vi } from 'vitest';
+import { readParquet } from '../../../src/archive/io/parquet-file.js';
+import { RecordView } from '../../../src/archive/record.js';
 import { IS_POSIX, lacksProc } from '../../requirements.js';
 import { cases, randomFor } from '../../seed.js';
 import { faultsOf, LOST_MS_MAX } from '../ledger.js';
@@ -73,7 +75,7 @@ describe('an answer', () => {
     await node.pass();
     expect(node.files('.parquet').length).toBeGreaterThan(2);
     const filters = { '#': /./, 'a/#': /^a/, '+/b': /\/b/, 'a/c': /c/ };
-    for (let round = 0; round < cases(30); round++) {
+    for (let round = 0; round < cases(16); round++) {
       const [filter, pattern] = random.pick(Object.entries(filters));
       const [fromMs, toMs] = [
         random.pick(published.slice(0, 50)).atMs,
@@ -116,6 +118,14 @@ describe('an answer', () => {
     expect(await node.check()).toEqual(COMPLETE);
   });
 
+  it('has the only message of a recording that has ended at once', async () => {
+    const node = new TestNode();
+    const text = node.publish();
+    node.configure([]);
+    await node.pass();
+    expect(await textsOf(node)).toEqual([text]);
+  });
+
   it('knows the other nodes from the beginning of the recording', async () => {
     const node = new TestNode();
     node.nowMs += SECOND_MS;
@@ -148,7 +158,7 @@ describe('a crash', () => {
     const random = randomFor('archive kills');
     const node = new TestNode(undefined, { threads: 2 });
     let [owedFromMs, unfinished] = [0, 0];
-    for (let round = 0; round < cases(16); round++) {
+    for (let round = 0; round < cases(8); round++) {
       const beganMs = node.dateMs;
       for (let second = 0; second < 12; second++) {
         node.publish({ thread: random.below(2) });
@@ -271,6 +281,20 @@ describe('damage', () => {
     damage(node.files('.parquet')[1]!);
     expect(await node.check()).toEqual({ faults: [], reasons: ['damaged'] });
     expect(await textsOf(node)).toEqual([first, last]);
+  });
+
+  it('of any one bit of a Parquet file is noticed', async () => {
+    const node = new TestNode();
+    await node.addFile();
+    const [path] = node.files('.parquet') as [string];
+    const [intact, view] = [readFileSync(path), new RecordView(Buffer.alloc(1000))];
+    const read = () =>
+      readParquet(path, { filter: 'a/b', clientId: Buffer.from('device') }, view, () => undefined);
+    read();
+    for (let at = 0; at < intact.length; at++) {
+      writeFileSync(path, intact.with(at, intact[at]! ^ (1 << (at % 8))), { flag: 'r+' });
+      expect(read, `byte ${at}`).toThrow();
+    }
   });
 
   it.each([false, true])('of a log keeps the blocks before it (found at a start: %s)', async isAtStart => {

@@ -5,7 +5,7 @@
 import { execFile, execFileSync } from 'node:child_process';
 import { createHmac } from 'node:crypto';
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -133,6 +133,8 @@ export function featureSuite(projectOf: () => string): void {
       'bridges.far.cleanStart': true,
       'bridges.far.topics': JSON.stringify([{ filter: 'far' }]),
       'queues.crew.filter': 'jobs',
+      'archive.filters': 'recorded',
+      'archive.fileSeconds': 1,
       'events.webhook.url': url,
       ...provider.settings(PUBLIC_URL, projectOf()),
     };
@@ -227,6 +229,14 @@ export function featureSuite(projectOf: () => string): void {
       );
       await publish('jobs');
       expect(await (await subscribed('$queue/crew')).receiveTexts(1)).toEqual([name]);
+    });
+
+    it('finds a message in a Parquet file of the archive', async () => {
+      await publish('recorded');
+      await eventually(() =>
+        expect(readdirSync(`${broker.dataDir}/data/archive/default`).join()).toContain('.parquet'),
+      );
+      expect(await run('archive', 'list', 'recorded')).toContain(name);
     });
 
     it('keeps a dead letter', async () => {

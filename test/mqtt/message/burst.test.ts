@@ -3,10 +3,12 @@
 import fc from 'fast-check';
 import { generate } from 'mqtt-packet';
 import { expect, it, vi } from 'vitest';
+import { RecordView } from '../../../src/archive/record.js';
+import { Recorder } from '../../../src/archive/recorder.js';
 import { DROP, DROPS, READ_PAUSES } from '../../../src/base/metrics.js';
 import { WANTS } from '../../../src/contract/interest.js';
 import { HostTarget } from '../../../src/mqtt/message/receivers.js';
-import { cases } from '../../seed.js';
+import { cases, randomFor } from '../../seed.js';
 import { Broker, type BrokerOptions } from '../harness.js';
 import { B, openPair, setReceivers } from '../two-nodes.js';
 
@@ -303,4 +305,25 @@ it.each(
   publisher.socket.send(Buffer.concat([...good, bad]));
   a.pump();
   expect(publisher.closed).toBe(true);
+});
+
+it.each([0, 1] as const)('a burst of QoS %i stays one when the archive records each of its messages', qos => {
+  const broker = new Broker();
+  const publisher = broker.connect({ version: 4 });
+  broker.connect({ version: 4 }).subscribe('all/a');
+  publisher.publish('all/a', 'known');
+  const { dispatcher } = broker.shards[0]!;
+  const recorder = new Recorder(() => 0, randomFor('bursts in the archive'));
+  const sizes: number[] = [];
+  recorder.filters = new Map([['default', ['all/#']]]);
+  recorder.connect(({ buffer, ends }) => {
+    for (const view = new RecordView(Buffer.from(buffer!)); view.end < ends[0]!; )
+      sizes.push(view.read(view.end).payload.length);
+  }, 1);
+  dispatcher.recorder = recorder;
+  const dispatch = vi.spyOn(dispatcher, 'dispatch');
+  publisher.socket.send(Buffer.concat(packetsOf(4, 'all/a', qos, [1, 0, 130, 2])));
+  broker.pump();
+  recorder.tick();
+  expect([dispatch.mock.calls.length, sizes]).toEqual([1, [1, 0, 130, 2]]);
 });

@@ -6,6 +6,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
+import type { RangesReport } from '../../src/ops/storage/ranges.js';
 import { csvRecords, payloadOfRecord } from '../cli/exported.js';
 import { ApiClient } from '../e2e/api-client.js';
 import { Broker } from '../e2e/broker.js';
@@ -325,7 +326,11 @@ describe.skipIf(lacksProgram('chromium')).each([1, 3])('the archive of a fleet o
       );
     });
     expect((await api().run('archive')).stderr).toContain('node c did not answer');
-    await expectReplicated(hosts.slice(0, 2), 2);
+    // The change needs a leader of the map, which the killed node may have been.
+    await eventually(async () => {
+      const { ranges } = await hosts[0].ask<RangesReport>('GET', '/kv/ranges');
+      expect(ranges.find(({ service }) => service === 'map').state).toBe('degraded');
+    });
     expect((await api().run('archive', 'on', '--days', '8')).stderr).toContain(
       'node c has not applied it yet',
     );

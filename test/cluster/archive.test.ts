@@ -26,7 +26,9 @@ describe.skipIf(lacksProgram('duckdb'))('the archive of a cluster', () => {
   const hosts = useCluster({ 'threads.mqtt': 1, 'archive.filters': '#', 'archive.fileSeconds': 2 });
   const apiOf = (at: number) => new ApiClient(hosts[at]!.broker);
 
-  it('has each message once, also if other nodes receive it, in queries, exports and files', async () => {
+  it('has each message once, also if other nodes receive it, in queries, exports and files', {
+    tags: 'long',
+  }, async () => {
     const fromMs = await recordingSince(apiOf(0), 3);
     for (const { broker } of hosts)
       await (await connect(broker, { version: 4 })).subscribe(['#', '$share/g/#']);

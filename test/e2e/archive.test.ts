@@ -222,6 +222,26 @@ it('an unusable directory harms no client, shows in the status, and leaves a gap
   );
 });
 
+it('a node without a data directory serves its clients, and says why it records nothing', async () => {
+  const set = {
+    'threads.mqtt': 1,
+    'admin.enabled': true,
+    'admin.port': 0,
+    'storage.kind': 'memory',
+    'archive.filters': '#',
+  };
+  const broker = new Broker({ set });
+  const api = await start(broker);
+  await (await connect(broker, { version: 5 })).expectNoMore();
+  const { body } = await api.send('GET /api/v1/archive');
+  expect(body.items[0].nodes).toMatchObject([
+    { isRecording: false, problem: expect.stringContaining('archive.dir is not set') },
+  ]);
+  expect((await findAll(api)).gaps).toContainEqual(
+    expect.objectContaining({ fromMs: 0, reason: 'not-recording' }),
+  );
+});
+
 it.each([true, false])(
   'an embedded broker in memory records only if it has a directory for that: %s',
   async hasDir => {

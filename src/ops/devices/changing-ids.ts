@@ -10,6 +10,8 @@ import { hasEstimate } from './expectations.js';
 
 /** This many ids are compared with each other, which bounds the memory. Neighbours in the order of keys come together. */
 const HELD_MAX = 16_384; // @tiny 64 128
+/** Connected ids cannot have replaced each other, so this many in a row are passed on before they burden the heap. */
+const CONNECTED_MAX = 512; // @tiny 32 64
 
 interface HeldId {
   readonly key: string;
@@ -51,6 +53,7 @@ export class ChangingIds {
   private readonly visit: Visitor;
   private readonly groups = new Map<string, HeldId[]>();
   private held = 0;
+  private hasEnded = false;
 
   constructor(visit: Visitor) {
     this.visit = visit;
@@ -65,7 +68,8 @@ export class ChangingIds {
     const group = this.groups.get(name);
     if (group === undefined) this.groups.set(name, [id]);
     else group.push(id);
-    if (++this.held === HELD_MAX) this.flush();
+    this.hasEnded ||= Number.isFinite(id.untilMs);
+    if (++this.held >= (this.hasEnded ? HELD_MAX : CONNECTED_MAX)) this.flush();
   }
 
   flush(): void {
@@ -75,5 +79,6 @@ export class ChangingIds {
     }
     this.groups.clear();
     this.held = 0;
+    this.hasEnded = false;
   }
 }

@@ -14,7 +14,10 @@ import {
 import { rowsOf } from './rows.js';
 import type { DeviceTable } from './table.js';
 
-const CRASH = { by: 'server', reason: 'the node crashed, and had last saved the open connection at this time' } as const;
+const CRASH = {
+  by: 'server',
+  reason: 'the node crashed, and had last saved the open connection at this time',
+} as const;
 
 /** Returns a number that changes when a device connects, leaves or publishes. It is 0 without any device. */
 export async function digestOf(slices: readonly Buffer[]): Promise<number> {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { rankingText } from '../../../src/cli/tables/devices.js';
-import { deviceKey } from '../../../src/clients/device-record.js';
-import { firstWordOf } from '../../../src/ops/devices/changing-ids.js';
+import { deviceKey, OUTCOME } from '../../../src/clients/device-record.js';
+import { ChangingIds, firstWordOf } from '../../../src/ops/devices/changing-ids.js';
 import { Rules } from '../../../src/ops/devices/rules.js';
 import { cases, randomFor } from '../../seed.js';
 import { DAY, Fleet, HOUR, MINUTE, SECOND, type SimulatedConnection } from './fleet.js';
@@ -122,6 +122,14 @@ describe('changing ids', () => {
       { clientId: 'sensor' },
       { clientId: 'mosq-19', folded: { ids: 5 } },
     ]);
+  });
+
+  it('are not looked for among a whole fleet of connected devices, which would all be held in memory', () => {
+    let visited = 0;
+    const ids = new ChangingIds(() => visited++);
+    const summary = { outcome: OUTCOME.CONNECTED, origin: '10.0.0.1', timeline: { connectedAtMs: 1 } };
+    for (let at = 0; at < 5000; at++) ids.add(`default\0sensor-${at}\0`, summary as never);
+    expect(visited).toBeGreaterThan(4000);
   });
 
   it('have a first word unless they begin with a number', () => {

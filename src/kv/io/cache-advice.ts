@@ -3,23 +3,18 @@
  * directly, with the file in the place of standard input.
  */
 
-/** The numbers are those of WASI. */
-const ADVICE = {
-  /** Reads through this descriptor are never enlarged by the kernel's read-ahead. */
-  random: 2,
-  /** The file's clean pages leave the page cache, and the kernel begins to write its dirty ones. */
-  'not-needed': 4,
-} as const;
+/** WASI's number for POSIX_FADV_RANDOM. */
+const RANDOM = 2;
 
 declare const WebAssembly: { Memory: new (pages: { initial: number; maximum: number }) => object };
 
-type Advise = (fd: number, advice: number) => void;
+type Advise = (fd: number) => void;
 let advise: Advise | undefined;
 
-/** Advises the kernel on a whole file. It does nothing if the runtime has no WASI, or forbids it. */
-export function adviseCache(fd: number, advice: keyof typeof ADVICE): void {
+/** Keeps the kernel from enlarging the reads through a descriptor. It does nothing if the runtime has no WASI, or forbids it. */
+export function adviseRandomReads(fd: number): void {
   try {
-    (advise ??= load())(fd, ADVICE[advice]);
+    (advise ??= load())(fd);
   } catch {
     advise ??= () => undefined;
   }
@@ -29,10 +24,10 @@ function load(): Advise {
   const { WASI } = withoutWarnings(() => process.getBuiltinModule('node:wasi'));
   // WASI refuses all calls until it has a memory.
   const exports = { memory: new WebAssembly.Memory({ initial: 0, maximum: 0 }) };
-  return (fd, advice) => {
+  return fd => {
     const wasi = new WASI({ version: 'preview1', stdin: fd, stdout: fd, stderr: fd });
     wasi.initialize({ exports });
-    wasi.wasiImport.fd_advise(0, 0n, 0n, advice);
+    wasi.wasiImport.fd_advise(0, 0n, 0n, RANDOM);
   };
 }
 

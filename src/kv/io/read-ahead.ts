@@ -1,7 +1,7 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
 import { compareKeys } from '../keys.js';
-import { adviseCache } from './cache-advice.js';
+import { adviseRandomReads } from './cache-advice.js';
 import { META_BYTES, mainTreeOf } from './lmdb-check.js';
 import type { TreeRoot } from './lmdb-pages.js';
 import { READ_BYTES_MAX, TreeReader, type Window } from './tree-reader.js';
@@ -165,7 +165,7 @@ export class ReadAhead {
 
   private openReader(): TreeReader {
     // The kernel would enlarge each read that follows cached pages, up to the device's read-ahead.
-    adviseCache(this.fd, 'random');
+    adviseRandomReads(this.fd);
     return new TreeReader(this.readInto, this.pageBytes);
   }
 

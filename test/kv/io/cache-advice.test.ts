@@ -1,0 +1,21 @@
+import { execFileSync } from 'node:child_process';
+import { expect, it } from 'vitest';
+
+const MODULE = new URL('../../../dist/src/kv/io/cache-advice.js', import.meta.url).href;
+
+/** WASI is given the data file as its standard streams. If it closed them when it is collected, the store would lose its file. */
+it('leaves the descriptor open, and prints no warning', () => {
+  const program = `
+    import { fstatSync, openSync } from 'node:fs';
+    import { adviseRandomReads } from ${JSON.stringify(MODULE)};
+    process.on('warning', ({ message }) => console.log(message));
+    const fd = openSync(process.execPath, 'r');
+    for (let call = 0; call < 10; call++) {
+      adviseRandomReads(fd);
+      gc();
+      await new Promise(setImmediate);
+    }
+    console.log(fstatSync(fd).isFile());`;
+  const args = ['--expose-gc', '--input-type=module', '--eval', program];
+  expect(execFileSync(process.execPath, args, { encoding: 'utf8' })).toBe('true\n');
+});

@@ -133,7 +133,7 @@ export function featureSuite(projectOf: () => string): void {
       'bridges.far.cleanStart': true,
       'bridges.far.topics': JSON.stringify([{ filter: 'far' }]),
       'queues.crew.filter': 'jobs',
-      'archive.filters': 'recorded',
+      'archive.filters': JSON.stringify(['recorded']),
       'archive.fileSeconds': 1,
       'events.webhook.url': url,
       ...provider.settings(PUBLIC_URL, projectOf()),
